@@ -1,4 +1,5 @@
-//! Measures one turn of the core with 64 puts on a single-node cluster, on both storage engines.
+//! Measures one event-loop iteration (a turn) of a node's core state machine with 64 puts, on a
+//! single-node cluster and on both storage engines.
 //!
 //! The benchmark runs the driver loop that the crate documentation of `meridian_core` describes. On
 //! RocksDB each batch is fsynced, as in a real node.
@@ -26,7 +27,8 @@ const WALL_MS: u64 = 1_700_000_000_000;
 /// a single-node cluster that is not ready by then never will be.
 const START_TICKS_MAX: u32 = 1_000;
 
-/// One core with its storage engine and a simulated clock.
+/// A minimal node for the benchmark: one `Core` state machine with its storage engine and a
+/// simulated clock.
 struct Node {
     core: Core,
     engine: Arc<dyn Engine>,

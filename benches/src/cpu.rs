@@ -81,8 +81,8 @@ fn thread_times(pid: u32) -> Vec<(String, f64)> {
     stats.filter_map(|stat| parse_stat(&stat)).collect()
 }
 
-/// Parses the contents of a `stat` file. Returns the name without its trailing number, and the sum
-/// of user and system time in seconds.
+/// Parses the contents of a `stat` file in `/proc`. Returns the process or thread name without its
+/// trailing number, and the sum of user and system time in seconds.
 fn parse_stat(stat: &str) -> Option<(String, f64)> {
     // The name is enclosed in parentheses and may contain any character, including parentheses.
     let (head, rest) = stat.rsplit_once(')')?;

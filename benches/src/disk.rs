@@ -11,7 +11,8 @@ use serde::Serialize;
 
 use crate::latency::{self, Latencies};
 
-/// Size of each append: approximately the bytes that one put writes to the store's WAL.
+/// Size of each append that precedes a measured fdatasync: approximately the bytes that one put
+/// writes to a node's WAL.
 const WRITE_BYTES: usize = 400;
 
 /// The latency of an fdatasync that follows a small append.

@@ -11,11 +11,12 @@ use meridian_client::{Admin, Error, NodeAdmin};
 /// The maximum number of grants of one role.
 const GRANTS_PER_ROLE: usize = 64;
 
-/// How long to wait for a newly started cluster to reach the feature level that supports users.
+/// How long to wait for a newly started cluster to enable user accounts, which it does by raising
+/// its cluster-wide feature level.
 const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The user's name, which is also its password. That is safe because only the benchmark can reach
-/// the cluster.
+/// The benchmark user's name, which is also its password. That is safe because only the benchmark
+/// can reach the cluster.
 pub(crate) const USER: &str = "bench";
 
 /// Sends an admin request, trying one node after another.

@@ -1,5 +1,5 @@
-//! Samples the replication backlog: the effects that one zone has and another zone has not yet
-//! received.
+//! Samples the replication backlog: the committed writes that one zone has and another zone has not
+//! yet received.
 
 use std::time::{Duration, Instant};
 
@@ -8,8 +8,8 @@ use serde::Serialize;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_POLL: Duration = Duration::from_millis(20);
-/// Number of equal periods into which the samples are divided for comparison. The first period is
-/// the warm-up and is ignored.
+/// Number of equal periods into which the backlog samples are divided, to detect whether the
+/// backlog grows. The first period is the warm-up and is ignored.
 const PERIODS: usize = 3;
 
 /// One measurement of the replication backlog.
@@ -17,9 +17,9 @@ const PERIODS: usize = 3;
 pub(crate) struct Sample {
     /// Seconds since the load started.
     pub(crate) at_s: f64,
-    /// Number of effects in the backlog, summed over all pairs of zones.
+    /// Number of writes that are waiting to be replicated, summed over all pairs of zones.
     pub(crate) entries: u64,
-    /// Total size of those effects.
+    /// Total size of the writes that are waiting to be replicated.
     pub(crate) bytes: u64,
     /// The maximum replication lag of any pair of zones.
     pub(crate) lag_ms: u64,

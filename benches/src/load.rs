@@ -58,7 +58,8 @@ pub(crate) enum TxnForm {
 /// Number of shards of the keyspace `default`, unless the cluster is configured differently.
 const SHARDS: u32 = 8;
 
-/// The parameters of a load.
+/// The parameters of the load in one benchmark phase: which operations to send, through which
+/// clients, how fast and for how long.
 #[derive(Clone)]
 pub(crate) struct Load {
     pub(crate) kind: OpKind,
@@ -147,7 +148,8 @@ impl Load {
     }
 }
 
-/// Runs one in-flight slot: sends one request after another until the load's deadline.
+/// Sends one request after another until the load's deadline. The load runs one such task (a slot)
+/// for each request that may be in flight.
 async fn run_slot(
     state: Rc<RefCell<LoadState>>,
     client: Client,

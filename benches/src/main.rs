@@ -127,7 +127,8 @@ enum Command {
     Compare(CompareArgs),
 }
 
-/// The name and kind of each transaction phase. Every transaction makes two reads and two writes.
+/// The name and operation kind of each benchmark phase that measures transactions. Every
+/// transaction makes two reads and two writes.
 const TRANSACTIONS: [(&str, OpKind); 4] = [
     (
         "one shard, one request",

@@ -22,7 +22,7 @@ const TWO_SHARDS_RATIO_MIN: f64 = 0.2;
 /// this much.
 const PUT_OVERHEAD_US_MAX: f64 = 300.0;
 
-/// The measurements of one benchmark phase.
+/// The throughput, latency and CPU usage of one benchmark phase, such as the puts or the gets.
 #[derive(Debug, Serialize)]
 pub(crate) struct Phase {
     pub(crate) name: &'static str,

@@ -9,10 +9,12 @@ use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 
-/// Number of offsets in the random buffer at which a value can start.
+/// Number of offsets at which a generated value can start, in the random buffer from which all
+/// values are sliced.
 const OFFSETS: usize = 4 << 20;
 
-/// Distance between the offsets of consecutive values. It is coprime with `OFFSETS`.
+/// Distance between the start offsets of consecutive values in the random buffer from which they
+/// are sliced. It is coprime with `OFFSETS`.
 const STEP: usize = 4_099;
 
 /// A generator of values, each of which is a different slice of one random buffer. Clones share the

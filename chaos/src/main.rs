@@ -23,8 +23,8 @@ use meridian_chaos::sim::swarm::{SwarmLimits, SwarmTotals, run_seeds};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 
-/// A simulation consists mostly of small allocations. With jemalloc it runs 25 % more simulated
-/// seconds per second than with the system allocator.
+/// The global allocator is jemalloc, because a simulation consists mostly of small allocations. It
+/// runs 25 % more simulated seconds per second than with the system allocator.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -282,8 +282,8 @@ fn run_sim(args: &SimArgs) -> Result<bool, std::io::Error> {
     Ok(print_violation(&report))
 }
 
-/// Prints the run's violation, if any, followed by the line that reproduces it. Returns true if the
-/// run passed.
+/// Prints the guarantee violation that a simulation found, if any, followed by a line that tells
+/// how to reproduce it. Returns true if the simulation passed.
 fn print_violation(report: &Report) -> bool {
     let (Some(line), Some(violation)) = (report.failure_line(), &report.violation) else {
         return true;

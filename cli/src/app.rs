@@ -1,4 +1,5 @@
-//! The context in which a command runs: settings, output, cached clients and the session.
+//! The context in which a command runs: settings, output, cached clients and the session token for
+//! read-your-writes consistency.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -104,7 +105,8 @@ impl<'a> App<'a> {
     }
 }
 
-/// The session token that a command starts with, and the file in which to save the updated token.
+/// The session token (for read-your-writes consistency) that a command starts with, and the file in
+/// which to save the updated token.
 pub(crate) struct Session {
     pub(crate) token: SessionToken,
     file: Option<PathBuf>,

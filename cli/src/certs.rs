@@ -136,8 +136,8 @@ struct InheritedAttributes {
     revocation_number: u32,
 }
 
-/// Reads the attributes to inherit from the certificate at `path`, or returns defaults if there is
-/// none.
+/// Reads the host names and revocation number that a renewal inherits from the certificate at
+/// `path`, or returns defaults if there is no certificate.
 ///
 /// Fails if that certificate belongs to another identity, because a renewal must not change the
 /// owner.

@@ -75,8 +75,8 @@ impl Failure {
         Self::Reported(UNAVAILABLE)
     }
 
-    /// Returns the failure for a command that was killed because its lease was lost. Its effects
-    /// are unknown. The loss has already been reported.
+    /// Returns the failure for `kv lock` when it lost the lock and killed the command that it was
+    /// running. That command's effects are unknown. The loss has already been reported.
     pub(crate) const fn lock_lost() -> Self {
         Self::Reported(OUTCOME_UNKNOWN)
     }
@@ -154,8 +154,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the exit code for an error with the `google.rpc.Code` value `grpc` and the given
-    /// effect.
+    /// Returns the exit code for an error with the `google.rpc.Code` value `grpc`. `effect` states
+    /// whether the failed operation was applied.
     fn code(grpc: i32, effect: wire::Effect) -> u8 {
         let error = wire::Error {
             code: grpc,

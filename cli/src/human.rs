@@ -9,8 +9,8 @@ use meridian_client::{Effect, Entry, Error, Expiry, Sibling, WatchEvent, Written
 use crate::exit::Failure;
 use crate::json;
 
-/// If a mirror's last contact is older than this, its reported state may be out of date, so the
-/// output includes the time since that contact.
+/// If a mirror last contacted its home zone longer ago than this, its reported state may be out of
+/// date, so the output includes the time since that contact.
 const RECENT_CONTACT_MAX: Duration = Duration::from_secs(5);
 
 /// Maximum number of characters of a value that are printed in a list.
@@ -100,7 +100,8 @@ pub(crate) fn millis(ms: u64) -> String {
 
 /// Formats milliseconds like [`millis`], but in the largest exact unit, such as `7d`.
 ///
-/// Read levels do not use this format, because they also appear in `--json` output.
+/// The age in a read level such as `bounded:500ms` does not use this format, because read levels
+/// also appear in `--json` output.
 pub(crate) fn duration(ms: u64) -> String {
     match ms {
         0 => String::new(),
@@ -147,8 +148,8 @@ pub(crate) fn bytes(bytes: u64) -> String {
     }
 }
 
-/// Formats a watch event on one line that ends with its revision. A long value is truncated unless
-/// `full_value` is set.
+/// Formats a watch event on one line that ends with its revision (the token from which a watch can
+/// resume). A long value is truncated unless `full_value` is set.
 pub(crate) fn event(event: &WatchEvent, full_value: bool) -> String {
     let chars_max = if full_value {
         usize::MAX
@@ -231,7 +232,8 @@ pub(crate) fn explanation(entry: &Entry) -> String {
     lines.chain(siblings(entry)).collect::<Vec<_>>().join("\n")
 }
 
-/// Formats the zone, age and dot of a key's only version, as a line to print below its value.
+/// Formats the zone, age and write id (dot) of a key's only version, as a line to print below its
+/// value.
 pub(crate) fn origin(versions: &Entry) -> String {
     let [only] = versions.siblings.as_slice() else {
         return String::new();
@@ -379,7 +381,8 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
     )
 }
 
-/// Formats the divergence after a promotion: which writes the promoted mirror was missing.
+/// Formats the report of which writes a mirror was missing when it was promoted to replace a lost
+/// home zone.
 pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> String {
     let last_contact = match divergence.heard_time_ms {
         0 => "had not been reachable since the node that hosts the mirror started".to_owned(),
@@ -412,7 +415,8 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
     )
 }
 
-/// Formats how many of the old home zone's writes have been recovered in a shard.
+/// Formats how many of a shard's unreplicated writes have been recovered from a former home zone,
+/// after a mirror was promoted to replace that zone.
 pub(crate) fn recovery_counts(shard: u32, page: &admin::ReturnedResponse) -> String {
     format!(
         "shard {shard}: the old home zone accepted {} after the snapshot; {} recovered, across {}",
@@ -422,7 +426,8 @@ pub(crate) fn recovery_counts(shard: u32, page: &admin::ReturnedResponse) -> Str
     )
 }
 
-/// Formats a key and the outcome of each write to it that was recovered from the old home zone.
+/// Formats a key and the outcome of each write to it that was recovered from a former home zone,
+/// after a mirror was promoted to replace that zone.
 pub(crate) fn recovered_key(row: &admin::ReturnedKey) -> String {
     let writes = row.writes.iter();
     let writes: Vec<String> = writes

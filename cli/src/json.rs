@@ -165,7 +165,8 @@ fn zone_mirror(mirrored: &ZoneMirrored) -> Value {
     })
 }
 
-/// Adds the `mirror` field (generation, cut time and age) to `rest` if a mirror served the read.
+/// Adds a `mirror` field to the JSON object `rest` if a mirror served the read. The field has the
+/// number, time and age of the snapshot that was read.
 fn with_mirror(versions: &Versions, mut rest: Value) -> Value {
     if let (Some(stamp), Some(object)) = (&versions.mirror, rest.as_object_mut()) {
         let mirror = json!({
@@ -221,8 +222,9 @@ pub(crate) fn counter(key: &[u8], number: i64) -> Value {
     with_key(key, json!({ "number": number }))
 }
 
-/// Sets `fields` to an object of strings. If any name or value is not UTF-8, sets `fields_base64`
-/// instead, with all names and values encoded.
+/// Stores a map's `fields` in `object`, as a JSON object of strings under the name `fields`. If any
+/// name or value is not UTF-8, uses the name `fields_base64` instead, with all names and values
+/// encoded.
 pub(crate) fn set_fields(object: &mut Map<String, Value>, fields: &BTreeMap<Bytes, Bytes>) {
     let text = |bytes: &Bytes| std::str::from_utf8(bytes).ok().map(str::to_owned);
     let texts = fields
@@ -384,8 +386,8 @@ fn divergence_fields(divergence: &admin::Divergence) -> Value {
     })
 }
 
-/// Returns the JSON for the divergence after a promotion: which writes the promoted mirror was
-/// missing.
+/// Returns the JSON report of which writes a mirror was missing when it was promoted to replace a
+/// lost home zone.
 pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Value {
     let mut report = divergence_fields(divergence);
     if let Some(object) = report.as_object_mut() {
@@ -394,7 +396,8 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Valu
     report
 }
 
-/// Returns the JSON for how many of the old home zone's writes have been recovered in a shard.
+/// Returns the JSON for how many of a shard's unreplicated writes have been recovered from a former
+/// home zone, after a mirror was promoted to replace that zone.
 pub(crate) fn recovery_counts(shard: u32, page: &admin::ReturnedResponse) -> Value {
     json!({
         "shard": shard,
@@ -404,7 +407,8 @@ pub(crate) fn recovery_counts(shard: u32, page: &admin::ReturnedResponse) -> Val
     })
 }
 
-/// Returns the JSON for a key and the writes to it that were recovered from the old home zone.
+/// Returns the JSON for a key and the writes to it that were recovered from a former home zone,
+/// after a mirror was promoted to replace that zone.
 pub(crate) fn recovered_key(shard: u32, row: &admin::ReturnedKey) -> Value {
     let writes = row.writes.iter().map(|write| {
         json!({

@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::exit::Failure;
 use crate::json;
 
-/// Maximum number of bytes of a command's output that `kv shell` captures for `expect`.
+/// Maximum number of bytes of a command's output that `kv shell` captures, so that a later `expect`
+/// command can check it.
 const CAPTURED_BYTES_MAX: usize = 4 << 20;
 
 /// A shared buffer that holds a copy of the output, so that it can be inspected later.
@@ -49,7 +50,7 @@ pub(crate) struct Out {
 }
 
 impl Out {
-    /// Returns an `Out` that writes to the standard output and standard error of the process.
+    /// Returns streams that write to the standard output and standard error of the process.
     pub(crate) fn standard(json: bool) -> Self {
         Self {
             json,
@@ -61,8 +62,8 @@ impl Out {
         }
     }
 
-    /// Returns an `Out` that writes to the standard streams and also copies the output to
-    /// `captured`.
+    /// Returns streams that write to standard output and standard error, and also copy the output
+    /// to `captured`.
     pub(crate) fn capturing(json: bool, captured: CapturedOutput) -> Self {
         Self {
             captured: Some(captured),
@@ -70,7 +71,7 @@ impl Out {
         }
     }
 
-    /// Returns an `Out` that writes only to `captured`.
+    /// Returns streams that write only to `captured`.
     #[cfg(test)]
     pub(crate) fn capture_only(json: bool, captured: CapturedOutput) -> Self {
         Self {

@@ -72,7 +72,8 @@ pub(crate) fn read_level(text: &str) -> Result<ReadLevel, String> {
     }
 }
 
-/// Parses the value of `--on-behind`: `wait`, `redirect` or `fail`.
+/// Parses the value of `--on-behind`, which selects what a session read does if the replica is not
+/// up to date: `wait`, `redirect` or `fail`.
 pub(crate) fn on_behind(text: &str) -> Result<OnBehind, String> {
     match text {
         "wait" => Ok(OnBehind::Wait),
@@ -82,7 +83,8 @@ pub(crate) fn on_behind(text: &str) -> Result<OnBehind, String> {
     }
 }
 
-/// Parses a write level: `zone`, `zones:N` or `all`.
+/// Parses a write level (how many zones must store a write before it is acknowledged): `zone`,
+/// `zones:N` or `all`.
 pub(crate) fn write_level(text: &str) -> Result<WriteLevel, String> {
     match text.split_once(':') {
         None if text == "zone" => Ok(WriteLevel::Zone),

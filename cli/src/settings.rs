@@ -107,8 +107,8 @@ impl Settings {
         Self::resolve(global, |_| None, Profile::default())
     }
 
-    /// Merges the sources of settings by precedence. By convention, an empty environment variable
-    /// counts as unset.
+    /// Resolves the connection settings from the flags, then the environment, then the profile, and
+    /// finally the defaults. By convention, an empty environment variable counts as unset.
     fn resolve(
         global: &GlobalArgs,
         environment: impl Fn(&str) -> Option<String>,

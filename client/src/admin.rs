@@ -69,8 +69,9 @@ pub struct NodeAdmin {
     fault_for_ms: u64,
 }
 
-/// Returns whether a call can be retried. This is the case if the node rejected it without effect
-/// and suggested a retry delay, as during a leader change, and `attempt` is below `ATTEMPTS_MAX`.
+/// Returns whether a failed administrative call can be retried. This is the case if the node
+/// rejected it without changing anything and suggested a retry delay, as during a leader change,
+/// and `attempt` is below `ATTEMPTS_MAX`.
 fn may_repeat(error: &Error, attempt: u32) -> bool {
     let is_safe_to_retry = error.effect() == Effect::None && error.is_retryable();
     is_safe_to_retry && error.retry_after().is_some() && attempt < ATTEMPTS_MAX
@@ -115,18 +116,23 @@ impl NodeAdmin {
         read keyspace_list = keyspace_list: KeyspaceListRequest => KeyspaceListResponse;
         /// Changes the replication mode or other settings of a keyspace.
         invoke keyspace_alter = keyspace_alter: KeyspaceAlterRequest => KeyspaceAlterResponse;
-        /// Lists the keys of one shard that received writes recovered from the former home zone
-        /// after a mirror was promoted.
+        /// Lists the keys of one shard whose writes were recovered after the failover of a
+        /// `snapshot` keyspace.
+        ///
+        /// These are writes that the former home zone had accepted, and that reached the new home
+        /// zone only after its mirror was promoted.
         read returned = returned: ReturnedRequest => ReturnedResponse;
         /// Deletes a keyspace and its data.
         invoke keyspace_delete = keyspace_delete: KeyspaceDeleteRequest => KeyspaceDeleteResponse;
-        /// Allows a zone to grant leases again after it lost its lease records with its disks.
+        /// Allows a zone to grant leases (distributed locks) again after it has lost its disks, and
+        /// with them the record of who holds each lease.
         ///
         /// By calling this, the operator confirms that no client still holds one of the lost
         /// leases.
         invoke keyspace_unlock = keyspace_unlock: KeyspaceUnlockRequest => KeyspaceUnlockResponse;
-        /// Finishes a rolling upgrade by raising the cluster's feature level to that of the new
-        /// release. This cannot be undone.
+        /// Finishes a rolling upgrade by raising the cluster's feature level, the cluster-wide
+        /// version number that enables the new release's stored formats and messages. This cannot
+        /// be undone.
         invoke upgrade_finish = upgrade_finish: UpgradeFinishRequest => UpgradeFinishResponse;
         /// Returns the state of the mirrors of a `snapshot` keyspace, optionally after sending them
         /// a new snapshot.
@@ -135,9 +141,9 @@ impl NodeAdmin {
         read lag = lag: LagRequest => LagResponse;
         /// Returns a hash of the data in this node's zone, for comparison with other zones.
         read digest = digest: DigestRequest => DigestResponse;
-        /// Injects a network partition by blocking a link at this node.
+        /// Simulates a network partition by blocking an inter-zone link at this node.
         invoke fault_block = fault_block: FaultBlockRequest => FaultBlockResponse;
-        /// Removes injected link faults at this node.
+        /// Removes the simulated network faults that were injected at this node.
         invoke fault_heal = fault_heal: FaultHealRequest => FaultHealResponse;
         /// Injects latency on a link at this node.
         invoke fault_delay = fault_delay: FaultDelayRequest => FaultDelayResponse;
@@ -158,14 +164,15 @@ impl NodeAdmin {
         invoke node_remove = remove: NodeRemoveRequest => NodeResponse;
         /// Adds a zone that has no nodes yet.
         invoke zone_add = add_zone: ZoneAddRequest => ZoneAddResponse;
-        /// Adds a witness zone, whose nodes vote in the Raft group that stores the catalog but
-        /// store no keys.
+        /// Adds a witness zone, whose nodes store no keys but vote in the Raft group that stores
+        /// the cluster's metadata.
         invoke witness_add = add_witness: ZoneAddRequest => ZoneAddResponse;
         /// Removes a zone that has no nodes and no keyspaces.
         invoke zone_remove = remove_zone: ZoneRemoveRequest => ZoneRemoveResponse;
         /// Retires a zone that is permanently lost, so that the cluster continues without it.
         invoke zone_retire = retire_zone: ZoneRetireRequest => ZoneRetireResponse;
-        /// Makes this node transfer all of its leaderships and lead no shard until it is restarted.
+        /// Makes this node hand the leadership of all its Raft groups to other nodes, and lead no
+        /// shard until it is restarted.
         invoke node_rest = rest: NodeRestRequest => NodeRestResponse;
     }
 
@@ -173,14 +180,16 @@ impl NodeAdmin {
         /// Returns the data that has changed in one shard since an earlier backup, read from an
         /// open [`View`](crate::View).
         read backup_changed = changed: ChangedRequest => ChangedResponse;
-        /// Records the start of a backup. Call it before opening the backup's view.
+        /// Records the start of a backup, so that each shard tracks deleted keys for the next
+        /// incremental backup. Call it before opening the snapshot ([`View`](crate::View)) that the
+        /// backup reads.
         invoke backup_begin = backup_begin: BackupBeginRequest => BackupBeginResponse;
         /// Records that a backup is complete.
         invoke backup_done = backup_done: BackupDoneRequest => BackupDoneResponse;
         /// Starts a restore by creating a keyspace that clients cannot access yet.
         invoke restore_begin = restore_begin: RestoreBeginRequest => RestoreBeginResponse;
-        /// Sends versions to a keyspace that is being restored, and returns the progress of earlier
-        /// calls. The call is idempotent.
+        /// Writes a batch of backed-up key versions to a keyspace that is being restored. Returns
+        /// the sequence number up to which earlier calls have been stored. The call is idempotent.
         read restore_write = restore_write: RestoreWriteRequest => RestoreWriteResponse;
         /// Finishes a restore by giving the keyspace its final name, or aborts the restore.
         invoke restore_end = restore_end: RestoreEndRequest => RestoreEndResponse;
@@ -299,7 +308,8 @@ impl NodeAdmin {
         request
     }
 
-    /// Runs a read-only call. Any error is reported as having no effect.
+    /// Runs a read-only call. Any error reports that nothing was changed (`Effect::None`), even
+    /// after a timeout.
     async fn read<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,

@@ -1,4 +1,5 @@
-//! The result type of an update closure, and conversions into it.
+//! The [`Change`] that a read-modify-write closure returns to `Keyspace::update`, and conversions
+//! from strings and bytes into it.
 
 use std::borrow::Cow;
 use std::time::Duration;

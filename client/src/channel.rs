@@ -1,12 +1,12 @@
-//! A gRPC channel that checks the server's identity on every connection before it sends a request
-//! on that connection.
+//! A gRPC channel that checks the server's identity (its cluster and node name) on every connection
+//! before it sends a request on that connection.
 //!
 //! A tonic channel reconnects silently, possibly to another server. In this module each tonic
 //! channel may connect only once, so the identity that was received on it stays valid. When its
-//! connection closes, the next request creates a new channel and repeats the handshake.
+//! connection closes, the next request creates a new channel and requests the identity again.
 //!
-//! Invariant: a request is sent only after the handshake and the identity check. If either fails,
-//! the request has had no effect.
+//! Invariant: a request is sent only after the identity has been received and checked. If either
+//! step fails, the request has had no effect.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,7 +42,7 @@ const DIAGNOSTIC_CALLS: [&str; 2] = ["/admin.v1.Admin/Status", "/grpc.health.v1.
 /// connection, and no identity is checked while it is unset.
 pub(crate) type PinnedCluster = Arc<OnceLock<Identity>>;
 
-/// Opens connections to one address, and keeps the current one.
+/// Opens connections to one node address on demand, and holds the open connection for reuse.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     endpoint: Endpoint,
@@ -75,8 +75,9 @@ impl Dialer {
         Arc::clone(current.get_or_insert_with(|| Arc::new(self.open())))
     }
 
-    /// Drops `connection` if it is the current one, so that the next request connects again. The
-    /// expected server may be back at the address by then.
+    /// Drops `connection` if it is still the one in use, so that the next request connects again.
+    /// This is done after the wrong server answered, because the expected one may be back at the
+    /// address by then.
     fn discard(&self, connection: &Arc<Connection>) {
         lock(&self.current).take_if(|current| Arc::ptr_eq(current, connection));
     }
@@ -143,8 +144,8 @@ impl Connection {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Runs the handshake, unless it has completed on this connection. Concurrent callers share one
-    /// handshake.
+    /// Requests the server's identity (its cluster and node name), unless it is already known for
+    /// this connection. Concurrent callers share one request.
     async fn identify(&self, login: &Login) -> Result<Handshake, Status> {
         let identity = self.identity.get_or_try_init(|| async {
             match handshake(&self.channel, login).await {
@@ -168,7 +169,8 @@ impl Connection {
     }
 }
 
-/// A channel to one node of the pinned cluster.
+/// A gRPC channel to one node. Before it sends a request, it checks that the server is the expected
+/// node of the cluster that the client first connected to.
 #[derive(Clone, Debug)]
 pub(crate) struct VerifiedChannel {
     pub(crate) dialer: Arc<Dialer>,
@@ -251,7 +253,8 @@ impl Service<Request<Body>> for VerifiedChannel {
     }
 }
 
-/// Returns a body that takes its content out of `unsent` when the transport first reads it.
+/// Returns a request body that takes its content out of `unsent` when the transport first reads it.
+/// If `unsent` is still filled after a failure, the request was not sent and can be resent.
 fn lazy_body(unsent: &Arc<Mutex<Option<Body>>>) -> Body {
     let unsent = Arc::clone(unsent);
     let body = stream::once(async move { lock(&unsent).take().unwrap_or_default() });

@@ -42,7 +42,8 @@ pub(crate) struct Inner {
     rotation: AtomicUsize,
 }
 
-/// The client's links, one per address and node name. Links are reused when the topology changes.
+/// The client's connections to nodes, one `Link` per address and expected node name. They are
+/// reused when the topology changes.
 pub(crate) struct LinkPool {
     transport: Transport,
     by_address: Mutex<HashMap<NodeAddress, Arc<Link>>>,
@@ -75,12 +76,13 @@ impl LinkPool {
         Ok(link)
     }
 
-    /// Restricts all links to the cluster that `server` belongs to.
+    /// Restricts all connections in the pool to nodes of the cluster that `server` belongs to.
     pub(crate) fn pin_cluster(&self, server: Identity) {
         self.transport.pin_cluster(server);
     }
 
-    /// Drops the links to endpoints and to nodes that `routes` no longer lists.
+    /// Keeps only the connections to the nodes in the routing table `routes`. Those to the initial
+    /// endpoints and to removed nodes are dropped.
     pub(crate) fn retain(&self, routes: &Routes) {
         let mut links = self
             .by_address
@@ -116,8 +118,8 @@ impl Inner {
         }
     }
 
-    /// Returns the current routes, and starts a background refresh if the client's zone has no
-    /// nodes.
+    /// Returns the current routing table, and starts a background refresh of it if the client's
+    /// zone has no nodes.
     ///
     /// A refresh is normally triggered by a failed connection, which cannot happen while there is
     /// no node to connect to.
@@ -162,7 +164,8 @@ impl Inner {
         });
     }
 
-    /// Fetches the topology from the known nodes or the endpoints, and replaces the routes.
+    /// Fetches the cluster topology from the known nodes or the configured endpoints, and rebuilds
+    /// the routing table from it.
     pub(crate) async fn refresh(&self) -> Result<(), Error> {
         let current = self.cached_routes();
         let nodes = current.nodes.iter();
@@ -188,8 +191,8 @@ impl Inner {
         }
     }
 
-    /// Returns `RoutingScope::AnyZone`, or `RoutingScope::Local` if the client was built with
-    /// `stay_in_zone`.
+    /// Returns the zones to which an operation that can fail over may be sent: any zone, or only
+    /// the client's zone if the client was built with `stay_in_zone`.
     pub(crate) fn widest_scope(&self) -> RoutingScope {
         if self.stay_in_zone {
             RoutingScope::Local
@@ -342,7 +345,8 @@ impl Client {
         }
     }
 
-    /// Returns the cluster time that nodes use for op ids, in milliseconds since the Unix epoch.
+    /// Returns the cluster's current time, in milliseconds since the Unix epoch. It is the
+    /// timestamp to use in an op id (the idempotency key of a write).
     ///
     /// The time comes from the first node of the client's zone that responds.
     pub async fn time_ms(&self) -> Result<u64, Error> {

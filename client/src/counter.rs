@@ -1,4 +1,5 @@
-//! Counters, TTL changes, and reads that include hidden versions.
+//! Counter operations, TTL changes, and reads that include the concurrent versions that
+//! last-writer-wins normally hides.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::results::Written;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Added {
-    /// The value of the counter after the add, as known in the zone that executed it.
+    /// The value of the counter after the increment, as known in the zone that executed it.
     pub sum: i64,
     /// The acknowledgement of the write.
     pub written: Written,
@@ -138,7 +139,8 @@ impl Keyspace {
     }
 }
 
-/// Rejects the options `intent` and `lease`, which adds and TTL changes do not support.
+/// Fails if `options` has a write condition (`intent`) or a lease, which counter increments and TTL
+/// changes do not support.
 fn check_supported_options(options: &WriteOptions) -> Result<(), Error> {
     if options.intent == Intent::Blind && options.lease.is_none() {
         return Ok(());

@@ -23,11 +23,12 @@ use crate::reason;
 use crate::retry::backoff;
 use crate::routes::is_witness;
 
-/// Delay before the next address is also tried, when a response from any node is sufficient.
+/// How long to wait for a topology response before also asking the next address, if a response from
+/// any node is sufficient.
 const STAGGER_DELAY: Duration = Duration::from_millis(15);
 
-/// Delay before the next address is also tried, when the responding node determines the client's
-/// zone.
+/// How long to wait for a topology response before also asking the next address, if the responding
+/// node's zone will become the client's zone.
 const ZONE_STAGGER_DELAY: Duration = Duration::from_secs(1);
 
 /// Endpoints that accept a connection within this time of each other count as equally near.
@@ -54,8 +55,8 @@ pub(crate) async fn discover(
     Ok(endpoints.apply_overrides(topology))
 }
 
-/// Requests the topology from the endpoints until one responds or `time_limit` elapses, and pins
-/// the cluster of the responding node.
+/// Requests the topology from the endpoints until one responds or `time_limit` elapses. From then
+/// on, the client accepts only nodes of the responding node's cluster.
 ///
 /// `selects_zone` is true if the responding node's zone will become the client's zone.
 pub(crate) async fn discover_initial(
@@ -90,8 +91,9 @@ pub(crate) async fn discover_initial(
     Ok(topology)
 }
 
-/// Requests the topology from the nearest node that is not a witness. Among equally near nodes,
-/// configured endpoints are preferred, in the order in which they were given.
+/// Requests the topology from the nearest node that stores keys, and so is not in a vote-only
+/// witness zone. Among equally near nodes, configured endpoints are preferred, in the order in
+/// which they were given.
 async fn fetch_data_zone_topology(
     endpoints: &Endpoints,
     witness_topology: &wire::TopologyResponse,
@@ -165,7 +167,7 @@ struct StaggeredRequest<'a> {
     stagger_delay: Duration,
 }
 
-/// The result of one attempt at one address.
+/// The result of one attempt to fetch the cluster topology from one address.
 struct AttemptResult<'p> {
     address: &'p NodeAddress,
     attempt: u32,
@@ -173,8 +175,8 @@ struct AttemptResult<'p> {
 }
 
 impl StaggeredRequest<'_> {
-    /// Returns the first successful response. The next address is tried when an attempt fails or
-    /// `stagger_delay` has elapsed.
+    /// Requests the topology from `addresses` in order, and returns the first successful response.
+    /// The next address is tried when an attempt fails or `stagger_delay` has elapsed.
     ///
     /// If `should_retry` is true, failed addresses are retried until the deadline, or until any
     /// address returns a permanent error.
@@ -238,8 +240,9 @@ impl StaggeredRequest<'_> {
     }
 }
 
-/// Checks that the responding node has the name given in a `NODE=HOST:PORT` endpoint. Channels
-/// perform this check only after a cluster has been pinned.
+/// Checks that the responding node has the name given in a `NODE=HOST:PORT` endpoint. The gRPC
+/// channels perform this check themselves only after the first topology response has identified the
+/// cluster.
 fn check_name(
     address: &NodeAddress,
     topology: wire::TopologyResponse,

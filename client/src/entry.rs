@@ -26,8 +26,8 @@ pub struct Entry {
     pub(crate) map: Option<(usize, Map)>,
 }
 
-/// The fields of a map, which corresponds to a Redis hash. The `value` of the same sibling contains
-/// them as a JSON object.
+/// A map value: named fields that are written independently, like a Redis hash. The sibling that
+/// holds the map also has the fields as a JSON object in its `value`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Map {
@@ -45,7 +45,7 @@ pub struct Map {
 pub struct LostField {
     /// The name of the field.
     pub name: Bytes,
-    /// The hidden value.
+    /// The field value that lost to the newer concurrent write.
     pub value: Bytes,
     /// The zone in which the value was written.
     pub zone: String,
@@ -54,7 +54,8 @@ pub struct LostField {
 }
 
 impl Map {
-    /// Takes the map out of the sibling that has one, and returns it with that sibling's index.
+    /// Finds the sibling that holds a map value, moves the map out of it, and returns the sibling's
+    /// index and the map.
     pub(crate) fn take_from(siblings: &mut [wire::Sibling]) -> Option<(usize, Self)> {
         let mut indexed = siblings.iter_mut().enumerate();
         let (index, map) =

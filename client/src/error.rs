@@ -21,8 +21,8 @@ pub enum Effect {
     None,
     /// The operation took effect despite the error.
     Applied,
-    /// The operation may or may not have taken effect. To find out, retry it with the op id from
-    /// [`Error::op_id`].
+    /// The operation may or may not have taken effect. To find out, retry it with the idempotency
+    /// key from [`Error::op_id`].
     Unknown,
 }
 
@@ -213,8 +213,8 @@ impl Error {
         }))
     }
 
-    /// Converts the gRPC status of a unary call. The reason, effect and metadata are taken from the
-    /// status details.
+    /// Converts the gRPC status of a unary call. The status details supply the error's reason, its
+    /// metadata, and whether the call took effect.
     pub fn from_status(status: &Status) -> Self {
         let details = status.get_error_details();
         let retry_after = details.retry_info().and_then(|info| info.retry_delay);
@@ -265,8 +265,8 @@ impl Error {
         }
     }
 
-    /// Marks the error of a read as having no effect. `OUTCOME_UNKNOWN` becomes
-    /// `DEADLINE_EXCEEDED`.
+    /// Marks the error as having changed no data, which is always true for a read. The reason
+    /// `OUTCOME_UNKNOWN` becomes `DEADLINE_EXCEEDED`.
     pub(crate) fn without_effect(mut self) -> Self {
         self.0.effect = Effect::None;
         if self.0.reason == reason::OUTCOME_UNKNOWN {
@@ -275,8 +275,8 @@ impl Error {
         self
     }
 
-    /// Turns an error without effect into `OUTCOME_UNKNOWN`, because an earlier attempt of the
-    /// operation may have taken effect.
+    /// Changes an error that reports that nothing was written into `OUTCOME_UNKNOWN`, because an
+    /// earlier attempt of the operation may have taken effect.
     pub(crate) fn after_unknown_attempt(mut self) -> Self {
         if self.0.effect == Effect::None {
             let last_reason =
@@ -297,7 +297,7 @@ impl Error {
     }
 
     /// Makes an internal transport error retryable, because a broken connection can be reported as
-    /// such an error. Use it only for calls that have no effect.
+    /// such an error. Use it only for calls that change no data.
     pub(crate) fn retryable_if_broken(mut self) -> Self {
         if self.0.reason == reason::TRANSPORT && self.0.kind == ErrorKind::Internal {
             (self.0.kind, self.0.retryable) = (ErrorKind::Unavailable, true);
@@ -347,7 +347,8 @@ impl Error {
         matches!(self.reason(), reason::UNREACHABLE | reason::OUTCOME_UNKNOWN)
     }
 
-    /// Returns whether the same operation may succeed if it is retried later with the same op id.
+    /// Returns whether the same operation may succeed if it is retried later. A write should be
+    /// retried with the same op id (idempotency key).
     pub fn is_retryable(&self) -> bool {
         self.0.retryable
     }
@@ -357,8 +358,8 @@ impl Error {
         self.0.retry_after
     }
 
-    /// Returns the op id of the failed write. Pass it to a retry so that the write is applied at
-    /// most once.
+    /// Returns the op id (idempotency key) of the failed write. Pass it to a retry so that the
+    /// write is applied at most once.
     pub fn op_id(&self) -> Option<OpId> {
         self.0.op_id
     }
@@ -370,7 +371,8 @@ impl Error {
 }
 
 impl From<wire::Error> for Error {
-    /// Converts an error received on the `Operate` stream or in a batch response.
+    /// Converts the protobuf error of one operation, as received on the streaming `Operate` RPC or
+    /// in a batch response.
     fn from(wire: wire::Error) -> Self {
         Self::from_wire(wire)
     }

@@ -10,7 +10,8 @@ use crate::reason;
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     attempts: Attempts,
-    /// The last error other than `UNREACHABLE`.
+    /// The most recent error that was not `UNREACHABLE`, and so came from an attempt that may have
+    /// reached a node.
     last_response: Option<Error>,
 }
 
@@ -31,14 +32,15 @@ impl Failures {
         self.attempts.effect() == wire::Effect::Unknown
     }
 
-    /// Returns whether the operation should be sent again with the same op id. `last` is the last
-    /// recorded error.
+    /// Returns whether the operation should be sent again with the same op id (idempotency key).
+    /// `last` is the error of the latest attempt.
     pub(crate) fn should_resend(&self, last: &Error) -> bool {
         self.attempts
             .should_resend(last.reason(), last.is_retryable())
     }
 
-    /// Returns the error to report when `last` ends the operation.
+    /// Returns the error to report to the caller when the operation gives up. `last` is the error
+    /// of the final attempt.
     ///
     /// A rejection from one node is preferred over `UNREACHABLE` from another, because it is more
     /// informative. If any attempt may have taken effect, the error reports that, even if a later

@@ -36,8 +36,8 @@ pub(crate) enum Handshake {
     /// The node has not joined a cluster yet, so it has a cluster name and a node name but no
     /// cluster id. The status is the error with which it rejected the topology request.
     NotAdmitted(Identity, Status),
-    /// The server rejects every call that would reveal its identity to these credentials, and
-    /// therefore all data access too.
+    /// The server refuses to tell its identity to a client with these credentials. It therefore
+    /// rejects all of that client's data access too.
     Denied,
 }
 

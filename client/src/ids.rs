@@ -1,7 +1,7 @@
-//! Causal contexts, session tokens, watch revisions and op ids, and their text forms.
+//! The tokens that nodes issue (causal contexts, session tokens and watch revisions), the
+//! idempotency keys of writes (op ids), and their text forms.
 //!
-//! Contexts, session tokens and revisions are opaque to the client. Their text form is URL-safe
-//! base64.
+//! The tokens are opaque to the client. Their text form is URL-safe base64.
 
 use std::cell::Cell;
 use std::fmt;
@@ -16,7 +16,8 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use thiserror::Error;
 
-/// The error returned when a string cannot be parsed as a token or an op id.
+/// The error returned when a string cannot be parsed as a causal context, session token, watch
+/// revision or op id (idempotency key).
 #[derive(Clone, PartialEq, Eq, Error)]
 pub enum TokenError {
     /// The token is not URL-safe base64.
@@ -29,7 +30,8 @@ pub enum TokenError {
         .0.chars().count()
     )]
     NotBase64(String),
-    /// The string is not an op id of the form `STAMP-ID`.
+    /// The string is not a valid op id (idempotency key), which is a Unix timestamp in
+    /// milliseconds, a hyphen and 32 hexadecimal digits.
     #[error(
         "invalid op id (idempotency key) {0:?}: expected a Unix timestamp in milliseconds, a hyphen and 32 hexadecimal digits"
     )]
@@ -111,8 +113,8 @@ token! {
 }
 
 impl SessionToken {
-    /// Returns the token that starts a new session. A node responds to it with a real session
-    /// token.
+    /// Returns the placeholder token that the first request of a new session sends. The node
+    /// responds with a real session token.
     pub const fn begin() -> Self {
         Self(Bytes::from_static(&[0]))
     }
@@ -122,17 +124,20 @@ impl SessionToken {
 /// at most once in a zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct OpId {
-    /// A timestamp issued by a node, in milliseconds since the Unix epoch.
+    /// The cluster's time when the op id was created, as reported by a node, in milliseconds since
+    /// the Unix epoch.
     pub stamp_ms: u64,
     /// A unique number. [`OpId::fresh`] combines 80 random bits per thread with a sequence number,
     /// but any unique value works.
     pub id: u128,
 }
 
-/// Number of low bits of an id that hold the sequence number. A process cannot exhaust them.
+/// Number of low bits of a generated `OpId::id` that hold a per-process sequence number. A process
+/// cannot exhaust them.
 const SEQUENCE_BITS: u32 = 48;
 
-/// Returns random bits that stay the same for this thread until the process forks.
+/// Returns the random part of the op ids that this thread generates. It stays the same until the
+/// process forks.
 ///
 /// The function avoids `rand::random`, whose state a fork copies, and avoids locks, which a fork
 /// could copy in the locked state.

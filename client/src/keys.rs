@@ -32,14 +32,14 @@ pub enum Write {
         key: Bytes,
         /// The value to store.
         value: Bytes,
-        /// The condition, write level, TTL and other options of the put.
+        /// The condition, durability level, TTL and other options of the put.
         options: WriteOptions,
     },
     /// Deletes a key.
     Delete {
         /// The key to delete.
         key: Bytes,
-        /// The condition, write level and other options of the delete.
+        /// The condition, durability level and other options of the delete.
         options: WriteOptions,
     },
 }
@@ -98,7 +98,7 @@ impl Client {
         Ok(entry)
     }
 
-    /// Stores a value, with the condition, write level and TTL given in `options`.
+    /// Stores a value, with the condition, durability level and TTL given in `options`.
     pub fn put<K: Into<Bytes>, V: Into<Bytes>>(
         &self,
         key: K,
@@ -109,8 +109,8 @@ impl Client {
         async move { self.write(key, Some(value), &options, None).await }
     }
 
-    /// Deletes a key, with the condition and write level given in `options`. An absent key is not
-    /// an error.
+    /// Deletes a key, with the condition and durability level given in `options`. An absent key is
+    /// not an error.
     pub fn delete<K: Into<Bytes>>(
         &self,
         key: K,

@@ -1,7 +1,8 @@
 //! [`Keyspace`], the high-level interface that most programs use.
 //!
-//! Every method delegates to [`Client`] with default options. `Client` additionally offers write
-//! levels, conditions, op ids, transaction limits, and watches that resume from a revision.
+//! Every method delegates to [`Client`] with default options. `Client` additionally offers
+//! durability levels, conditional writes, explicit idempotency keys, transaction limits, and
+//! watches that resume from a saved position.
 
 use std::time::Duration;
 
@@ -73,13 +74,14 @@ impl Keyspace {
         &self.read
     }
 
-    /// Returns a handle whose reads use the read level and session token in `read`.
+    /// Returns a handle whose reads use the consistency level and session token in `read`.
     #[must_use]
     pub fn reading(self, read: ReadOptions) -> Self {
         Self { read, ..self }
     }
 
-    /// Returns a handle whose reads and writes belong to `session`.
+    /// Returns a handle whose reads and writes belong to `session`, which provides read-your-writes
+    /// and monotonic reads across zones.
     #[must_use]
     pub fn in_session(self, session: &Session) -> Self {
         Self {
@@ -133,7 +135,7 @@ impl Keyspace {
         self.put_with(key, value, &options).await
     }
 
-    /// Stores a value, with the condition, write level, TTL and lease given in `options`.
+    /// Stores a value, with the condition, durability level, TTL and lease given in `options`.
     pub async fn put_with(
         &self,
         key: impl AsRef<[u8]>,

@@ -13,7 +13,8 @@ use crate::error::Error;
 /// A channel that adds the user's credentials, if any, to every call.
 pub(crate) type Channel = InterceptedService<VerifiedChannel, Login>;
 
-/// An interceptor that holds the `authorization` header. The default adds no header.
+/// A gRPC interceptor that adds a user name and password to every call, as an `authorization`
+/// header. The default adds no header.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Login(Option<MetadataValue<Ascii>>);
 

@@ -1,4 +1,5 @@
-//! Maps: keys with fields that different zones can write concurrently.
+//! Map values, which have named fields like a Redis hash. Different zones can write the fields
+//! concurrently.
 
 use std::collections::BTreeMap;
 
@@ -86,11 +87,11 @@ impl<N: AsRef<[u8]>, V: AsRef<[u8]>> FromIterator<(N, V)> for Fields {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FieldsChanged {
-    /// The new value of the counter field if the changes include an add, otherwise the number of
-    /// fields created or deleted.
+    /// The new value of the counter field if the changes include an increment, otherwise the number
+    /// of fields created or deleted.
     ///
-    /// With several adds, it is the value of the field whose name sorts last. The value is the one
-    /// known in the executing zone.
+    /// With several increments, it is the value of the field whose name sorts last. The value is
+    /// the one known in the zone that executed the write.
     pub number: i64,
     /// The acknowledgement of the write.
     pub written: Written,
@@ -100,9 +101,9 @@ impl Client {
     /// Changes fields of a map atomically. An absent key becomes a map, and a key with a plain
     /// value fails with `WRONG_TYPE`.
     ///
-    /// If `options` has a TTL, it replaces the map's TTL; otherwise the map keeps its TTL. With an
-    /// intent other than the default, the data that a put with that intent would replace is deleted
-    /// first.
+    /// If `options` has a TTL, it replaces the map's TTL; otherwise the map keeps its TTL. If
+    /// `options.intent` is not the default, the versions that a put with the same options would
+    /// replace are deleted first.
     ///
     /// This write never fails over to another zone.
     pub fn change_fields<K: AsRef<[u8]>>(

@@ -41,7 +41,8 @@ impl NodeAddress {
     }
 }
 
-/// The transport settings of a client: TLS files, credentials and the pinned cluster.
+/// The connection settings of a client: its TLS files, its credentials, and the identity of the
+/// cluster that its connections must reach.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transport {
     cert_reloader: Option<Arc<CertReloader>>,
@@ -76,13 +77,14 @@ impl Transport {
         self.cluster.get_or_init(|| server);
     }
 
-    /// Returns whether connections use plain text. Only a plain-text connection can be shared
-    /// between node names, because the TLS handshake checks the name.
+    /// Returns whether connections are unencrypted. Only then can channels that expect different
+    /// node names share a connection, because the TLS handshake checks the name.
     pub(crate) const fn is_plain(&self) -> bool {
         self.cert_reloader.is_none()
     }
 
-    /// Returns a channel with a connection of its own, which is opened when first used.
+    /// Returns a gRPC channel to `address` that has its own connection, which is opened on first
+    /// use.
     pub(crate) fn channel(&self, address: &NodeAddress) -> Result<Channel, Error> {
         Ok(self.channel_with_dialer(self.dialer(address)?, address))
     }

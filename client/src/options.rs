@@ -128,14 +128,16 @@ pub enum Intent {
     /// written in the same zone.
     #[default]
     Blind,
-    /// Replaces exactly the versions that the context covers. Any other versions remain as
-    /// siblings.
+    /// Replaces exactly the versions that an earlier read returned, as identified by that read's
+    /// causal context. Any other versions remain as siblings.
     Context(Context),
-    /// Replaces all versions of the key that the zone has.
+    /// Replaces all versions of the key that the zone accepting the write has, including siblings
+    /// that no client has read.
     Overwrite,
     /// Writes only if the key is absent.
     IfAbsent,
-    /// Writes only if the context covers all current versions of the key, and replaces them.
+    /// Writes only if the key has no version beyond those that an earlier read returned, as
+    /// identified by that read's causal context, and replaces them.
     IfContext(Context),
     /// Writes only if the key has exactly one version and that version has this value
     /// (compare-and-swap).
@@ -168,7 +170,8 @@ impl Intent {
         }
     }
 
-    /// Returns the size of the context or expected value, in bytes.
+    /// Returns the size in bytes of the causal context or expected value that this write condition
+    /// carries, or 0 if it has neither.
     pub(crate) fn size_bytes(&self) -> usize {
         match self {
             Self::Blind | Self::Overwrite | Self::IfAbsent => 0,
@@ -183,11 +186,11 @@ impl Intent {
 pub struct ReadOptions {
     /// The consistency level of the read.
     pub level: ReadLevel,
-    /// The session token that the read must respect. The token in the result covers both this token
-    /// and the read.
+    /// The token of the session that the read belongs to, which records the writes that the read
+    /// must reflect. The result has a new token that also records this read.
     pub session: SessionToken,
-    /// The behavior when the replica is behind the session. It applies only to
-    /// [`ReadLevel::Session`].
+    /// What to do if the replica has not yet received all writes that the session has seen. It
+    /// applies only to [`ReadLevel::Session`].
     pub on_behind: OnBehind,
 }
 
@@ -220,7 +223,8 @@ pub struct WriteOptions {
     pub intent: Intent,
     /// The number of zones in which the write must be durable before it is acknowledged.
     pub level: WriteLevel,
-    /// The op id of an earlier write to retry. If `None`, the client generates one.
+    /// The idempotency key of the write. Set it to that of an earlier write to retry that write. If
+    /// `None`, the client generates one.
     pub op_id: Option<OpId>,
     /// The time after which the written data expires. Deletes ignore it.
     pub ttl: Option<Duration>,
@@ -228,12 +232,14 @@ pub struct WriteOptions {
     ///
     /// It applies only to puts, and the lease must have been acquired in the same zone.
     pub lease: Option<LeaseRef>,
-    /// The session token to extend. The token in the result covers both this token and the write.
+    /// The token of the session that the write belongs to. The result has a new token that also
+    /// records this write.
     pub session: SessionToken,
 }
 
 impl WriteOptions {
-    /// Returns options for a write that replaces exactly the versions that `context` covers.
+    /// Returns options for a write that replaces exactly the versions that were returned by the
+    /// read from which `context` came.
     pub fn replacing(context: Context) -> Self {
         Self {
             intent: Intent::Context(context),

@@ -18,7 +18,7 @@ reasons! {
     ANSWER_TOO_LARGE,
     /// A node sent a response that violates the protocol.
     BAD_ANSWER,
-    /// The op id is malformed, or its timestamp is too far in the future.
+    /// The write's op id (idempotency key) is malformed, or its timestamp is too far in the future.
     BAD_OP_ID,
     /// The page token belongs to a different scan.
     BAD_PAGE_TOKEN,
@@ -33,8 +33,8 @@ reasons! {
     BATCH_TOO_LARGE,
     /// The call requires a client certificate, and none was presented.
     CERTIFICATE_REQUIRED,
-    /// The zone no longer retains all changes after the revision from which the watch was to
-    /// resume.
+    /// A watch cannot resume from the requested position, because the zone no longer retains all
+    /// changes since then.
     COMPACTED,
     /// The transaction conflicted with another transaction, or data that it read has changed.
     CONFLICT,
@@ -50,8 +50,8 @@ reasons! {
     DRAINING,
     /// The node was started without fault injection.
     FAULTS_DISABLED,
-    /// The node does not support the [`Intent`](crate::Intent) of the write, because it is older
-    /// than the client.
+    /// The node does not support the write's condition or overwrite mode (its
+    /// [`Intent`](crate::Intent)), because the node is older than the client.
     INTENT_UNSUPPORTED,
     /// An internal error occurred in the node.
     INTERNAL,
@@ -59,7 +59,7 @@ reasons! {
     INVALID_ARGUMENT,
     /// A keyspace with this name already exists.
     KEYSPACE_EXISTS,
-    /// The keyspace is briefly unavailable during a mode change.
+    /// The keyspace is briefly unavailable while its replication mode is being changed.
     KEYSPACE_MOVING,
     /// The keyspace does not exist.
     KEYSPACE_NOT_FOUND,
@@ -69,7 +69,8 @@ reasons! {
     KEY_NOT_FOUND,
     /// The key exceeds the maximum key size.
     KEY_TOO_LARGE,
-    /// Another client holds the lease, or may still hold it after the zone lost its disks.
+    /// Another client holds the lease, or may still hold it because the zone lost its record of
+    /// lease holders together with its disks.
     LEASE_HELD,
     /// The lease has expired or was released.
     LEASE_LOST,
@@ -77,8 +78,8 @@ reasons! {
     LEASE_NOT_FOUND,
     /// The write was applied, but did not reach the requested number of zones before the deadline.
     LEVEL_NOT_REACHED,
-    /// The keyspace's mode or this type of request does not support the requested read or write
-    /// level.
+    /// The keyspace's replication mode or this type of request does not support the requested read
+    /// consistency level or write durability level.
     LEVEL_UNSUPPORTED,
     /// The user name or password is wrong.
     LOGIN_FAILED,
@@ -101,11 +102,12 @@ reasons! {
     NO_QUORUM,
     /// The node cannot serve a watch because it has no complete replica of one of the shards.
     NO_REPLICA,
-    /// The op id was already used for a different key.
+    /// The write's op id (idempotency key) was already used for a write to a different key.
     OP_ID_REUSED,
-    /// The add would overflow the counter, which is a signed 64-bit integer.
+    /// The increment would overflow the counter, which is a signed 64-bit integer.
     OUT_OF_RANGE,
-    /// The operation may or may not have taken effect. Retry it with the same op id to find out.
+    /// The operation may or may not have taken effect. Retry it with the same op id (idempotency
+    /// key) to find out.
     OUTCOME_UNKNOWN,
     /// A queue on the node is full, or the node has reached its connection limit.
     OVERLOADED,
@@ -120,9 +122,11 @@ reasons! {
     /// Replication lag exceeds the keyspace's `--max-lag`, or parallel reads have reached the
     /// node's bandwidth limit.
     RATE_LIMITED,
-    /// The session has seen writes that were permanently lost with a zone.
+    /// The client's session has read or made writes that were permanently lost when a zone was
+    /// destroyed.
     SESSION_LOST,
-    /// The replica is behind the session, or is staler than the bound of the read allows.
+    /// The replica has not yet received all writes that the client's session has seen, or it
+    /// exceeds the read's staleness bound.
     STALE,
     /// The node requires TLS for this request.
     TLS_REQUIRED,
@@ -152,15 +156,15 @@ reasons! {
     /// The snapshot of a [`View`](crate::View) or a parallel read is no longer available. Data
     /// already read from it remains valid.
     VIEW_LOST,
-    /// The node does not support the data selection of a backup request, because it is older than
-    /// the backup tool.
+    /// The node does not support the kind of data that a backup request asks for (its `want`
+    /// field), because the node is older than the backup tool.
     WANT_UNSUPPORTED,
     /// The node closed the watch because the client consumed events too slowly.
     WATCH_TOO_SLOW,
     /// A counter operation was used on a map, or a map operation on a plain value.
     WRONG_TYPE,
-    /// Fewer zones are reachable than the read level, the write level or the keyspace's `--ack all`
-    /// setting requires.
+    /// Too few zones are reachable for the request's consistency or durability level, or for a
+    /// keyspace that requires all zones to acknowledge writes (`--ack all`).
     ZONES_SHORT,
     /// The zone does not exist.
     ZONE_NOT_FOUND,

@@ -30,7 +30,8 @@ impl From<wire::ServedBy> for ServedBy {
 /// Identifies the snapshot from which a mirror of a `snapshot` keyspace served a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MirrorStamp {
-    /// The number that the mirror's zone assigned to the snapshot.
+    /// The generation number of the snapshot. A mirror zone gives each snapshot that it copies from
+    /// the home zone a new number.
     pub generation: u64,
     /// The time of the snapshot by the home zone's clock, in milliseconds since the Unix epoch.
     pub cut_time_ms: u64,
@@ -77,8 +78,8 @@ pub struct Sibling {
     /// The unique id (dot) of the write that created this version, such as
     /// `us-east.94b1b405216a:2`.
     pub dot: String,
-    /// The ids of all writes that are merged into this version, or an empty list if there is only
-    /// one.
+    /// The unique ids (dots) of all writes that are merged into this version, or an empty list if
+    /// there is only one.
     ///
     /// Writes are merged when a retried write was applied in two zones, or when concurrent writes
     /// stored the same value.
@@ -89,7 +90,7 @@ pub struct Sibling {
     pub written_at_ms: u64,
     /// The time since the version was written.
     pub age: Duration,
-    /// The op id of the write that created this version.
+    /// The op id (idempotency key) of the write that created this version.
     pub op_id: Option<OpId>,
     /// The zones that have this version. It is set only for reads at [`ReadLevel::Zones`].
     pub held_by: Vec<String>,
@@ -111,7 +112,8 @@ impl From<wire::Sibling> for Sibling {
     }
 }
 
-/// All versions of one key, and the causal context that covers them.
+/// All versions of one key, with the causal context that a write can pass to replace exactly these
+/// versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versions {
     /// The key that was read.
@@ -136,8 +138,8 @@ pub struct Versions {
     pub zones: Vec<String>,
     /// The snapshot that the read was served from, if a mirror of a `snapshot` keyspace served it.
     pub mirror: Option<Box<MirrorStamp>>,
-    /// The snapshot used by each mirror among `zones`. It is set only for reads at
-    /// [`ReadLevel::Zones`].
+    /// For each responding zone that is a mirror of a `snapshot` keyspace, the snapshot that it
+    /// read from. It is set only for reads at [`ReadLevel::Zones`].
     pub mirrors: Vec<ZoneMirrored>,
     /// The session token to send with the next request of the session.
     pub session: SessionToken,
@@ -190,17 +192,17 @@ pub struct Receipt {
     /// The replication mode of the keyspace at the time of the write: `async`, `sync` or
     /// `snapshot`.
     pub mode: String,
-    /// The write level that was reached.
+    /// The durability level that the write reached.
     pub level: WriteLevel,
     /// The zones in which the write is durable.
     pub zones: Vec<String>,
-    /// Whether a keyspace with `--ack all` accepted the write with only a majority, because zones
-    /// were unavailable.
+    /// Whether only a majority of zones acknowledged the write, although the keyspace normally
+    /// requires all of them (`--ack all`), because some zones were unavailable.
     pub degraded: bool,
     /// The version of the keyspace's settings at the time of the write. Each `kv keyspace alter`
     /// increases it.
     pub epoch: u64,
-    /// The op id of the write.
+    /// The op id (idempotency key) of the write.
     pub op_id: Option<OpId>,
 }
 
@@ -225,8 +227,8 @@ pub struct Written {
     pub key: Bytes,
     /// The acknowledgement of the write.
     pub receipt: Receipt,
-    /// A causal context that covers the new version and the versions it replaced. Pass it to a
-    /// later write to replace this one.
+    /// A causal context that identifies the new version and the versions that it replaced. Pass it
+    /// to a later write to replace the new version.
     pub context: Context,
     /// The session token to send with the next request of the session.
     pub session: SessionToken,

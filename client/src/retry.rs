@@ -9,8 +9,8 @@ use std::time::Duration;
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum number of attempts for an administrative call, and for a watch whose errors may be
-/// permanent.
+/// Maximum number of attempts for an administrative call, and for reconnecting a watch after errors
+/// that may be permanent.
 pub(crate) const ATTEMPTS_MAX: u32 = 24;
 
 /// Minimum timeout of one attempt, unless less time is left before the deadline.
@@ -54,8 +54,8 @@ pub(crate) struct RetryBudget {
 }
 
 impl RetryBudget {
-    /// Capacity of the bucket. It allows all operations in flight to be retried a few times, as
-    /// during a leader change.
+    /// The number of retries that a full budget allows. It lets all operations in flight be retried
+    /// a few times, as during a leader change.
     pub(crate) const CAPACITY: i64 = 8_192;
 
     pub(crate) const fn new() -> Self {
@@ -70,7 +70,8 @@ impl RetryBudget {
         }
     }
 
-    /// Takes a token, and returns false if none is left.
+    /// Deducts one retry from the budget. Returns false if the budget is exhausted, in which case
+    /// the caller must not retry.
     pub(crate) fn try_retry(&self) -> bool {
         let before = self.token_fifths.fetch_sub(5, Ordering::Relaxed);
         if before < 5 {

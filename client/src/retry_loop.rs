@@ -39,13 +39,15 @@ pub(crate) struct RetryLoop<'a> {
     scope: RoutingScope,
     timeout: Duration,
     deadline: Instant,
-    /// Addresses that have failed in the current round over the eligible nodes.
+    /// The addresses of the nodes at which this operation has failed. The list is cleared when no
+    /// untried healthy node remains, so that all are tried again.
     tried: Vec<String>,
     /// The round-robin offset that selects a node when the leader is unknown.
     rotation: usize,
     attempts: u32,
     failures: Failures,
-    /// The `CORRUPTION` error that made this read move to another zone.
+    /// The `CORRUPTION` error from the client's zone, if the read is being retried in another zone
+    /// because of it. It is reported if the retry fails too.
     corruption_error: Option<Error>,
 }
 
@@ -178,8 +180,8 @@ impl<'a> RetryLoop<'a> {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Assigns an op id to a write that has none, with a timestamp from the first node that is
-    /// reached.
+    /// Assigns an op id (idempotency key) to a write that has none. The id contains a timestamp,
+    /// which is obtained from `node`.
     async fn ensure_op_id(&mut self, node: &RouteNode, until: Instant) -> Result<(), Error> {
         if let Some(op_id) = op_id_mut(&mut self.operation)
             && op_id.is_none()
@@ -212,8 +214,8 @@ impl<'a> RetryLoop<'a> {
         routes.record_leader(self.keyspace, shard, &node.node);
     }
 
-    /// Redirects a session read to the zone named in a `STALE` error, if the read allows redirects.
-    /// Returns whether the read was redirected.
+    /// Redirects a read at the session consistency level to the more up-to-date zone that a `STALE`
+    /// error names, if the read allows redirects. Returns whether the read was redirected.
     fn try_redirect(&mut self, error: &Error) -> bool {
         let allows_redirect =
             on_behind_policy(&self.operation) == Some(wire::OnBehind::Redirect.into());
@@ -253,8 +255,9 @@ impl<'a> RetryLoop<'a> {
 
     /// Returns the delay before the next attempt, or `None` if the operation must not be retried.
     ///
-    /// There is no fixed limit on the number of attempts, because a mode change or a leader
-    /// election ends after some time.
+    /// There is no fixed limit on the number of attempts, because temporary conditions such as a
+    /// leader election or a change of replication mode end after some time, not after some number
+    /// of attempts.
     fn retry_delay(&self, error: &Error) -> Option<Duration> {
         if is_final(&self.operation, error) {
             return None;
@@ -282,14 +285,15 @@ impl<'a> RetryLoop<'a> {
         (wait < self.time_left()).then_some(wait)
     }
 
-    /// Returns whether an eligible node remains that has not failed recently.
+    /// Returns whether the operation can be sent to some node that has not failed recently.
     fn has_healthy_node(&self) -> bool {
         let routes = self.inner.routes();
         let order = routes.candidates(self.keyspace, None, &self.scope, 0);
         order.iter().any(|node| !node.link.is_suspect())
     }
 
-    /// Returns the error that ends the operation.
+    /// Returns the error to report to the caller after the last attempt has failed with `error`.
+    /// For a write, it includes the op id (idempotency key).
     fn finish(mut self, error: Error) -> Error {
         let op_id = op_id_mut(&mut self.operation)
             .and_then(|op_id| op_id.as_ref())
@@ -323,8 +327,8 @@ fn check_size(operation: &Operation) -> Result<(), Error> {
     Err(Error::new(ErrorKind::InvalidArgument, reason, message))
 }
 
-/// Returns the [`wire::OnBehind`] value of a read at the session level, or `None` for any other
-/// operation.
+/// Returns what a read at the session consistency level does if the replica lags behind the session
+/// (a [`wire::OnBehind`] value), or `None` for any other operation.
 fn on_behind_policy(operation: &Operation) -> Option<i32> {
     let level = match operation {
         Operation::Get(get) => get.level.as_ref(),
@@ -341,8 +345,9 @@ fn on_behind_policy(operation: &Operation) -> Option<i32> {
     session.map(|level| level.on_behind)
 }
 
-/// Returns whether a transient error must be returned without a retry, because the node has already
-/// waited or the caller chose not to wait.
+/// Returns whether an otherwise retryable error must be returned to the caller at once. That is the
+/// case if the node has already waited for the condition to clear, or if the read's options say not
+/// to wait for a stale replica.
 fn is_final(operation: &Operation, error: &Error) -> bool {
     match error.reason() {
         reason::RATE_LIMITED | reason::ZONES_SHORT => true,
@@ -379,8 +384,8 @@ fn is_read(operation: &Operation) -> bool {
     }
 }
 
-/// Returns the key or shard by which an operation is routed. Scans and reads from a view can go to
-/// any node.
+/// Returns the key or shard by which an operation is routed, or `None` for scans and reads from a
+/// snapshot (`View`), which can go to any node.
 fn target_shard(operation: &Operation) -> Option<ShardRef<'_>> {
     match operation {
         Operation::Get(get) => get.view.is_empty().then_some(ShardRef::Key(&get.key)),
@@ -395,7 +400,7 @@ fn target_shard(operation: &Operation) -> Option<ShardRef<'_>> {
     }
 }
 
-/// Returns the op id field of a write, or `None` for a read.
+/// Returns the field that holds a write's op id (idempotency key), or `None` for a read.
 fn op_id_mut(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
     match operation {
         Operation::Put(put) => Some(&mut put.op_id),

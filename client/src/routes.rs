@@ -19,7 +19,7 @@ use crate::reason;
 /// Marks a shard whose leader is unknown.
 const UNKNOWN_LEADER: usize = usize::MAX;
 
-/// A node listed in the topology, with the link to it.
+/// A node in the routing table, with the client's connection to it.
 pub(crate) struct RouteNode {
     pub(crate) name: String,
     pub(crate) zone: String,
@@ -59,8 +59,8 @@ pub(crate) enum RoutingScope {
 }
 
 impl Routes {
-    /// Builds the routing table, and fails if `requested_zone` does not exist. `link_to` must
-    /// return the same link for the same address.
+    /// Builds the routing table, and fails if `requested_zone` does not exist. `link_to` supplies
+    /// the connection to each node, and must return the same one for the same address.
     pub(crate) fn new(
         topology: &TopologyResponse,
         requested_zone: Option<&str>,
@@ -127,7 +127,8 @@ impl Routes {
         Some(shard_of(key, routes.shards))
     }
 
-    /// Returns whether the keyspace's shards span zones.
+    /// Returns whether each of the keyspace's shards is one Raft group across zones, as in a `sync`
+    /// keyspace.
     pub(crate) fn spans_zones(&self, keyspace: &str) -> bool {
         let routes = self.keyspaces.get(keyspace);
         routes.is_some_and(|routes| routes.spans_zones)
@@ -180,10 +181,12 @@ impl Routes {
         healthy.or(candidates.first()).copied()
     }
 
-    /// Returns all eligible nodes in order of preference.
+    /// Returns all nodes in the zones that `scope` allows, in the order in which a request should
+    /// try them.
     ///
-    /// The leader comes first, then the other nodes of the client's zone. With
-    /// [`RoutingScope::AnyZone`], the nodes of other zones follow, except witnesses.
+    /// The shard's presumed leader comes first, then the other nodes of the client's zone. With
+    /// [`RoutingScope::AnyZone`], the nodes of other zones follow, except those of witness zones,
+    /// which store no keys.
     pub(crate) fn candidates(
         &self,
         keyspace: &str,
@@ -219,7 +222,8 @@ impl Routes {
     }
 }
 
-/// Returns whether a zone is a witness, which only votes on the catalog and stores no keys.
+/// Returns whether a zone is a witness, which stores no keys and only votes in the Raft group for
+/// the cluster's metadata.
 pub(crate) fn is_witness(topology: &TopologyResponse, zone: &str) -> bool {
     topology
         .zones
@@ -227,8 +231,9 @@ pub(crate) fn is_witness(topology: &TopologyResponse, zone: &str) -> bool {
         .any(|known| known.witness && known.name == zone)
 }
 
-/// Returns the responding node's zone or, if that is a witness, the first zone that has nodes and
-/// stores keys.
+/// Returns the zone to use for a client that has not configured one: the zone of the node that sent
+/// `topology`. If that is a witness zone, which stores no keys, returns the first zone that has
+/// nodes and stores keys.
 fn default_zone(topology: &TopologyResponse) -> &str {
     if !is_witness(topology, &topology.zone) {
         return &topology.zone;
@@ -262,8 +267,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns a topology from node b1, with nodes a1 and a2 in zone a and b1 and b2 in zone b.
-    /// Nodes a2 and b2 lead shard 0.
+    /// Returns a test topology as reported by node b1. Zone a has nodes a1 and a2, and zone b has
+    /// b1 and b2. Nodes a2 and b2 each lead shard 0 in their zone.
     fn topology() -> TopologyResponse {
         let node = |id, name: &str| Node {
             id,

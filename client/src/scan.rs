@@ -22,7 +22,8 @@ pub struct Scan {
     /// The session token returned with the last page.
     session: SessionToken,
     zone: Option<String>,
-    /// The token of the view to read from, or empty for a scan of current data.
+    /// The token that identifies the snapshot (`View`) to read from, or empty for a scan of current
+    /// data.
     view: Bytes,
     done: bool,
 }
@@ -56,7 +57,7 @@ impl Scan {
         }
     }
 
-    /// Creates a scan that reads from an open view.
+    /// Creates a scan that reads from the open snapshot (`View`) identified by the token `view`.
     pub(crate) fn from_view(client: Client, query: ScanQuery, view: Bytes) -> Self {
         Self {
             view,
@@ -64,9 +65,11 @@ impl Scan {
         }
     }
 
-    /// Returns the session token of the last page, which is empty unless the query had a token.
+    /// Returns the session token that came with the last page. It is empty unless the query had a
+    /// session token.
     ///
-    /// The token covers all writes that the serving nodes had received.
+    /// The token records all writes that the serving nodes had received, so a later read that
+    /// passes it is at least as recent.
     pub const fn session(&self) -> &SessionToken {
         &self.session
     }

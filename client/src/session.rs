@@ -1,11 +1,13 @@
-//! A session that concurrent tasks can share.
+//! A read-your-writes session that concurrent tasks can share.
 //!
-//! Session tokens are opaque, so the client cannot merge them. The token in a response covers the
-//! token in its request, but the tokens of concurrent responses do not cover each other. The
-//! session therefore keeps all of them and sends them as one bundle with the next request. The node
-//! merges them, and the session drops the tokens that the response covers.
+//! A session token records the writes that the session has made or read. Tokens are opaque, so the
+//! client cannot merge them. The token in a response supersedes the token in its request, but the
+//! tokens of concurrent responses do not supersede each other. The session therefore keeps all of
+//! them and sends them as one bundle with the next request. The node merges them, and the session
+//! drops the tokens that the response supersedes.
 //!
-//! Invariant: the stored tokens cover every token that any response of the session has returned.
+//! Invariant: the stored tokens together record everything that any token returned to the session
+//! has recorded.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,7 +15,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 
 use crate::ids::SessionToken;
 
-/// First byte of a bundle of tokens. A single token never starts with this byte.
+/// The first byte of an encoded bundle of several session tokens. A single token never starts with
+/// this byte.
 const BUNDLE_MARKER: u8 = 255;
 
 /// Provides read-your-writes and monotonic reads across zones and processes.
@@ -26,7 +29,8 @@ pub struct Session(Arc<Mutex<Kept>>);
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// The tokens in order of arrival, each with its sequence number.
+    /// The session tokens that no later response has superseded, in order of arrival, each with a
+    /// locally assigned sequence number.
     tokens: Vec<(u64, Bytes)>,
     next: u64,
 }
@@ -35,12 +39,14 @@ struct Kept {
 #[derive(Clone, Debug)]
 pub(crate) struct RequestTokens {
     pub(crate) token: SessionToken,
-    /// The response to the request covers all stored tokens with a sequence number below this one.
+    /// The stored session tokens with a sequence number below this one were sent with the request.
+    /// They can be dropped when the response brings a newer token.
     covers_below: u64,
 }
 
 impl RequestTokens {
-    /// Wraps a token that does not belong to a `Session`.
+    /// Wraps a session token that the caller passed in a request's options, instead of one that a
+    /// `Session` manages.
     pub(crate) const fn from_token(token: SessionToken) -> Self {
         Self {
             token,
@@ -107,7 +113,8 @@ impl Session {
     }
 }
 
-/// Encodes a bundle: the marker byte, then each token with a 4-byte length prefix.
+/// Encodes several session tokens as one: `BUNDLE_MARKER`, then each token with a 4-byte length
+/// prefix.
 fn encode_bundle(tokens: &[(u64, Bytes)]) -> Bytes {
     let mut bundle = BytesMut::new();
     bundle.put_u8(BUNDLE_MARKER);

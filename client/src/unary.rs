@@ -14,7 +14,8 @@ use crate::login::Channel;
 use crate::retry::{attempt_timeout, backoff, delay_after_rejection};
 use crate::routes::RoutingScope;
 
-/// The node, channel and timeout of one attempt, passed to the closure that makes the call.
+/// The node, channel and timeout for one attempt of a unary gRPC call, passed to the closure that
+/// makes the call.
 pub(crate) struct Attempt {
     pub(crate) node: String,
     pub(crate) channel: Channel,
@@ -37,7 +38,8 @@ pub(crate) struct NodeChoice<'a> {
     pub(crate) rotation: usize,
 }
 
-/// Makes one attempt at one node.
+/// Makes a unary gRPC call once, without retries, to the node of the client's zone that `choice`
+/// selects.
 pub(crate) async fn call_once<T, F>(
     inner: &Arc<Inner>,
     choice: NodeChoice<'_>,
@@ -66,8 +68,8 @@ where
     response.map(Response::into_inner)
 }
 
-/// Retries until the call succeeds, fails with a final error, or reaches the deadline. The node
-/// called `name` is tried first.
+/// Retries a unary gRPC call at the nodes of the client's zone until it succeeds, fails with an
+/// error that must not be retried, or reaches the deadline. The node called `name` is tried first.
 pub(crate) async fn call_with_retries<T, F>(
     inner: &Arc<Inner>,
     mut name: &str,

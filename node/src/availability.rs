@@ -1,7 +1,8 @@
-//! Finds unavailable shards from the placement in the catalog and the set of nodes that are down.
+//! Finds unavailable shards from the placement of their replicas and the set of nodes that are
+//! down.
 //!
-//! A replica reports the state of its own group, but a shard whose replicas are all down has no
-//! replica left to report it, and a follower does not know which zones its leader reaches. This
+//! A replica reports the state of its own Raft group, but a shard whose replicas are all down has
+//! no replica left to report it, and a follower does not know which zones its leader reaches. This
 //! module covers those cases for the shards that the node's clients use.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,14 +17,15 @@ use meridian_core::ids::{GroupId, NodeId, ReplicaId, ShardId};
 /// A shard that rejects requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnavailableShard {
-    /// The shard's group. For a mirror, `zone` is the mirror's zone.
+    /// The id of the shard's Raft group. If a mirror is unavailable, the `zone` in the id is the
+    /// mirror's zone.
     pub(crate) group: GroupId,
     pub(crate) rejected: RejectReasons,
     /// Whether only this zone's mirror of the shard is unavailable.
     pub(crate) is_mirror: bool,
 }
 
-/// The state of the other nodes as one node observes it.
+/// One node's knowledge of which other nodes are down.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Liveness {
     /// The zone of the observing node.
@@ -55,7 +57,8 @@ impl Liveness {
     }
 }
 
-/// The inputs of one availability check.
+/// The inputs for checking which shards are available to one node's clients: the replica placement,
+/// the nodes that are down, and the status of the local replicas.
 struct Placement<'a> {
     catalog: &'a Catalog,
     zone: ZoneId,
@@ -114,8 +117,8 @@ impl Placement<'_> {
         2 * live > group.voters.len()
     }
 
-    /// Checks that writes can reach enough zones. With `--ack all`, they need a live replica in
-    /// every zone of the keyspace.
+    /// Returns why a shard rejects writes for lack of zones, if it does. In a keyspace with
+    /// `--ack all`, writes need a live replica in every zone of the keyspace.
     fn check_zones(&self, keyspace: &Keyspace, group: &GroupRecord) -> RejectReasons {
         let policy = &keyspace.policy;
         if policy.ack != Ack::All || policy.on_zone_loss != OnZoneLoss::Refuse {
@@ -190,8 +193,8 @@ pub(crate) mod tests {
         }
     }
 
-    /// Builds a catalog in which nodes 11 to 13 are in zone 1, nodes 21 to 23 in zone 2, and so on.
-    /// The keyspace has one group per list of voters.
+    /// Builds cluster metadata in which nodes 11 to 13 are in zone 1, nodes 21 to 23 in zone 2, and
+    /// so on. Its only keyspace has one shard for each list of node ids in `voters`.
     fn catalog(policy: Policy, zone: ZoneId, voters: &[&[u64]]) -> Catalog {
         let group = |(shard, nodes): (u16, &&[u64])| GroupRecord {
             id: group_id(zone, shard),

@@ -1,8 +1,8 @@
 //! Wakes watchers when their shards change.
 //!
-//! After each turn is written, the core thread reports the groups that changed. The woken watchers
-//! then read the changes from the store. Without any watchers, a turn costs one memory fence and
-//! one atomic load.
+//! After each turn (event loop iteration) is written to the store, the core thread reports the
+//! shards that changed. The woken watchers then read the changes from the store. Without any
+//! watchers, a turn costs one memory fence and one atomic load.
 //!
 //! Invariant: a watcher that registers before it reads the store misses no change. Either the read
 //! returns the change, or the watcher is woken.
@@ -14,7 +14,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use tokio::sync::Notify;
 
-/// The registry of watchers, through which core threads signal changed shards.
+/// The registry of this node's watchers. The threads that apply writes use it to wake the watchers
+/// of the changed shards.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeNotifier {
     count: AtomicUsize,
@@ -64,7 +65,8 @@ impl ChangeNotifier {
         })
     }
 
-    /// Wakes the watchers of `groups`. The changes must already be in the store.
+    /// Wakes the watchers of the shards whose Raft groups are listed in `groups`. The changes must
+    /// already be in the store.
     pub(crate) fn notify_changed(&self, groups: &[GroupId]) {
         // Orders the store's last write before the load of `count`. Without the fence, `count`
         // could be read before the change is visible to a new watcher.

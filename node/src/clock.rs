@@ -1,5 +1,5 @@
 //! The clocks of this node: the monotonic clock, the wall clock that the nodes agree on (the
-//! cluster clock), and the clock that timestamps new op ids.
+//! cluster clock), and the clock that timestamps new op ids (the idempotency keys of writes).
 //!
 //! The logic is in `meridian_core::time::cluster_clock` and `op_id_clock`. This module supplies it
 //! with readings of the system clocks, and publishes the results so that many threads can read them
@@ -17,31 +17,38 @@ use meridian_core::time::op_id_clock::OpIdClock;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
-/// A thread-safe source of monotonic time, cluster time and op id timestamps.
+/// A thread-safe source of monotonic time, of the wall-clock time that the nodes agree on, and of
+/// timestamps for op ids (the idempotency keys of writes).
 #[derive(Debug)]
 pub(crate) struct Clock {
     start: Instant,
     cluster: Mutex<ClusterClock>,
-    /// The offset from the monotonic clock to the cluster clock.
+    /// The offset from the monotonic clock to the cluster clock (the wall clock that the nodes
+    /// agree on).
     offset_ms: AtomicI64,
     is_certain: watch::Sender<bool>,
-    /// The offset from the monotonic clock to the largest op id timestamp observed.
+    /// The offset from the monotonic clock to the largest timestamp observed in an op id (a write's
+    /// idempotency key). New op ids continue from that timestamp.
     op_id_offset_ms: AtomicU64,
-    /// Signals that the timestamps for new op ids have jumped.
+    /// Signals that the clock that timestamps new op ids (idempotency keys) has jumped, so that
+    /// clients can be sent the new time.
     jumped: watch::Sender<()>,
 }
 
-/// The current times against which a request is validated.
+/// The two clock readings that are needed to process a client request: one to compute expiry times,
+/// and one to create and validate op ids (idempotency keys).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RequestTimes {
-    /// The cluster clock, in milliseconds since the Unix epoch.
+    /// The wall-clock time that the nodes agree on, in milliseconds since the Unix epoch.
     pub(crate) wall_ms: u64,
-    /// The timestamp for an op id that is created now.
+    /// The timestamp for an op id (a write's idempotency key) that is created now. It can be ahead
+    /// of `wall_ms`.
     pub(crate) stamp_ms: u64,
 }
 
-/// Uses the wall clock for both times, as is the case when no op id has had a timestamp ahead of
-/// the wall clock.
+/// Uses one wall-clock reading as both the current time and the timestamp for new op ids
+/// (idempotency keys). The two are equal as long as no op id has had a timestamp ahead of the wall
+/// clock.
 impl From<u64> for RequestTimes {
     fn from(wall_ms: u64) -> Self {
         Self {
@@ -51,17 +58,19 @@ impl From<u64> for RequestTimes {
     }
 }
 
-/// The clock state that nodes send to each other.
+/// The clock readings that nodes send to each other in order to agree on the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerClockReport {
     pub(crate) cluster: ClockReport,
-    /// The largest op id timestamp that the sender has observed, plus the time elapsed since.
+    /// The largest timestamp that the sender has observed in an op id (a write's idempotency key),
+    /// plus the time elapsed since.
     pub(crate) stamp_ms: u64,
 }
 
 impl Clock {
-    /// Starts the monotonic clock at zero, for a cluster with `nodes` nodes. The cluster clock
-    /// follows the system clock until reports from peers arrive.
+    /// Creates the clock of `node` in a cluster of `nodes` nodes. Its monotonic time starts at
+    /// zero, and its wall-clock time follows the system clock until clock reports from peers
+    /// arrive.
     pub(crate) fn start(node: NodeId, nodes: usize) -> Self {
         let clock = Self {
             start: Instant::now(),
@@ -81,7 +90,7 @@ impl Clock {
         cluster.set_nodes(nodes);
     }
 
-    /// Returns the current monotonic time and cluster time.
+    /// Returns the current monotonic time, and the wall-clock time that the nodes agree on.
     pub(crate) fn now(&self) -> Now {
         let mono_ns = self.mono_ns();
         Now {
@@ -90,7 +99,7 @@ impl Clock {
         }
     }
 
-    /// Returns the cluster time in microseconds since the Unix epoch.
+    /// Returns the wall-clock time that the nodes agree on, in microseconds since the Unix epoch.
     pub(crate) fn wall_us(&self) -> u64 {
         let now = self.now();
         now.wall_ms * 1000 + now.mono_ns / 1000 % 1000
@@ -121,7 +130,7 @@ impl Clock {
         }
     }
 
-    /// Returns the timestamp for an op id that is created now.
+    /// Returns the timestamp for an op id (a write's idempotency key) that is created now.
     pub(crate) fn stamp_ms(&self) -> u64 {
         self.times().stamp_ms
     }
@@ -132,8 +141,8 @@ impl Clock {
         }
     }
 
-    /// Records an op id timestamp that this node applied or another node observed, so that new
-    /// timestamps are larger.
+    /// Records the timestamp of an op id (a write's idempotency key) that this node applied or
+    /// another node observed, so that new op ids get larger timestamps.
     pub(crate) fn observe_stamp(&self, stamp_ms: u64) {
         let (now, before) = (self.now(), self.op_id_clock());
         let Some(after) = before.advanced_to(now, stamp_ms) else {
@@ -146,8 +155,8 @@ impl Clock {
         }
     }
 
-    /// Subscribes to jumps of the op id timestamp. Streams that have sent a timestamp to a client
-    /// use this to send an update.
+    /// Subscribes to jumps of the clock that timestamps op ids (idempotency keys). A request stream
+    /// that has told its client the time of that clock uses this to send an update.
     pub(crate) fn watch_jumps(&self) -> watch::Receiver<()> {
         self.jumped.subscribe()
     }
@@ -171,8 +180,9 @@ impl Clock {
         }
     }
 
-    /// Recomputes the cluster clock. This runs several times per second, and when the first report
-    /// of a node arrives.
+    /// Recomputes the wall-clock time that the nodes agree on, from the system clock and the peers'
+    /// clock reports. This runs several times per second, and when the first report of a node
+    /// arrives.
     pub(crate) fn recompute(&self) {
         let before = self.stamp_ms();
         let mut cluster = self.lock_cluster();
@@ -194,13 +204,13 @@ impl Clock {
     }
 
     /// Returns, for each node whose clock is known, by how many milliseconds that clock is ahead of
-    /// the cluster clock.
+    /// the time that the nodes agree on.
     pub(crate) fn ahead_ms(&self) -> Vec<(NodeId, i64)> {
         self.lock_cluster().ahead_ms().collect()
     }
 
-    /// Like `ahead_ms`, but returns only the nodes whose skew is large enough to report to
-    /// operators.
+    /// Returns the nodes whose clock skew is large enough to report to operators, each with the
+    /// milliseconds by which its clock is ahead.
     pub(crate) fn skewed_nodes(&self) -> Vec<(NodeId, i64)> {
         let mut skewed = self.ahead_ms();
         skewed.retain(|(_, ahead_ms)| ahead_ms.unsigned_abs() > CLOCK_SKEW_MS_MAX);
@@ -233,8 +243,8 @@ mod tests {
 
     const DAY_MS: u64 = 86_400_000;
 
-    /// Returns a report as a node of the previous release sends it, with the reading of its wall
-    /// clock and no agreed time.
+    /// Returns a clock report as a node of the previous release sends it: with the reading of its
+    /// own wall clock, but without the time that the nodes agree on.
     fn legacy_report(wall_ms: u64, stamp_ms: u64) -> PeerClockReport {
         let cluster = ClockReport {
             wall_ms,

@@ -1,5 +1,6 @@
-//! Sends requests to the cores and waits for all of their responses. Unary calls, scans, admin.v1
-//! and the metrics endpoint use this module.
+//! Sends requests to the cores (the per-thread state machines that run this node's replicas) and
+//! waits for all of their responses. Unary calls, scans, admin.v1 and the metrics endpoint use this
+//! module.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,11 +21,12 @@ use crate::cores::{Completion, Cores, RequestKind, ResponseQueue, Submission, Ti
 use crate::links::Links;
 use crate::node_state::NodeState;
 
-/// Extra time to wait for a response after its deadline. A core reports an expired deadline only on
-/// its next tick.
+/// Extra time to wait for a response after the request's deadline. It is needed because a core
+/// thread reports an expired deadline only on its next timer tick.
 const DEADLINE_GRACE: Duration = Duration::from_secs(2);
 
-/// A request for a core, with the keyspace and shard that it is routed by.
+/// A request for a core (a per-thread state machine that runs replicas), with the keyspace and
+/// shard that determine which core receives it.
 #[derive(Debug)]
 pub(crate) struct CoreCall {
     pub(crate) kind: RequestKind,
@@ -47,19 +49,22 @@ impl CoreCall {
     }
 }
 
-/// The handle through which services send requests to this node's cores.
+/// The handle through which services send requests to this node's cores, the per-thread state
+/// machines that run its replicas.
 #[derive(Debug)]
 pub(crate) struct CoreClient {
     pub(crate) shared: Arc<NodeState>,
     pub(crate) cores: Arc<Cores>,
     pub(crate) links: Arc<Links>,
-    /// A round-robin counter that selects the core on which a view is opened.
+    /// A round-robin counter that selects the core thread on which the next view (a read-only
+    /// snapshot of a keyspace) is opened.
     pub(crate) round_robin: AtomicUsize,
 }
 
 impl CoreClient {
-    /// Creates a ticket that routes the response to `replies`. The fields that are only needed to
-    /// encode a client response, such as the key and the session, are left empty.
+    /// Creates the `Ticket` for `call`: the record that accompanies a pending request and routes
+    /// its response to `replies`. The fields that are only needed to encode a client response, such
+    /// as the key and the session token, are left empty.
     pub(crate) fn new_ticket(
         &self,
         call: &CoreCall,
@@ -113,7 +118,8 @@ impl CoreClient {
             .unwrap_or(Err(TIMED_OUT))
     }
 
-    /// Sends a request to the core with the given index, regardless of which core owns the shard.
+    /// Sends a request to the core thread with the given index, regardless of which thread runs the
+    /// request's shard, and returns the response.
     pub(crate) async fn call_core(
         &self,
         index: usize,
@@ -129,8 +135,8 @@ impl CoreClient {
         order_by_slot(done, 1).pop().unwrap_or(Err(TIMED_OUT))
     }
 
-    /// Returns the mirror generation of `keyspace` that this node currently serves, or `None` if
-    /// the node has no mirror of the keyspace.
+    /// Returns the generation (numbered snapshot) that this node's mirror of `keyspace` currently
+    /// serves, or `None` if the node has no mirror of the keyspace.
     ///
     /// To read several shards consistently, call this first and then request that generation from
     /// each shard.
@@ -160,8 +166,8 @@ impl CoreClient {
         }
     }
 
-    /// Returns the status of a keyspace's mirrors, as known in the zone that takes the keyspace's
-    /// cuts.
+    /// Returns the status of a keyspace's mirrors, as known in the zone that takes the snapshots
+    /// that are sent to them.
     pub(crate) async fn mirror_status(
         &self,
         keyspace: KeyspaceId,
@@ -184,7 +190,7 @@ impl CoreClient {
         }
     }
 
-    /// Returns the index of the next core in round-robin order.
+    /// Returns the index of the next core thread in round-robin order.
     pub(crate) fn next_core(&self) -> usize {
         let counter = self.round_robin.fetch_add(1, Ordering::Relaxed);
         counter.checked_rem(self.cores.count()).unwrap_or(0)
@@ -204,7 +210,8 @@ impl CoreClient {
         all
     }
 
-    /// Like `collect_responses`, but passes each batch of responses to `on_batch` as it arrives.
+    /// Waits for `remaining` responses, and passes each batch of them to `on_batch` as it arrives.
+    /// Stops waiting shortly after `timeout`.
     pub(crate) async fn for_each_batch(
         &self,
         replies: &ResponseQueue,
@@ -226,7 +233,8 @@ impl CoreClient {
         drop(collected.await);
     }
 
-    /// Records a completed request in the metrics and the history.
+    /// Records a completed request in the metrics, and in the last hour's statistics that the web
+    /// console displays.
     pub(crate) fn record_response(&self, done: &Completion) {
         let outcome = done.result.as_ref().map_or_else(Error::reason, |_| "ok");
         self.record_outcome(
@@ -237,8 +245,8 @@ impl CoreClient {
         );
     }
 
-    /// Records the outcome and latency of a request in the metrics and the history. `outcome` is
-    /// `ok` or an error reason.
+    /// Records the outcome and latency of a request in the metrics, and in the last hour's
+    /// statistics that the web console displays. `outcome` is `ok` or an error reason.
     pub(crate) fn record_outcome(
         &self,
         keyspace: KeyspaceId,
@@ -252,13 +260,15 @@ impl CoreClient {
             .record_request(keyspace, kind, outcome, latency);
     }
 
-    /// Sends the current condition of this node to its cores.
+    /// Tells this node's core threads whether the node is healthy, short of disk space, stopping or
+    /// damaged.
     pub(crate) fn publish_condition(&self) {
         let shared = &self.shared;
         self.cores.report_condition(shared.node, shared.condition());
     }
 
-    /// Returns the status of every group on this node, or `None` if a core does not respond.
+    /// Returns the status of every Raft group that has a replica on this node, or `None` if a core
+    /// thread does not respond.
     pub(crate) async fn groups(&self, timeout: Duration) -> Option<Vec<GroupStatus>> {
         let mut groups = Vec::new();
         for response in self.call_each_core(&Request::Groups, timeout).await {
@@ -270,8 +280,8 @@ impl CoreClient {
         Some(groups)
     }
 
-    /// Returns the replica health that all cores report, merged into one value, or `None` if a core
-    /// does not respond.
+    /// Asks every core thread for the state of its replicas, and merges the reports. Returns `None`
+    /// if a thread does not respond.
     pub(crate) async fn replica_health(&self, timeout: Duration) -> Option<ReplicaHealth> {
         let responses = self.call_each_core(&Request::ReplicaHealth, timeout).await;
         let reports = responses.into_iter().map(|response| match response {
@@ -282,7 +292,7 @@ impl CoreClient {
         reports?.into_iter().reduce(ReplicaHealth::merge)
     }
 
-    /// Sends `request` to every core, and returns the responses in the order of the cores.
+    /// Sends `request` to every core thread, and returns the responses ordered by thread index.
     async fn call_each_core(
         &self,
         request: &Request,
@@ -340,7 +350,8 @@ impl CoreClient {
     }
 }
 
-/// The error for a request to which the core did not respond in time.
+/// The error for a request to which its core thread did not respond in time. The request may or may
+/// not have taken effect.
 const TIMED_OUT: Error = Error::DeadlineExceeded {
     effect: EffectStatus::Unknown,
 };

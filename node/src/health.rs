@@ -19,15 +19,15 @@ use crate::availability::{Liveness, UnavailableShard};
 /// The interval between health checks.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The timeout for querying the cores during a health check.
+/// How long a health check waits for the core threads to report the status of their replicas.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a problem must last before it is reported. Several elections could complete in this
 /// time.
 const GRACE_PERIOD: Duration = Duration::from_secs(3);
 
-/// The error reason with which a keyspace rejects writes when replication to other zones exceeds
-/// its lag limit.
+/// The error reason with which a keyspace rejects writes when its replication lag to other zones
+/// exceeds the configured `--max-lag`.
 const LAG_LIMIT_REASON: &str = "RATE_LIMITED";
 
 /// The shards of one keyspace that reject writes for the same reason.
@@ -47,7 +47,8 @@ pub(crate) struct RejectingShards {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Health {
     pub(crate) rejections: Vec<RejectingShards>,
-    /// Whether the disk is full or a core has been unresponsive for the grace period.
+    /// Whether the disk is full, or a core thread has been unresponsive for at least
+    /// `GRACE_PERIOD`.
     is_stuck: bool,
 }
 
@@ -59,10 +60,11 @@ impl Health {
 
     /// Returns whether a load balancer should take this node out of service.
     ///
-    /// This is `is_rejecting` with two exceptions. Rejections due to a keyspace's lag limit are
-    /// ignored, because no other node would accept those writes either, and removing the node would
-    /// deprive its clients of the other keyspaces. Unavailable mirrors are also ignored, because
-    /// one stopped node would otherwise take its entire zone out of service.
+    /// This is the case if the node rejects requests, with two exceptions. Rejections due to a
+    /// keyspace's replication lag limit are ignored, because no other node would accept those
+    /// writes either, and removing the node would deprive its clients of the other keyspaces.
+    /// Unavailable mirrors are also ignored, because one stopped node would otherwise take its
+    /// entire zone out of service.
     pub(crate) fn is_out_of_service(&self) -> bool {
         let mut rejections = self.rejections.iter();
         self.is_stuck
@@ -70,7 +72,8 @@ impl Health {
                 .any(|rejection| rejection.reason != LAG_LIMIT_REASON && !rejection.is_mirror)
     }
 
-    /// Returns whether the node is rejecting any linearizable reads.
+    /// Returns whether the node is rejecting any linearizable reads. Unavailable mirrors do not
+    /// count.
     pub(crate) fn is_rejecting_reads(&self) -> bool {
         let mut rejections = self.rejections.iter();
         rejections.any(|rejection| rejection.includes_reads && !rejection.is_mirror)
@@ -98,8 +101,8 @@ impl Health {
     }
 }
 
-/// Tracks across health checks since when each group has been rejecting requests, and since when
-/// the cores have been unresponsive.
+/// Remembers between health checks when each shard began to reject requests and when the core
+/// threads stopped responding, so that only lasting problems are reported.
 #[derive(Debug, Default)]
 pub(crate) struct HealthHistory {
     rejecting_since: BTreeMap<GroupId, Instant>,
@@ -107,8 +110,8 @@ pub(crate) struct HealthHistory {
 }
 
 impl HealthHistory {
-    /// Runs one health check on the group statuses that the cores reported. `groups` is `None` if a
-    /// core did not respond.
+    /// Runs one health check on the status of this node's Raft groups. `groups` is `None` if a core
+    /// thread did not respond to the status query.
     pub(crate) fn check(
         &mut self,
         catalog: &Catalog,
@@ -246,7 +249,8 @@ mod tests {
         );
     }
 
-    /// Returns the health after the cores have reported `groups` continuously for `time`.
+    /// Returns the node's health after its Raft groups have continuously had the statuses `groups`
+    /// for `time`.
     fn health_after(time: Duration, groups: Option<Vec<GroupStatus>>) -> Health {
         let (mut history, start) = (HealthHistory::default(), Instant::now());
         history.apply_grace_period(start, unavailable_shards(&catalog(), groups.clone()));

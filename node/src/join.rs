@@ -1,8 +1,9 @@
-//! Joins an existing cluster. A node without a cluster file requests the contents of that file from
-//! a member.
+//! Joins an existing cluster. A node without a cluster file (the list of zones and nodes) requests
+//! the contents of that file from a member.
 //!
 //! The response is saved as the cluster file `cluster.toml` in the data directory. A node that
-//! already has this file sends no request, because its own catalog records all later changes.
+//! already has this file sends no request, because its own copy of the cluster metadata records all
+//! later changes.
 //!
 //! Transient failures are retried:
 //! * If the member is not up yet, or a machine that has just booted cannot resolve names yet, the
@@ -38,7 +39,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 /// supervisor restarts it.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The initial and the maximum delay between attempts.
+/// The initial and the maximum delay between attempts to join the cluster.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 
 /// An error from joining a cluster.
@@ -47,7 +48,7 @@ pub enum JoinError {
     /// The configuration is incomplete or invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The member rejected the request or could not be reached.
+    /// The cluster member that was contacted rejected the join request, or could not be reached.
     #[error("cannot join the cluster through {address}: {reason}")]
     NotAdmitted {
         /// The address of the member that was contacted.

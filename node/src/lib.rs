@@ -1,5 +1,5 @@
-//! `kv-node`: the server around the deterministic core. It provides the sockets, threads, timers
-//! and configuration.
+//! `kv-node`: the server around the cores, which are the deterministic state machines that run a
+//! node's replicas. It provides the sockets, threads, timers and configuration.
 //!
 //! ```text
 //! client --kv.v1--> service --requests--> core thread --batch--> store

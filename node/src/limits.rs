@@ -10,14 +10,16 @@ pub(crate) const DEADLINE_DEFAULT: Duration = Duration::from_secs(5);
 /// by retrying.
 pub(crate) const DEADLINE_MAX: Duration = Duration::from_mins(1);
 
-/// Maximum amount by which the timestamp of an op id may be ahead of the timestamps that nodes
-/// issue.
+/// Maximum amount by which the timestamp in a client's op id (a write's idempotency key) may be
+/// ahead of the timestamps that nodes issue.
 ///
-/// Nodes continue from the largest timestamp that they have observed. Without this limit, clients
-/// that stamp op ids with their own clocks would soon have them rejected as too old.
+/// Nodes continue from the largest timestamp that they have observed. Without this limit, one
+/// timestamp far in the future would soon make nodes reject, as too old, the op ids that other
+/// clients timestamp with their own clocks.
 pub(crate) const OP_ID_AHEAD_MS_MAX: u64 = 600_000;
 
-/// Maximum size of a session token.
+/// Maximum size of a session token, which records the writes that a client has seen so that its
+/// later reads are at least as recent.
 pub(crate) const SESSION_SIZE_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum size of a message from a client. This is many times the largest transaction, so that an
@@ -44,46 +46,49 @@ pub(crate) const LINK_MESSAGE_BYTES_MAX: usize = RESPONSE_BYTES_MAX;
 /// older releases, which announce none.
 pub(crate) const LINK_MESSAGE_BYTES_DEFAULT: usize = 16 << 20;
 
-/// Maximum number of operations in one message, and of keys in one unary batch.
+/// Maximum number of operations in one message of a client's request stream, and of keys in one
+/// unary batch call.
 pub(crate) const BATCH_OPERATIONS_MAX: usize = 4096;
 
-/// Maximum number of operations in flight on one stream. At the limit the node stops reading the
-/// stream, which applies backpressure to the client.
+/// Maximum number of operations in flight on one client's gRPC request stream. At the limit the
+/// node stops reading the stream, which applies backpressure to the client.
 pub(crate) const STREAM_IN_FLIGHT_MAX: usize = 8192;
 
-/// Maximum number of requests queued for one core. This is a quarter of a second of work at the
-/// highest measured rate.
+/// Maximum number of requests queued for one core thread. This is a quarter of a second of work at
+/// the highest measured rate.
 pub(crate) const CORE_REQUESTS_MAX: usize = 16_384;
 
-/// Maximum total size of the peer messages queued for one core.
+/// Maximum total size of the messages from other nodes that are queued for one core thread.
 pub(crate) const CORE_PEER_BYTES_MAX: usize = 32 << 20;
 
-/// Maximum number of inputs that a core processes in one turn. This bounds the delay until
-/// responses are sent.
+/// Maximum number of inputs, such as requests and peer messages, that a core thread processes in
+/// one turn (event loop iteration). This bounds the delay until responses are sent.
 pub(crate) const TURN_INPUTS_MAX: usize = 2048;
 
-/// Maximum total size of the keys, values and messages that a core processes in one turn. A single
-/// input always fits. A turn is written as one batch, and the store requires free disk space of
-/// several times the batch size.
+/// Maximum total size of the keys, values and messages that a core thread processes in one turn
+/// (event loop iteration). A single input always fits. A turn is written as one batch, and the
+/// store requires free disk space of several times the batch size.
 pub(crate) const TURN_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum number of messages queued for one peer.
 pub(crate) const LINK_MESSAGES_MAX: usize = 65_536;
 
-/// Maximum total size of the messages queued for one peer. This covers the replication windows of
-/// sixteen shards.
+/// Maximum total size of the messages queued for one peer. This is as much unacknowledged
+/// replication data as sixteen shards may have in flight.
 pub(crate) const LINK_BYTES_MAX: usize = 64 << 20;
 
-/// Maximum number of messages in one frame of a link.
+/// Maximum number of messages that are sent to another node together, as one frame.
 pub(crate) const FRAME_MESSAGES_MAX: usize = 256;
 
-/// Maximum size of one frame of a link. A single message always fits.
+/// Maximum size of one frame (a batch of messages that is sent to another node). A single message
+/// always fits.
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// The flow-control window of a connection. 8 MiB sustains 60 MB/s at a round-trip time of 140 ms.
+/// The HTTP/2 flow-control window of a gRPC connection. 8 MiB sustains 60 MB/s at a round-trip time
+/// of 140 ms.
 pub(crate) const WINDOW_BYTES: u32 = 8 << 20;
 
-/// Maximum delay that can be injected on a link.
+/// Maximum delay that fault injection can add to the messages between two zones.
 pub(crate) const DELAY_MS_MAX: u64 = 10_000;
 
 /// Maximum number of client connections, even if the open file limit allows more. Each connection
@@ -93,8 +98,8 @@ pub(crate) const CONNECTIONS_MAX: usize = 16_384;
 /// Number of client connections that are accepted even if the open file limit is very low.
 pub(crate) const CONNECTIONS_MIN: usize = 16;
 
-/// Maximum number of concurrent connections above the limit. They are accepted only to return an
-/// error that reports the limit.
+/// Maximum number of connections that are held open after the connection limit has been reached.
+/// They are accepted only to return an error that reports the limit.
 pub(crate) const EXCESS_CONNECTIONS_MAX: usize = 64;
 
 /// Maximum number of commands of one Redis connection that are processed as a batch. Batches above
@@ -113,20 +118,20 @@ pub(crate) const REDIS_READ_AHEAD_BYTES_MAX: usize = 8 << 20;
 /// single reply can be large. Above it, clients that have stopped reading are disconnected.
 pub(crate) const REDIS_UNREAD_BYTES_MAX: usize = 256 << 20;
 
-/// Maximum total size of the messages buffered for one subscriber, as in Redis. Above it the
-/// connection is closed, which signals to the subscriber that it has missed messages.
+/// Maximum total size of the pub/sub messages buffered for one subscriber, as in Redis. Above it
+/// the connection is closed, which signals to the subscriber that it has missed messages.
 pub(crate) const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
 
-/// Maximum length of a channel name or pattern. Matching can take time proportional to the product
-/// of the two lengths.
+/// Maximum length of a pub/sub channel name or pattern. Matching can take time proportional to the
+/// product of the two lengths.
 pub(crate) const CHANNEL_BYTES_MAX: usize = 1024;
 
-/// Maximum number of subscriptions across all clients of a node. Celery subscribes once for each
-/// result that it waits for.
+/// Maximum number of pub/sub subscriptions across all clients of a node. It is high because Celery,
+/// a task queue, subscribes once for each result that it waits for.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 131_072;
 
-/// Maximum number of distinct patterns among a node's subscriptions. Every published message is
-/// matched against all of them.
+/// Maximum number of distinct channel patterns among a node's pub/sub subscriptions. Every
+/// published message is matched against all of them.
 pub(crate) const PATTERNS_MAX: usize = 4096;
 
 /// Maximum total size of the published messages queued for one node. Publishers are throttled above
@@ -139,20 +144,22 @@ pub(crate) const REDIS_CURSORS_MAX: usize = 4096;
 /// Maximum total size of the keys in one reply to `KEYS`.
 pub(crate) const REDIS_KEYS_BYTES_MAX: usize = 16 << 20;
 
-/// Number of key latches, and therefore the maximum number of concurrent read-modify-write commands
-/// from Redis clients. Keys are assigned to latches by hash.
+/// Number of latches (in-memory locks) that serialize read-modify-write Redis commands on the same
+/// key, and therefore the maximum number of such commands that run concurrently. Keys are assigned
+/// to latches by hash.
 pub(crate) const REDIS_KEY_LATCHES: usize = 4096;
 
 /// Maximum number of queued scripts on the same keys that are batched into one transaction. Each of
 /// them may use its full time limit.
 pub(crate) const REDIS_SCRIPT_BATCH_MAX: usize = 63;
 
-/// Maximum number of scripts that run concurrently. A script that loops leaves threads for other
-/// scripts, and most of the CPU time for the cores.
+/// Maximum number of Lua scripts that run concurrently, each on its own thread. It is high enough
+/// that one looping script does not block the others, and low enough to leave most of the CPU time
+/// for other requests.
 pub(crate) const REDIS_SCRIPTS_MAX: usize = 4;
 
-/// Maximum number of scripts that wait for a free script thread. Additional scripts would not start
-/// in time.
+/// Maximum number of Lua scripts that wait for a free script thread. Additional scripts would time
+/// out before they start.
 pub(crate) const REDIS_SCRIPTS_WAITING_MAX: usize = 1024;
 
 /// Maximum wall-clock time of a script, regardless of its code. Clients time out after a few
@@ -175,8 +182,9 @@ pub(crate) const REDIS_SCRIPT_ARGUMENTS_MAX: usize = 8000;
 /// interrupted. This takes about a quarter of a second.
 pub(crate) const REDIS_SCRIPT_MATCH_WORK_MAX: usize = 1 << 28;
 
-/// Minimum number of keys that one `SCAN` in a script examines, regardless of its `COUNT`. The
-/// script is rerun from the start for each page.
+/// Minimum number of keys that one `SCAN` in a Lua script examines, regardless of its `COUNT`.
+/// Small pages would be slow, because the script is rerun from the start after each page is
+/// fetched.
 pub(crate) const REDIS_SCRIPT_SCAN_KEYS_MIN: u32 = 256;
 
 /// Maximum total size of the values or key names that are read for a script in one batch, before
@@ -187,15 +195,17 @@ pub(crate) const REDIS_READ_BATCH_BYTES_MAX: usize = 8 << 20;
 /// takes time proportional to the pattern's length times the key's.
 pub(crate) const REDIS_PATTERN_BYTES_MAX: usize = 8192;
 
-/// Maximum total size of the script replies of one transaction. This is as much as may be buffered
-/// for a client that is reading its replies.
+/// Maximum total size of the replies of all Lua scripts that run in one transaction. This is as
+/// much as may be buffered for a client that is reading its replies.
 pub(crate) const REDIS_SCRIPT_REPLY_MAX: usize = 16 << 20;
 
-/// How long a script continues speculatively after it accesses a key that has not been fetched.
-/// Other keys that it accesses in this time are fetched in the same batch.
+/// How long a Lua script keeps running speculatively, to discover which other keys it needs, after
+/// it accesses a key that has not been fetched yet. All keys that it accesses in this time are
+/// fetched in one batch.
 pub(crate) const REDIS_SPECULATION_TIME: Duration = Duration::from_millis(5);
 
-/// Maximum number of unfetched keys that a script may access while it continues speculatively.
+/// Maximum number of unfetched keys that a Lua script may access while it runs speculatively to
+/// discover which keys it needs.
 pub(crate) const REDIS_SPECULATION_KEYS_MAX: usize = 256;
 
 /// Maximum total size of the scripts that a node caches in memory. Other scripts are read from the
@@ -221,12 +231,12 @@ pub(crate) const CONSOLE_CONNECTIONS_MAX: usize = 64;
 /// evicted.
 pub(crate) const SESSIONS_MAX: usize = 256;
 
-/// Maximum size of the last hour of history that a node keeps, which is enough for 256 busy
-/// keyspaces. Above it, the oldest samples are dropped.
+/// Maximum size of the metric samples of the last hour that a node keeps for the web console. It is
+/// enough for 256 busy keyspaces. Above it, the oldest samples are dropped.
 pub(crate) const HISTORY_BYTES_MAX: usize = 16 << 20;
 
-/// Maximum number of fault and change events in the history. A chart could not display more of them
-/// legibly.
+/// Maximum number of events (faults and cluster changes) that are kept for the web console's charts
+/// of the last hour. A chart could not display more of them legibly.
 pub(crate) const HISTORY_EVENTS_MAX: usize = 128;
 
 /// Maximum number of watchers on one node. Each buffers a few messages, and causes a read from the
@@ -240,48 +250,52 @@ pub(crate) const WATCH_MESSAGES_MAX: usize = 8;
 /// A watcher that reads no message for this long while messages are queued for it is disconnected.
 pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// If a watcher has been sent nothing for this long, the node sends it the current revision.
+/// If a watcher has been sent nothing for this long, the node sends it the current revision (the
+/// token from which a watch can resume).
 pub(crate) const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum number of changes of one shard that are examined before the matching ones are sent to
 /// the watcher.
 pub(crate) const WATCH_PAGE_CHANGES: u64 = 512;
 
-/// Maximum total size of the changes of one shard and incarnation that are examined for one page. A
-/// single change always fits.
+/// Maximum total size of the changes that a watcher examines in one read, per shard and incarnation
+/// (the id under which a zone numbers its writes). A single change always fits.
 pub(crate) const WATCH_PAGE_BYTES: usize = 256 << 10;
 
 /// After this many changes to keys that a watcher does not watch, the node sends it the current
-/// revision, so that the watcher can resume from there.
+/// revision (resume token), so that a resumed watch skips those changes.
 pub(crate) const WATCH_SKIPPED_MAX: u64 = 16_384;
 
 /// The number of entries in a page of a scan whose client specifies no limit.
 pub(crate) const SCAN_LIMIT_DEFAULT: u32 = 100;
 
-/// The default rate limit, in bytes per second, for all parallel reads of keyspace parts on one
-/// node. This uses about half of a CPU.
+/// The default combined rate limit, in bytes per second, for all parallel reads (keyspace scans
+/// that are split into parts) on one node. This uses about half of a CPU.
 pub(crate) const PARTS_BYTES_PER_S_DEFAULT: u64 = 32 << 20;
 
-/// The bytes that each key is charged against the rate limit in addition to its size, because small
-/// keys take as much work as large ones.
+/// The bytes that each key of a parallel read (a keyspace scan split into parts) is charged against
+/// the rate limit in addition to its size, because small keys take as much work as large ones.
 pub(crate) const PART_ROW_OVERHEAD_BYTES: usize = 64;
 
-/// Maximum number of pages of keyspace parts that a node reads concurrently. One page makes
-/// progress while the other waits for the disk or for another node.
+/// Maximum number of pages that a node reads concurrently for parallel reads (keyspace scans that
+/// are split into parts). One page makes progress while the other waits for the disk or for another
+/// node.
 pub(crate) const PART_PAGES_MAX: usize = 2;
 
-/// Maximum time for which an invalidation poll from a client cache waits for a change.
+/// Maximum time for which an invalidation poll (a client-side cache's long poll for changed keys)
+/// waits for a change.
 pub(crate) const CACHE_POLL_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Minimum wait of an invalidation poll, per shard of the keyspace. At any write rate, one cache
-/// then causes at most 1,000 shard reads per second on a node.
+/// Minimum time for which a client-side cache's poll for changed keys waits, per shard of the
+/// keyspace. At any write rate, one cache then causes at most 1,000 shard reads per second on a
+/// node.
 pub(crate) const CACHE_POLL_WAIT_PER_SHARD: Duration = Duration::from_millis(1);
 
-/// How long an invalidation poll waits if it cannot be notified of changes, because the node has no
-/// replica of some shard or has too many watchers.
+/// How long a client-side cache's poll for changed keys waits if it cannot be notified of changes,
+/// because the node has no replica of some shard or has too many watchers.
 pub(crate) const CACHE_POLL_FALLBACK_WAIT: Duration = Duration::from_millis(200);
 
-/// Invalidation polls register for change notifications only while the node has fewer watchers than
-/// this, counting the polls themselves. The remaining capacity is reserved for watches, which have
-/// no fallback.
+/// The polls of client-side caches register for change notifications only while the node has fewer
+/// watchers than this, counting the polls themselves. The remaining capacity is reserved for
+/// watches, which cannot fall back to waiting for a fixed time as polls do.
 pub(crate) const CACHE_POLL_WATCHERS_MAX: usize = WATCHERS_MAX / 2;

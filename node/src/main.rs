@@ -7,7 +7,8 @@ use clap::{CommandFactory as _, Parser as _};
 use meridian_node::config::{Args, ConfigError, ConfigFile, LogFormat, NodeConfig};
 use tracing_subscriber::EnvFilter;
 
-/// jemalloc replaces the system allocator, whose heap a long-running store fragments.
+/// The global allocator. jemalloc is used because a long-running store fragments the heap of the
+/// system allocator.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -1,5 +1,5 @@
-//! The state that all parts of the server share: the node's identity, the catalog, the known
-//! leaders, and the node's health.
+//! The state that all parts of the server share: the node's identity, the catalog (cluster
+//! metadata), the known Raft leaders, and the node's health.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -27,14 +27,15 @@ use crate::reachability::Reachability;
 use crate::script_files::ScriptFiles;
 use crate::tls::Tls;
 
-/// The last known leader of a group, and its term.
+/// The last known leader of a Raft group, and its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {
     pub(crate) node: NodeId,
     pub(crate) term: u64,
 }
 
-/// The process-wide state that does not belong to any core.
+/// The process-wide state that all services and threads of a node share, such as its identity, its
+/// copy of the cluster metadata and its health.
 #[derive(Debug)]
 pub(crate) struct NodeState {
     pub(crate) cluster: String,
@@ -55,13 +56,14 @@ pub(crate) struct NodeState {
     pub(crate) reachability: Reachability,
     pub(crate) tls: Arc<Tls>,
     pub(crate) metrics: Metrics,
-    /// The release information that this node announces to its peers.
+    /// The version information and upgrade policy that this node announces to its peers.
     pub(crate) announcement: VersionAnnouncement,
     catalog: watch::Sender<Arc<Catalog>>,
     users: watch::Sender<Arc<Users>>,
     leaders: RwLock<BTreeMap<GroupId, Leader>>,
     config_mismatches: Mutex<BTreeSet<String>>,
-    /// Whether the store is valid, so that the node may serve requests from it.
+    /// The result of checking that this node's store is the one that the cluster has on record, and
+    /// not an outdated copy. The node serves requests only from a valid store.
     store_validity: watch::Sender<StoreValidity>,
     /// The path of the data directory, for error messages.
     data_dir: PathBuf,
@@ -71,19 +73,21 @@ pub(crate) struct NodeState {
     draining: AtomicBool,
     /// Whether an operator is about to restart the node.
     restart_pending: AtomicBool,
-    /// Whether streams should close once all their requests have received a response.
+    /// Whether clients' gRPC streams should close once all their requests have received a response.
+    /// It is set during shutdown.
     closing: watch::Sender<bool>,
-    /// The condition of the disk according to the last check of free space.
+    /// Whether the disk has enough space, is nearly full or is full, according to the last check of
+    /// free space.
     disk: Mutex<NodeCondition>,
     /// The number of core threads that are waiting for free disk space.
     stalled_cores: AtomicUsize,
-    /// The number of records that are known to refer to a damaged value.
+    /// The number of stored records whose value is known to be corrupted on disk.
     damaged_records: AtomicUsize,
     health: watch::Sender<Arc<Health>>,
-    /// The number of requests that were submitted to cores and have no response yet.
+    /// The number of requests that were submitted to the core threads and have no response yet.
     in_flight: AtomicUsize,
     poisoned: watch::Sender<Option<String>>,
-    /// The watchers that core threads wake when shards change.
+    /// The registry through which watchers are woken when their shards change.
     pub(crate) change_notifier: Arc<ChangeNotifier>,
     pub(crate) pubsub: PubSub,
     pub(crate) history: History,
@@ -135,14 +139,14 @@ impl NodeState {
         })
     }
 
-    /// Returns this node's copy of the catalog. Its revision is 0 until the cluster has
-    /// bootstrapped or has admitted the node.
+    /// Returns this node's copy of the catalog (the cluster metadata). Its revision number is 0
+    /// until the cluster has bootstrapped or has admitted the node.
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.catalog.borrow())
     }
 
-    /// Returns the address at which other nodes reach this node, or an empty string if the catalog
-    /// has none yet.
+    /// Returns the address at which other nodes reach this node, or an empty string if the cluster
+    /// metadata does not list this node yet.
     pub(crate) fn peer_addr(&self) -> String {
         let catalog = self.catalog.borrow();
         let own = catalog.nodes.get(&self.node);
@@ -154,7 +158,8 @@ impl NodeState {
         self.zones.get(name).copied()
     }
 
-    /// Subscribes to changes of the catalog.
+    /// Subscribes to changes of the catalog (the cluster metadata: zones, nodes, keyspaces and
+    /// shard placement).
     pub(crate) fn watch_catalog(&self) -> watch::Receiver<Arc<Catalog>> {
         self.catalog.subscribe()
     }
@@ -182,7 +187,7 @@ impl NodeState {
         };
     }
 
-    /// Returns the leader of every group whose leader this node knows.
+    /// Returns the leader of every Raft group whose leader this node knows.
     pub(crate) fn leaders(&self) -> BTreeMap<GroupId, Leader> {
         self.leaders
             .read()
@@ -190,7 +195,8 @@ impl NodeState {
             .clone()
     }
 
-    /// Returns the known leader of the group that serves a shard for this zone.
+    /// Returns the leader, if it is known, of the Raft group that serves `shard` for clients in
+    /// this node's zone.
     pub(crate) fn leader_of(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
         let leaders = self.leaders.read().unwrap_or_else(PoisonError::into_inner);
         let zone = self
@@ -221,7 +227,8 @@ impl NodeState {
             .insert(mismatch);
     }
 
-    /// Returns the recorded differences between the cluster file and the catalog.
+    /// Returns the differences that were found between this node's cluster file and the cluster's
+    /// actual metadata.
     pub(crate) fn config_mismatches(&self) -> Vec<String> {
         self.config_mismatches
             .lock()
@@ -243,8 +250,8 @@ impl NodeState {
         self.bootstrapping.load(Ordering::Acquire)
     }
 
-    /// Returns whether clients should see this node as a member of the cluster: it has a catalog,
-    /// and the bootstrap has finished.
+    /// Returns whether clients should see this node as a member of the cluster: it has received the
+    /// cluster metadata, and is no longer bootstrapping from an empty store.
     pub(crate) fn is_member(&self) -> bool {
         !self.is_bootstrapping() && self.catalog.borrow().revision > 0
     }
@@ -253,7 +260,7 @@ impl NodeState {
         self.draining.store(true, Ordering::Release);
     }
 
-    /// Signals streams to close once their pending requests have completed.
+    /// Signals clients' gRPC streams to close once their pending requests have completed.
     pub(crate) fn close_streams(&self) {
         self.closing.send_replace(true);
     }
@@ -262,7 +269,8 @@ impl NodeState {
         self.closing.subscribe()
     }
 
-    /// Makes the node ineligible to lead until it restarts. The node keeps serving requests.
+    /// Makes the node ineligible to be a Raft leader until it restarts. The node keeps serving
+    /// requests.
     pub(crate) fn prepare_restart(&self) {
         self.restart_pending.store(true, Ordering::Release);
     }
@@ -293,7 +301,8 @@ impl NodeState {
         *self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the condition of this node, which is reported to its own cores and to its peers.
+    /// Returns whether this node is healthy, short of disk space, stopping or damaged. The result
+    /// is reported to its own core threads and to its peers.
     pub(crate) fn condition(&self) -> NodeCondition {
         if self.is_draining() || self.restart_pending.load(Ordering::Acquire) {
             return NodeCondition::Stopping;
@@ -312,7 +321,7 @@ impl NodeState {
         self.damaged_records.store(count, Ordering::Release);
     }
 
-    /// Returns the number of records that are known to refer to a damaged value.
+    /// Returns the number of stored records whose value is known to be corrupted on disk.
     pub(crate) fn damaged_records(&self) -> usize {
         self.damaged_records.load(Ordering::Acquire)
     }
@@ -335,13 +344,15 @@ impl NodeState {
         }
     }
 
-    /// Subscribes to changes of the store's validity.
+    /// Subscribes to the result of checking that this node's store is the one that the cluster has
+    /// on record, and not an outdated copy.
     pub(crate) fn watch_store_validity(&self) -> watch::Receiver<StoreValidity> {
         self.store_validity.subscribe()
     }
 
-    /// Returns the reason why the node may not serve requests from its store, or `None` if the
-    /// store is valid.
+    /// Returns why the node may not serve requests from its store, or `None` if it may. The store
+    /// may be an outdated copy, may still be being checked, or may belong to a node that was
+    /// removed.
     pub(crate) fn invalid_store_reason(&self) -> Option<String> {
         let (dir, node) = (self.data_dir.display(), &self.node_name);
         match *self.store_validity.borrow() {
@@ -387,7 +398,8 @@ impl NodeState {
         });
     }
 
-    /// Subscribes to the failure of the store.
+    /// Subscribes to fatal failures of the store. The value is `None` until a failure occurs, and
+    /// then its reason.
     pub(crate) fn watch_poison(&self) -> watch::Receiver<Option<String>> {
         self.poisoned.subscribe()
     }
@@ -404,12 +416,13 @@ impl NodeState {
         self.in_flight.fetch_sub(requests, Ordering::Relaxed);
     }
 
-    /// Returns the number of requests that were submitted to cores and have no response yet.
+    /// Returns the number of requests that were submitted to the core threads and have no response
+    /// yet.
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.load(Ordering::Relaxed)
     }
 
-    /// Returns the `ServedBy` field for a response that this node served.
+    /// Returns this node's name and zone, as the `ServedBy` field of a response.
     pub(crate) fn served_by(&self) -> kv::ServedBy {
         kv::ServedBy {
             zone: self.zone_name.clone(),
@@ -417,8 +430,8 @@ impl NodeState {
         }
     }
 
-    /// Returns the `ServedBy` field for a response that `node` served, or `None` if the catalog
-    /// does not list that node.
+    /// Returns the name and zone of `node`, as the `ServedBy` field of a response, or `None` if the
+    /// cluster metadata does not list that node.
     pub(crate) fn served_by_node(&self, node: NodeId) -> Option<kv::ServedBy> {
         let catalog = self.catalog.borrow();
         let record = catalog.nodes.get(&node)?;

@@ -45,13 +45,14 @@ struct Usage {
     bytes: u64,
 }
 
-/// The directory of stored scripts, with least-recently-used eviction.
+/// The directory in which a node stores the Lua scripts of Redis clients, with least-recently-used
+/// eviction.
 #[derive(Debug)]
 pub(crate) struct ScriptFiles {
     directory: PathBuf,
     limit: Usage,
-    /// The current usage, or `None` until the directory has been listed. The lock also serializes
-    /// all file operations.
+    /// The number and total size of the script files, or `None` until the directory has been
+    /// listed. The lock also serializes all file operations.
     usage: Mutex<Option<Usage>>,
     flushes: AtomicU64,
 }
@@ -69,13 +70,14 @@ impl ScriptFiles {
         }
     }
 
-    /// Returns how many times all scripts have been flushed. An in-memory script cache is stale
-    /// once this number changes.
+    /// Returns how many times all scripts have been deleted by `SCRIPT FLUSH`. An in-memory script
+    /// cache is stale once this number changes.
     pub(crate) fn flushes(&self) -> u64 {
         self.flushes.load(Ordering::Acquire)
     }
 
-    /// Executes `action` on a blocking thread. For a fetch, returns the script if it is stored.
+    /// Fetches a script, stores one or deletes all of them, as `action` specifies, on a blocking
+    /// thread. For a fetch, returns the script if it is stored.
     pub(crate) async fn execute(self: &Arc<Self>, action: Action) -> io::Result<Option<Bytes>> {
         let files = Arc::clone(self);
         tokio::task::spawn_blocking(move || files.execute_blocking(&action)).await?
@@ -128,8 +130,8 @@ impl ScriptFiles {
         Ok(())
     }
 
-    /// Deletes the least recently used files until a tenth of each limit is free, so that the
-    /// directory is rarely listed.
+    /// Deletes the least recently used script files until their number and total size are at most
+    /// 90% of the limits. The margin ensures that the directory rarely has to be listed.
     fn evict(&self) -> io::Result<Usage> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {

@@ -22,7 +22,8 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Tls {
     pub(crate) mode: TlsMode,
     reloader: Option<Arc<CertReloader>>,
-    /// The cluster for which the certificate must be issued. It must also name `node`.
+    /// The name of the cluster for which this node's certificate must be issued. The certificate
+    /// must also be issued to the node named `node`.
     cluster: String,
     node: String,
     pub(crate) rejections: RejectionCounters,

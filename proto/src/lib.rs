@@ -6,7 +6,7 @@
 
 /// The API for reading and writing data.
 pub mod kv {
-    /// Version 1.
+    /// Version 1 of the API for reading and writing data.
     pub mod v1 {
         tonic::include_proto!("kv.v1");
     }
@@ -14,7 +14,7 @@ pub mod kv {
 
 /// The API for administering a cluster.
 pub mod admin {
-    /// Version 1.
+    /// Version 1 of the API for administering a cluster.
     pub mod v1 {
         tonic::include_proto!("admin.v1");
     }
@@ -22,7 +22,7 @@ pub mod admin {
 
 /// The internal protocol between nodes.
 pub mod peer {
-    /// Version 1.
+    /// Version 1 of the internal protocol between nodes.
     pub mod v1 {
         tonic::include_proto!("peer.v1");
     }

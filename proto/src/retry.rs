@@ -3,7 +3,7 @@
 //!
 //! Invariant: once an attempt may have taken effect, no later failure proves that the operation had
 //! no effect. The earlier attempt may still be in flight, or its own locks may have caused the
-//! later rejection. Only a success under the same op id resolves the outcome.
+//! later rejection. Only a success under the same op id (idempotency key) resolves the outcome.
 
 use crate::kv::v1::Effect;
 
@@ -11,7 +11,7 @@ use crate::kv::v1::Effect;
 /// transaction.
 const CONFLICT: &str = "CONFLICT";
 
-/// The combined outcome of the failed attempts of one operation.
+/// Tracks whether any failed attempt of one operation was, or may have been, applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempts {
     effect: Effect,
@@ -26,7 +26,8 @@ impl Default for Attempts {
 }
 
 impl Attempts {
-    /// Records the effect that a failed attempt reported.
+    /// Records what the error of a failed attempt reported: that the attempt was applied, was not
+    /// applied, or may have been.
     pub const fn record(&mut self, effect: Effect) {
         self.effect = match (self.effect, effect) {
             (Effect::Applied, _) | (_, Effect::Applied) => Effect::Applied,
@@ -35,14 +36,15 @@ impl Attempts {
         };
     }
 
-    /// Returns the combined effect of all recorded attempts. The operation may be run again under a
-    /// new op id only if this is [`Effect::None`].
+    /// Returns whether the recorded attempts, taken together, applied the operation, did not, or
+    /// may have. The operation may be run again under a new op id (idempotency key) only if this is
+    /// [`Effect::None`].
     pub const fn effect(self) -> Effect {
         self.effect
     }
 
-    /// Returns whether the operation should be sent again under the same op id, given the reason
-    /// and retryability of the last recorded failure.
+    /// Returns whether the operation should be sent again under the same op id (idempotency key),
+    /// given the reason and retryability of the last recorded failure.
     pub fn should_resend(self, reason: &str, is_retryable: bool) -> bool {
         match self.effect {
             Effect::None => is_retryable,
@@ -56,7 +58,7 @@ impl Attempts {
 mod tests {
     use super::*;
 
-    /// The outcome of one attempt.
+    /// What happens to one attempt of a simulated operation.
     #[derive(Clone, Copy, Debug)]
     enum Event {
         Succeeds,
@@ -66,7 +68,8 @@ mod tests {
         IsAppliedSilently,
         /// The attempt times out, and is applied after the client has finished.
         IsDelayed,
-        /// The request is applied, but does not reach the requested write level.
+        /// The request is applied, but does not become durable in as many zones as the client
+        /// requested.
         MissesLevel,
         FindsNoQuorum,
         Conflicts,
@@ -86,9 +89,9 @@ mod tests {
 
     const SEQUENCE_LENGTH: u32 = 6;
 
-    /// Simulates a transaction that restarts under a new op id after a conflict. Returns the
-    /// reported effect and the number of op ids that took effect. `last_attempt_only` injects the
-    /// bug of ignoring all attempts but the last.
+    /// Simulates a transaction that restarts under a new op id (idempotency key) after a conflict.
+    /// Returns whether the client reports it as applied, and the number of op ids under which it
+    /// was applied. `last_attempt_only` injects the bug of ignoring all attempts but the last.
     fn simulate(events: &[Event], last_attempt_only: bool) -> (Effect, u32) {
         let mut attempts = Attempts::default();
         let (mut op_id, mut applied) = (0, 0_u32);
@@ -120,8 +123,8 @@ mod tests {
         (attempts.effect(), applied.count_ones())
     }
 
-    /// Returns the first sequence of events in which the operation takes effect twice or reports
-    /// the wrong effect.
+    /// Returns the first sequence of attempt outcomes in which the operation is applied twice, or
+    /// the client is wrong about whether it was applied.
     fn find_counterexample(last_attempt_only: bool) -> Option<Vec<Event>> {
         let base = EVENTS.len();
         let sequences = (1..=SEQUENCE_LENGTH).flat_map(|length| {

@@ -24,7 +24,7 @@ pub(crate) struct Columns {
     written_at_ms: Vec<u8>,
     expires_at_ms: Vec<u8>,
     versions: Vec<u8>,
-    /// The first key in the batch that has several versions.
+    /// The first key in the batch that has several siblings, if any.
     in_conflict: Option<Bytes>,
     pub(crate) is_of_moment: bool,
 }

@@ -7,7 +7,7 @@ use meridian_client::{Error, ErrorKind};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
-/// The reason why a call failed.
+/// The reason why a call from Python failed: an error of the Rust client, or a Python exception.
 pub(crate) enum Failure {
     /// The Rust client returned an error.
     Client(Error),

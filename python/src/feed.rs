@@ -26,7 +26,8 @@ use crate::runtime::ProcessLocal;
 
 /// If its zone is unavailable for this long, a watch reports the error and then continues to wait.
 const OUTAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of immediately available items that are queued along with the first one.
+/// Maximum number of further items that one receive call queues after the item that it waited for.
+/// Only items that have already arrived are taken.
 const BATCH_ITEMS_MAX: usize = 1024;
 
 enum Source {
@@ -39,7 +40,8 @@ enum Source {
 enum Item {
     Entry(EntryDict),
     Change(ChangeDict),
-    /// A marker (`ready` or `reset`) that describes the items after it.
+    /// A marker in a scan that is followed by a watch. `ready` means that the existing keys have
+    /// all been delivered. `reset` means that changes were missed, so all keys are delivered again.
     Mark(&'static str),
 }
 
@@ -47,7 +49,7 @@ struct FeedState {
     source: tokio::sync::Mutex<Source>,
     /// The received items and errors, in the order in which Python takes them.
     items: Mutex<VecDeque<Result<Item, Error>>>,
-    /// The revision of a watch after all queued items.
+    /// The revision (resume token) from which a watch continues after all queued items.
     revision: Mutex<Option<String>>,
     closed: watch::Sender<bool>,
 }
@@ -73,14 +75,14 @@ impl Feed {
 
 #[pymethods]
 impl Feed {
-    /// Returns a feed of the entries of a scan, in key order.
+    /// Returns a stream of the entries that a scan finds, in key order.
     #[staticmethod]
     fn entries(keyspace: &Keyspace, scanning: ScanParams) -> PyResult<Self> {
         Ok(Self::from_scan(keyspace.client()?.scan(scanning.query()?)))
     }
 
-    /// Returns a feed of the changes to a key or a prefix, starting now or after the revision
-    /// `after`.
+    /// Returns a stream of the changes to a key or a prefix, starting now or after the revision
+    /// (resume token) `after`.
     #[staticmethod]
     fn changes(
         keyspace: &Keyspace,
@@ -103,7 +105,7 @@ impl Feed {
         )))
     }
 
-    /// Returns a feed of all entries whose keys start with `prefix`, followed by their changes.
+    /// Returns a stream of all entries whose keys start with `prefix`, followed by their changes.
     #[staticmethod]
     fn follow(keyspace: &Keyspace, prefix: Vec<u8>) -> PyResult<Self> {
         let keyspace = Open::from(keyspace.client()?);
@@ -117,7 +119,8 @@ impl Feed {
             .map_err(|error| Failure::from(error).into_exception(py))
     }
 
-    /// Waits for more items. The call resolves to `false` if the feed has ended or was closed.
+    /// Waits for more scan entries or watch events. The call resolves to `false` if the stream has
+    /// ended or was closed.
     fn more(&self) -> PyResult<Pending> {
         let state = Arc::clone(self.0.get()?);
         Ok(Pending::new(async move {
@@ -130,14 +133,14 @@ impl Feed {
         }))
     }
 
-    /// Returns the revision of a watch after all received items, or `None` if the watch has not
-    /// started yet.
+    /// Returns the revision (resume token) from which a watch continues after all received items,
+    /// or `None` if the watch has not started yet.
     #[getter]
     fn revision(&self) -> PyResult<Option<String>> {
         Ok(locked(&self.0.get()?.revision).clone())
     }
 
-    /// Closes the feed, which also ends any calls that are waiting on it.
+    /// Closes the stream, which also ends any calls that are waiting on it.
     fn close(&self) -> PyResult<()> {
         let state = self.0.get()?;
         state.closed.send_replace(true);

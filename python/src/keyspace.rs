@@ -14,7 +14,7 @@ use crate::results::{EntryDict, WrittenDict};
 use crate::runtime::ProcessLocal;
 use crate::update::update;
 
-/// A keyspace of a client, optionally bound to a session.
+/// The Python handle to a keyspace, optionally bound to a read-your-writes session.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Keyspace {
     connection: Arc<Connection>,
@@ -46,7 +46,8 @@ pub(crate) fn unconnected(settings: Settings) -> Keyspace {
 }
 
 impl Keyspace {
-    /// Returns the Rust client for this keyspace and session.
+    /// Returns the Rust client for this keyspace, bound to the handle's read-your-writes session if
+    /// it has one.
     pub(crate) fn client(&self) -> PyResult<Client> {
         let client = Python::attach(|py| self.connection.client(py))?.keyspace(&self.name);
         Ok(match &self.session {
@@ -88,7 +89,7 @@ impl Keyspace {
         &self.name
     }
 
-    /// Returns the zone whose nodes are tried first.
+    /// Returns the client's preferred zone, whose nodes it tries first.
     #[getter]
     fn zone(&self) -> PyResult<String> {
         Ok(self.client()?.zone())
@@ -108,7 +109,8 @@ impl Keyspace {
         self.new_handle(name, None)
     }
 
-    /// Returns this keyspace bound to a session, which continues from `token` or else is new.
+    /// Returns a handle to this keyspace in a read-your-writes session, which continues from
+    /// `token` or else is new.
     fn session(&self, token: Option<&str>) -> PyResult<Self> {
         let session = match token {
             Some(token) => Session::from_token(token.parse::<SessionToken>().map_err(value_error)?),
@@ -117,7 +119,8 @@ impl Keyspace {
         Ok(self.new_handle(self.name.clone(), Some(session)))
     }
 
-    /// Returns the current session token, or `None` if there is no session.
+    /// Returns the token that records what this handle's read-your-writes session has seen, or
+    /// `None` if there is no session.
     #[getter]
     fn token(&self) -> PyResult<Option<String>> {
         let session = self.session.as_ref().map(ProcessLocal::get).transpose()?;

@@ -1,4 +1,5 @@
-//! A lease that this process holds. `meridian.Lock` acquires and releases it.
+//! A lease (a lock that expires unless it is renewed) that this process holds. `meridian.Lock`
+//! acquires and releases it.
 
 use std::sync::Mutex;
 use std::time::Duration;

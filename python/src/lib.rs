@@ -1,9 +1,9 @@
 //! `meridian._native`: the bindings through which the Python package `meridian` uses the Rust
 //! client.
 //!
-//! This layer is thin. Each request returns a [`Pending`](pending::Pending), which either a thread
-//! or an event loop task waits for. Errors become the exceptions in `meridian/errors.py`. Times are
-//! passed as integer milliseconds, and tokens as strings.
+//! This layer is thin. Each request returns a [`Pending`](pending_call::Pending), which either a
+//! thread or an event loop task waits for. Errors become the exceptions in `meridian/errors.py`.
+//! Times are passed as integer milliseconds, and tokens as strings.
 //!
 //! The public API, with its names, defaults, types and documentation, is written in Python in
 //! `meridian/`.
@@ -13,13 +13,13 @@
 //! * A thread never waits for the cluster while it holds the GIL, and never waits for the GIL while
 //!   it holds a lock.
 //! * Every resource in a response is either handed to an owner or released. A cancelled call leaks
-//!   no lease and no view, and a cancelled iteration resumes where it stopped.
+//!   no lease and no view (read-only snapshot), and a cancelled iteration resumes where it stopped.
 //! * A forked process does not touch any object that its parent created. It opens its own
 //!   connections.
 //!
 //! # Layout
 //!
-//! `pending` drives calls from blocking and asynchronous Python, and `keyspace` defines the
+//! `pending_call` drives calls from blocking and asynchronous Python, and `keyspace` defines the
 //! single-key operations.
 
 mod cache;

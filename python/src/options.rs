@@ -25,8 +25,8 @@ pub(crate) struct Settings {
     login: Option<(String, String)>,
 }
 
-/// A read or write level: its kind, and the number of zones or the maximum age for the kinds that
-/// have one.
+/// The consistency level of a read or write, as Python passes it: its kind and, for the kinds that
+/// need one, the number of zones or the maximum staleness.
 #[derive(FromPyObject)]
 pub(crate) struct Level {
     kind: String,
@@ -54,7 +54,8 @@ pub(crate) struct Range {
     end: Vec<u8>,
 }
 
-/// The options of a scan: its range, its read level, and which data it returns.
+/// The options of a scan: its key range, its consistency level, and whether it returns only keys or
+/// only conflicts.
 #[derive(FromPyObject)]
 pub(crate) struct ScanParams {
     range: Range,
@@ -177,7 +178,8 @@ impl ScanParams {
     }
 }
 
-/// Converts the error from parsing a token or an id to a Python `ValueError`.
+/// Converts the error from parsing a string argument, such as a session token or a causal context,
+/// to a Python `ValueError`.
 pub(crate) fn value_error(error: impl ToString) -> PyErr {
     PyValueError::new_err(error.to_string())
 }

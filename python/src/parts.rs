@@ -14,10 +14,12 @@ use crate::options::Range;
 use crate::pending::{Pending, locked};
 use crate::runtime::{ProcessLocal, runtime};
 
-/// The parts of a keyspace. Their shared snapshot is retained for as long as this object exists.
+/// A keyspace that is split into parts that can be read in parallel. The snapshot that the parts
+/// share is retained for as long as this object exists.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Parts {
-    /// The serialized form, the shard and the node of each part.
+    /// For each part of the keyspace: its serialized form (from which any process can read it), its
+    /// shard and its node.
     #[pyo3(get)]
     all: Vec<(Bytes, u32, String)>,
     #[pyo3(get)]
@@ -61,8 +63,9 @@ pub(crate) fn open_parts(
 
 #[pymethods]
 impl Parts {
-    /// Closes the snapshot of the parts. Errors are ignored, because an unclosed view expires by
-    /// itself. A forked process does not close its parent's view.
+    /// Closes the snapshot from which all parts of the keyspace are read. Errors are ignored,
+    /// because an unclosed snapshot expires by itself. A forked process does not close its parent's
+    /// snapshot.
     fn close(&self) -> Pending {
         let inner = locked(&self.open)
             .take()
@@ -76,7 +79,8 @@ impl Parts {
     }
 }
 
-/// A reader for the rows of one part. Dropping it ends the read.
+/// A reader for the rows in one part of a keyspace that was split for parallel reading. Dropping it
+/// ends the read.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct PartRows {
     rows: ProcessLocal<Arc<tokio::sync::Mutex<meridian_client::PartRows>>>,
@@ -95,8 +99,8 @@ impl PartRows {
         Ok(Self { rows, newest_only })
     }
 
-    /// Reads the next batch of rows, which may be empty. The call resolves to `None` at the end of
-    /// the part.
+    /// Reads the next batch of rows, which may be empty. The call resolves to `None` once this
+    /// reader's part of the keyspace has no more rows.
     ///
     /// The reader must not be used again after a call that failed or was cancelled.
     fn next(&self) -> PyResult<Pending> {

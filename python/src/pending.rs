@@ -28,7 +28,8 @@ const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 type ResultConverter = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 type CallFuture = Pin<Box<dyn Future<Output = Result<ResultConverter, Failure>> + Send>>;
 
-/// A call that has not completed yet.
+/// A client operation that Python has requested and that has not completed yet. Python either
+/// blocks on it or polls it from an event loop.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Pending(Mutex<Option<ProcessLocal<CallFuture>>>);
 
@@ -45,7 +46,7 @@ impl Pending {
         Self(Mutex::new(Some(ProcessLocal::new(future))))
     }
 
-    /// Creates a call that resolves to `None`.
+    /// Wraps a future that has no result, so that Python receives `None` when it completes.
     pub(crate) fn without_result(
         future: impl Future<Output = Result<(), Failure>> + Send + 'static,
     ) -> Self {

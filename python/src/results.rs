@@ -29,7 +29,8 @@ struct SiblingDict {
     held_by: Vec<String>,
 }
 
-/// The receipt and causal context of a successful write.
+/// The result of a successful write: its id, the zones in which it is durable, and the causal
+/// context with which a later write can replace it.
 #[derive(IntoPyObject)]
 pub(crate) struct WrittenDict {
     dot: String,

@@ -14,8 +14,9 @@ use crate::errors::Failure;
 use crate::pending::Pending;
 use crate::results::{EntryDict, WrittenDict};
 
-/// The return value of the callback. `None` leaves the key unchanged. Otherwise it is the new value
-/// and its TTL in milliseconds, where a missing value deletes the key.
+/// The return value of the Python callback that computes a key's new value. `None` leaves the key
+/// unchanged. Otherwise it is the new value and its TTL in milliseconds, where a missing value
+/// deletes the key.
 type CallbackResult = Option<(Option<Vec<u8>>, Option<u64>)>;
 
 /// Updates `key` with the callback `change`. The call resolves to `None` if the key was left

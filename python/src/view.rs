@@ -15,7 +15,7 @@ use crate::runtime::ProcessLocal;
 
 type SharedView = Arc<meridian_client::View>;
 
-/// The Python handle to an open view. Dropping it closes the view.
+/// The Python handle to a view (a read-only snapshot of a keyspace). Dropping it closes the view.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct View {
     open: Mutex<Option<ProcessLocal<SharedView>>>,
@@ -56,7 +56,7 @@ impl View {
         Ok(Feed::from_scan(self.shared_view()?.scan(scanning.query()?)))
     }
 
-    /// Closes the view in the background. Without this, the nodes would keep the view until it
+    /// Releases the snapshot in the background. Without this, the nodes would keep it until it
     /// times out.
     fn close(&self) {
         let view = locked(&self.open).take().map(ProcessLocal::into_inner);

@@ -14,7 +14,8 @@ use pyo3::prelude::*;
 
 use crate::runtime::PerProcess;
 
-/// A waker that schedules a Python callback on the waker thread, at most once.
+/// A waker that queues a Python callback, at most once, for the dedicated thread that runs such
+/// callbacks.
 struct CallbackWaker {
     wake: Py<PyAny>,
     is_woken: AtomicBool,
@@ -50,8 +51,8 @@ impl Wake for CallbackWaker {
     }
 }
 
-/// Runs the waker thread, which calls all queued callbacks in one acquisition of the GIL. Once the
-/// interpreter is shutting down, callbacks are skipped.
+/// Runs the thread that wakes Python tasks. It calls all queued callbacks in one acquisition of the
+/// GIL. Once the interpreter is shutting down, callbacks are skipped.
 fn run_callbacks(receiver: &Receiver<Arc<CallbackWaker>>) {
     while let Ok(first) = receiver.recv() {
         Python::try_attach(|py| {

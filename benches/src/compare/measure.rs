@@ -30,7 +30,8 @@ pub(super) enum Workload {
     Get,
 }
 
-/// The parameters of a measurement.
+/// The parameters of one measurement: the operation, the value size, the concurrency, the number of
+/// keys and the duration.
 pub(super) struct Case {
     pub(super) workload: Workload,
     pub(super) value_bytes: usize,
@@ -40,7 +41,8 @@ pub(super) struct Case {
     pub(super) length: Duration,
 }
 
-/// The result of a measurement.
+/// The throughput, latency, resource usage and failures that were measured in one run against one
+/// store.
 #[derive(Clone, Default)]
 pub(super) struct Measurement {
     pub(super) per_second: f64,
@@ -60,7 +62,7 @@ pub(super) struct CostPerOperation {
     pub(super) disk_bytes: f64,
 }
 
-/// The state that the concurrent clients of a measurement share.
+/// Collects the latencies and failures of a measurement. Its concurrent clients share this state.
 struct Recorder {
     /// The measurement window. Only operations that complete within it are counted.
     window: Range<Instant>,
@@ -110,7 +112,7 @@ impl Case {
         })
     }
 
-    /// Sends one request after another until the window ends.
+    /// Sends one request after another until the measurement period ends.
     async fn run_client(
         &self,
         store: &Store,
@@ -160,7 +162,8 @@ fn key(number: u64) -> Bytes {
     Bytes::from(format!("k{number:015}"))
 }
 
-/// Samples the servers' resource use at both ends of the window.
+/// Returns the servers' CPU time and disk writes per operation, from samples at the start and the
+/// end of the measurement period. Returns `None` if their process ids are not known.
 async fn measure_cost(
     store: &Store,
     recorder: &Recorder,

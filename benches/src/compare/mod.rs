@@ -52,7 +52,8 @@ pub(crate) struct CompareArgs {
 }
 
 impl CompareArgs {
-    /// Measures every case and prints the table. Returns exit code 1 if any operation failed.
+    /// Measures every combination of workload, value size and concurrency on every store, and
+    /// prints the result table. Returns exit code 1 if any operation failed.
     pub(crate) async fn run(&self) -> Result<ExitCode, String> {
         print!("{}", table::HEADER);
         let mut code = ExitCode::SUCCESS;
@@ -90,7 +91,8 @@ impl CompareArgs {
         cases
     }
 
-    /// Returns the measurements of each store, in the order of the rounds.
+    /// Measures `case` on every store, once per round (`--rounds`). Returns the measurements of
+    /// each store in the order in which they were taken.
     async fn measure(&self, case: &Case) -> Result<Vec<Vec<Measurement>>, String> {
         let mut results = vec![Vec::new(); self.stores.len()];
         for round in 0..self.rounds.get() {

@@ -28,7 +28,7 @@ enum StoreKind {
     Redis,
 }
 
-/// The settings of one `--store` flag.
+/// The settings of one store to benchmark (Meridian, etcd or Redis), parsed from a `--store` flag.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
     /// The store's label in the result table.

@@ -1,4 +1,5 @@
-//! The result table, in Markdown. Each cell is the median of the rounds.
+//! Formats the results of `kv-bench compare` as a Markdown table. Each measurement is repeated for
+//! several rounds, and a cell shows the median.
 
 use super::measure::{Case, Measurement, Workload};
 
@@ -7,8 +8,9 @@ pub(super) const HEADER: &str = "\
 |---|--:|--:|---|--:|--:|--:|--:|--:|--:|--:|
 ";
 
-/// Formats the rounds of one store as a table row. The ratio compares the store's rate with
-/// `baseline` within each round, which cancels changes in the machine's speed between rounds.
+/// Formats the repeated measurements (`rounds`) of one store as a table row. The ratio column
+/// compares the store's rate with `baseline` within each round, which cancels changes in the
+/// machine's speed between rounds.
 pub(super) fn row(
     case: &Case,
     store: &str,

@@ -1,20 +1,21 @@
-//! Checks that when an alter replaces a keyspace with a successor, every write to the old keyspace
-//! is visible in the successor.
+//! Checks that no write is lost when a keyspace's replication mode changes. Such a change (an
+//! *alter*) replaces the keyspace with a new one that takes over its name, and every write to the
+//! old keyspace must be visible in the new one.
 //!
 //! `docs/internals/mode-changes.md` guarantees the following between an earlier and a later
-//! keyspace of a lineage:
+//! keyspace of the same name:
 //!
 //! 1. The later keyspace accepts no write of its own before the keyspace name has moved to it.
 //! 2. A linearizable read of the later keyspace, in any zone, observes every write that took effect
 //!    in the earlier keyspace, in any zone and whether acknowledged or not. It returns no version
-//!    that one of those writes replaced. The same holds for a mirror, because its cuts come from a
-//!    keyspace that has all of those writes.
+//!    that one of those writes replaced. The same holds for a read-only mirror, because its
+//!    snapshots come from a keyspace that has all of those writes.
 //! 3. Once the later keyspace has completed a linearizable operation, the earlier keyspace serves
 //!    no linearizable operation that is sent after that.
 //!
 //! If the later keyspace was created by promoting a mirror (see `promotions`), the second guarantee
-//! covers only the writes in the mirror's cut. The third does not apply, because the old home zone
-//! may keep running while it is unreachable.
+//! covers only the writes in the mirror's snapshot. The third does not apply, because the old home
+//! zone may keep running while it is unreachable.
 //!
 //! Together with the order within each keyspace (see `linearizability`), these guarantees keep a
 //! history linearizable across an alter: for the entire store in `sync` mode, and for each zone
@@ -35,7 +36,8 @@ use crate::sim::node::zone_id;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// Checks that a new write was accepted by a keyspace that has, or once had, the keyspace name.
+/// Checks that a keyspace created by a mode change accepts no new write before it has taken over
+/// the name of the keyspace that it replaces.
 pub(super) fn check_opened(
     now: u64,
     effect: &ObservedEffect,
@@ -54,8 +56,8 @@ pub(super) fn check_opened(
     Err(Violation::new("moves", now, message))
 }
 
-/// Checks that reads of a key observe the writes that were made in earlier keyspaces of the
-/// lineage.
+/// Checks that the linearizable reads and mirror reads of a key observe the writes that were made
+/// before a mode change replaced the keyspace.
 pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
     let is_mirror_read = |read: &KeyRead| {
         read.is_eventual
@@ -98,8 +100,8 @@ pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResu
     Ok(())
 }
 
-/// Checks that no keyspace serves a linearizable operation that was sent after a later keyspace
-/// completed one.
+/// Checks that a keyspace that a mode change has replaced serves no linearizable operation that was
+/// sent after its replacement completed one.
 pub(super) fn check_cutover(history: &History, lineage: &Lineage, at_ns: u64) -> CheckerResult {
     let mut first_response: BTreeMap<KeyspaceId, (u64, usize)> = BTreeMap::new();
     let completed = || {

@@ -1,5 +1,5 @@
-//! Checks invariant 10: `apply` is a function of (state, entry), so every replica that applies an
-//! entry makes the same writes.
+//! Checks that applying a Raft log entry is deterministic, so every replica that applies the entry
+//! makes the same writes (invariant 10).
 //!
 //! Also checks the Raft property that this depends on: a group has at most one leader per term.
 

@@ -1,16 +1,16 @@
-//! Checks that a backup contains exactly one complete cut, and that every zone returns the same
-//! data after a restore.
+//! Checks that a backup contains exactly one complete, consistent snapshot (a cut) of its keyspace,
+//! and that every zone returns the same data after a restore.
 //!
-//! * *One cut.* Each shard of the backup contains, key by key, the state of its group at the log
-//!   index at which the backup's view was pinned. The shard also records that index, because the
-//!   next backup continues from it.
+//! * *One cut.* Each shard of the backup contains, key by key, the state of its Raft group at the
+//!   log index at which the snapshot was taken. The shard also records that index, because the next
+//!   backup continues from it.
 //! * *Restore.* Every zone returns the contents of the backup and nothing else: for each key, its
 //!   versions with their content, zone and write time. Under last-writer-wins, each zone returns
 //!   the newest version, as the source keyspace did.
 //!
-//! The first check skips transactional keys. For those, `serializability` treats the backup as a
-//! transaction that reads all of them. The second check skips versions with a TTL, which may expire
-//! before it runs.
+//! The first check skips the keys that transactions write. For those, `serializability` treats the
+//! backup as a transaction that reads all of them. The second check skips versions with a TTL,
+//! which may expire before it runs.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,8 @@ use crate::sim::backup::{CompletedBackup, ShardBackup};
 use crate::sim::keys::{TTL_COUNTER_PREFIX, TTL_PREFIX};
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// Checks that a backup contains the state of every group at the time of the backup's view.
+/// Checks that a backup contains the state that each shard had when the backup's snapshot was
+/// taken.
 pub(super) fn check_cut(cuts: &CutHistory, now: u64, backup: &CompletedBackup) -> CheckerResult {
     for (shard, part) in &backup.shards {
         if let Some(mismatch) = shard_mismatch(cuts, backup, *shard, part) {
@@ -130,8 +131,8 @@ mod tests {
         Bytes::from_static(name.as_bytes())
     }
 
-    /// Returns a history in which `k` is written at index 3, `gone` is deleted at 4, the view is
-    /// pinned at 5, and `k` is written again at 6.
+    /// Returns a history in which key `k` is written at log index 3, key `gone` is deleted at 4, a
+    /// snapshot is taken at 5, and `k` is written again at 6.
     fn recorded_cuts() -> CutHistory {
         let mut cuts = CutHistory::default();
         let stored = [

@@ -1,4 +1,4 @@
-//! A bit set for subsets of a key's writes, such as the writes that a context covers.
+//! A bit set for subsets of a key's writes, such as the writes that a read had seen.
 
 /// A set of integers below a bound that is fixed at creation.
 #[derive(Clone, Debug, PartialEq, Eq)]

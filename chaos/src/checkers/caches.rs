@@ -100,8 +100,8 @@ mod tests {
 
     use super::*;
 
-    /// Reads an empty shard at 1,000 ms, then reads a key that expires at `expires_at_ms` and that
-    /// no invalidation names.
+    /// Runs the checker on two reads: one of an empty shard at 1,000 ms, and one that returns a new
+    /// key, for which the cache gets no invalidation. The key expires at `expires_at_ms`.
     fn key_appears_without_invalidation(expires_at_ms: Option<u64>) -> Result<u64, String> {
         let sibling = Sibling {
             dot: Dot::new(Incarnation::new(ZoneId(1), 1), 1),

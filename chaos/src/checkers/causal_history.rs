@@ -1,10 +1,11 @@
 //! Builds the causal history of each key: the writes that took effect, the versions that each write
 //! replaced, and the versions that each read returned.
 //!
-//! If a write carried a context, the request determines which versions it replaced. Without a
-//! context the store decides, and the receipt reports the decision. If the client never received
-//! that receipt, the write *may* have replaced any version that existed. Such a write can explain
-//! why a version is missing, but never proves that a remaining version should have been removed.
+//! If a write carried a causal context (the versions that its client had read), the request
+//! determines which versions it replaced. Without a context the store decides, and the write's
+//! response reports the decision. If the client never received that response, the write *may* have
+//! replaced any version that existed. Such a write can explain why a version is missing, but never
+//! proves that a remaining version should have been removed.
 
 use std::collections::BTreeMap;
 
@@ -23,26 +24,26 @@ use crate::sim::history::{
 use crate::sim::rng::MS;
 use crate::sim::violation::Violation;
 
-/// A write that took effect in at least one group.
+/// A write that at least one Raft group has applied.
 #[derive(Clone, Debug)]
 struct Effect {
     op_id: Option<OpId>,
     seen_ns: u64,
-    /// The keyspace of the first group that reported the write, which is the group that accepted
-    /// it.
+    /// The keyspace that accepted the write from the client. It is the keyspace of the first Raft
+    /// group that reported the write as applied.
     origin: KeyspaceId,
-    /// The shard and the index of the write in that group's log.
+    /// The write's shard, and its index in the Raft log of the group that accepted it.
     log_position: (ShardId, u64),
 }
 
-/// The effects applied to every key, from which the per-key histories are built.
+/// The writes that were applied to each key, from which the per-key histories are built.
 #[derive(Debug, Default)]
 pub(super) struct CausalHistory {
     keys: BTreeMap<Bytes, BTreeMap<Dot, Effect>>,
 }
 
 impl CausalHistory {
-    /// Records an effect, unless a group has already reported it.
+    /// Records an applied write, unless a Raft group has already reported it.
     pub(super) fn record_effect(&mut self, now: u64, effect: ObservedEffect) {
         let effects = self.keys.entry(effect.key).or_default();
         effects.entry(effect.dot).or_insert(Effect {
@@ -53,7 +54,7 @@ impl CausalHistory {
         });
     }
 
-    /// Returns whether the write `dot` to `key` has been recorded.
+    /// Returns whether the write to `key` with the id `dot` has been recorded.
     pub(super) fn has_write(&self, key: &Bytes, dot: Dot) -> bool {
         let effects = self.keys.get(key);
         effects.is_some_and(|effects| effects.contains_key(&dot))
@@ -174,8 +175,8 @@ fn index_by_op_id(history: &History) -> BTreeMap<OpId, usize> {
     writes.collect()
 }
 
-/// Computes the sets of writes that each write certainly and possibly replaced. The sets contain
-/// positions in the key's sorted list of dots.
+/// Computes, for each write to a key, the other writes that it certainly replaced and those that it
+/// possibly replaced. The sets contain positions in `dots`, the sorted ids of the key's writes.
 fn fill_replaced(history: &History, dots: &[Dot], writes: &mut [KeyWrite<'_>]) {
     let tombstones = positions_where(writes, may_be_tombstone);
     let seen_times: Vec<u64> = writes.iter().map(|write| write.seen_ns).collect();
@@ -271,7 +272,8 @@ fn add_read(
     });
 }
 
-/// Returns all operations and effects on a key as lines of text, in time order.
+/// Returns all client operations on a key, and the writes that replicas applied to it, as lines of
+/// text in time order.
 pub(super) fn describe_key(history: &History, causal: &CausalHistory, key: &Bytes) -> Vec<String> {
     let mut lines: Vec<(u64, String)> = Vec::new();
     for (number, operation) in history.operations.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! Checks invariant 2: zones that have replicated everything store identical sibling sets for every
-//! key and have equal digests. The same holds for the replicas within a zone.
+//! Checks that zones that have replicated everything store identical siblings for every key, and
+//! have equal shard digests (invariant 2). The same holds for the replicas within a zone.
 //!
 //! A key without a live version may be a tombstone on one replica and garbage-collected on another.
 //! Both count as absent.

@@ -2,8 +2,9 @@
 //! reset has removed.
 //!
 //! The sum must include every such increment that was acknowledged, and may include only increments
-//! that were sent. If it is uncertain whether a reset had seen an increment (see `visibility`),
-//! both outcomes are accepted. Violations are reported under the name `counts`.
+//! that were sent. If it is uncertain whether a reset had seen an increment (see
+//! `write_visibility`), both outcomes are accepted. Violations are reported under the name
+//! `counts`.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,8 @@ pub struct CounterUpdate {
 pub(super) struct CounterChecker {
     updates: BTreeMap<u128, CounterUpdate>,
     visibility: Visibility,
-    /// The dots of each reset, with the era of the keyspace that issued them.
+    /// For each counter reset, by op id: the write ids (dots) under which it was applied, each with
+    /// the number of mirror promotions that preceded its keyspace.
     resets: BTreeMap<u128, BTreeMap<Dot, usize>>,
 }
 
@@ -55,8 +57,8 @@ impl CounterChecker {
         }
     }
 
-    /// Records that a replica of a group has applied an effect. `era` is the number of promotions
-    /// before the group's keyspace.
+    /// Records that a replica has applied a counter update. `era` is the number of mirror
+    /// promotions (failovers) that preceded the replica's keyspace.
     pub(super) fn record_effect(&mut self, effect: &ObservedEffect, era: usize) {
         let Some(id) = effect.op_id.map(|op_id| op_id.id) else {
             return;

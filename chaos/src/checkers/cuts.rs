@@ -1,7 +1,9 @@
-//! Records the state of every group after each log entry, and the log index at which each shard
-//! pinned each view. Mirrors and backups are checked against this record.
+//! Records the state of every Raft group after each log entry, and the log index at which each
+//! shard took each snapshot. Mirrors and backups are checked against this record.
 //!
-//! The data for an entry comes from the first replica that reports it.
+//! A snapshot is identified by a *view* id, and a shard *pins* the view when it takes its part of
+//! the snapshot. The pinned states of all shards form a *cut*. The data for an entry comes from the
+//! first replica that reports it.
 //!
 //! Keys written by transactions are not checked here, because a view also returns writes that were
 //! prepared when it was pinned and committed later.
@@ -20,12 +22,13 @@ use crate::sim::transact::program::is_transactional;
 /// The digest of a key's live versions, by the index of the log entry that produced them.
 type DigestHistory = BTreeMap<u64, Option<[u8; 16]>>;
 
-/// The past states of all groups, and the log indexes at which views were pinned.
+/// The past states of all Raft groups, and the log indexes at which they took snapshots for mirrors
+/// and backups.
 #[derive(Debug, Default)]
 pub(super) struct CutHistory {
     stored: BTreeMap<GroupId, BTreeMap<Bytes, DigestHistory>>,
-    /// For each view and shard, the log indexes at which the view was pinned. There are several if
-    /// the shard pinned the view again.
+    /// For each snapshot (view id) and shard, the log indexes at which the shard took the snapshot.
+    /// There are several if the shard took the same snapshot again.
     pins: BTreeMap<(u64, ShardId), BTreeSet<(GroupId, u64)>>,
 }
 
@@ -56,7 +59,8 @@ impl CutHistory {
         }
     }
 
-    /// Returns the first and last log index at which each shard of `keyspace` pinned `view`.
+    /// Returns the first and last log index at which each shard of `keyspace` took the snapshot
+    /// with the id `view`.
     pub(super) fn cut(&self, keyspace: KeyspaceId, view: u64) -> CutIndexes {
         let mut cut = CutIndexes::new();
         let pins = self
@@ -86,10 +90,11 @@ impl CutHistory {
             .collect()
     }
 
-    /// Runs `check` on the shard's state at each index at which the shard pinned `view`.
+    /// Runs `check` on the shard's state at each log index at which the shard took the snapshot
+    /// with the id `view`.
     ///
     /// Returns `None` if `check` finds no mismatch at one of them. Otherwise describes the first
-    /// mismatch, or reports that the shard never pinned the view.
+    /// mismatch, or reports that the shard never took the snapshot.
     pub(super) fn mismatch_at_view(
         &self,
         keyspace: KeyspaceId,
@@ -119,7 +124,7 @@ impl CutHistory {
     }
 }
 
-/// The state of a group at one log index.
+/// The keys that a Raft group stored at one log index, as digests of their live versions.
 pub(super) struct GroupState<'p> {
     keys: &'p BTreeMap<Bytes, DigestHistory>,
     pub(super) index: u64,

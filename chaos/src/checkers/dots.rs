@@ -1,10 +1,11 @@
-//! Checks invariant 3: no dot is used twice in a shard, and every receiver applies the dots of an
-//! incarnation without gaps.
+//! Checks that write ids (dots) are unique in a shard, and that every Raft group applies them
+//! without gaps (invariant 3).
 //!
-//! A receiver is a group. Its replicas apply the same log, so the first replica that reports an
-//! entry represents the group, and every other replica must report the same effects for that entry.
-//! Anti-entropy advances a group's version vector, and with it the next expected sequence number.
-//! Only then is a gap allowed.
+//! A dot consists of an incarnation (the id under which one group numbers its writes) and a
+//! sequence number. A group's replicas apply the same log, so the first replica that reports an
+//! entry represents the group, and every other replica must report the same writes for that entry.
+//! Anti-entropy advances a group's version vector, and with it the next expected sequence number of
+//! an incarnation. Only then is a gap allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,67 +15,71 @@ use meridian_core::ids::{GroupId, ShardId};
 
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// An effect that a replica has reported as applied.
+/// A committed write that a replica has reported as applied.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ObservedEffect {
-    /// The group that applied the effect.
+    /// The Raft group that applied the write.
     pub(super) group: GroupId,
-    /// The index of the log entry that contains the effect.
+    /// The index of the Raft log entry that contains the write.
     pub(super) index: u64,
-    /// The dot of the write.
+    /// The unique id of the write.
     pub(super) dot: Dot,
     /// The key that was written.
     pub(super) key: Bytes,
-    /// The op id of the write, if it has one.
+    /// The idempotency key that the client attached to the write, if there is one.
     pub(super) op_id: Option<OpId>,
 }
 
-/// A dot together with its shard. The groups of all keyspaces in a lineage share one space of dots,
-/// and a run has only one lineage.
+/// A write id (dot) together with its shard. The keyspace need not be included: a run has one
+/// keyspace, and those that replace it in mode changes or failovers share its space of dots.
 type ShardDot = (ShardId, Dot);
 
 #[derive(Debug, Default)]
 struct GroupLog {
-    /// The dots of each log entry's effects, in order.
+    /// The ids of the writes in each log entry, in order, by log index.
     entries: BTreeMap<u64, Vec<Dot>>,
-    /// The last sequence number seen for each incarnation.
+    /// The last sequence number that the group applied from each incarnation (the id under which a
+    /// group numbers its writes).
     last: BTreeMap<Incarnation, u64>,
     /// Whether the group has ever started anti-entropy.
     ran_anti_entropy: bool,
     /// Whether anti-entropy is in progress according to the latest report. A leader may crash
     /// before it reports the end.
     in_anti_entropy: bool,
-    /// Incarnations whose sequence number has jumped since the latest anti-entropy report.
+    /// The sources of writes (incarnations) whose sequence numbers have skipped ahead since
+    /// anti-entropy was last reported to start or finish.
     jumped: BTreeSet<Incarnation>,
 }
 
-/// Records every dot that was applied, and the progress of each group and replica.
+/// Detects write ids (dots) that are reused or applied out of sequence. Records every applied dot,
+/// and the progress of each Raft group and replica.
 #[derive(Debug, Default)]
 pub(super) struct DotChecker {
     uses: BTreeMap<ShardDot, (Bytes, Option<OpId>)>,
     groups: BTreeMap<GroupId, GroupLog>,
-    /// The position of each replica: its current log entry, and the number of that entry's effects
+    /// The position of each replica: its current log entry, and the number of that entry's writes
     /// that it has reported.
     replicas: BTreeMap<(usize, GroupId), (u64, usize)>,
 }
 
 impl DotChecker {
-    /// Records that a node has restarted. The node reports entries again, starting from the state
-    /// on its disk.
+    /// Records that a node has restarted. The node then reports applied log entries again, starting
+    /// from the state on its disk.
     pub(super) fn record_restart(&mut self, node: usize) {
         self.replicas.retain(|(owner, _), _| *owner != node);
     }
 
     /// Records that anti-entropy has started or finished, so the group's version vector may jump
-    /// from now on. After it has finished, each incarnation may jump only once.
+    /// from now on. After it has finished, the sequence number in each entry of the vector may jump
+    /// only once.
     pub(super) fn record_anti_entropy(&mut self, group: GroupId, is_finished: bool) {
         let log = self.groups.entry(group).or_default();
         (log.ran_anti_entropy, log.in_anti_entropy) = (true, !is_finished);
         log.jumped.clear();
     }
 
-    /// Records and checks an effect. Returns `true` if no replica of the group has reported it
-    /// before.
+    /// Records an applied write, and checks that its id is unique and in sequence. Returns `true`
+    /// if no replica of the group has reported the write before.
     pub(super) fn check_effect(
         &mut self,
         now: u64,

@@ -1,9 +1,9 @@
-//! Checks invariant 1, and with it invariant 9: after all faults are healed, an acknowledged write
-//! is readable or causally superseded in every zone.
+//! Checks that after all faults are healed, an acknowledged write is readable or causally
+//! superseded in every zone (invariant 1, and with it invariant 9).
 //!
-//! The context of a key's final sibling set must cover every write that took effect. If such a
-//! write is not among the siblings, another write that may have replaced it must have taken effect.
-//! `no_lost_updates` checks whether that write was allowed to replace it.
+//! The causal context that a key stores at the end must cover every write that took effect. If such
+//! a write is not among the key's siblings, another write that may have replaced it must have taken
+//! effect. `no_lost_updates` checks whether that write was allowed to replace it.
 
 use super::final_state::FinalState;
 use super::key_history::KeyHistory;

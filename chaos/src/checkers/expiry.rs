@@ -20,8 +20,8 @@ use crate::sim::keys::RATE_LIMIT_KEY;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// How early a version may expire. This allows for the skew between correct clocks and for the
-/// latency of a message.
+/// How long before its expiry time a version may expire without counting as a violation. This
+/// allows for the skew between correct clocks and for the latency of a message.
 const EARLY_MS_MAX: u64 = 1_500;
 
 /// Records when each version is due to expire, in the simulator's true time, and detects early
@@ -29,7 +29,8 @@ const EARLY_MS_MAX: u64 = 1_500;
 #[derive(Debug, Default)]
 pub(super) struct ExpiryChecker {
     expiry_ms: BTreeMap<OpId, u64>,
-    /// Time that was skipped, in addition to the simulated time.
+    /// The idle time that the simulation has skipped. It counts toward TTLs in addition to the
+    /// simulated time.
     pub(super) skipped_ms: u64,
 }
 
@@ -109,11 +110,12 @@ pub(super) fn check(state: &FinalState) -> CheckerResult {
     Ok(())
 }
 
-/// Checks that the workload's rate limiter counter has expired.
+/// Checks that the counter with a TTL, which the simulated clients use as a rate limiter, has
+/// expired by the end of the run.
 ///
 /// Every client whose increment returned 1 has set a TTL on the counter, and all of those TTLs have
-/// elapsed. The check is skipped after a promotion. The counter in the promoted mirror may not have
-/// had a TTL yet, and the old home zone's increments arrive later as recovered writes.
+/// elapsed. The check is skipped after a failover to a mirror. The counter in the mirror may not
+/// have had a TTL yet, and the old home zone's increments arrive later as recovered writes.
 fn check_rate_limiter(state: &FinalState) -> CheckerResult {
     if !state.cuts.is_empty() {
         return Ok(());

@@ -11,10 +11,12 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 
 use crate::sim::keyspace_history::Lineage;
 
-/// The first and last log index at which each shard pinned a view.
+/// The position of a consistent snapshot (cut) in each shard's Raft log: the first and the last
+/// index at which the shard took that snapshot.
 pub type CutIndexes = BTreeMap<ShardId, (u64, u64)>;
 
-/// The writes recovered from a deposed keyspace, by key, as the serving keyspace lists them.
+/// The writes that a promoted mirror lacked and later recovered from the old home zone, by key, as
+/// the current keyspace lists them.
 pub type RecoveredWrites = BTreeMap<Bytes, Vec<RecoveredWrite>>;
 
 /// The contents of all storage engines at the end of a run, and the facts needed to interpret them.
@@ -24,14 +26,16 @@ pub struct FinalState {
     pub replicas: Vec<ReplicaState>,
     /// When the state was read.
     pub at_ns: u64,
-    /// The sequence of keyspaces that have served the clients.
+    /// The sequence of keyspaces that have served the clients. A mode change or a mirror promotion
+    /// replaces the current keyspace with a new one.
     pub lineage: Lineage,
-    /// For each keyspace created by promoting a mirror, the cut that it was created from.
+    /// For each keyspace created by promoting a mirror, the log indexes of the snapshot that it was
+    /// created from.
     pub cuts: BTreeMap<KeyspaceId, CutIndexes>,
     /// Whether last-writer-wins was in effect at some time during the run.
     pub used_lww: bool,
-    /// The writes recovered from the deposed home zone, if the serving keyspace was created by
-    /// promoting a mirror.
+    /// The writes that the current keyspace recovered from the old home zone, if it was created by
+    /// promoting a mirror (a failover).
     pub recovered: Option<RecoveredWrites>,
     /// A zone that was permanently lost, along with the writes that no other zone had received.
     pub retired: Option<ZoneId>,
@@ -49,6 +53,6 @@ pub struct ReplicaState {
     pub sets: BTreeMap<Bytes, SiblingSet>,
     /// The keys that scans of the node return.
     pub scanned: Vec<Bytes>,
-    /// The digest of each shard.
+    /// A hash of the contents of each shard on the node.
     pub digests: Vec<ShardDigest>,
 }

@@ -1,8 +1,8 @@
 //! The history of one key, expressed as sets of its writes. The end-of-run checkers operate on
 //! these sets.
 //!
-//! Invariant: the writes are sorted by dot, and every [`BitSet`] of a key contains positions in
-//! that list.
+//! Invariant: the writes are sorted by their unique id (dot), and every [`BitSet`] of a key
+//! contains positions in that list.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet};
@@ -15,17 +15,17 @@ use super::final_state::FinalState;
 /// A write that took effect.
 #[derive(Clone, Debug)]
 pub(super) struct KeyWrite<'a> {
-    /// The dot that the write was assigned.
+    /// The unique id that the store assigned to the write.
     pub(super) dot: Dot,
     /// The index of the write's operation in the history.
     pub(super) number: usize,
-    /// The op id that the client sent.
+    /// The idempotency key that the client attached to the write.
     pub(super) op_id: OpId,
     /// The value or tombstone that was written.
     pub(super) content: &'a Content,
     /// Whether the write has a TTL, so that it may have become a tombstone without a delete.
     pub(super) expires: bool,
-    /// The write's intent, which specifies the versions to replace.
+    /// Which existing versions the client asked the write to replace, and under what condition.
     pub(super) intent: &'a WriteIntent,
     /// When the client first sent the write.
     pub(super) call_ns: u64,
@@ -33,11 +33,13 @@ pub(super) struct KeyWrite<'a> {
     pub(super) seen_ns: u64,
     /// The keyspace that accepted the write.
     pub(super) origin: KeyspaceId,
-    /// The shard and the index of the write in the log of `origin`.
+    /// The write's shard, and its index in that shard's Raft log in the keyspace that accepted it.
     pub(super) log_position: (ShardId, u64),
-    /// When the client received an acknowledgment with this dot.
+    /// When the client received an acknowledgment of this write, or `None` if it received none with
+    /// this write's id.
     pub(super) acked_ns: Option<u64>,
-    /// The writes that this write certainly replaced, or `None` if only the store knows them.
+    /// The writes that this write certainly replaced, or `None` if neither the request nor a
+    /// response reveals them.
     pub(super) replaced: Option<BitSet>,
     /// The writes that this write may have replaced, including those in `replaced`.
     pub(super) maybe_replaced: BitSet,
@@ -56,20 +58,22 @@ pub(super) struct KeyRead {
     pub(super) is_eventual: bool,
     /// Whether the read level was `linearizable`.
     pub(super) is_linearizable: bool,
-    /// When the attempt that got the response was sent.
+    /// When the client sent the read. After retries, this is the time of the attempt that got the
+    /// response.
     pub(super) call_ns: u64,
     /// When the response arrived.
     pub(super) return_ns: u64,
-    /// The writes that the response's context covers.
+    /// The writes that the read had seen, according to the causal context in its response. They
+    /// were either returned or already replaced.
     pub(super) covered: BitSet,
     /// The writes that the response contains as siblings.
     pub(super) returned: BitSet,
-    /// The returned siblings that have a value. A tombstone may carry the dot of a write that a
-    /// delete replaced (see `is_valid_content`).
+    /// The returned siblings that are values and not tombstones. A tombstone may carry the id of a
+    /// write that a delete replaced (see `is_valid_content`).
     pub(super) live: BitSet,
-    /// A returned sibling whose dot no replica applied.
+    /// The id of a returned sibling that no replica ever applied, if there is one.
     pub(super) unknown_dot: Option<Dot>,
-    /// A returned sibling whose content differs from that of its write.
+    /// The id of a returned sibling whose content differs from what was written, if there is one.
     pub(super) wrong_content: Option<Dot>,
 }
 
@@ -78,9 +82,9 @@ pub(super) struct KeyRead {
 pub(super) struct KeyHistory<'a> {
     /// The key itself.
     pub(super) name: Bytes,
-    /// The dots of `writes`, in the same order.
+    /// The unique ids of `writes`, in the same order.
     pub(super) dots: Vec<Dot>,
-    /// The writes, sorted by dot.
+    /// The writes, sorted by their unique id.
     pub(super) writes: Vec<KeyWrite<'a>>,
     /// The reads, in the order in which clients started them.
     pub(super) reads: Vec<KeyRead>,
@@ -161,12 +165,12 @@ impl<'a> KeyHistory<'a> {
         self.writes_where(|_| true).minus(&lost)
     }
 
-    /// Returns the writes whose history may have ended in a delete by `at_ns`: the deletes, the
-    /// writes that a delete may have replaced, and so on transitively.
+    /// Returns the writes that may have been garbage-collected by `at_ns`: the deletes, the writes
+    /// that a delete may have replaced, and so on transitively.
     ///
     /// A key's record is garbage-collected once it contains only tombstones and every zone has
-    /// them. Later writes to the key may then start without their context. These writes, and no
-    /// others, may therefore be missing from a context.
+    /// them. Later writes to the key may then start with a causal context that omits the collected
+    /// writes. These writes, and no others, may therefore be missing from a context.
     pub(super) fn collectable(&self, at_ns: u64) -> BitSet {
         let mut deleted =
             self.writes_where(|write| may_be_tombstone(write) && write.seen_ns <= at_ns);
@@ -180,11 +184,12 @@ impl<'a> KeyHistory<'a> {
         }
     }
 
-    /// Returns whether a version with `dot` may have `content`. An unknown dot is accepted.
+    /// Returns whether a version with the write id `dot` may have `content`. An unknown id is
+    /// accepted.
     ///
     /// The content must equal that of the write, with one exception: the version may be a tombstone
     /// if it can have expired or a delete may have replaced it. A zone that learns of this by
-    /// anti-entropy replaces the version with a tombstone that has the same dot.
+    /// anti-entropy replaces the version with a tombstone that has the same id.
     pub(super) fn is_valid_content(&self, dot: Dot, content: &Content) -> bool {
         let position = self.dots.binary_search(&dot).ok();
         let write = position.and_then(|position| Some((position, self.writes.get(position)?)));
@@ -201,8 +206,8 @@ impl<'a> KeyHistory<'a> {
         })
     }
 
-    /// Returns the writes that are siblings in a final sibling set, and the writes that its context
-    /// covers.
+    /// Returns the writes that are siblings in `set`, and the writes that the causal context of
+    /// `set` covers (those that it has seen).
     pub(super) fn siblings_and_covered(&self, set: &SiblingSet) -> (BitSet, BitSet) {
         let mut siblings = self.empty_set();
         for sibling in set.siblings() {
@@ -213,7 +218,7 @@ impl<'a> KeyHistory<'a> {
         (siblings, covered_by(&self.dots, set.context()))
     }
 
-    /// Formats the dot and the operation number of the write at `position`, for violation messages.
+    /// Formats the id and the operation number of the write at `position`, for violation messages.
     pub(super) fn describe_write(&self, position: usize) -> String {
         self.writes.get(position).map_or_else(String::new, |write| {
             format!("{} (op {})", write.dot, write.number)
@@ -221,7 +226,8 @@ impl<'a> KeyHistory<'a> {
     }
 }
 
-/// Returns the positions in the sorted list `dots` that `context` covers.
+/// Returns the positions, in the sorted list of write ids `dots`, of the writes that the causal
+/// context `context` includes.
 pub(super) fn covered_by(dots: &[Dot], context: &CausalContext) -> BitSet {
     let mut bits = BitSet::new(dots.len());
     for (incarnation, counter) in context.vector().iter() {

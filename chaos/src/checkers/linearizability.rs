@@ -1,18 +1,18 @@
-//! Checks per-key linearizability within a zone, or across all zones if one group serves them all.
-//! The check uses causal contexts, so it needs no search.
+//! Checks per-key linearizability within a zone, or across all zones if one Raft group serves them
+//! all. The check needs no search, because the causal context in each response identifies the
+//! writes that the read has observed.
 //!
-//! A read has observed the set of writes that its context covers. The linearizable reads of a key
-//! in a zone must satisfy these conditions:
+//! The linearizable reads of a key in a zone must satisfy these conditions:
 //!
-//! * Their sets form a chain under inclusion.
-//! * Each read covers every write that was acknowledged, or observed by a completed read, in that
+//! * Their sets of observed writes form a chain under inclusion.
+//! * Each read observes every write that was acknowledged, or observed by a completed read, in that
 //!   zone before the read started.
 //! * No read returns a version that was known in that zone to be replaced.
 //! * No read returns a write that no client had started.
 //!
 //! Writes whose history ended in a delete may be missing from a context, because the key's record
-//! may have been garbage-collected. They still must not reappear. In addition, the dots that a zone
-//! assigns to the writes of a key increase in real-time order.
+//! may have been garbage-collected. They still must not reappear. In addition, the write ids (dots)
+//! that a zone assigns to the writes of a key increase in real-time order.
 
 use std::collections::BTreeMap;
 
@@ -88,8 +88,8 @@ fn check_chain(key: &KeyHistory<'_>, reads: &[&KeyRead]) -> CheckerResult {
     }
 }
 
-/// Checks the chain property for each pair of reads, ignoring writes that may have been
-/// garbage-collected before either read returned.
+/// Checks that of any two reads, one has observed all writes that the other has. Ignores writes
+/// that may have been garbage-collected before either read returned.
 fn check_pairs(key: &KeyHistory<'_>, reads: &[&KeyRead]) -> CheckerResult {
     let collectable: Vec<BitSet> = reads
         .iter()
@@ -118,7 +118,8 @@ fn check_pairs(key: &KeyHistory<'_>, reads: &[&KeyRead]) -> CheckerResult {
     Ok(())
 }
 
-/// An event on the real-time timeline of a zone.
+/// The start or end of a read, or the acknowledgment of a write. These events are replayed in time
+/// order to check a zone's reads.
 enum Event<'a> {
     ReadCall(&'a KeyRead),
     ReadReturn(&'a KeyRead),
@@ -203,8 +204,9 @@ fn check_read(
     Ok(())
 }
 
-/// Checks that no write with a smaller dot was sent after a write with a greater dot of the same
-/// incarnation was acknowledged. Iterates from the greatest dot down.
+/// Checks that the sequence numbers that one source (incarnation) assigns to a key's writes follow
+/// real time: a write that is sent after another was acknowledged must not get a smaller number.
+/// Iterates from the greatest write id down.
 fn check_dots(key: &KeyHistory<'_>) -> CheckerResult {
     let mut acked: Option<(u64, meridian_causal::Dot)> = None;
     for write in key.writes.iter().rev() {

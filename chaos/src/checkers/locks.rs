@@ -12,11 +12,12 @@ use meridian_core::ids::KeyspaceId;
 
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// Identifies a lease from its holder's point of view: a name in a lineage of keyspaces, and the
-/// zones in which it excludes other holders.
+/// Identifies a lock (a named lease) from its holder's point of view: its keyspace, its name, and
+/// the zones in which it excludes other holders.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lock {
-    /// The first keyspace of the lineage. An alter does not change it.
+    /// The original id of the lock's keyspace. It stays the same when a mode change replaces the
+    /// keyspace with a new one.
     pub keyspace: KeyspaceId,
     /// The zero-based index of the zone, or `None` if the lease applies to all zones.
     pub zone: Option<usize>,

@@ -1,5 +1,5 @@
-//! Checks that an LWW loser is kept for the configured retention period, measured from the time at
-//! which it became a loser.
+//! Checks that a version that loses a last-writer-wins conflict (an LWW loser) is kept for the
+//! configured retention period, measured from the time at which it lost.
 //!
 //! The checker has only a lower bound for that time: a version cannot become a loser before an
 //! operator requests last-writer-wins. It also does not know which of the operator's requests took
@@ -11,22 +11,24 @@ use meridian_core::time::cluster_clock::CLOCK_SKEW_MS_MAX;
 
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// How early a loser may be removed. This allows for the skew between correct clocks and for the
-/// latency of a message.
+/// How long before the end of its retention period the losing version of a last-writer-wins
+/// conflict may be removed. This allows for the skew between correct clocks and for the latency of
+/// a message.
 const EARLY_MS_MAX: u64 = 1_500;
 
 /// The part of [`EARLY_MS_MAX`] that allows for clock skew.
 const CORRECT_CLOCKS_SPREAD_MS: u64 = 1_000;
 
-/// Records each request for last-writer-wins as its time and its retention period for losers, both
-/// in milliseconds, and detects early removals.
+/// Detects when the losing version of a last-writer-wins conflict is removed too early. Stores the
+/// time and the retention period, both in milliseconds, of each request to enable last-writer-wins.
 #[derive(Debug, Default)]
 pub(super) struct LoserChecker {
     requests: Vec<(u64, u64)>,
 }
 
 impl LoserChecker {
-    /// Records a requested change of the conflict policy.
+    /// Records a requested change of the conflict policy, which sets how long last-writer-wins
+    /// retains losing versions.
     ///
     /// Retention is measured on the cluster clock, which is the median of the wall clocks that a
     /// node has recently received. It may therefore shift by as much as those clocks differ, up to
@@ -46,8 +48,8 @@ impl LoserChecker {
         }
     }
 
-    /// Checks that an LWW loser, which was removed from `key` without a client request, was kept
-    /// long enough.
+    /// Checks that the losing version of a last-writer-wins conflict, which the store has just
+    /// removed from `key`, was kept for its retention period.
     pub(super) fn check_removal(&self, now: u64, now_ms: u64, key: &Bytes) -> CheckerResult {
         let has_elapsed =
             |(since_ms, keep_ms): &(u64, u64)| since_ms + keep_ms <= now_ms + EARLY_MS_MAX;

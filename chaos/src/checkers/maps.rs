@@ -1,4 +1,5 @@
-//! Checks the final contents of maps against a model that does not use dots.
+//! Checks the final contents of maps against a model that is independent of the store's own
+//! causality tracking (dots).
 //!
 //! In every zone, a field must contain each acknowledged value that no write to the field or to the
 //! entire key can have seen. It must not contain a value that an acknowledged write has seen. For
@@ -24,7 +25,8 @@ use crate::sim::violation::{CheckerResult, Violation};
 struct MapUpdate {
     key: Bytes,
     fields: Vec<(Bytes, FieldChange)>,
-    /// Whether the write removes everything that it has seen of the key.
+    /// Whether the write replaces or deletes the entire map (as far as it has seen it), instead of
+    /// changing individual fields only.
     clears: bool,
     acked: bool,
     repeated: bool,
@@ -83,15 +85,16 @@ impl MapChecker {
             .and_modify(|update| update.repeated = true);
     }
 
-    /// Records that a replica of a group has applied the last effect of an operation.
+    /// Records that a replica of `group` has finished applying the map update with the id `op_id`.
     pub(super) fn record_effect(&mut self, group: GroupId, op_id: Option<OpId>) {
         if let Some(op_id) = op_id.filter(|op_id| self.updates.contains_key(&op_id.id)) {
             self.visibility.record_effect(group, op_id.id, true);
         }
     }
 
-    /// Returns whether an update's change to the field `name` must be present at the end, and
-    /// whether it may be. After a promotion, a retried update may have been applied twice.
+    /// Returns whether an update's change to the field `name` must be present at the end of the
+    /// run, and whether it may be. After a failover to a mirror (`promoted`), a retried update may
+    /// have been applied twice.
     fn expected_presence(
         &self,
         id: u128,
@@ -172,7 +175,8 @@ impl AllowedValues<'_> {
     }
 }
 
-/// Returns all values of the field `name`, including LWW losers.
+/// Returns all values of the map field `name`, including those that reads hide because they lost
+/// under last-writer-wins.
 fn field_values<'a>(set: Option<&'a SiblingSet>, name: &Bytes) -> BTreeSet<&'a Bytes> {
     let versions = set
         .and_then(SiblingSet::map)

@@ -1,7 +1,9 @@
-//! Checks invariant 6: a mirror returns exactly one complete cut.
+//! Checks that a read-only mirror returns exactly one complete, consistent snapshot (a cut) of the
+//! home zone's data (invariant 6).
 //!
-//! Each response from a mirror zone names a generation and a view, and is compared with the past
-//! states of the groups that `cuts` records:
+//! Each response from a mirror names the id of its snapshot (the view) and the number of the
+//! mirror's copy of it (the generation). The response is compared with the past states of the Raft
+//! groups that `cut_history` records:
 //!
 //! * Each key in the response must have the state that the home zone's group had at the log index
 //!   of that view, neither a later nor an earlier one.
@@ -23,21 +25,23 @@ use crate::sim::history::Action;
 use crate::sim::keyspace_history::PromotedKeyspace;
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// Identifies a mirror generation by keyspace, zone and generation number.
+/// Identifies a mirror's numbered copy of one snapshot (a generation) by keyspace, zone and
+/// generation number.
 type Generation = (KeyspaceId, usize, u64);
 
-/// Checks mirror responses and records the view of each generation.
+/// Checks mirror responses against the home zone's snapshots, and that each of a mirror's numbered
+/// copies (generations) always refers to the same snapshot.
 #[derive(Debug, Default)]
 pub(super) struct MirrorChecker {
     views: BTreeMap<Generation, u64>,
     /// The number of mirror responses checked.
     pub(super) checked: u64,
-    /// The generations that the checked responses came from.
+    /// The mirrors' numbered snapshot copies (generations) that the checked responses came from.
     pub(super) generations: BTreeSet<Generation>,
 }
 
-/// Checks that a keyspace created by promoting a mirror contains exactly the cut of the mirror's
-/// view.
+/// Checks that a keyspace created by promoting a mirror contains exactly the snapshot that the
+/// mirror was serving.
 pub(super) fn check_promoted(
     cuts: &CutHistory,
     now: u64,
@@ -74,12 +78,13 @@ pub struct MirrorRead<'a> {
     pub action: &'a Action,
     /// The mirror's response.
     pub response: &'a ReadResult,
-    /// The generation and the cut from which the response was read.
+    /// Identifies the snapshot, and the mirror's copy of it, from which the response was read.
     pub stamp: MirrorStamp,
 }
 
 impl MirrorChecker {
-    /// Checks a response that a client received in a mirror zone.
+    /// Checks that a response from a read-only mirror matches the snapshot of the home zone that it
+    /// claims to come from.
     pub(super) fn check_read(
         &mut self,
         cuts: &CutHistory,

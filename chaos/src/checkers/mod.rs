@@ -2,23 +2,23 @@
 //!
 //! These checkers run while the simulation is in progress:
 //!
-//! * `apply`, `dots`, `expiry`, `op_ids` and `sync_durability` observe every entry that a replica
-//!   applies.
+//! * `apply_determinism`, `dots`, `expiry`, `op_ids` and `sync_durability` observe every log entry
+//!   that a replica applies.
 //! * `locks` observes the lease grants that clients receive.
 //! * `mirrors` and `backups` compare each mirror response and each backup, as it arrives, with the
-//!   past states of the groups that `cuts` records.
+//!   past states of the Raft groups that `cut_history` records.
 //!
 //! The other checkers run at the end. They use the clients' requests and responses
 //! (`sim::history`), the causal history derived from those (`causal_history`), and the state read
 //! directly from the storage engines (`final_state`). They are `convergence`, `durability`,
-//! `expiry`, `tombstones`, `linearizability`, `registers` and `sessions`, plus `alter` and
-//! `promotions` for the guarantees that apply when a keyspace is replaced by a successor.
-//! `placement` uses the catalog to check on which nodes the replicas are.
+//! `expiry`, `tombstones`, `linearizability`, `registers` and `sessions`, plus `mode_changes` and
+//! `promotions` for the guarantees that apply when a mode change or a failover replaces a keyspace
+//! with a new one. `placement` uses the cluster metadata to check on which nodes the replicas are.
 //!
-//! Invariant: a checker never relies on a core to confirm that the core is correct. The versions
-//! that a write replaced are derived from the client's request. Only for a write without a context,
-//! where the store decides, are they taken from the receipt, and `no_lost_updates` checks that
-//! decision against rule 2.
+//! Invariant: a checker never relies on the code under test to confirm that this code is correct.
+//! The versions that a write replaced are derived from the client's request. Only for a write
+//! without a causal context, where the store decides, are they taken from the write's response, and
+//! `no_lost_updates` checks that decision against protocol rule 2.
 
 mod alter;
 mod apply;
@@ -93,10 +93,11 @@ pub struct Observer {
     maps: maps::MapChecker,
     losers: lww_losers::LoserChecker,
     locks: locks::LockChecker,
-    /// Keys from which an LWW loser was removed. No client requested such a removal.
+    /// Keys from which the store removed the losing version of a last-writer-wins conflict. No
+    /// client requested such a removal.
     keys_with_removed_losers: BTreeSet<Bytes>,
     /// Zones that have lost their only disk. Until such a zone has recovered all data from the
-    /// other zones, a plain write there becomes a sibling.
+    /// other zones, a write there without a causal context becomes a sibling of the older value.
     wiped_zones: BTreeSet<usize>,
 }
 
@@ -109,8 +110,9 @@ impl Observer {
         }
     }
 
-    /// Records a catalog that a node has received, and checks any promotion that the catalog
-    /// reveals. `shards` is the keyspace's number of shards.
+    /// Records a version of the cluster metadata that a node has received. If it shows that a
+    /// mirror was promoted to a writable keyspace, checks that keyspace's contents. `shards` is the
+    /// keyspace's number of shards.
     pub fn observe_catalog(&mut self, now: u64, shards: u16, catalog: &Catalog) -> CheckerResult {
         match self.lineage.observe(now, catalog) {
             Some(promoted) => mirrors::check_promoted(&self.cuts, now, shards, &promoted),
@@ -118,7 +120,8 @@ impl Observer {
         }
     }
 
-    /// Returns, for each keyspace created by promoting a mirror, the cut that it was created from.
+    /// Returns, for each keyspace created by promoting a mirror, the log indexes of the consistent
+    /// snapshot (cut) that it was created from.
     pub fn cuts(&self) -> BTreeMap<KeyspaceId, CutIndexes> {
         let cut =
             |promoted: &PromotedKeyspace| self.cuts.cut(promoted.predecessor, promoted.point.view);
@@ -128,7 +131,8 @@ impl Observer {
             .collect()
     }
 
-    /// Returns the sequence of keyspaces that have served the clients.
+    /// Returns the sequence of keyspaces that have served the clients. A mode change or a mirror
+    /// promotion replaces the current keyspace with a new one.
     pub const fn lineage(&self) -> &Lineage {
         &self.lineage
     }
@@ -166,8 +170,8 @@ impl Observer {
         self.locks.record_release(lock, client);
     }
 
-    /// Records that a client has started an operation, so that early expiry can be detected. Call
-    /// this only in runs where at most one wall clock at a time is far off.
+    /// Records that a client has started an operation, so that a TTL that expires too early can be
+    /// detected. Call this only in runs where at most one wall clock at a time is far off.
     pub fn record_op_start(&mut self, now: u64, action: &Action) {
         self.expiry.record_start(now, action);
     }
@@ -221,8 +225,8 @@ impl Observer {
         &self.wiped_zones
     }
 
-    /// Records that a node that has had two disks now uses the old one (`is_old`), or the newest
-    /// one again.
+    /// Records that a node whose disk was replaced now runs on its old disk (`is_old`), or on its
+    /// newest one again.
     pub fn record_disk_swap(&mut self, node: usize, is_old: bool) {
         self.sync.record_disk_swap(node, is_old);
     }
@@ -238,7 +242,8 @@ impl Observer {
         self.sync.check_ack(now, node, ack, zone_of)
     }
 
-    /// Passes one observation from a node to the checkers that use it.
+    /// Passes one event that a node has reported, such as an applied log entry, to the checkers
+    /// that use it.
     pub fn observe(&mut self, now: u64, node: usize, observation: Observation) -> CheckerResult {
         self.cuts.observe(&observation);
         match observation {
@@ -312,18 +317,20 @@ impl Observer {
         }
     }
 
-    /// Checks a response that a client received in a mirror zone.
+    /// Checks that a response from a read-only mirror matches the snapshot of the home zone that it
+    /// claims to come from.
     pub fn check_mirror_read(&mut self, shards: u16, read: MirrorRead<'_>) -> CheckerResult {
         self.mirrors.check_read(&self.cuts, shards, read)
     }
 
-    /// Checks a completed backup against the state of the groups at its cut.
+    /// Checks that a completed backup matches the state that each shard had when the backup's
+    /// snapshot was taken.
     pub fn check_backup(&self, now: u64, backup: &CompletedBackup) -> CheckerResult {
         backups::check_cut(&self.cuts, now, backup)
     }
 
-    /// Returns the number of mirror responses checked, and the number of generations that they came
-    /// from.
+    /// Returns the number of mirror responses checked, and the number of distinct snapshot copies
+    /// (mirror generations) that they came from.
     pub fn mirror_check_counts(&self) -> (u64, u64) {
         let generations = u64::try_from(self.mirrors.generations.len()).unwrap_or(u64::MAX);
         (self.mirrors.checked, generations)

@@ -1,9 +1,10 @@
-//! Checks invariant 8: an operation takes effect at most once within a zone, despite retries,
-//! leader changes and restarts.
+//! Checks that an operation takes effect at most once within a zone, despite retries, leader
+//! changes and restarts (invariant 8). An operation is identified by its idempotency key, the op
+//! id.
 //!
-//! Across alters, an operation takes effect in at most one keyspace of the lineage, regardless of
-//! zone. Promotions are an exception: a keyspace created from a mirror may not know the operations
-//! that its predecessor executed after the cut, so it executes them again.
+//! When a mode change replaces a keyspace with a new one, an operation takes effect in at most one
+//! of them, regardless of zone. Promoting a mirror is an exception: the new keyspace may not know
+//! the operations that the old one executed after the mirror's snapshot, so it executes them again.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,8 @@ use crate::sim::history::History;
 use crate::sim::keyspace_history::Lineage;
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// One execution of an operation: its dot, and the keyspace and zone of the group that assigned the
-/// dot.
+/// One execution of a client operation: the write id (dot) that it got, and the keyspace and zone
+/// that assigned this id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Execution {
     keyspace: KeyspaceId,
@@ -24,7 +25,8 @@ struct Execution {
     dot: Dot,
 }
 
-/// Records the dots assigned to each operation, and detects operations that took effect twice.
+/// Records the write ids (dots) assigned to each operation, and detects operations that took effect
+/// twice.
 #[derive(Debug, Default)]
 pub(super) struct OpIdChecker {
     executions: BTreeMap<OpId, Vec<Execution>>,
@@ -33,8 +35,8 @@ pub(super) struct OpIdChecker {
 }
 
 impl OpIdChecker {
-    /// Checks that a transaction does not commit both before and after an alter. Every replica
-    /// reports each commit.
+    /// Checks that a transaction does not commit both before and after a change of the keyspace's
+    /// replication mode. Every replica reports each commit.
     pub(super) fn check_commit(
         &mut self,
         now: u64,
@@ -56,9 +58,9 @@ impl OpIdChecker {
         }
     }
 
-    /// Records an effect and checks that it does not duplicate an earlier execution. An effect that
-    /// was replicated from another group is skipped, because it was checked when that group
-    /// produced it.
+    /// Records an applied write and checks that its operation was not executed before. A write that
+    /// was replicated from another Raft group is skipped, because it was checked when that group
+    /// applied it.
     pub(super) fn check_effect(
         &mut self,
         now: u64,
@@ -99,8 +101,8 @@ impl OpIdChecker {
     }
 }
 
-/// Checks that no two operations on a key were acknowledged with the same dot. Each operation gets
-/// one response, and its receipt contains one dot.
+/// Checks that no two operations on a key were acknowledged with the same write id (dot). Each
+/// operation gets one response, which contains one dot.
 pub(super) fn check_receipts(history: &History) -> CheckerResult {
     let mut owners: BTreeMap<(&[u8], Dot), usize> = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate() {

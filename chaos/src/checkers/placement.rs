@@ -2,13 +2,14 @@
 //! can rely on these guarantees:
 //!
 //! * A shard has one or three replicas in a zone. It has two only if it had two from the start.
-//! * With three or more zones, no zone has half of the control group's voters.
+//! * With three or more zones, no zone has half of the voters of the control group (the Raft group
+//!   that stores the cluster metadata).
 //! * A draining node has no replicas, unless no other node in its zone can take them.
 //! * The nodes of a zone differ by at most one in their number of replicas, and by at most one in
 //!   their number of mirrored shards.
 //!
-//! The check is independent of the placement planner. Replicas of keyspaces are not checked while
-//! an alter is in progress.
+//! The check is independent of the placement planner. Replicas of keyspaces are not checked while a
+//! mode change is in progress.
 
 use std::collections::BTreeMap;
 
@@ -64,8 +65,8 @@ pub fn find_misplacement(catalog: &Catalog) -> Option<String> {
     })
 }
 
-/// Describes a zone whose loss would leave the control group without a quorum, although three or
-/// more zones can vote.
+/// Describes a zone whose loss would leave the cluster metadata's Raft group (the control group)
+/// without a quorum, although three or more zones can vote.
 fn find_quorum_critical_zone(catalog: &Catalog) -> Option<String> {
     let zones = catalog.zones.keys();
     let mut zones = zones.filter(|zone| catalog.eligible_nodes(**zone).next().is_some());
@@ -118,8 +119,8 @@ mod tests {
     use meridian_core::catalog::{GroupRecord, NodeRecord, Policy};
     use meridian_core::ids::{GroupId, KeyspaceId, ReplicaId, ShardId};
 
-    /// Returns a catalog with one zone of `nodes` nodes. `shards` lists, for each shard, the nodes
-    /// that have a replica.
+    /// Returns cluster metadata with one zone of `nodes` nodes. `shards` lists, for each shard, the
+    /// nodes that have a replica.
     fn catalog(nodes: u64, shards: &[&[u64]]) -> Catalog {
         let zone = ZoneId(1);
         let record = |id: u64| NodeRecord {

@@ -1,19 +1,20 @@
-//! Checks the guarantees of a mirror promotion (protocol rules 25 and 27,
+//! Checks the guarantees of a mirror promotion: the failover in which a read-only mirror of a
+//! `snapshot` keyspace becomes a new, writable keyspace (protocol rules 25 and 27,
 //! `docs/internals/snapshot-mirroring.md`).
 //!
-//! * *One cut.* When the keyspace name moves, the new keyspace contains, key by key, exactly the
-//!   state of the old keyspace at the cut that the mirror was serving.
-//! * *Fencing.* Once every group of the deposed keyspace has reported its last write, that keyspace
-//!   serves no linearizable operation that is sent later.
-//! * *Recovered writes.* A write that the deposed home zone made after the cut is recovered and
-//!   listed under its key, unless it had been replaced in either keyspace by then. No other write
-//!   is listed.
+//! * *One cut.* When the new keyspace takes over the name, it contains, key by key, exactly the
+//!   state of the old keyspace at the consistent snapshot (cut) that the mirror was serving.
+//! * *Fencing.* Once every Raft group of the old keyspace has reported its last write, that
+//!   keyspace serves no linearizable operation that is sent later.
+//! * *Recovered writes.* A write that the old home zone made after the cut is recovered and listed
+//!   under its key, unless it had been replaced in either keyspace by then. No other write is
+//!   listed.
 //!
 //! `durability` checks that the recovered writes are present at the end and that none is lost.
 //!
 //! Whether a cut contains a write follows from the log of the group that accepted the write: the
-//! cut contains every entry up to the index at which that shard pinned the view. If the shard
-//! pinned the view more than once, the writes between those indexes are not checked.
+//! cut contains every entry up to the index at which that shard took its snapshot. If the shard
+//! took the snapshot more than once, the writes between those indexes are not checked.
 
 use meridian_core::api::recovered_writes::RecoveryOutcome;
 use meridian_core::api::request::ReadLevel;
@@ -27,20 +28,24 @@ use crate::sim::keyspace_history::Lineage;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// Whether a keyspace inherited a write when it was created. If a promotion lies in between, this
-/// depends on whether the promoted cut contains the write.
+/// Whether a new keyspace started out with a write that was made in a keyspace that it replaced. If
+/// a mirror was promoted in between, this depends on whether the mirror's snapshot contained the
+/// write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Inheritance {
-    /// The write is in the promoted cut, or no promotion was involved.
+    /// The write was in the promoted mirror's snapshot, or no mirror promotion was involved.
     Certain,
-    /// The view was pinned twice and only one of the two states contains the write, or the write
-    /// passed through another promotion, whose cut it may have missed.
+    /// It is unknown whether the promoted mirror had the write. Either the shard took the snapshot
+    /// twice and only one of the two states contains the write, or the write may have missed the
+    /// snapshot of another promotion.
     Possible,
-    /// The write was made after the cut. It was recovered later, or has not been recovered yet.
+    /// The write was made after the promoted mirror's snapshot was taken. It was recovered from the
+    /// old home zone later, or has not been recovered yet.
     AfterCut,
 }
 
-/// Determines whether `keyspace` inherited a write that an earlier keyspace accepted.
+/// Determines whether `keyspace` started out with a write that was accepted by an earlier keyspace,
+/// which it replaced in a mode change or a failover.
 fn inheritance(state: &FinalState, write: &KeyWrite<'_>, keyspace: KeyspaceId) -> Inheritance {
     let Some(promoted) = state.lineage.promotion_between(write.origin, keyspace) else {
         return Inheritance::Certain;
@@ -58,13 +63,14 @@ fn inheritance(state: &FinalState, write: &KeyWrite<'_>, keyspace: KeyspaceId) -
     }
 }
 
-/// Returns whether `keyspace` has certainly contained a write of an earlier keyspace since its
-/// creation.
+/// Returns whether `write` was accepted by a keyspace that `keyspace` replaced, and was certainly
+/// present in `keyspace` from its creation.
 pub(super) fn is_inherited(state: &FinalState, write: &KeyWrite<'_>, keyspace: KeyspaceId) -> bool {
     write.origin < keyspace && inheritance(state, write, keyspace) == Inheritance::Certain
 }
 
-/// Checks that a deposed keyspace serves no linearizable operation after its last write.
+/// Checks that a keyspace that was replaced in a failover serves no linearizable operation that is
+/// sent after it has reported its last write.
 pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> CheckerResult {
     for (number, operation) in history.operations.iter().enumerate() {
         let ended = lineage.finalized_ns(operation.keyspace);
@@ -83,8 +89,8 @@ pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> C
     Ok(())
 }
 
-/// Checks that the list of recovered writes for a key contains the writes that were recovered, and
-/// no others.
+/// Checks the writes to a key that the store lists as recovered from the old home zone after a
+/// failover. The list must contain the writes that the promoted mirror lacked, and no others.
 pub(super) fn check_recovered(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
     let serving = state.lineage.serving();
     let Some(recovered) = &state.recovered else {

@@ -30,7 +30,8 @@ use crate::sim::history::{Action, History, Operation};
 use crate::sim::keyspace_history::Lineage;
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// The write of one value together with the reads that returned it.
+/// The operations on one value of a register: its write, and the reads that returned it. Gibbons
+/// and Korach call this a cluster.
 #[derive(Clone, Debug, Default)]
 struct Cluster {
     first_return: Option<u64>,
@@ -48,10 +49,12 @@ impl Cluster {
     }
 }
 
-/// The clusters of each register, by value. The empty value represents an absent key.
+/// The operations on each register (a key that is overwritten and read), grouped by the value that
+/// they wrote or read. The empty value represents an absent key.
 type Registers<'a> = BTreeMap<&'a Bytes, BTreeMap<Bytes, Cluster>>;
 
-/// Checks that every register is linearizable, except the registers of `wiped_zones`.
+/// Checks that every register (a key that a single zone overwrites and reads) is linearizable,
+/// except those of `wiped_zones`, which lost their only disk.
 pub(super) fn check(
     history: &History,
     lineage: &Lineage,
@@ -147,8 +150,9 @@ fn add_read(
     Ok(())
 }
 
-/// The time interval of a cluster, which Gibbons and Korach call a zone, and whether it is a
-/// forward one.
+/// The interval between the earliest return and the latest call among the operations on one
+/// register value. It is *forward* if that return comes first. Gibbons and Korach call this
+/// interval a zone.
 struct Span<'a> {
     from: u64,
     to: u64,

@@ -5,16 +5,17 @@
 //! were acknowledged as stored in enough zones.
 //!
 //! The check uses only the clients' requests and responses. A response *observes* a write if its
-//! context covers the write's dot: it contains the write, or has seen a write that superseded it.
-//! An absent key has no context, so in that case a client must have deleted the key.
+//! causal context covers the write's id: it contains the write, or has seen a write that superseded
+//! it. An absent key has no context, so in that case a client must have deleted the key.
 //!
-//! * Session: the read observes every dot of the key that the session has read or written before.
+//! * Session: the read observes every version of the key that the session has read or written
+//!   before.
 //! * Bounded: the reported age is within the bound. The read observes every write to the key, from
 //!   any client and zone, that was acknowledged more than that age before the read was sent. Some
 //!   slack allows for the drift of the nodes' clocks.
 //! * Zones: a read of r zones observes every write that w zones acknowledged before the read was
 //!   sent, if w + r exceeds the number of zones of the keyspace. It also observes every write that
-//!   a predecessor of the keyspace acknowledged.
+//!   was acknowledged before a change of the keyspace's mode.
 //!
 //! In a keyspace created by promoting a mirror, the last two checks do not require writes from
 //! before the promotion, because the mirror may not have had them. The session check does require
@@ -35,8 +36,8 @@ use crate::sim::keyspace_history::Lineage;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// The slack allowed for a reported age: `SLACK_NS` for rounding, plus one hundredth of the age for
-/// clock drift.
+/// The tolerance for rounding in the age that a bounded-staleness read reports. One hundredth of
+/// the age is allowed in addition, for clock drift.
 const SLACK_NS: u64 = 2 * MS;
 const DRIFT_DIVISOR: u64 = 100;
 
@@ -95,7 +96,7 @@ fn session_reads(history: &History) -> impl Iterator<Item = SessionRead<'_>> {
     )
 }
 
-/// Returns the writes that a read must observe, as pairs of operation number and dot.
+/// Returns the writes that a read must observe, as pairs of operation number and write id.
 fn required_writes(
     history: &History,
     read: &SessionRead<'_>,
@@ -162,7 +163,7 @@ fn reported_age(read: &SessionRead<'_>, max_age_ms: u64) -> Result<u64, Box<Viol
 }
 
 /// Returns the writes that were acknowledged before `before_ns` and satisfy `predicate`, which
-/// receives a write's keyspace and the number of zones in its receipt.
+/// receives a write's keyspace and the number of zones that acknowledged it.
 fn acked_writes<'a>(
     operations: impl Iterator<Item = (usize, &'a Operation)>,
     before_ns: u64,
@@ -177,7 +178,8 @@ fn acked_writes<'a>(
         .collect()
 }
 
-/// Returns the dots of the key that an operation's response revealed to its client.
+/// Returns the ids of the writes that a client learned of from an operation's response: its own
+/// write, or the siblings that it read.
 fn revealed_dots(operation: &Operation) -> Vec<Dot> {
     let sibling_dots =
         |set: &SiblingSet| set.siblings().iter().map(|sibling| sibling.dot).collect();
@@ -209,7 +211,8 @@ fn revealed_dots(operation: &Operation) -> Vec<Dot> {
     }
 }
 
-/// Returns whether a read observed the write `dot`, or a delete or expiry explains why it did not.
+/// Returns whether a read observed the write with the id `dot`, or a delete or expiry explains why
+/// it did not.
 fn is_observed(history: &History, read: &SessionRead<'_>, key_ops: &[usize], dot: Dot) -> bool {
     if read.set.context().covers(dot) {
         return true;
@@ -235,11 +238,12 @@ fn is_observed(history: &History, read: &SessionRead<'_>, key_ops: &[usize], dot
         .any(|number| deletes(number) && is_collected_before(history, read, key_ops, *number, dot))
 }
 
-/// Returns whether a delete that had seen the write `dot` may have been garbage-collected in every
-/// zone before any of the returned siblings was written, by clients that had read less.
+/// Returns whether garbage collection may explain why `read` has no trace of the write with the id
+/// `dot`: `delete` removed that write, and was itself collected in every zone before the key was
+/// written again.
 ///
-/// In that case the returned siblings were written after the delete, and the delete had seen none
-/// of them.
+/// This requires that the delete may have seen the write, that all siblings that the read returned
+/// were written after the delete, and that the delete had seen none of them.
 fn is_collected_before(
     history: &History,
     read: &SessionRead<'_>,
@@ -273,8 +277,8 @@ fn is_collected_before(
             .all(|returned| later(returned.dot))
 }
 
-/// Returns whether a write had seen or may have seen `dot`, directly or through the writes that it
-/// had seen.
+/// Returns whether the operation `write` may have seen the write with the id `dot`, directly or
+/// through other writes that it had seen.
 fn may_have_seen(history: &History, key_ops: &[usize], write: usize, dot: Dot) -> bool {
     let receipt = |number: &usize| history.operations.get(*number)?.receipt();
     let (mut pending, mut visited) = (vec![write], BTreeSet::new());
@@ -430,7 +434,7 @@ mod tests {
         assert_eq!(violation, Some("session"), "its level is no excuse");
     }
 
-    /// Returns a write that replaces exactly the dots with the sequence numbers in `seen`.
+    /// Returns a write that replaces exactly the writes with the sequence numbers in `seen`.
     fn replacing(at_ms: u64, counter: u64, seen: &[u64], content: Content) -> Operation {
         let mut context = CausalContext::from_dot(dot(counter));
         for seen in seen {

@@ -1,16 +1,16 @@
 //! Checks that when a write to a `sync` keyspace is acknowledged, it is durable in two zones and in
-//! every zone that its receipt lists.
+//! every zone that the acknowledgment lists.
 //!
 //! The check runs at the moment when the leader acknowledges the write. It uses the entries that
 //! each replica has written to its log by then, not the leader's view of its followers' progress.
 //! Given this guarantee, the disks of any one zone can be lost permanently without losing an
-//! acknowledged write (RPO 0). The nemesis wipes zones, and `durability` detects any write that is
-//! missing at the end.
+//! acknowledged write (RPO 0). The simulator wipes the disks of entire zones, and `durability`
+//! detects any write that is missing at the end.
 //!
 //! A disk that was lost after it had stored the write still counts, because that is the one loss
 //! that the write survives in the other zone.
 //!
-//! Receipts of retries are not checked, because a zone may have been wiped since the first
+//! Acknowledgments of retries are not checked, because a zone may have been wiped since the first
 //! acknowledgment. Violations are reported under the name `zones`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,9 +55,9 @@ pub(super) struct SyncDurabilityChecker {
 /// A node's acknowledgment of a write.
 #[derive(Clone, Debug)]
 pub struct WriteAck {
-    /// The dot of the write.
+    /// The unique id of the write.
     pub dot: Dot,
-    /// The zones that the receipt lists as storing the write.
+    /// The zones that the acknowledgment lists as storing the write.
     pub zones: Vec<ZoneId>,
 }
 
@@ -88,8 +88,8 @@ impl SyncDurabilityChecker {
         *self.disks.entry(node).or_default() += 1;
     }
 
-    /// Records that a node now uses its disk from before the last loss (`is_old`), or its newest
-    /// disk again.
+    /// Records that a node whose disk was replaced now runs on its previous disk (`is_old`), or on
+    /// its newest one again.
     pub(super) fn record_disk_swap(&mut self, node: usize, is_old: bool) {
         let disk = self.disks.entry(node).or_default();
         *disk = if is_old {
@@ -109,7 +109,7 @@ impl SyncDurabilityChecker {
     }
 
     /// Checks that a write that `node` acknowledges is durable in two zones and in every zone that
-    /// the receipt lists.
+    /// the acknowledgment lists.
     pub(super) fn check_ack(
         &mut self,
         now: u64,
@@ -172,8 +172,8 @@ mod tests {
     }
 
     /// Checks an acknowledgment by node 0, which has applied entry 5 of term 2. `others` lists
-    /// other nodes with the term that each has at that index, and `listed` contains the zones in
-    /// the receipt.
+    /// other nodes with the term that each has at that index, and `listed` contains the zones that
+    /// the acknowledgment claims have the write.
     fn check_with_logs(others: &[(usize, u64)], listed: &[u16]) -> CheckerResult {
         let dot = Dot::new(Incarnation::new(ZoneId::GLOBAL, 7), 1);
         let mut zones = SyncDurabilityChecker::default();

@@ -1,10 +1,10 @@
-//! Checks invariant 7: a deleted or replaced version does not reappear without a new write.
+//! Checks that a deleted or replaced version does not reappear without a new write (invariant 7).
 //!
-//! With dots the check is simple: a version must be absent wherever a write that certainly replaced
-//! it has taken effect. At the end of the run, that is on every replica. During the run, it is in
-//! every read, even an eventual one, that returns the replacing write as a sibling. It is not
-//! enough that the read's context covers the replacing write, because a client may bring a context
-//! from another zone whose writes have not arrived yet.
+//! Every write has a unique id, so the check is simple: a version must be absent wherever a write
+//! that certainly replaced it has taken effect. At the end of the run, that is on every replica.
+//! During the run, it is in every read, even an eventual one, that returns the replacing write as a
+//! sibling. It is not enough that the read's causal context covers the replacing write, because a
+//! client may bring a context from another zone whose writes have not arrived yet.
 
 use super::final_state::FinalState;
 use super::key_history::KeyHistory;

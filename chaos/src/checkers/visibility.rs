@@ -1,14 +1,15 @@
-//! Computes bounds on the set of other writes that a write had seen.
+//! Computes which earlier writes a counter or map update had seen when it was applied, as a lower
+//! and an upper bound.
 //!
-//! A write had certainly seen the writes that its group had applied by then. At most, it had seen
-//! the writes that had taken effect anywhere. The writes in between are uncertain, because
+//! An update had certainly seen the writes that its Raft group had applied by then. At most, it had
+//! seen the writes that had taken effect anywhere. The writes in between are uncertain, because
 //! anti-entropy may have merged key states.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_core::ids::GroupId;
 
-/// A set of op ids.
+/// A set of client operations, identified by their idempotency keys (op ids).
 type OpIdSet = BTreeSet<u128>;
 
 /// Tracks where and in which order operations took effect, to determine which of them each
@@ -26,9 +27,8 @@ pub(super) struct Visibility {
 }
 
 impl Visibility {
-    /// Records that a replica of `group` has applied the effect of an operation. `replaces`
-    /// indicates that the operation replaces the writes that it has seen, so that those must be
-    /// recorded.
+    /// Records that a replica of `group` has applied the operation `id`. `replaces` indicates that
+    /// the operation replaces the writes that it has seen, so that those must be recorded.
     pub(super) fn record_effect(&mut self, group: GroupId, id: u128, replaces: bool) {
         let (applied, next) = (self.applied.entry(group).or_default(), self.order.len());
         if *self.order.entry(id).or_insert(next) == next && replaces {

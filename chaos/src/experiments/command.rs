@@ -120,7 +120,8 @@ pub fn run(args: &RunArgs) -> ExitCode {
     result.unwrap_or_else(report_error)
 }
 
-/// Implements `kv-chaos compare`: combines saved outcomes into one report.
+/// Implements `kv-chaos compare`: combines the saved results of several experiments into one
+/// report.
 pub fn compare(args: &CompareArgs) -> ExitCode {
     let read = args.outcomes.iter().map(|path| read_outcome(path));
     let merged = read.collect::<Result<Vec<_>, _>>().and_then(merge_outcomes);
@@ -294,8 +295,8 @@ fn read_outcome(path: &Path) -> Result<Outcome, String> {
     Ok(outcome)
 }
 
-/// Merges several outcomes into one that contains all their runs. Each run is labeled with the
-/// experiment name or backend that distinguishes it from the others.
+/// Merges the results of several experiments for a side-by-side report. Each keyspace's results are
+/// labeled with the experiment name or backend that distinguishes them from the others.
 fn merge_outcomes(outcomes: Vec<Outcome>) -> Result<Outcome, String> {
     let names: Vec<String> = outcomes.iter().map(|result| result.name.clone()).collect();
     let is_same_experiment = names.iter().all(|name| Some(name) == names.first());

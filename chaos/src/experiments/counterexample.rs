@@ -1,5 +1,5 @@
-//! Formats the history that demonstrates a violation, converting the checkers' timestamps to the
-//! time scale of the report.
+//! Formats a counterexample (the operations that demonstrate a violated guarantee) for the report,
+//! converting its timestamps to seconds since the start of the load.
 
 /// Returns `lines` with every timestamp in nanoseconds replaced by the seconds since the start of
 /// the load, at `begin_ns`.

@@ -9,8 +9,8 @@ use super::guarantee::Guarantee;
 use super::operation::RecordedOp;
 use super::outcome::{GuaranteeStatus, Verdict};
 
-/// The period in which operations count as evidence: from the start of the first fault to the end
-/// of the last. Without faults, it is the entire run.
+/// The period from the start of the first fault to the end of the last, or the entire run if there
+/// are no faults. Only operations within it count as evidence that a guarantee held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FaultPeriod {
     pub(super) from_ns: u64,
@@ -58,7 +58,7 @@ impl FaultPeriod {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Coverage {
     pub(super) count: usize,
-    /// A description of the operations for the report, such as "acknowledged writes".
+    /// A description of the counted operations for the report, such as "acknowledged writes".
     pub(super) description: &'static str,
 }
 

@@ -88,9 +88,10 @@ pub struct Load {
     pub keys: u16,
     /// The percentage of single-key operations that are writes.
     pub writes_percent: u16,
-    /// Whether all transactions belong to the bank workload.
+    /// Whether all transactions belong to the bank workload, which transfers money between accounts
+    /// and checks that the total stays constant.
     pub is_bank: bool,
-    /// The read level of ordinary reads.
+    /// The consistency level of the clients' ordinary single-key reads.
     pub reads: ReadConsistency,
 }
 
@@ -113,7 +114,7 @@ impl Load {
     }
 }
 
-/// The read level that the load uses for ordinary reads.
+/// The consistency level of the ordinary single-key reads in an experiment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadConsistency {
     /// Reads return the latest value.
@@ -131,16 +132,17 @@ pub struct Keyspace {
     pub policy: Policy,
     /// The guarantees to check.
     pub guarantees: Vec<Guarantee>,
-    /// Whether the file lists the guarantees explicitly, in `hold`. Otherwise they are all the
-    /// guarantees of the keyspace's mode.
+    /// Whether the experiment file lists the guarantees to check, in its `hold` setting. Otherwise
+    /// all guarantees of the keyspace's mode are checked.
     pub has_hold_list: bool,
 }
 
 impl Keyspace {
-    /// Returns whether the exit code depends on `guarantee` being exercised.
+    /// Returns whether the experiment must exercise `guarantee`, that is, whether it exits with an
+    /// error if no operation tested the guarantee.
     ///
-    /// If the file lists guarantees, each of them is required. Otherwise only those that `load`
-    /// always exercises are required.
+    /// If the experiment file lists guarantees, each of them is required. Otherwise only those that
+    /// `load` always exercises are required.
     pub const fn requires(&self, guarantee: Guarantee, load: Load) -> bool {
         self.has_hold_list || load.always_exercises(guarantee)
     }
@@ -257,7 +259,8 @@ impl Fault {
         }
     }
 
-    /// Returns the zones whose clients the fault affects first.
+    /// Returns the zones that the fault affects directly. If it targets the leader, changes the
+    /// mode or promotes a mirror, these are all zones.
     pub fn affected_zones(&self, topology: &ClusterTopology) -> Vec<usize> {
         let mut zones: Vec<usize> = match &self.kind {
             FaultType::Cut(links, _) | FaultType::Loss(links) | FaultType::Slow(links, _) => {

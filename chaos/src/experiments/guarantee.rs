@@ -20,15 +20,15 @@ pub enum Guarantee {
     Sessions,
     /// Bounded-staleness reads are no older than their bound.
     Staleness,
-    /// A mirror serves one complete cut.
+    /// A read-only mirror serves one complete, consistent snapshot of its source keyspace.
     Mirrors,
     /// A retried write takes effect only once.
     Once,
-    /// Every zone that a receipt lists stores the write.
+    /// A write is durable in every zone that its acknowledgment lists.
     Receipts,
     /// Deleted and expired values do not reappear.
     Deleted,
-    /// A keyspace has all the data that it should after a mode change or a mirror promotion.
+    /// Acknowledged writes survive a change of the keyspace's replication mode or home zone.
     Moves,
     /// All replicas converge after the faults end.
     Equal,

@@ -1,14 +1,15 @@
-//! Renders the report as one self-contained HTML file, by embedding the outcome in a page template.
+//! Renders an experiment's report as one self-contained HTML file, by embedding the results in a
+//! page template.
 
 use super::outcome::Outcome;
 
 const TEMPLATE: &str = include_str!("html_report.html");
 
-/// The report reuses the chart code of the web console.
+/// The script that draws the report's charts. It is shared with the web console.
 const CHART_SCRIPT: &str = include_str!("../../../node/src/console/page/chart.js");
 const CHART_STYLE: &str = include_str!("../../../node/src/console/page/chart.css");
 
-/// The placeholder in the template that is replaced by the outcome.
+/// The placeholder in the HTML template that is replaced by the experiment's results, as JSON.
 const DATA_PLACEHOLDER: &str = "__DATA__";
 
 /// Renders the HTML report. The outcome is embedded as JSON in a script element, so `<`, the only

@@ -7,7 +7,7 @@
 //! * `experiment`: the definition of an experiment;
 //! * `file`: the TOML format;
 //! * `guarantee`: the guarantees that an experiment can check;
-//! * `coverage`: the evidence needed to report that a guarantee held;
+//! * `guarantee_coverage`: the evidence needed to report that a guarantee held;
 //! * `simulated` and `real`: the two ways to run an experiment;
 //! * `outcome`: the results;
 //! * `outages` and `summary`: the outages and the summary line in the report;
@@ -40,7 +40,8 @@ use experiment::{Experiment, Keyspace};
 use meridian_core::catalog::{Ack, Mode, OnZoneLoss};
 use outcome::{FaultSummary, Run};
 
-/// Returns a `Run` with only the fields that are known before the experiment starts.
+/// Creates the result record for one keyspace of an experiment, with only the fields that are known
+/// before the experiment starts.
 fn new_run(experiment: &Experiment, keyspace: &Keyspace) -> Run {
     let topology = &experiment.topology;
     let zone_names = |zones: Vec<usize>| {

@@ -1,5 +1,5 @@
-//! The record of one client operation in an experiment: its result, and the kind under which
-//! outages count it.
+//! The record of one client operation in an experiment: its result, and its kind (such as a write
+//! or a linearizable read), because outages are measured per kind.
 
 use super::outcome::OpKind;
 use crate::histories::samples::Sample;
@@ -7,8 +7,8 @@ use crate::histories::samples::Sample;
 /// One operation or transaction, as its client observed it.
 #[derive(Clone, Debug)]
 pub(super) struct RecordedOp {
-    /// The kind under which outages count the operation. `None` for levels that are used too rarely
-    /// to measure a zone's availability.
+    /// The kind of the operation, for measuring outages per kind. `None` if the operation does not
+    /// indicate a zone's availability, for example because its consistency level is rarely used.
     pub(super) kind: Option<OpKind>,
     pub(super) sample: Sample,
 }

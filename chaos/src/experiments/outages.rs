@@ -33,8 +33,8 @@ const STEADY_MS: u64 = 2_000;
 const STEADY_COUNT: usize = 3;
 const OUTAGE_MS_MIN: u64 = 1_000;
 
-/// Error reasons that an available zone also returns. The simulator reports `ABORTED` for every
-/// transaction that had no effect.
+/// Error reasons that do not indicate an outage, because an available zone also returns them. The
+/// simulator reports `ABORTED` for every transaction that had no effect.
 const EXPECTED_ERRORS: [&str; 4] = [
     "VERSION_MISMATCH",
     "TOO_MANY_SIBLINGS",
@@ -123,7 +123,8 @@ impl OpIntervals {
         ended_between(&self.succeeded, from_ms, to_ms)
     }
 
-    /// Returns the indexes of the unavailable steps.
+    /// Returns the indexes of the time steps (of `STEP_MS` each) in which the zone was unavailable
+    /// for this kind of operation.
     fn unavailable_steps(&self, length_ms: u64) -> Vec<u64> {
         let failing = self.failed.iter();
         let failing = failing.flat_map(|op| op.from_ms / STEP_MS..=op.to_ms / STEP_MS);
@@ -139,8 +140,8 @@ impl OpIntervals {
             .collect()
     }
 
-    /// Returns whether operations succeeded steadily between the unavailable steps `previous` and
-    /// `next`.
+    /// Returns whether enough operations succeeded, for long enough, between the unavailable time
+    /// steps `previous` and `next` that these belong to separate outages.
     fn is_steady_between(&self, previous: u64, next: u64) -> bool {
         let end_ms = next * STEP_MS;
         let successes = self.successes((previous + 1) * STEP_MS, end_ms);
@@ -149,8 +150,9 @@ impl OpIntervals {
             && first.is_some_and(|first| first.to_ms + STEADY_MS <= end_ms)
     }
 
-    /// Returns a single outage that spans all of `steps`, if more operations failed than succeeded
-    /// in it. Otherwise returns one outage for each run of consecutive steps.
+    /// Converts unavailable time steps into outages. Returns a single outage that spans all of
+    /// `steps` if more operations failed than succeeded in it, and otherwise one outage for each
+    /// run of consecutive steps.
     fn outages_in(&self, steps: &[u64]) -> Vec<Interval> {
         let combined = self.covering_outage(steps);
         let is_single_outage = combined.is_some_and(|Interval { from_ms, to_ms }| {
@@ -165,8 +167,8 @@ impl OpIntervals {
             .collect()
     }
 
-    /// Returns the outage that covers these unavailable steps. It lasts until the first success
-    /// after them, or until the last failure if no success follows.
+    /// Returns the outage that covers `steps`, the time steps in which the zone was unavailable. It
+    /// lasts until the first success after them, or until the last failure if no success follows.
     fn covering_outage(&self, steps: &[u64]) -> Option<Interval> {
         let (first, last) = (steps.first()? * STEP_MS, steps.last()? * STEP_MS);
         let before = self.successes(0, first).last().map_or(0, |op| op.to_ms);
@@ -195,9 +197,9 @@ impl OpIntervals {
         })
     }
 
-    /// Returns the start of `outage`, moved earlier if another outage of the same zone, from `all`,
-    /// was already blocking the clients. The start never moves before the last success of this
-    /// kind.
+    /// Returns the start of `outage`, moved earlier if the clients were already blocked by another
+    /// of the zone's outages (`all`). The start never moves before the last successful operation of
+    /// the kind that `outage` affects.
     fn blocked_since<'a>(&self, outage: Interval, all: impl Iterator<Item = &'a Interval>) -> u64 {
         let before = self.successes(0, outage.from_ms + 1).last();
         let before_ms = before.map_or(0, |interval| interval.to_ms);

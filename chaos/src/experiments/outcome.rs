@@ -1,7 +1,8 @@
 //! The results of an experiment: the verdicts and each zone's metrics over time. Both the report
 //! and the JSON output are built from these types.
 //!
-//! Times are in milliseconds since the start of the load. Each time series has one entry per step.
+//! Times are in milliseconds since the start of the load. Each time series has one entry for every
+//! `step_ms` milliseconds.
 
 use serde::{Deserialize, Serialize};
 
@@ -57,8 +58,8 @@ pub struct Run {
     /// A one-sentence summary of the results. Empty in the output of older releases.
     #[serde(default)]
     pub summary: String,
-    /// The longest period of acknowledged writes that were stored only in their own zone. `None` in
-    /// the output of older releases.
+    /// The longest period during which a zone acknowledged writes that it could not replicate to
+    /// any other zone. `None` in the output of older releases.
     #[serde(default)]
     pub one_zone_only_ms: Option<u64>,
     /// The number of keys for which clients read concurrent versions from different zones. `None`
@@ -95,7 +96,7 @@ pub enum GuaranteeStatus {
     /// The run found a violation.
     #[serde(rename = "broken")]
     Broken,
-    /// The run provides no evidence either way.
+    /// The run did not exercise the guarantee, so it provides no evidence either way.
     #[default]
     #[serde(rename = "not tried")]
     NotTried,
@@ -163,14 +164,14 @@ pub struct ZoneSeries {
     /// The replication lag: the age of the oldest change from another zone that this zone has not
     /// received.
     pub lag_ms: Vec<Option<u64>>,
-    /// The number of reads that returned more than one value.
+    /// The number of reads that returned conflicting values, in each interval of the time series.
     pub conflicts: Vec<u64>,
 }
 
 /// The metrics of a zone's reads, or of its writes, over time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct OpSeries {
-    /// The number of operations that succeeded.
+    /// The number of operations that succeeded, in each interval of the time series.
     pub ok: Vec<u64>,
     /// The median latency of the successful operations.
     pub p50_ms: Vec<Option<f64>>,
@@ -227,8 +228,9 @@ impl ZoneSeries {
         self.outages.iter().find(|outages| outages.of == kind)
     }
 
-    /// Fills in `outages` for the output of older releases. These recorded only the longest period
-    /// without a successful write, and the longest without a successful read.
+    /// Fills in `outages` in results that were saved by an older release of `kv-chaos`. Those
+    /// recorded only the longest period without a successful write, and the longest without a
+    /// successful read.
     #[must_use]
     pub fn with_legacy_outages(mut self) -> Self {
         if self.outages.is_empty() {

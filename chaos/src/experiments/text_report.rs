@@ -27,8 +27,8 @@ pub(super) fn check_writable(report: Option<&Path>) -> Result<(), String> {
     opened.map_err(|error| format!("cannot write the report {}: {error}", path.display()))
 }
 
-/// Prints an outcome, writes the HTML report if a path is given, and returns the exit code for the
-/// verdict.
+/// Prints the results of an experiment, writes the HTML report if a path is given, and returns the
+/// exit code for the overall verdict.
 pub(super) fn report_outcome(
     outcome: &Outcome,
     report: Option<&Path>,

@@ -7,11 +7,11 @@ use super::outages;
 use super::outcome::{Interval, OpKind, OpSeries, Outages, ZoneSeries};
 use crate::histories::samples::Sample;
 
-/// The approximate number of steps in a chart.
+/// The approximate number of time intervals (steps) into which a chart divides a run.
 const STEPS: u64 = 100;
 const STEP_MS_MIN: u64 = 100;
 
-/// Returns the duration of one step in a run of `length_ms`.
+/// Returns the duration that one data point of a time series covers, in a run of `length_ms`.
 pub(super) fn step_ms(length_ms: u64) -> u64 {
     (length_ms / STEPS).max(STEP_MS_MIN).next_multiple_of(100)
 }
@@ -77,8 +77,8 @@ impl TimeAxis {
         ns.saturating_sub(self.begin_ns) / 1_000_000
     }
 
-    /// Returns the step in which an operation ended, or `None` if it ended before or after the
-    /// load.
+    /// Returns the index of the time interval in which an operation ended, or `None` if it ended
+    /// before or after the load.
     fn step_index(self, sample: &Sample) -> Option<usize> {
         if sample.return_ns < self.begin_ns {
             return None;

@@ -12,11 +12,12 @@ use meridian_core::catalog::Mode;
 use super::experiment::{ClusterTopology, Experiment, Fault, FaultTarget, FaultType, Keyspace};
 use super::operation::RecordedOp;
 
-/// The interval at which the fault schedule is sampled.
+/// The interval at which the fault schedule is sampled, to find the periods in which a zone is
+/// isolated.
 const STEP_MS: usize = 50;
 
-/// Returns the longest period of acknowledged writes that were stored only in their own zone. The
-/// load started at `begin_ns`.
+/// Returns the longest period during which a zone acknowledged writes that it could not replicate
+/// to any other zone. The load started at `begin_ns`.
 pub(super) fn longest_period_ms(
     experiment: &Experiment,
     keyspace: &Keyspace,
@@ -127,8 +128,8 @@ mod tests {
     use crate::experiments::file::parse;
     use crate::histories::samples::Sample;
 
-    /// Returns the longest unreplicated period under `faults`, if `zone` acknowledges one write
-    /// every 100 ms for 20 s.
+    /// Returns how long, at most, the writes of `zone` stay unreplicated under `faults`, if the
+    /// zone acknowledges one write every 100 ms for 20 s.
     fn unreplicated_ms(zone: usize, faults: &str) -> u64 {
         let text = format!("about = \"\"\nlength = \"20s\"\n{faults}");
         let write = |n: u64| RecordedOp {

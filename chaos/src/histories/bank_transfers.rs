@@ -1,4 +1,6 @@
-//! Histories of the bank workload, which has three operations:
+//! Jepsen histories of the bank workload, in which clients move money between accounts. Each
+//! transfer also writes a receipt, a record that proves that it took effect. There are three
+//! operations:
 //!
 //! * a transfer: `:f :transfer, :value {:from 1, :to 2, :amount 5, :receipt 7}`;
 //! * a read of all balances: `:f :read, :value {0 10, 1 11}`;
@@ -13,14 +15,15 @@ use crate::serializability::Status;
 use crate::serializability::anomaly::Finding;
 use crate::serializability::bank::{self, BankRead, FinalBankState, InitialBalances, Transfer};
 
-/// The `:f` name of the operation that moves money between two accounts.
+/// The Jepsen function name (`:f`) of the operation that moves money between two accounts.
 pub const TRANSFER: &str = "transfer";
-/// The `:f` name of the operation that reads all accounts.
+/// The Jepsen function name (`:f`) of the operation that reads all accounts.
 pub const READ: &str = "read";
-/// The `:f` name of the operation that lists the receipts after all other operations have ended.
+/// The Jepsen function name (`:f`) of the final operation, which lists the receipts (the records
+/// that transfers write when they take effect) after all other operations have ended.
 pub const RECEIPTS: &str = "receipts";
 
-/// Encodes a transfer as the `:value` of its invocation.
+/// Encodes a transfer as the `:value` field of its invocation line in a Jepsen history.
 pub fn encode_transfer(transfer: &Transfer) -> Edn {
     let field = |name: &str, value: Edn| (Edn::keyword(name), value);
     Edn::Map(vec![
@@ -31,7 +34,7 @@ pub fn encode_transfer(transfer: &Transfer) -> Edn {
     ])
 }
 
-/// Encodes balances as the `:value` of a read.
+/// Encodes account balances as the `:value` field of a read in a Jepsen history.
 pub fn encode_balances(balances: &BTreeMap<u64, i64>) -> Edn {
     let entries = balances.iter();
     Edn::Map(

@@ -1,4 +1,5 @@
-//! Detects the workload of a history and runs the matching checker.
+//! Checks a recorded history of operations: detects which workload produced it, and runs the
+//! matching checker.
 
 use std::fmt;
 use std::str::FromStr;
@@ -23,7 +24,7 @@ pub enum Workload {
 }
 
 impl Workload {
-    /// Every workload, with its name.
+    /// Every workload, with its name on the command line and in reports.
     pub const ALL: [(&'static str, Self); 5] = [
         ("register", Self::Register),
         ("append", Self::Append),

@@ -1,5 +1,6 @@
-//! A parser and printer for the subset of EDN that histories need: maps, vectors, sets, keywords,
-//! integers, strings and `nil`, all on one line.
+//! A parser and printer for EDN, the Clojure data notation in which Jepsen histories are written.
+//! It supports only what histories need: maps, vectors, sets, keywords, integers, strings and
+//! `nil`, all on one line.
 
 use std::fmt;
 use std::iter::Peekable;
@@ -8,7 +9,7 @@ use std::str::Chars;
 /// Maximum nesting depth of collections.
 const DEPTH_MAX: usize = 16;
 
-/// An EDN value.
+/// A value in EDN, the Clojure data notation in which Jepsen histories are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Edn {
     /// The value `nil`.

@@ -1,8 +1,9 @@
 //! Jepsen's history format, which has two lines per operation: the invocation and the completion.
 //!
-//! Lines are sorted by time and numbered. A process that does not learn the outcome of its
-//! operation is considered crashed. Its worker continues under a new process number, the old one
-//! plus the number of workers, so two workers never share a number.
+//! Lines are sorted by time and numbered. Each worker (a client that runs one operation at a time)
+//! appears under a process number. A process that does not learn the outcome of its operation is
+//! considered crashed. Its worker continues under a new process number, the old one plus the number
+//! of workers, so two workers never share a number.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -11,10 +12,10 @@ use super::HistoryError;
 use super::edn::Edn;
 use crate::serializability::Status;
 
-/// One operation, from its invocation to its completion.
+/// One operation of a Jepsen history, from its invocation to its completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The process that invoked the operation.
+    /// The Jepsen process number of the client that invoked the operation.
     pub process: u64,
     /// The time of the invocation.
     pub invoke_ns: u64,
@@ -24,15 +25,17 @@ pub struct Entry {
     pub status: Status,
     /// The line number of the invocation, or 0 if the entry was not read from a file.
     pub line: usize,
-    /// The operation's `:f` name, such as `txn`, `transfer`, `read` or `add`.
+    /// The operation's function name (the `:f` field), such as `txn`, `transfer`, `read` or `add`.
     pub function: String,
-    /// The `:value` of the invocation.
+    /// The operation's arguments: the `:value` field of its invocation line.
     pub request: Edn,
-    /// The `:value` of the completion: the request with the results of its reads filled in.
+    /// The `:value` field of the completion line: the request with the results of its reads filled
+    /// in.
     pub response: Edn,
 }
 
-/// The Jepsen process number under which a worker currently runs.
+/// The Jepsen process number under which a worker (a sequential client) currently runs. The number
+/// changes after each operation with an unknown outcome.
 #[derive(Clone, Copy, Debug)]
 pub struct Process {
     number: u64,
@@ -40,7 +43,8 @@ pub struct Process {
 }
 
 impl Process {
-    /// Returns the first process of `worker`. Workers are numbered from 0.
+    /// Returns the process under which the client `worker` starts, out of `workers` clients that
+    /// are numbered from 0.
     pub const fn first(worker: u64, workers: u64) -> Self {
         Self {
             number: worker,
@@ -53,7 +57,8 @@ impl Process {
         self.number
     }
 
-    /// Returns the process under which the worker continues after an operation ended with `status`.
+    /// Returns the process under which the client continues after an operation ended with `status`:
+    /// a new one if the outcome is unknown, and otherwise the same.
     #[must_use]
     pub const fn after(self, status: Status) -> Self {
         match status {
@@ -112,10 +117,10 @@ fn event_to_edn(entry: &Entry, is_invoke: bool, time: u64, index: u64) -> Edn {
     ])
 }
 
-/// Parses a history into entries.
+/// Parses a history in Jepsen's format into operations.
 ///
 /// An operation that was invoked but never completed has an unknown outcome. Lines whose `:process`
-/// is not a number, such as those of Jepsen's nemesis, are skipped.
+/// is not a number, such as those of Jepsen's fault injector (the nemesis), are skipped.
 pub fn read(text: &str) -> Result<Vec<Entry>, HistoryError> {
     let mut pending: BTreeMap<u64, usize> = BTreeMap::new();
     let mut entries: Vec<Entry> = Vec::new();

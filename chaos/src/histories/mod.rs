@@ -1,15 +1,15 @@
 //! Reads, writes and checks operation histories, in file formats that external checkers also read.
 //!
 //! * `registers`: single-key operations, one JSON object per line;
-//! * `edn`: the subset of EDN that the Jepsen formats need;
+//! * `edn`: the subset of EDN (Clojure's data notation) that the Jepsen formats need;
 //! * `jepsen_log`: Jepsen's history format, with one line for an invocation and one for its
 //!   completion;
 //! * `transactions`: transactions on lists and registers, in Jepsen's format;
-//! * `bank_transfers` and `set`: the bank and set workloads, in Jepsen's format;
+//! * `bank_transfers` and `set_additions`: the bank and set workloads, in Jepsen's format;
 //! * `check`: selects and runs the checker for a history file.
 //!
-//! Invariant: an operation with an unknown outcome is written as `info` and is never omitted. Its
-//! process invokes no further operations.
+//! Invariant: an operation with an unknown outcome is written as `info` and is never omitted. The
+//! client process that invoked it invokes no further operations.
 
 pub mod bank_transfers;
 pub mod check;
@@ -29,7 +29,7 @@ use std::fmt;
 pub struct HistoryError {
     /// The line number, starting at 1.
     pub line: usize,
-    /// A description of the problem on that line.
+    /// A description of what is invalid in the line.
     pub message: String,
 }
 

@@ -46,16 +46,16 @@ impl RecordStatus {
     }
 }
 
-/// One operation, including all retries by the client library.
+/// One single-key operation in a history, including all its retries by the client library.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// The client's number. Each client runs one operation at a time.
     pub client: u64,
     /// The type of the operation.
     pub op: RegisterOp,
-    /// The key.
+    /// The key that the operation accessed.
     pub key: String,
-    /// The value to store.
+    /// The value that a put or a compare-and-set stores.
     #[serde(default)]
     pub value: Option<String>,
     /// The value that a compare-and-set expects.
@@ -76,7 +76,7 @@ pub struct Record {
     pub found: Option<bool>,
 }
 
-/// Writes a history, sorted by call time.
+/// Writes `records` as one JSON object per line, sorted by call time.
 pub fn write(records: &[Record], out: &mut dyn Write) -> io::Result<()> {
     let mut sorted: Vec<&Record> = records.iter().collect();
     sorted.sort_by_key(|record| (record.call, record.client));
@@ -86,7 +86,7 @@ pub fn write(records: &[Record], out: &mut dyn Write) -> io::Result<()> {
     out.flush()
 }
 
-/// Parses a history.
+/// Parses a history of single-key operations, with one JSON object per line.
 pub fn read(text: &str) -> Result<Vec<Record>, HistoryError> {
     let lines = (1..)
         .zip(text.lines())

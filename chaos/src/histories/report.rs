@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use super::check::{CheckResult, Workload, check_history};
 
-/// Maximum number of findings that are printed in full.
+/// The maximum number of anomalies that are printed with their details.
 const PRINTED_FINDINGS_MAX: usize = 5;
 
 /// Prints a check result and returns the exit code, which is 0 if no anomaly was found.

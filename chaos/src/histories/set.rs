@@ -10,9 +10,9 @@ use crate::serializability::Status;
 use crate::serializability::anomaly::Finding;
 use crate::serializability::sets::{self, SetAdd};
 
-/// The `:f` name of the operation that adds an element.
+/// The Jepsen function name (`:f`) of the operation that adds an element to the set.
 pub const ADD: &str = "add";
-/// The `:f` name of the operation that reads all elements.
+/// The Jepsen function name (`:f`) of the operation that reads all elements of the set.
 pub const READ: &str = "read";
 
 /// Checks the additions in `entries` against the last acknowledged read.

@@ -1,10 +1,10 @@
 //! Exports the histories of simulated runs in formats that external checkers read.
 //!
-//! A run mixes several kinds of operations, but a history contains only one kind: the register
-//! operations of each zone, the transactions on lists, or the transactions on registers. Zones
-//! share none of these keys, so the combined history of all zones is strictly serializable if each
-//! zone's history is. If a mirror was promoted, the history ends at the promotion, because later
-//! operations form a separate history.
+//! A run mixes several kinds of operations, but a history contains only one kind: the single-key
+//! (register) operations of each zone, the transactions on lists, or the transactions on registers.
+//! Zones share none of these keys, so the combined history of all zones is strictly serializable if
+//! each zone's history is. If a mirror of a `snapshot` keyspace was promoted to be its home zone,
+//! the history ends at the promotion, because later operations form a separate history.
 
 use meridian_causal::{Content, SiblingSet};
 use meridian_core::api::request::{ReadLevel, ReadResult};
@@ -22,11 +22,12 @@ use crate::sim::transact::program::Program;
 /// The size of each zone's range of key numbers. A zone's keys start at a multiple of this value.
 const KEYS_PER_ZONE: u64 = 1_000_000;
 
-/// The prefix of all register keys.
+/// The prefix of the keys that simulated clients use as registers, with single-key puts, gets and
+/// deletes.
 pub(crate) const REGISTER_PREFIX: &[u8] = b"r/";
 
-/// Writes the history of one workload. Returns an error with the reason if the simulator does not
-/// record that workload.
+/// Writes the operations of a simulated run that belong to `workload` as a history file. Returns an
+/// error with the reason if the simulator does not record that workload.
 pub fn write(
     report: &Report,
     workload: Workload,

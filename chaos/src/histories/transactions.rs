@@ -12,7 +12,8 @@ use super::edn::Edn;
 use super::jepsen_log::{self, Entry};
 use crate::serializability::{MicroOp, Status, Txn};
 
-/// The data type of the keys in a history. A read has the same syntax for both types.
+/// The data type of a key in a transaction history: list or register. It must be inferred, because
+/// a read has the same syntax for both types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyType {
     /// Lists, which transactions append to.
@@ -172,8 +173,8 @@ fn from_edn(op: &Edn, key_types: &KeyTypeMap, is_acknowledged: bool) -> Option<M
     }
 }
 
-/// Builds the read of `key`, including its result if there is a `response`. Returns `None` if the
-/// response does not match the key type.
+/// Builds the transaction step that reads `key`, including its result if there is a `response`.
+/// Returns `None` if the response does not match the key type.
 fn parse_read(key: u64, key_type: KeyType, response: Option<&Edn>) -> Option<MicroOp> {
     match key_type {
         KeyType::Lists => {

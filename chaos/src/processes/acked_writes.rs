@@ -1,11 +1,11 @@
-//! Records the outcome of every write, and checks that the data in a zone is consistent with those
-//! outcomes.
+//! Records the outcome of every write of an experiment, and checks that the data in a zone is
+//! consistent with those outcomes.
 //!
-//! Every write of the experiment carries a causal context, so the values that it replaces are known
-//! exactly. The guarantee can therefore be checked without knowing the order in which the writes
-//! took effect:
-//! * An acknowledged write is either readable, with the dot from its acknowledgment, or replaced by
-//!   a write that took effect.
+//! Every write carries a causal context (a token that identifies the versions that the writer has
+//! seen), so the values that it replaces are known exactly. These rules can therefore be checked
+//! without knowing the order in which the writes took effect:
+//! * An acknowledged write is either readable, with the dot (unique write id) from its
+//!   acknowledgment, or replaced by a write that took effect.
 //! * A write took effect if it was acknowledged, or if any client has read its value.
 //! * A value is not readable if an acknowledged write replaced it, if its write was definitely
 //!   rejected, or if no client wrote it.
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The outcome of a write, as reported to the writer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// The write took effect, with this dot.
+    /// The write took effect. Holds the dot (unique write id) from its acknowledgment.
     Acknowledged(String),
     /// The write may or may not have taken effect.
     Unknown,
@@ -32,12 +32,13 @@ pub struct WriteAttempt {
     pub key: String,
     /// The value that was written. It is unique among all writes of the experiment.
     pub value: String,
-    /// The values that the write's context covers.
+    /// The values that this write replaces if it takes effect: those covered by the causal context
+    /// that it passed.
     pub replaces: Vec<String>,
     /// The outcome that the writer received.
     pub outcome: WriteOutcome,
-    /// The times of the request and of the response on the clock of the writer's session, or `None`
-    /// if the writer has no session.
+    /// The times of the request and of the response, in nanoseconds on the clock that a workload's
+    /// clients share (`Session`). `None` if the writer runs without a `Session`.
     pub times_ns: Option<(u64, u64)>,
 }
 
@@ -46,7 +47,7 @@ pub struct WriteAttempt {
 pub struct ObservedSibling {
     /// The value of the sibling.
     pub value: String,
-    /// The dot of the sibling.
+    /// The dot (unique id) of the write that created the sibling.
     pub dot: String,
 }
 
@@ -98,8 +99,8 @@ impl WriteLedger {
         totals
     }
 
-    /// Counts the acknowledged writes for whose request time and response time `covers` returns
-    /// `true`.
+    /// Counts the acknowledged writes that the predicate `covers` selects, given a write's request
+    /// time and response time. Writes without recorded times are not counted.
     pub fn count_acknowledged(&self, covers: impl Fn(u64, u64) -> bool) -> usize {
         let writes = self.keys.values().flat_map(|record| record.writes.values());
         let matching = writes.filter(|attempt| {
@@ -112,7 +113,8 @@ impl WriteLedger {
         matching.count()
     }
 
-    /// Checks the siblings that a zone returned for `key`, and returns the violations.
+    /// Checks the siblings that a zone returned for `key` against the recorded writes. Returns a
+    /// message for each lost write and for each value that should not be readable.
     pub fn check(&self, key: &str, stored: &[ObservedSibling]) -> Vec<String> {
         let Some(record) = self.keys.get(key) else {
             return vec![format!("{key}: the key exists, but no client wrote it")];

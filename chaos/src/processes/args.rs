@@ -1,4 +1,4 @@
-//! The command-line arguments of `kv-chaos local`.
+//! The command-line arguments of `kv-chaos local`, the experiment that kills nodes under load.
 
 use std::path::PathBuf;
 

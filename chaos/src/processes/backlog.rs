@@ -9,12 +9,13 @@ use meridian_client::proto::admin::v1 as admin;
 
 use super::three_zones::ThreeZoneCluster;
 
-/// The interval between two polls. Each poll queries every shard of every zone, so an experiment
-/// that compares two phases must poll at the same rate in both.
+/// The interval between two polls of the replication backlog. Each poll queries every shard of
+/// every zone, so an experiment that compares two phases must poll at the same rate in both.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Returns the number of effects in the keyspace `default` that some zone is missing, summed over
-/// all pairs of zones. Returns `None` if a zone did not respond.
+/// Returns the replication backlog of the keyspace `default`: the number of committed writes that
+/// one zone has and another is missing, summed over all pairs of zones. Returns `None` if a zone
+/// did not respond.
 pub(super) async fn total_entries(zones: &ThreeZoneCluster) -> Option<u64> {
     let request = admin::LagRequest {
         keyspace: DEFAULT_KEYSPACE.to_owned(),
@@ -36,7 +37,8 @@ pub(super) async fn total_entries(zones: &ThreeZoneCluster) -> Option<u64> {
     Some(entries)
 }
 
-/// Waits until the backlog has at most `limit` entries, and returns how long that took.
+/// Waits until at most `limit` writes remain to be replicated between zones, and returns how long
+/// that took.
 pub(super) async fn wait_until_at_most(
     zones: &ThreeZoneCluster,
     limit: u64,
@@ -58,7 +60,7 @@ pub(super) async fn wait_until_at_most(
     }
 }
 
-/// Waits until the backlog is empty, and returns how long that took.
+/// Waits until no writes remain to be replicated between zones, and returns how long that took.
 pub(super) async fn wait_until_drained(
     zones: &ThreeZoneCluster,
     timeout: Duration,
@@ -66,8 +68,8 @@ pub(super) async fn wait_until_drained(
     wait_until_at_most(zones, 0, timeout).await
 }
 
-/// Waits until all zones have the same digest. Call this after the backlog has drained. On timeout,
-/// the error lists the digests.
+/// Waits until all zones report the same digest (hash) of their data. Call this after the
+/// replication backlog has drained. On timeout, the error lists the digests.
 pub(super) async fn wait_for_convergence(
     zones: &ThreeZoneCluster,
     timeout: Duration,

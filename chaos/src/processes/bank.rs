@@ -1,9 +1,10 @@
-//! `kv-chaos bank`: runs the bank workload of the `workloads` module on a cluster of real
-//! processes, and repeatedly kills one of the nodes.
+//! `kv-chaos bank`: transfers money between accounts on a cluster of real processes, and repeatedly
+//! kills one of the nodes. The clients are those of the bank workload in the `workloads` module.
 //!
 //! The experiment checks these guarantees:
 //! * Every read of all accounts returns the same total.
-//! * Every acknowledged transfer has its receipt at the end.
+//! * Every acknowledged transfer has its receipt (a record that it writes in the same transaction)
+//!   at the end.
 //! * The final balances equal those computed from the receipts.
 #![expect(
     clippy::print_stdout,
@@ -164,8 +165,8 @@ async fn start_cluster(args: &BankArgs, dir: &Path) -> Result<Cluster, String> {
     Ok(cluster)
 }
 
-/// Kills and restarts random nodes until the experiment's time is over. `Err` is a violation: a
-/// node exited unexpectedly or failed to restart.
+/// Kills and restarts random nodes until the experiment's time is over. Returns `Err`, which counts
+/// as a violated guarantee, if a node exited unexpectedly or failed to restart.
 async fn kill_and_restart(
     args: &BankArgs,
     cluster: &mut Cluster,

@@ -1,7 +1,7 @@
 //! A cluster of real `kv-node` processes that keeps its files in its own directory.
 //!
 //! The load generator `kv-bench` also uses this module. It only starts, pauses and kills processes,
-//! and knows nothing about the data. `three_zones` adds network faults.
+//! and knows nothing about the data. `three_zone_cluster` adds network faults.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,8 +16,8 @@ use super::topology::{ClusterShape, Node, Topology};
 const READY_TIME_MAX: Duration = Duration::from_mins(1);
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The number of keys that the readiness probe reads. With this many, each of 8 shards has a key
-/// except in about one case in 100,000.
+/// The number of keys that are read to check that all shards of a zone serve requests. With this
+/// many, each of 8 shards has a key except in about one case in 100,000.
 const PROBE_KEYS: u32 = 100;
 
 /// The parameters for creating a cluster.
@@ -30,9 +30,10 @@ pub struct ClusterConfig {
     pub program: Option<PathBuf>,
     /// The directory that contains all files of the cluster.
     pub dir: PathBuf,
-    /// The number of core threads per node.
+    /// The number of core threads (the threads that run Raft groups) per node.
     pub core_threads: u32,
-    /// The loopback subnet at which the search for free addresses starts.
+    /// The `N` of the first loopback subnet, 127.78.`N`.0/24, that is tried in the search for free
+    /// addresses.
     pub first_subnet: u8,
 }
 
@@ -46,13 +47,15 @@ pub struct Cluster {
     core_threads: u32,
     allow_faults: bool,
     tls: Option<TlsSetup>,
-    /// The configuration file for Redis clients.
+    /// The node configuration file that selects the keyspace for Redis clients, or `None` if the
+    /// nodes do not serve Redis.
     redis_config: Option<PathBuf>,
     processes: BTreeMap<String, NodeProcess>,
 }
 
 impl Cluster {
-    /// Writes the cluster file and creates the data directories. No node is started yet.
+    /// Writes the cluster file, which lists the zones and nodes, and creates the nodes' data
+    /// directories. No node is started yet.
     pub fn create(config: &ClusterConfig) -> Result<Self, String> {
         let topology = Topology::find_free(config.shape, config.first_subnet)
             .ok_or("cannot start the test cluster: no loopback subnet in 127.78.0.0/16 is free")?;

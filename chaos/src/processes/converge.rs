@@ -16,8 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of keys in one batch read.
 const READ_BATCH_KEYS: usize = 512;
 
-/// Waits until the replication backlog is empty and all zones have the same digest. Returns the
-/// number of keys.
+/// Waits until all writes are replicated and all zones report the same digest (hash) of their data.
+/// Returns the number of keys in `keyspace`.
 pub(crate) async fn wait_for_convergence(admin: &Admin, keyspace: &str) -> Result<u64, String> {
     let deadline = Instant::now() + CONVERGED_TIME_MAX;
     loop {
@@ -63,8 +63,9 @@ async fn unreplicated_entries(admin: &Admin, keyspace: &str) -> Option<u64> {
     Some(entries)
 }
 
-/// Returns the distinct pairs of digest and key count that the zones report, or `None` if a zone
-/// did not respond. There is exactly one pair if all zones have the same data.
+/// Returns the distinct pairs of digest (a hash of the keyspace's data) and key count that the
+/// zones report, or `None` if a zone did not respond. There is exactly one pair if all zones have
+/// the same data.
 async fn fetch_digests(admin: &Admin, keyspace: &str) -> Option<BTreeSet<(String, u64)>> {
     let request = wire::DigestRequest {
         keyspace: keyspace.to_owned(),
@@ -81,7 +82,8 @@ async fn fetch_digests(admin: &Admin, keyspace: &str) -> Option<BTreeSet<(String
     Some(digests)
 }
 
-/// Reads every key of `ledger` in one zone, and returns the violations.
+/// Reads from one zone every key that `ledger` records writes for. Returns a message for each lost
+/// write, unexpected value and failed read.
 pub(crate) async fn check_zone(
     zone: &str,
     client: &Client,

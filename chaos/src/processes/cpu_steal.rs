@@ -7,8 +7,9 @@
 //!
 //! The source is the "steal" column in the first line of `/proc/stat`; see proc(5).
 
-/// The number of columns to sum: user, nice, system, idle, iowait, irq, softirq and steal. The
-/// remaining columns are already included in the first two.
+/// The number of columns of `/proc/stat` that add up to the total CPU time: user, nice, system,
+/// idle, iowait, irq, softirq and steal. The remaining columns are already included in the first
+/// two.
 const TIME_COLUMNS: usize = 8;
 
 /// The total time and the steal time of all CPUs since boot, in kernel ticks.
@@ -19,7 +20,8 @@ pub(super) struct CpuTicks {
 }
 
 impl CpuTicks {
-    /// Reads the current values. Returns `None` if the kernel does not report steal time.
+    /// Reads the current CPU times from `/proc/stat`. Returns `None` if the kernel does not report
+    /// steal time.
     pub(super) fn now() -> Option<Self> {
         parse_proc_stat(&std::fs::read_to_string("/proc/stat").ok()?)
     }

@@ -25,20 +25,21 @@ use serde::Serialize;
 use super::signals::ShutdownSignals;
 use crate::sim::run::build_commit;
 
-/// The maximum number of failures of each kind that are printed.
+/// The maximum number of broken guarantees, and of missed performance targets, that are printed.
 const PRINTED_FAILURES_MAX: usize = 20;
 
-/// The failures that an experiment found.
+/// The broken guarantees and the missed performance targets that an experiment found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Failures {
     /// One message for each violated guarantee.
     pub(super) broken: Vec<String>,
-    /// One message for each missed target.
+    /// One message for each missed performance target, such as a failover that took too long.
     pub(super) missed: Vec<String>,
 }
 
 impl Failures {
-    /// Records a missed target with the text from `message`, unless `reached` is `true`.
+    /// Records a missed performance target with the text from `message`, unless `reached` is
+    /// `true`.
     pub(super) fn check_target(&mut self, reached: bool, message: impl FnOnce() -> String) {
         if !reached {
             self.missed.push(message());
@@ -46,7 +47,7 @@ impl Failures {
     }
 }
 
-/// The settings for running one experiment.
+/// Runs one experiment with a time limit, and prints its report.
 pub(super) struct Experiment {
     /// The name of the experiment's subcommand.
     pub(super) name: &'static str,
@@ -60,7 +61,7 @@ pub(super) struct Experiment {
 
 /// The result of an experiment, which can be printed as text or as JSON.
 pub(super) trait ExperimentReport: Serialize {
-    /// Returns the violated guarantees and the missed targets.
+    /// Returns the violated guarantees and the missed performance targets.
     fn failures(&self) -> &Failures;
     /// Prints the report as human-readable text.
     fn print_text(&self);

@@ -1,11 +1,12 @@
-//! Measures the maximum put rate of all zones combined, with a short closed loop and with the
-//! network delays in effect.
+//! Measures the maximum put rate of all zones combined, with the network delays in effect. The load
+//! is a short closed loop, in which each put starts as soon as the previous one completes.
 //!
 //! There are two rates. The *acknowledged* rate counts a put when it is acknowledged. The
 //! *replicated* rate counts a put only when it is also in every zone. If CPU is scarce, the cluster
-//! can temporarily acknowledge puts faster than it replicates them, and the backlog grows for as
-//! long as that load lasts. A sustained load must therefore be a fraction of the replicated rate,
-//! which is the number of puts in the loop divided by the time until all of them are in every zone.
+//! can temporarily acknowledge puts faster than it replicates them, and the replication backlog
+//! grows for as long as that load lasts. A sustained load must therefore be a fraction of the
+//! replicated rate, which is the number of puts in the loop divided by the time until all of them
+//! are in every zone.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use super::backlog;
 use super::put_load::PutLoad;
 use super::three_zones::ThreeZoneCluster;
 
-/// The initial period that is excluded from the acknowledged rate.
+/// The initial period of the load, which does not count towards the rate of acknowledged puts.
 const WARM_UP: Duration = Duration::from_secs(2);
 /// The maximum time to wait until all puts are replicated to every zone.
 const DRAIN_TIME_MAX: Duration = Duration::from_mins(3);
@@ -27,7 +28,8 @@ pub(super) struct MaxRate {
     pub(super) replicated: f64,
 }
 
-/// Measures the maximum acknowledged rate and the maximum replicated rate.
+/// Measures the highest rates at which the cluster acknowledges puts and replicates them to every
+/// zone, with `in_flight` concurrent puts.
 pub(super) async fn measure_max_rate(
     zones: &ThreeZoneCluster,
     puts: &PutLoad,

@@ -1,21 +1,21 @@
-//! Experiments on real `kv-node` processes.
+//! Fault-injection and measurement experiments on clusters of real `kv-node` processes.
 //!
 //! The basic experiment, `kv-chaos local`, repeatedly kills nodes with SIGKILL under load. The
-//! simulator runs only the core, on a simulated disk. This experiment runs the complete server on
-//! RocksDB, and with `--lossy` on a file system that discards data that was not fsynced. Runs are
-//! not exactly reproducible: the seed determines which node is killed and when, but everything else
-//! depends on the machine.
+//! simulator runs only a node's deterministic state machine, on a simulated disk. This experiment
+//! runs the complete server on RocksDB, and with `--lossy` on a file system that discards data that
+//! was not fsynced. Runs are not exactly reproducible: the seed determines which node is killed and
+//! when, but everything else depends on the machine.
 //!
 //! After the zones have converged, the experiment checks that:
 //! * the invariants of `acked_writes` hold in every zone;
-//! * all zones have equal digests;
+//! * all zones have equal digests (hashes of their data);
 //! * no node exited unexpectedly, failed to restart, or panicked.
 //!
-//! Start with `acked_writes` (the guarantee), `workload` (the writers), `run` (the sequence of
-//! steps) and `lossy_fs` (the disk).
+//! Start with `acked_writes` (the guarantee), `recording_writer` (the writers), `kill_experiment`
+//! (the sequence of steps) and `lossy_fs` (the disk).
 //!
 //! The other experiments use the same kind of cluster:
-//! * `bank` runs transactions that transfer money while nodes are killed.
+//! * `bank_experiment` runs transactions that transfer money while nodes are killed.
 //! * `watch` checks the exact sequence of changes that a watcher receives.
 //! * `redis` checks that Redis commands take effect at most once under kills and partitions.
 //! * `modes` measures the guarantees of each replication mode, with slow links and a zone that is

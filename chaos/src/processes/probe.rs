@@ -21,7 +21,8 @@ pub(super) fn format_result<T>((latency, result): &TimedResult<T>) -> String {
     }
 }
 
-/// A connection to one node, which sends timed requests as a client in the node's zone would.
+/// A client of one node that measures the latency of each request and never retries it. It sends
+/// requests as a client in the node's zone would.
 #[derive(Clone, Debug)]
 pub(super) struct Probe {
     client: KvClient<Channel>,
@@ -89,7 +90,8 @@ impl Probe {
     }
 }
 
-/// Builds a read level of a kind that has no numeric parameter.
+/// Builds the consistency level of a read from a `kind` that takes no parameter, such as
+/// linearizable or eventual.
 pub(super) fn level(kind: wire::read_level::Kind) -> wire::ReadLevel {
     wire::ReadLevel {
         kind: kind.into(),

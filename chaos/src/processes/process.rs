@@ -21,7 +21,7 @@ const LOG_TAIL_LINES: usize = 12;
 pub struct LaunchConfig {
     /// The path of the `kv-node` binary.
     pub program: PathBuf,
-    /// The path of the cluster file.
+    /// The path of the cluster file, which lists the cluster's zones and nodes.
     pub cluster_file: PathBuf,
     /// The node's data directory.
     pub data_dir: PathBuf,
@@ -29,7 +29,7 @@ pub struct LaunchConfig {
     pub output: PathBuf,
     /// The file that receives the node's log. A restarted node appends to it.
     pub log: PathBuf,
-    /// The number of core threads.
+    /// The number of core threads (the threads that run Raft groups).
     pub core_threads: u32,
     /// Whether the node allows network fault injection.
     pub allow_faults: bool,

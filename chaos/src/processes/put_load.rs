@@ -19,11 +19,11 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::watch;
 use wire::operation::Operation;
 
-/// The maximum number of puts in flight per zone in an open loop. Further puts start late, and the
-/// delay is included in their latency.
+/// The maximum number of puts in flight per zone when puts are sent at a fixed rate (an open loop).
+/// Further puts start late, and the delay is included in their latency.
 const IN_FLIGHT_MAX: usize = 1024;
 
-/// The parameters of a load of puts.
+/// The clients, keys and value with which a load of puts is generated.
 #[derive(Clone)]
 pub(super) struct PutLoad {
     /// One client per zone.
@@ -47,7 +47,7 @@ pub(super) struct AckedPut {
 /// The results of all puts of a load.
 #[derive(Debug, Default)]
 pub(super) struct LoadResults {
-    /// The acknowledged puts, ordered by slot and not by time.
+    /// The acknowledged puts, grouped by the task that sent them and not ordered by time.
     pub(super) acked: Vec<AckedPut>,
     /// The number of failed puts, by error reason.
     pub(super) errors: BTreeMap<String, u64>,
@@ -84,16 +84,16 @@ impl LoadResults {
     }
 }
 
-/// The schedule on which a slot sends its puts.
+/// The schedule on which one sender task starts its puts.
 #[derive(Clone, Copy, Debug)]
 enum Schedule {
-    /// Each put starts as soon as the previous one completes.
+    /// A closed loop: each put starts as soon as the previous one completes.
     Closed,
-    /// The first put is due at `first`, and the following puts at a fixed `interval`.
+    /// An open loop: the first put is due at `first`, and the following puts at a fixed `interval`.
     Open { first: Instant, interval: Duration },
 }
 
-/// A load that runs until `finish` is called.
+/// A load of puts that runs until `finish` is called.
 pub(super) struct RunningLoad {
     stop: watch::Sender<bool>,
     slots: Vec<tokio::task::JoinHandle<LoadResults>>,
@@ -112,17 +112,19 @@ impl RunningLoad {
 }
 
 impl PutLoad {
-    /// Starts a closed loop with a total of `in_flight` concurrent puts.
+    /// Starts a closed loop, which keeps a total of `in_flight` puts running by starting a new put
+    /// whenever one completes.
     pub(super) fn start_closed_loop(&self, in_flight: usize) -> RunningLoad {
         self.start((0..in_flight).map(|_| Schedule::Closed))
     }
 
-    /// Starts an open loop with a total rate of `per_second` puts per second.
+    /// Starts an open loop, which schedules a total of `per_second` puts per second, whether or not
+    /// earlier puts have completed.
     pub(super) fn start_open_loop(&self, per_second: f64) -> RunningLoad {
         let slots = self.clients.len() * IN_FLIGHT_MAX;
         let interval = Duration::from_secs_f64(slots as f64 / per_second.max(1.0));
         let start = Instant::now();
-        // Stagger the slots, so that their puts are evenly spaced in time.
+        // Stagger the senders, so that their puts are evenly spaced in time.
         let first = move |slot: usize| start + interval.mul_f64(slot as f64 / slots as f64);
         self.start((0..slots).map(move |slot| Schedule::Open {
             first: first(slot),
@@ -155,7 +157,7 @@ impl PutLoad {
 struct LoadSlot {
     puts: PutLoad,
     client: Client,
-    /// The index of this slot's zone, and of its client in `PutLoad::clients`.
+    /// The index of the zone that this task writes to, and of its client in `PutLoad::clients`.
     zone: usize,
     rng: SmallRng,
     stopped: watch::Receiver<bool>,
@@ -198,7 +200,7 @@ impl LoadSlot {
     }
 }
 
-/// Sends one put without a causal context.
+/// Sends one blind put, which carries no causal context from an earlier read.
 pub(super) async fn put(client: &Client, key: Bytes, value: Bytes) -> Result<(), Error> {
     let put = wire::Put {
         key,

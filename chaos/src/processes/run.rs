@@ -81,7 +81,8 @@ fn report_error(message: &str) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// The state of one run: the cluster and, with `--lossy`, the disks of its nodes.
+/// The state of one run of `kv-chaos local`: the cluster and, with `--lossy`, the nodes' disks,
+/// which lose unsynced data in a kill.
 struct KillExperiment<'a> {
     args: &'a LocalArgs,
     rng: SmallRng,
@@ -176,8 +177,9 @@ impl<'a> KillExperiment<'a> {
         Ok(run)
     }
 
-    /// Makes the disks ignore fsync if `--deaf` is set. Call this only when the nodes are ready, so
-    /// that the data that a node wrote during startup survives the next crash.
+    /// Makes the disks ignore fsync if the flag `--deaf` is set, to verify that the experiment
+    /// detects lost writes. Call this only when the nodes are ready, so that the data that a node
+    /// wrote during startup survives the next crash.
     fn ignore_fsync_if_requested(&self) {
         if self.args.deaf {
             self.disks.values().for_each(LossyDisk::ignore_fsync);
@@ -204,8 +206,8 @@ impl<'a> KillExperiment<'a> {
         Ok(writers)
     }
 
-    /// Kills and restarts random nodes. `Err` is a violation: a node exited unexpectedly or failed
-    /// to restart.
+    /// Kills and restarts random nodes. Returns `Err`, which counts as a violated guarantee, if a
+    /// node exited unexpectedly or failed to restart.
     async fn kill_and_restart(&mut self) -> Result<(), String> {
         let nodes = self.cluster.topology.nodes();
         for number in 1..=self.args.kills {
@@ -244,9 +246,9 @@ impl<'a> KillExperiment<'a> {
         tokio::time::sleep(Duration::from_millis(time)).await;
     }
 
-    /// Kills a node and, if it has a lossy disk, discards changes that it had not fsynced. In half
-    /// of the kills all unsynced changes are lost. Otherwise a random part of them survives in each
-    /// file and directory.
+    /// Kills a node and, if its disk simulates power loss (`--lossy`), discards changes that it had
+    /// not fsynced. In half of the kills all unsynced changes are lost. Otherwise a random part of
+    /// them survives in each file and directory.
     fn kill(&mut self, node: &Node) -> Result<(), String> {
         self.cluster.kill(&node.name)?;
         let Some(disk) = self.disks.get_mut(&node.name) else {
@@ -268,8 +270,8 @@ impl<'a> KillExperiment<'a> {
         Ok(())
     }
 
-    /// Waits for convergence, checks every zone against the ledger, and searches the node logs for
-    /// panics. Returns the violations.
+    /// Waits until the zones have converged, checks every zone against the writes recorded in
+    /// `ledger`, and searches the node logs for panics. Returns the violations.
     async fn check_final_state(&self, ledger: &WriteLedger) -> Result<Vec<String>, String> {
         let mut violations = Vec::new();
         let zones = self.cluster.topology.zones();

@@ -19,7 +19,7 @@ impl ShutdownSignals {
         })
     }
 
-    /// Waits for either signal.
+    /// Waits until the process receives SIGINT or SIGTERM.
     pub async fn recv(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

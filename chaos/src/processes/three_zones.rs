@@ -19,13 +19,13 @@ use super::topology::ClusterShape;
 /// The pairs of zones, in the order in which their delays are specified: 1-2, 2-3, 1-3.
 pub(super) const PAIRS: [(usize, usize); 3] = [(0, 1), (1, 2), (0, 2)];
 
-/// The timeout of one probe request. It is longer than any guaranteed response time, so that late
-/// responses are observed.
+/// The timeout of one request whose latency is measured. It is longer than any guaranteed response
+/// time, so that late responses are observed.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 const CALL_TIME_MAX: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of keys that the readiness probe reads. It is large enough that every shard of a
-/// small keyspace has a key.
+/// The number of keys that are read to check that a zone serves a keyspace. It is large enough that
+/// every shard of a small keyspace has a key.
 const PROBE_KEYS: u32 = 32;
 
 /// A running cluster of three zones, with a connection to each zone.
@@ -33,7 +33,7 @@ pub(super) struct ThreeZoneCluster {
     pub(super) cluster: Cluster,
     /// The names of the zones.
     pub(super) names: Vec<String>,
-    /// One probe per zone. Probes do not retry.
+    /// For each zone, a client that measures the latency of its requests and never retries them.
     pub(super) probes: Vec<Probe>,
     /// The client for administrative calls, which may go to any zone.
     pub(super) client: Client,
@@ -186,7 +186,7 @@ impl ThreeZoneCluster {
         Ok(())
     }
 
-    /// Removes the partition that `partition` created.
+    /// Reconnects `zone` to the other zones after a call of `partition`.
     pub(super) async fn heal(&self, zone: usize) -> Result<(), String> {
         for (from, to) in self.links_of(zone)? {
             self.call_every_node(|node| {

@@ -17,7 +17,7 @@ const CERT_VALIDITY: Duration = Duration::from_hours(24);
 pub(super) struct TlsSetup {
     /// The node configuration file, which requires TLS.
     pub(super) config: PathBuf,
-    /// The operator certificate that the experiment's clients use.
+    /// The client certificate, with the operator role, that the experiment's clients present.
     pub(super) operator_cert: PathBuf,
 }
 

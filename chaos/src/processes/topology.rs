@@ -126,7 +126,8 @@ impl Topology {
         nodes.collect()
     }
 
-    /// Returns the contents of the cluster file.
+    /// Returns the contents of the TOML cluster file, which tells each `kv-node` the cluster's
+    /// zones, nodes and addresses.
     pub fn cluster_file(self) -> String {
         let mut lines = vec![format!("cluster = \"{CLUSTER_NAME}\"")];
         lines.extend(

@@ -1,8 +1,10 @@
-//! The writers of the kill experiment. Each writer uses one zone. It repeatedly overwrites its own
-//! keys, and occasionally writes a contended key that all writers share.
+//! The writers of `kv-chaos local`, which record the outcome of each write while nodes are killed.
+//! Each writer uses one zone. It repeatedly overwrites its own keys, and occasionally writes a
+//! contended key that all writers share.
 //!
-//! On its own keys, a writer passes the context of its last acknowledged write without reading.
-//! After an unknown outcome it reads the key first. On a contended key it always reads first, and
+//! Each write passes a causal context, a token that identifies the versions that it replaces. On
+//! its own keys, a writer passes the context of its last acknowledged write without reading. After
+//! an unknown outcome it reads the key first. On a contended key it always reads first, and
 //! replaces all values that it read.
 
 use std::collections::BTreeMap;
@@ -19,12 +21,13 @@ use crate::workloads::Session;
 const OWN_KEYS: u64 = 25;
 /// The number of keys that all writers share.
 const CONTENDED_KEYS: u64 = 20;
-/// One in this many writes goes to a contended key.
+/// One in this many writes goes to a key that all writers share.
 const CONTENDED_EVERY: u64 = 5;
 /// The pause after a failed operation, because the zone's node may be down.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 
-/// The context that the next write of a key passes, and the values that this context covers.
+/// The values that the next write of a key replaces, and the causal context that identifies them to
+/// the store.
 struct KeyContext {
     context: Context,
     values: Vec<String>,
@@ -38,7 +41,8 @@ pub(crate) struct Writer {
     contexts: BTreeMap<String, KeyContext>,
     attempts: Vec<WriteAttempt>,
     sequence: u64,
-    /// The session in which the writer records a sample for each operation, if it has one.
+    /// The state shared with a workload's other clients, in which the writer records the latency
+    /// and result of each operation. `None` if the writer is not part of such a workload.
     session: Option<Session>,
 }
 
@@ -56,8 +60,8 @@ impl Writer {
         }
     }
 
-    /// Creates a writer that uses the client of `session`, follows its rate limit, and records
-    /// samples in it.
+    /// Creates a writer that runs as part of a workload's `session`: it uses the session's client,
+    /// follows its rate limit, and records the latency and result of each operation in it.
     pub(crate) fn from_session(name: String, session: Session, stop: Arc<AtomicBool>) -> Self {
         Self {
             session: Some(session.clone()),
@@ -86,9 +90,9 @@ impl Writer {
         self.attempts
     }
 
-    /// Returns the context and the values that the next write of `key` replaces. Uses the result of
-    /// the previous write if there is one, and otherwise reads the key. Returns `None` if the read
-    /// fails.
+    /// Returns the values that the next write of `key` replaces, with the causal context that
+    /// identifies them. Uses the result of the previous write if there is one, and otherwise reads
+    /// the key. Returns `None` if the read fails.
     async fn take_or_read_context(&mut self, key: &str) -> Option<KeyContext> {
         if let Some(known) = self.contexts.remove(key) {
             return Some(known);
@@ -163,7 +167,8 @@ impl Writer {
     }
 }
 
-/// Converts the siblings of a key to the form that the ledger checks.
+/// Converts the siblings of a key to the form that `WriteLedger::check` compares with the recorded
+/// writes.
 pub(super) fn observed_siblings(versions: &Versions) -> Vec<ObservedSibling> {
     let siblings = versions.siblings.iter().map(|sibling| ObservedSibling {
         value: String::from_utf8_lossy(&sibling.value).into_owned(),

@@ -4,7 +4,8 @@ use std::fmt;
 
 use crate::sim::violation::{CheckerResult, Violation};
 
-/// A kind of anomaly. The names follow Adya ("Weak Consistency", 1999) and Elle.
+/// A kind of consistency violation that a checker can find in a history. The names follow Adya
+/// ("Weak Consistency", 1999) and Jepsen's checker Elle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Anomaly {
     /// The same value was written to a key twice, so nothing can be inferred from the history.
@@ -32,7 +33,8 @@ pub enum Anomaly {
     Total,
     /// An account had a negative balance.
     Negative,
-    /// An acknowledged transfer is missing, or a failed transfer is present.
+    /// An acknowledged bank transfer is missing from the final state, a failed one is present, or
+    /// the final balances do not match the recorded transfers.
     Transfer,
     /// Two transactions each preserved an invariant, but together violated it.
     WriteSkew,
@@ -53,7 +55,7 @@ pub enum Anomaly {
 pub enum CycleKind {
     /// The cycle contains only write-write dependencies.
     G0,
-    /// The cycle also contains write-read dependencies.
+    /// The cycle contains at least one write-read dependency, and no read-write dependency.
     G1c,
     /// The cycle contains exactly one read-write dependency (anti-dependency).
     GSingle,
@@ -61,7 +63,8 @@ pub enum CycleKind {
     G2,
 }
 
-/// The ordering constraint that a cycle needs in addition to the data dependencies.
+/// The ordering constraint, if any, without which the read and write dependencies between some
+/// transactions would not form a cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CycleOrder {
     /// The data dependencies alone form the cycle.
@@ -166,8 +169,9 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Converts findings into the result of a simulated run's check. The first finding becomes the
-/// violation, and the others are summarized in its details.
+/// Converts the anomalies that a checker found into the simulator's result type, which holds at
+/// most one violation. The first finding becomes that violation, and the others are summarized in
+/// its details.
 pub fn findings_to_result(findings: Vec<Finding>) -> CheckerResult {
     let mut findings = findings.into_iter();
     let Some(first) = findings.next() else {

@@ -26,7 +26,8 @@ pub struct BankRead {
 /// A transfer of money between two accounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// The unique number of the transfer, which also identifies its receipt.
+    /// The unique number of the transfer. It also identifies the transfer's receipt, a record that
+    /// is written in the same transaction.
     pub number: u64,
     /// The account that is debited.
     pub from: u64,
@@ -38,14 +39,15 @@ pub struct Transfer {
     pub status: Status,
 }
 
-/// The balances and receipts at the end of the run.
+/// The account balances at the end of a run, and the receipts (records written by each transfer)
+/// that show which transfers took effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinalBankState {
     /// When the state was read.
     pub at_ns: u64,
     /// The final balance of each account.
     pub balances: BTreeMap<u64, i64>,
-    /// The numbers of the transfers that have a receipt.
+    /// The numbers of the transfers whose receipt record exists, which shows that they took effect.
     pub receipts: BTreeSet<u64>,
 }
 

@@ -1,10 +1,12 @@
 //! Finds cycles in the dependency graph. The transactions of a cycle cannot be put into any serial
 //! order.
 //!
-//! Layers are tried from the lowest up, and cycle kinds from the most severe down, so that a
-//! reported cycle needs no more edge types than its name implies. For each component, the shortest
-//! cycle found within a budget is reported. In a component of a hundred thousand transactions not
-//! every cycle is examined, but the existence of a cycle is always detected.
+//! The search starts with the edges that follow from values alone, and adds one `EvidenceLayer`
+//! (process order, then real time) at a time. Cycle kinds are tried from the most severe down, so
+//! that a reported cycle needs no more edge types than its name implies. For each strongly
+//! connected component, the shortest cycle found within a budget is reported. In a component of a
+//! hundred thousand transactions not every cycle is examined, but the existence of a cycle is
+//! always detected.
 
 use std::collections::VecDeque;
 
@@ -12,16 +14,19 @@ use super::anomaly::{CycleKind, CycleOrder};
 use super::graph::{Edge, EdgeKind, Graph, Layer, PerNode};
 use super::scc::find_components;
 
-/// The maximum number of components for which a cycle is reported.
+/// The maximum number of cycles that are reported. Each comes from a different strongly connected
+/// component.
 const CYCLES_MAX: usize = 8;
-/// The maximum number of edges examined for one cycle kind in one component.
+/// The maximum number of edges examined in the search for one kind of cycle in one strongly
+/// connected component.
 const EDGES_EXAMINED_MAX: usize = 20_000_000;
 /// The number of further starting edges that are tried, once a cycle is known, to find a shorter
 /// one.
 const EXTRA_STARTS_MAX: usize = 256;
 
-/// A dependency between two transactions, possibly through junctions. The first edge gives the
-/// reason, and the last edge reaches the later transaction.
+/// One dependency in a cycle: a path from one transaction to the next, possibly through junctions
+/// (auxiliary nodes that are not transactions). The first edge gives the reason, and the last edge
+/// reaches the later transaction.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step {
     /// The earlier transaction.
@@ -30,10 +35,11 @@ pub(super) struct Step {
     pub(super) to: usize,
     /// The edge that leaves the earlier transaction.
     pub(super) first: Edge,
-    /// The edge that enters the later transaction. It equals `first` if there is no junction in
-    /// between.
+    /// The edge that enters the later transaction. It equals `first` if one edge connects the two
+    /// transactions directly.
     pub(super) last: Edge,
-    /// The highest layer of any edge on the path.
+    /// The most indirect kind of evidence (values, process order or real time) that any edge
+    /// between the two transactions relies on.
     pub(super) layer: Layer,
 }
 
@@ -62,8 +68,8 @@ impl Cycle {
         }
     }
 
-    /// Returns the ordering constraint that the cycle depends on, based on the highest layer among
-    /// its steps.
+    /// Returns whether the cycle follows from data dependencies alone, or also needs process order
+    /// or real-time order.
     pub(super) fn order(&self) -> CycleOrder {
         let highest = self.steps.iter().map(|step| step.layer).max();
         match highest.unwrap_or(Layer::Values) {
@@ -74,8 +80,9 @@ impl Cycle {
     }
 }
 
-/// Returns cycles from the lowest layer that has any. The result is empty if the transactions can
-/// be put into a serial order.
+/// Returns dependency cycles that rely on as few kinds of evidence as possible: values alone, then
+/// also process order, then also real time. The result is empty if the transactions can be put into
+/// a serial order.
 pub(super) fn find_cycles(graph: &Graph) -> Vec<Cycle> {
     let found = Layer::ALL.into_iter().map(|layer| cycles_at(graph, layer));
     found
@@ -121,8 +128,9 @@ struct CycleFinder<'a> {
 }
 
 impl CycleFinder<'_> {
-    /// Searches for cycles of a kind that allows its own starting edge (G0 and G1c). Such cycles
-    /// lie within the components of the subgraph of allowed edges.
+    /// Searches for cycles without read-write edges (G0 and G1c) that start with an edge of kind
+    /// `start`. Unlike other kinds, they may contain further edges of that kind, so they lie within
+    /// the strongly connected components of the subgraph of allowed edges.
     fn search_subgraph(&mut self, cycle_kind: CycleKind, start: EdgeKind) {
         let layer = self.layer;
         let accepts = |edge: &Edge| edge.layer <= layer && allows_edge(cycle_kind, edge.kind);
@@ -131,16 +139,16 @@ impl CycleFinder<'_> {
         }
     }
 
-    /// Searches a component for a cycle with read-write edges, unless a more severe cycle was
-    /// already found in it.
+    /// Searches a strongly connected component for a cycle with read-write edges, unless a more
+    /// severe cycle was already found in it.
     fn search_rw_cycles(&mut self, component: &[usize]) {
         if !self.search_component(component, CycleKind::GSingle, EdgeKind::Rw) {
             self.search_component(component, CycleKind::G2, EdgeKind::Rw);
         }
     }
 
-    /// Searches a component for a cycle of `cycle_kind` that starts with an edge of kind `start`.
-    /// Returns whether the component needs no further search.
+    /// Searches a strongly connected component for a cycle of `cycle_kind` that starts with an edge
+    /// of kind `start`. Returns whether the component needs no further search.
     fn search_component(
         &mut self,
         component: &[usize],
@@ -170,7 +178,7 @@ impl CycleFinder<'_> {
 /// The predecessor node and the edge through which the search reached a node.
 type Predecessor = Option<(usize, usize)>;
 
-/// A search for shortest cycles within one component.
+/// A search for shortest cycles within one strongly connected component of the dependency graph.
 struct ShortestCycleSearch<'a, F> {
     graph: &'a Graph,
     component: &'a [usize],
@@ -201,7 +209,8 @@ impl<'a, F: Fn(&Edge) -> bool> ShortestCycleSearch<'a, F> {
         }
     }
 
-    /// Returns the shortest cycle among those tried that start with an edge of `kind`.
+    /// Tries the edges of `kind` as the first edge of a cycle until the search budget is spent, and
+    /// returns the shortest cycle found.
     fn shortest_starting_with(&mut self, kind: EdgeKind, layer: Layer) -> Option<Cycle> {
         let mut best: Option<Cycle> = None;
         let mut tried = 0;
@@ -247,7 +256,7 @@ impl<'a, F: Fn(&Edge) -> bool> ShortestCycleSearch<'a, F> {
     }
 
     /// Returns whether there is a path from `start` to `goal`. Uses a breadth-first search in which
-    /// junctions add no length.
+    /// only transactions add to a path's length, and auxiliary junction nodes do not.
     fn find_path(&mut self, start: usize, goal: usize) -> bool {
         self.rounds += 1;
         self.visited_in_round.set(start, self.rounds);
@@ -289,8 +298,8 @@ fn shorter(best: Option<Cycle>, other: Option<Cycle>) -> Option<Cycle> {
         .min_by_key(|cycle| cycle.steps.len())
 }
 
-/// Converts a path of edges between nodes into steps between transactions. The first edge must
-/// leave a transaction.
+/// Converts a path of graph edges into steps from one transaction to the next, by merging the edges
+/// that pass through auxiliary junction nodes. The first edge must leave a transaction.
 fn to_steps(graph: &Graph, edges: &[(usize, usize)]) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     for (from, number) in edges {

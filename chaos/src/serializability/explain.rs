@@ -1,12 +1,13 @@
-//! Explains a cycle in text, as Elle does: lists its transactions and the reason why each must
-//! precede the next.
+//! Explains a dependency cycle in text, as Jepsen's checker Elle does: lists its transactions and
+//! the reason why each must precede the next.
 
 use super::anomaly::{Anomaly, Finding};
 use super::cycles::{Cycle, Step};
 use super::graph::{EdgeKind, Layer};
 use super::write_index::WriteIndex;
 
-/// Converts a cycle into a finding with an explanation of each step.
+/// Converts a dependency cycle into a reportable anomaly that explains why each of its transactions
+/// must precede the next.
 pub(super) fn explain(cycle: &Cycle, index: &WriteIndex<'_>) -> Finding {
     let numbers: Vec<usize> = cycle.steps.iter().map(|step| step.from).collect();
     let names: Vec<String> = numbers.iter().map(|number| format!("T{number}")).collect();

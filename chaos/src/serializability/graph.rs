@@ -19,14 +19,17 @@ pub(super) enum EdgeKind {
     /// Read-write dependency (anti-dependency): the target replaced the version that the source
     /// read.
     Rw,
-    /// Process order or real-time order.
+    /// The source completed before the target started, either in the same client process or in real
+    /// time.
     Order,
-    /// An edge that leaves a junction. The edge that entered the junction gives the reason.
+    /// An edge that leaves a junction (an auxiliary node between transactions) and only continues a
+    /// dependency. The edge that entered the junction gives the reason.
     PassThrough,
 }
 
-/// The evidence from which an edge is inferred. A cycle of edges from the lower layers proves an
-/// anomaly without relying on any higher layer.
+/// The kind of evidence from which a dependency edge is inferred, ordered from the most direct
+/// (values) to the most indirect (the timing of reads). A cycle of edges from the lower layers
+/// proves an anomaly without relying on any higher layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Layer {
     /// Inferred only from the values that were read and written.
@@ -40,7 +43,7 @@ pub(super) enum Layer {
 }
 
 impl Layer {
-    /// All layers, lowest first.
+    /// All kinds of evidence, in the order in which the cycle search adds their edges.
     pub(super) const ALL: [Self; 4] = [Self::Values, Self::Process, Self::Realtime, Self::Reads];
 }
 
@@ -55,7 +58,8 @@ pub(super) struct EdgeLabel {
     pub(super) to: Option<u64>,
 }
 
-/// A directed edge. It is stored with its source node.
+/// A directed edge of the dependency graph, which states that its source must precede its target.
+/// It is stored with its source node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Edge {
     /// The target node.
@@ -91,7 +95,7 @@ impl<T: Copy> PerNode<T> {
     }
 }
 
-/// A graph under construction.
+/// A dependency graph under construction.
 #[derive(Debug)]
 pub(super) struct GraphBuilder {
     txns: usize,
@@ -109,7 +113,8 @@ impl GraphBuilder {
         }
     }
 
-    /// Adds a junction and returns its node number.
+    /// Adds a junction and returns its node number. A junction is an auxiliary node through which m
+    /// transactions are ordered before n others with only m + n edges.
     pub(super) const fn add_junction(&mut self) -> usize {
         self.nodes += 1;
         self.nodes - 1
@@ -153,7 +158,7 @@ pub(super) struct Graph {
 }
 
 impl Graph {
-    /// Returns the number of nodes, including junctions.
+    /// Returns the number of nodes: the transactions and the auxiliary junction nodes between them.
     pub(super) const fn node_count(&self) -> usize {
         self.starts.len().saturating_sub(1)
     }

@@ -21,14 +21,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::anomaly::{Anomaly, Finding};
 use super::model::Status;
 
-/// The maximum number of configurations at one time. Beyond it, the verdict is undecided.
+/// The maximum number of search configurations (a register value plus the pending operations that
+/// have taken effect) at one time. Beyond it, the check gives up and reports that it is undecided.
 const CONFIGURATIONS_MAX: usize = 20_000;
 
-/// The maximum number of configurations examined or compared for one register, which takes a few
-/// seconds. Beyond it, the verdict is undecided.
+/// The maximum number of search states that are examined or compared for one register, which takes
+/// a few seconds. Beyond it, the check gives up and reports that it is undecided.
 const STEPS_MAX: usize = 10_000_000;
 
-/// The request of an operation and, for a read, its result.
+/// What an operation did to the register, including the result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Stores a value.
@@ -98,15 +99,16 @@ pub enum Verdict {
 /// The value of a register, or `None` if it is absent.
 type State = Option<u64>;
 
-/// A register state, together with the pending operations that have already taken effect.
+/// One state of the search for a linearization: a register value, together with the pending (called
+/// but not yet returned) operations that have already taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Configuration {
     state: State,
     done: BTreeSet<usize>,
 }
 
-/// Checks the operations on one register, which is initially absent. `format_value` formats a value
-/// for messages.
+/// Checks whether the operations on one register, which is initially absent, are linearizable.
+/// `format_value` formats a value for messages.
 pub fn check(key: &str, operations: &[Operation], format_value: &dyn Fn(u64) -> String) -> Verdict {
     let kept = relevant_operations(operations);
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
@@ -153,7 +155,7 @@ fn relevant_operations(operations: &[Operation]) -> Vec<Operation> {
     kept.copied().collect()
 }
 
-/// The reason why a search stopped early.
+/// The reason why the search for a linearization stopped before the end of the history.
 enum StopReason {
     NoOrder,
     BudgetExceeded,
@@ -243,7 +245,8 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Lets every pending read that matches the configuration's state take effect.
+    /// Marks as done every pending read that returned the register value of `configuration`. Reads
+    /// change nothing, so the search need not try them later.
     fn apply_matching_reads(&self, configuration: &mut Configuration) {
         let matching = self
             .pending
@@ -280,8 +283,9 @@ impl<'a> Search<'a> {
         next
     }
 
-    /// Removes each configuration that has used more writes with an unknown outcome than another
-    /// configuration with the same state.
+    /// Removes redundant search states: those that differ from another state only in that
+    /// additional writes with an unknown outcome have taken effect. The other state can still apply
+    /// those writes later.
     fn prune_dominated(
         &mut self,
         found: BTreeSet<Configuration>,
@@ -311,7 +315,9 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Returns the state after `action`, or `None` if the action cannot or need not take effect.
+/// Returns the register's value after `action`, or `None` if the search should not apply it: a
+/// read, a compare-and-set that does not match, or a delete of an absent value that `is_optional`
+/// because its outcome is unknown.
 fn apply(action: Action, state: State, is_optional: bool) -> Option<State> {
     match action {
         Action::Put(value) => Some(Some(value)),

@@ -26,7 +26,8 @@ struct ListAccess<'a> {
 /// All reads of and appends to one list.
 #[derive(Debug, Default)]
 struct ListHistory<'a> {
-    /// The longest read, which gives the version order.
+    /// The longest list that any read returned. It gives the order in which the appends took
+    /// effect.
     order: &'a [u64],
     /// The result of each read, with its transaction.
     reads: Vec<(usize, &'a [u64])>,
@@ -41,7 +42,8 @@ struct ListHistory<'a> {
 pub(super) struct Lists<'a>(BTreeMap<u64, ListHistory<'a>>);
 
 impl<'a> Lists<'a> {
-    /// Extracts the lists from a history. Also returns the anomalies within single transactions.
+    /// Groups a history's reads and appends by list. Also returns an anomaly for each read that
+    /// contradicts its own transaction's earlier steps.
     pub(super) fn new(txns: &'a [Txn], index: &WriteIndex<'_>) -> (Self, Vec<Finding>) {
         let mut lists = Self::default();
         let mut findings = Vec::new();
@@ -107,7 +109,8 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// Returns the anomalies that the reads reveal without a cycle search.
+    /// Returns the anomalies that the list reads show directly, without a search for cycles in the
+    /// dependency graph.
     pub(super) fn check(&self, index: &WriteIndex<'_>) -> Vec<Finding> {
         let lists = self.0.iter();
         lists
@@ -115,7 +118,8 @@ impl<'a> Lists<'a> {
             .collect()
     }
 
-    /// Adds the edges that follow from the transactions' appends and reads.
+    /// Adds to `graph` the dependencies between transactions that follow from their appends and
+    /// reads.
     pub(super) fn add_edges(&self, index: &WriteIndex<'_>, graph: &mut GraphBuilder) {
         for (key, list) in &self.0 {
             list.add_edges(*key, index, graph);
@@ -135,13 +139,14 @@ impl<'a> ListAccess<'a> {
 }
 
 impl<'a> ListHistory<'a> {
-    /// Iterates over the reads that are not a prefix of the longest read.
+    /// Iterates over the reads that disagree about the order of the appends, because they are not a
+    /// prefix of the longest list that was read.
     fn divergent_reads(&self) -> impl Iterator<Item = (usize, &'a [u64])> {
         let reads = self.reads.iter().copied();
         reads.filter(|(_, read)| !self.order.starts_with(read))
     }
 
-    /// Returns the transaction that made the longest read.
+    /// Returns the transaction that read the longest version of this list.
     fn longest_reader(&self) -> usize {
         let longest = self
             .reads
@@ -296,7 +301,8 @@ impl<'a> ListHistory<'a> {
     }
 }
 
-/// The appends that took effect but appear in no read. They came after the longest read.
+/// The appends to one list that took effect but appear in no read. They must follow all elements of
+/// the longest list that was read.
 struct UnreadAppends {
     key: u64,
     first: BTreeMap<usize, u64>,
@@ -336,8 +342,9 @@ impl UnreadAppends {
         }
     }
 
-    /// Orders the unread appends after the transaction `earlier`. Uses the junction, unless the
-    /// junction leads back to `earlier`.
+    /// Adds edges that order the appends that no read observed after the transaction `earlier`. One
+    /// edge to their shared junction (an auxiliary node that leads to all of them) suffices, unless
+    /// `earlier` made such an append itself.
     fn order_after(
         &self,
         graph: &mut GraphBuilder,

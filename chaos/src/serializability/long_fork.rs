@@ -23,7 +23,8 @@ pub struct GroupRead {
     pub written: BTreeSet<u64>,
 }
 
-/// Returns a finding for each group whose reads cannot be put into a total order.
+/// Returns an anomaly for each group of keys whose reads disagree about the order of the writes, or
+/// in which a read misses a write that an earlier read observed.
 pub fn find_anomalies(reads: &[GroupRead]) -> Vec<Finding> {
     let mut groups: BTreeMap<u64, Vec<&GroupRead>> = BTreeMap::new();
     for read in reads {
@@ -46,8 +47,8 @@ fn check_group(mut reads: Vec<&GroupRead>) -> Option<Finding> {
     check_real_time(&reads)
 }
 
-/// Checks that no read started after a read that observed more writes had completed. Iterates from
-/// the read that observed the most writes down.
+/// Checks that a read does not observe fewer writes than a read that completed before it started.
+/// `sorted` is in ascending order of the number of observed writes, and is traversed from its end.
 fn check_real_time(sorted: &[&GroupRead]) -> Option<Finding> {
     let mut greater: Option<&GroupRead> = None;
     for equal in sorted

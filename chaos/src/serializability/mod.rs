@@ -1,25 +1,25 @@
 //! Checks whether a history of transactions is strictly serializable, and names and explains the
 //! anomalies if it is not.
 //!
-//! [`find_anomalies`] implements Elle's dependency inference for lists and registers. Special
-//! workloads have their own checkers, one per file: `bank`, `write_skew`, `long_fork`, `sets`, and
-//! `linearizability` for single registers. Only `linearizability` searches through possible orders.
-//! For the other checkers, a clean result means that no anomaly can be *inferred*, which for lists
-//! is almost as strong.
+//! [`find_anomalies`] infers dependencies between transactions on lists and registers, as Jepsen's
+//! checker Elle does. Special workloads have their own checkers, one per file: `bank`,
+//! `write_skew`, `long_fork`, `sets`, and `linearizability` for single registers. Only
+//! `linearizability` searches through possible orders. For the other checkers, a clean result means
+//! that no anomaly can be *inferred*, which for lists is almost as strong.
 //!
 //! Invariants:
 //!
 //! * The checks are pure functions. Apart from sorting, they take linear time in the number of
-//!   micro-operations and values read.
+//!   micro-operations (the reads and writes within transactions) and values read.
 //! * Every edge of the dependency graph holds in every strictly serializable execution that could
 //!   have produced the history, so there are no false positives.
 //!
 //! Sources: Kingsbury and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental
 //! Observations" (VLDB 2020); Adya, "Weak Consistency" (1999) for the anomaly names.
 //!
-//! Suggested reading order: `model` (the history), `write_index` (the writer of each value),
-//! `lists` and `registers` (edges inferred from values), `time_order` (edges inferred from time),
-//! `cycles` (cycle search) and `explain` (the report).
+//! Suggested reading order: `history_model` (the history), `write_index` (the writer of each
+//! value), `lists` and `registers` (edges inferred from values), `time_order` (edges inferred from
+//! time), `cycles` (cycle search) and `cycle_explanation` (the report).
 
 pub mod anomaly;
 pub mod bank;
@@ -72,7 +72,8 @@ pub fn find_anomalies(txns: &[Txn]) -> Vec<Finding> {
     findings
 }
 
-/// Checks a history of transactions, and returns any anomalies as the violation of a simulated run.
+/// Checks a history of transactions for strict serializability, and returns any anomalies in the
+/// form in which the simulator reports a violated guarantee.
 pub fn check(txns: &[Txn]) -> crate::sim::violation::CheckerResult {
     findings_to_result(find_anomalies(txns))
 }

@@ -1,4 +1,5 @@
-//! The model of a history: transactions with their requests, results and times.
+//! The types that represent a history for the checkers: transactions with their requests, results
+//! and times.
 
 use std::fmt;
 
@@ -130,7 +131,7 @@ pub struct Txn {
     pub complete_ns: Option<u64>,
     /// The outcome of the transaction.
     pub status: Status,
-    /// The transaction's micro-operations, in order.
+    /// The transaction's reads and writes, in order.
     pub ops: Vec<MicroOp>,
 }
 
@@ -145,7 +146,7 @@ impl Txn {
     }
 }
 
-/// Formats the process, the outcome and the micro-operations in order.
+/// Formats the transaction's client process, its outcome, and its reads and writes in order.
 impl fmt::Display for Txn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ops: Vec<String> = self.ops.iter().map(MicroOp::to_string).collect();

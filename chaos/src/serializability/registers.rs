@@ -8,11 +8,11 @@
 //! * If a transaction started after another had completed, its write follows the version that the
 //!   other transaction read or wrote.
 //! * A version that was read after another version had been read or written follows that version.
-//!   These edges form the highest layer.
+//!   The cycle search uses these edges (`EvidenceLayer::Reads`) last.
 //!
 //! The first two rules need only values. The others need real time, and only a strictly
 //! serializable store guarantees them. Source: Elle (2020), section 5, where they correspond to
-//! "wfr" and "linearizable" keys.
+//! "wfr" (writes follow reads) and "linearizable" keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +22,9 @@ use super::model::{MicroOp, Status, Txn};
 use super::time_order::{Timeline, pass_through};
 use super::write_index::WriteIndex;
 
-/// The maximum number of writes that get a direct edge from a transaction that read a version and
-/// replaced it. Few writes start while one version is current.
+/// The maximum number of concurrent writers that `add_overtaking_edges` orders after one
+/// read-modify-write transaction, each with its own edge. The limit is rarely reached, because few
+/// writes start while one version is current.
 const OVERTAKING_WRITES_MAX: usize = 64;
 
 /// The value of a register, or `None` if it is absent.
@@ -33,7 +34,8 @@ type Version = Option<u64>;
 #[derive(Clone, Copy, Debug)]
 struct RegisterAccess {
     txn: usize,
-    /// The version before the transaction's own writes, if the transaction read it.
+    /// The version that the transaction read before its own writes to the register, or `None` if it
+    /// made no such read.
     read: Option<Version>,
     /// The last value that the transaction wrote.
     written: Option<u64>,
@@ -58,8 +60,8 @@ impl RegisterAccess {
 pub(super) struct Registers(BTreeMap<u64, Vec<RegisterAccess>>);
 
 impl Registers {
-    /// Extracts the registers from a history. Also returns the anomalies within single
-    /// transactions.
+    /// Groups a history's reads and writes by register. Also returns an anomaly for each read that
+    /// contradicts its own transaction's earlier steps.
     pub(super) fn new(txns: &[Txn], index: &WriteIndex<'_>) -> (Self, Vec<Finding>) {
         let mut registers = Self::default();
         let mut findings = Vec::new();
@@ -119,7 +121,8 @@ impl Registers {
         }
     }
 
-    /// Returns the anomalies that the reads reveal without a cycle search.
+    /// Returns the anomalies that the register reads show directly, without a search for cycles in
+    /// the dependency graph.
     pub(super) fn check(&self, index: &WriteIndex<'_>) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (key, accesses) in &self.0 {
@@ -131,7 +134,8 @@ impl Registers {
         findings
     }
 
-    /// Adds the edges that follow from the transactions' writes and reads.
+    /// Adds to `graph` the dependencies between transactions that follow from their writes and
+    /// reads of registers.
     pub(super) fn add_edges(&self, index: &WriteIndex<'_>, graph: &mut GraphBuilder) {
         for (key, accesses) in &self.0 {
             let accesses = accesses
@@ -203,8 +207,8 @@ fn check_lost_updates(
     None
 }
 
-/// The versions of one register, each with its writer and with a junction that leads to the writes
-/// that replaced it.
+/// Infers the order of one register's versions. For each version, it holds the writer and a
+/// junction: an auxiliary graph node that leads to the writes that replaced the version.
 struct VersionOrder<'a, 'b> {
     key: u64,
     index: &'a WriteIndex<'b>,
@@ -213,8 +217,9 @@ struct VersionOrder<'a, 'b> {
 }
 
 impl<'a, 'b> VersionOrder<'a, 'b> {
-    /// Adds edges from the writer and the readers of each version to the version's junction, and
-    /// from each writer to its readers.
+    /// Indexes the versions of the register `key`. Adds edges from each writer to its readers, and
+    /// from the writer and the readers of each version to that version's junction (the auxiliary
+    /// node that precedes all later writes).
     fn new(
         key: u64,
         accesses: &[RegisterAccess],
@@ -320,8 +325,8 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
     }
 
     /// Orders a transaction that read and replaced a version before every other transaction that
-    /// replaced the same version. These edges bypass the version's junction, which would lead back
-    /// to the transaction itself.
+    /// replaced the same version. These edges are direct, because the auxiliary junction node that
+    /// precedes all writes after that version would lead back to the transaction itself.
     fn add_update_edges(&self, accesses: &[RegisterAccess], graph: &mut GraphBuilder) {
         let mut updates: BTreeMap<Version, Vec<(usize, u64)>> = BTreeMap::new();
         for access in accesses {
@@ -339,9 +344,10 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
         }
     }
 
-    /// Orders a transaction that read and replaced a version before every writer that started once
-    /// that version was known, not only before the writers that started after the transaction
-    /// completed.
+    /// Orders each read-modify-write transaction before the concurrent writers that started after
+    /// the version that it read was known to exist, because another transaction had read or written
+    /// it and completed. Real-time order alone covers only the writers that started after the
+    /// read-modify-write completed.
     fn add_overtaking_edges(&self, accesses: &[RegisterAccess], graph: &mut GraphBuilder) {
         let mut known_since: BTreeMap<Version, u64> = BTreeMap::from([(None, 0)]);
         for access in accesses {
@@ -387,8 +393,8 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
         }
     }
 
-    /// Adds real-time edges: a write that started after the completion of a transaction that knew a
-    /// version replaced that version or a later one.
+    /// Adds the edges that follow from real time: if a transaction read or wrote a version and then
+    /// completed, every write that started later follows that version.
     fn add_real_time_edges(&self, accesses: &[RegisterAccess], graph: &mut GraphBuilder) {
         let mut ends: Vec<(u64, usize)> = accesses
             .iter()
@@ -413,7 +419,8 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
         }
     }
 
-    /// Returns the completion time of an access and the junction of its final version.
+    /// Returns when the transaction of `access` completed, and the junction (the auxiliary node
+    /// that precedes all later writes) of the last version that it read or wrote.
     ///
     /// Returns `None` if the version's writer started only after the access completed, because that
     /// is a different anomaly.
@@ -426,8 +433,9 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
         (!is_later).then_some((end, *junction))
     }
 
-    /// Adds real-time edges to versions that were read. Each pair of versions gets its own edge,
-    /// because a later read may return the same version again.
+    /// Adds the edges that follow from the timing of reads: the version that a transaction read
+    /// follows any other version that an already completed transaction read or wrote. Each pair of
+    /// versions gets its own edge, because a later read may return the same version again.
     fn add_read_edges(&self, accesses: &[RegisterAccess], graph: &mut GraphBuilder) {
         let mut started: Vec<&RegisterAccess> = accesses.iter().collect();
         started.sort_by_key(|access| self.index.invoked_ns(access.txn));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::anomaly::{Anomaly, Finding};
 use super::model::Status;
 
-/// The maximum number of elements listed in a finding.
+/// The maximum number of lost or unexpected elements that the message of one anomaly lists.
 const LISTED_ELEMENTS_MAX: usize = 10;
 
 /// An attempt to add one element to the set.

@@ -1,25 +1,27 @@
-//! Adds the edges that do not follow from values: process order and real-time order.
+//! Adds the dependency edges that follow from timing and not from values: the order of each client
+//! process's transactions, and real-time order.
 //!
-//! Real time is represented by a chain of junctions, one for each completion of a transaction. A
-//! transaction has an edge to the junction of its completion, each junction has an edge to the
-//! next, and the last junction before a transaction's start has an edge to that transaction. This
-//! is equivalent to an edge from every transaction to every later one, but its size is linear in
-//! the history.
+//! Real time is represented by a chain of junctions (auxiliary graph nodes), one for each
+//! completion of a transaction. A transaction has an edge to the junction of its completion, each
+//! junction has an edge to the next, and the last junction before a transaction's start has an edge
+//! to that transaction. This is equivalent to an edge from every transaction to every later one,
+//! but its size is linear in the history.
 
 use std::collections::BTreeMap;
 
 use super::graph::{Edge, EdgeKind, EdgeLabel, GraphBuilder, Layer};
 use super::write_index::WriteIndex;
 
-/// A chain of points in time, each with a junction that represents everything after it.
+/// Represents real time in the dependency graph as a chain of junctions: auxiliary nodes, one for
+/// each point in time, that precede everything that started later.
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
     chain: Vec<(u64, usize)>,
 }
 
 impl Timeline {
-    /// Creates a junction for each of `times`, which must be sorted, and adds an edge from each
-    /// junction to the next.
+    /// Adds a junction (an auxiliary node) to `graph` for each of `times`, which must be sorted,
+    /// and an edge from each junction to the next.
     pub(super) fn new(
         graph: &mut GraphBuilder,
         times: impl Iterator<Item = u64>,
@@ -32,12 +34,12 @@ impl Timeline {
         Self { chain }
     }
 
-    /// Iterates over the junctions in time order.
+    /// Iterates over the graph nodes that represent the points in time, earliest first.
     pub(super) fn junctions(&self) -> impl Iterator<Item = usize> {
         self.chain.iter().map(|(_, junction)| *junction)
     }
 
-    /// Returns the junction of the last point in time before `time`.
+    /// Returns the graph node that represents the last point in time before `time`.
     pub(super) fn junction_before(&self, time: u64) -> Option<usize> {
         let later = self.chain.partition_point(|(at, _)| *at < time);
         let position = later.checked_sub(1)?;
@@ -45,7 +47,8 @@ impl Timeline {
     }
 }
 
-/// Creates a pass-through edge, which leaves a junction.
+/// Creates an edge that leaves a junction (an auxiliary node between transactions). It only
+/// continues the dependency that entered the junction.
 pub(super) const fn pass_through(to: usize, layer: Layer, label: EdgeLabel) -> Edge {
     Edge {
         to,
@@ -55,7 +58,7 @@ pub(super) const fn pass_through(to: usize, layer: Layer, label: EdgeLabel) -> E
     }
 }
 
-/// Adds edges between the consecutive transactions of each process.
+/// Adds edges that order the consecutive transactions of each client process.
 pub(super) fn add_process_edges(index: &WriteIndex<'_>, graph: &mut GraphBuilder) {
     let mut processes: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
     for (number, txn) in index.effective_txns() {

@@ -1,8 +1,8 @@
 //! An index of the transaction that wrote each value, and of the transactions that took effect.
 //!
 //! A transaction with an unknown outcome took effect if one of its values was read. Otherwise it is
-//! left out of the order. Values are unique per key, so a value that was read identifies its
-//! writer.
+//! left out of the dependency graph. Values are unique per key, so a value that was read identifies
+//! its writer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -121,12 +121,13 @@ impl<'a> WriteIndex<'a> {
         )
     }
 
-    /// Returns the process that ran a transaction.
+    /// Returns the number of the client process that ran a transaction.
     pub(super) fn process(&self, number: usize) -> u64 {
         self.txns.get(number).map_or(0, |txn| txn.process)
     }
 
-    /// Creates a finding that involves the transactions `numbers`.
+    /// Creates the report of an `anomaly` that involves the transactions with the indexes
+    /// `numbers`, and lists those transactions in its details.
     pub(super) fn finding(&self, anomaly: Anomaly, numbers: &[usize], message: String) -> Finding {
         let completions = numbers
             .iter()

@@ -8,12 +8,13 @@
 
 use super::anomaly::{Anomaly, Finding};
 
-/// One acknowledged read of a pair, either within a transaction or standalone.
+/// One acknowledged read of a pair of keys whose sum must never be negative, either within a
+/// transaction or standalone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PairRead {
     /// When the response arrived.
     pub complete_ns: u64,
-    /// The number of the pair.
+    /// The number that identifies the pair of keys.
     pub pair: u64,
     /// The first value of the pair.
     pub x: i64,

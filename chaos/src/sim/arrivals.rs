@@ -1,17 +1,19 @@
-//! Records when each effect arrived in each zone, to compute the replication lag of a zone.
+//! Records when each effect (a committed write that is replicated to other zones) arrived in each
+//! zone, to compute the replication lag of a zone.
 
 use std::collections::BTreeMap;
 
 use meridian_causal::Dot;
 use meridian_core::ids::{GroupId, ShardId};
 
-/// For each effect, the zones that applied it and the time at which the first node of each zone did
-/// so.
+/// For each effect (replicated write), the zones that applied it and the time at which the first
+/// node of each zone did so.
 #[derive(Clone, Debug, Default)]
 pub struct EffectArrivals(BTreeMap<(ShardId, Dot), Vec<(usize, u64)>>);
 
 impl EffectArrivals {
-    /// Records that a node in `zone` (a zero-based index) applied an effect.
+    /// Records that a node in `zone` (a zero-based index) applied the replicated write with the id
+    /// `dot`.
     pub fn record(&mut self, now: u64, zone: usize, group: GroupId, dot: Dot) {
         let arrivals = self.0.entry((group.shard, dot)).or_default();
         if arrivals.iter().all(|(other, _)| *other != zone) {
@@ -20,7 +22,7 @@ impl EffectArrivals {
     }
 
     /// Returns the replication lag of `zone` at each of `times`. The lag is the age of the oldest
-    /// effect that the zone was missing at that time, or 0 if it was missing none.
+    /// committed write that the zone was missing at that time, or 0 if it was missing none.
     pub fn lag_ns(&self, zone: usize, times: &[u64]) -> Vec<u64> {
         // For each effect, the interval from its creation until its arrival in the zone. The
         // interval of an effect that never arrived does not end.

@@ -1,9 +1,10 @@
 //! A simulated key-value client, which chooses its next operation and interprets the responses.
 //!
 //! The client is a closed loop: it runs one operation at a time and pauses before the next. A retry
-//! carries the same op id and is sent to another node of the zone. An unconditional write may also
-//! be retried in another zone (protocol rule 17). Like a real client, it remembers the causal
-//! contexts that it received and writes with them, whether they are fresh or stale.
+//! carries the same op id (idempotency key) and is sent to another node of the zone. An
+//! unconditional write may also be retried in another zone (protocol rule 17). Like a real client,
+//! it remembers the causal contexts that it received and writes with them, whether they are fresh
+//! or stale.
 
 use std::collections::BTreeMap;
 
@@ -26,12 +27,13 @@ use crate::sim::keys::TTL_PREFIX;
 use crate::sim::rng::Draw;
 use crate::sim::scenario::{Scenario, WorkloadProfile};
 
-/// The kind of an operation is a random number below 100. Numbers from this one up select an
-/// operation on a register.
+/// A client picks each operation by drawing a number below 100. Numbers from this one up select an
+/// operation on a register (a key that is only read and overwritten).
 const FIRST_REGISTER_KIND: u64 = 96;
 
-/// The fraction of operations that use registers in an experiment. Registers are the best test of
-/// which values reads return.
+/// The fraction of operations that use registers (keys that are only read and overwritten) when a
+/// fault-injection experiment sets the operation mix. Registers are the best test of which values
+/// reads return.
 const REGISTER_SHARE: f64 = 0.3;
 
 /// The keys that the key-value clients of a run use.
@@ -40,8 +42,8 @@ pub struct WorkloadKeys {
     hot: Vec<Bytes>,
     wide: Vec<Bytes>,
     expiring: Vec<Bytes>,
-    /// The register keys of each zone. If the scenario is globally consistent, all clients share
-    /// the keys of the first zone.
+    /// The register keys (keys that are only read and overwritten) of each zone. If all zones form
+    /// one linearizable store, all clients share the keys of the first zone.
     registers: Vec<Vec<Bytes>>,
     shards: u16,
 }
@@ -104,7 +106,7 @@ pub struct RunningOp {
     pub action: Action,
 }
 
-/// The client's decision after a response or a timeout.
+/// Whether a client finishes or retries its operation after a response or a timeout.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RetryDecision {
     /// The operation has finished with this outcome.
@@ -128,9 +130,10 @@ pub struct Client {
     pub attempts: u32,
     profile: WorkloadProfile,
     values_written: u64,
-    /// The writes that the client's session has observed, per shard.
+    /// The writes that the client has made or read in its read-your-writes session, per shard.
     session: SessionVector,
-    /// The index in the history of the session's first operation.
+    /// The index in the run's operation history of the first operation of the client's current
+    /// read-your-writes session.
     session_start: usize,
     read_contexts: BTreeMap<Bytes, CausalContext>,
     put_contexts: BTreeMap<Bytes, CausalContext>,
@@ -159,7 +162,8 @@ impl Client {
         self.rng.exponential(self.profile.think_ns)
     }
 
-    /// Chooses the client's next action. `stamp_ms` is the timestamp for a new op id.
+    /// Chooses the client's next action. `stamp_ms` is the timestamp for the op id (idempotency
+    /// key) of a new write.
     pub fn next_action(&mut self, keys: &WorkloadKeys, stamp_ms: u64) -> Action {
         if self.rng.chance(0.08) {
             return self.visit_action(keys);
@@ -223,7 +227,7 @@ impl Client {
     }
 
     /// Chooses the kind of the next operation, as a number below 100. Numbers below 60 select a
-    /// write, and numbers from [`FIRST_REGISTER_KIND`] up select an operation on a register.
+    /// write, and numbers from [`FIRST_REGISTER_KIND`] up select an operation on a register key.
     fn draw_kind(&mut self) -> u64 {
         let Some(mix) = self.profile.mix else {
             return self.rng.between(0, 100);
@@ -237,14 +241,15 @@ impl Client {
         }
     }
 
-    /// Returns the read level of the client's ordinary reads.
+    /// Returns the consistency level of the client's ordinary reads: linearizable, unless the
+    /// workload specifies another.
     fn read_level(&self) -> ReadLevel {
         let mix = self.profile.mix;
         mix.map_or(ReadLevel::Linearizable, |mix| mix.read_level)
     }
 
-    /// Returns an action that moves to a random zone, with the client's session, and reads a key
-    /// there.
+    /// Returns an action that reads a key in a random zone, as if the client had moved there. The
+    /// read carries the client's read-your-writes session token.
     fn visit_action(&mut self, keys: &WorkloadKeys) -> Action {
         let key = self.rng.pick(&keys.hot).cloned().unwrap_or_default();
         let level = match self.rng.between(0, 10) {
@@ -466,8 +471,9 @@ const fn repeated_value() -> Content {
     Content::Value(Bytes::from_static(b"again"))
 }
 
-/// Returns whether a client retries after `error`. `KeyspaceNotFound` is retried because, around an
-/// alter, a node may not know the keyspace's successor or predecessor.
+/// Returns whether a client retries after `error`. `KeyspaceNotFound` is retried because a change
+/// of the replication policy replaces the keyspace with a new one, and around that time a node may
+/// know only one of the two.
 pub fn should_retry(error: &Error) -> bool {
     error.is_retryable() || *error == Error::KeyspaceNotFound
 }

@@ -24,8 +24,8 @@ pub type ValueLocation = (u32, u32);
 /// The number of writes between two runs of value log garbage collection.
 const GC_INTERVAL_WRITES: u64 = 16;
 
-/// An in-memory disk with the value log engine on top of it. It can simulate crashes, failed writes
-/// and corruption.
+/// An in-memory disk with the storage engine on top of it, including the value log files that hold
+/// large values. It can simulate crashes, failed writes and corruption.
 pub struct SimDisk {
     records: Arc<MemoryEngine>,
     files: Arc<MemoryFiles>,
@@ -100,10 +100,10 @@ impl SimDisk {
     }
 
     /// Flips a byte in one of the values of the record at `key`. Returns false if the record has no
-    /// value in a value file, or if the chosen value is in `spared`.
+    /// value in a value log file, or if the chosen value is in `spared`.
     ///
-    /// Numbers are left intact. They reach value files only in the simulator, where the threshold
-    /// is 4 bytes instead of 4 KiB.
+    /// Values that parse as integers are left intact. They reach the value log only in the
+    /// simulator, where the minimum size for it is 4 bytes instead of 4 KiB.
     pub fn corrupt_value(
         &self,
         key: &[u8],
@@ -125,7 +125,7 @@ impl SimDisk {
         Ok(true)
     }
 
-    /// Undoes the corruption of the value files. See [`MemoryFiles::restore`].
+    /// Undoes the injected corruption of the value log files. See [`MemoryFiles::restore`].
     pub fn restore_value_files(&self) {
         self.files.restore();
     }

@@ -29,7 +29,7 @@ pub enum Action {
         content: Content,
         /// Which existing versions the write replaces.
         intent: WriteIntent,
-        /// The op id, which is the same for all attempts.
+        /// The op id (idempotency key) of the write, which is the same for all attempts.
         op_id: OpId,
         /// The TTL, counted from the timestamp of the write.
         ttl_ms: Option<u64>,
@@ -38,7 +38,7 @@ pub enum Action {
     Get {
         /// The key to read.
         key: Bytes,
-        /// The read level.
+        /// The consistency level of the read.
         level: ReadLevel,
     },
     /// A read of a range of keys in one shard.
@@ -47,28 +47,30 @@ pub enum Action {
         shard: u16,
         /// The first key of the range.
         from: Bytes,
-        /// The read level.
+        /// The consistency level of the scan.
         level: ReadLevel,
     },
     /// A read of one key in a zone that the client has moved to. The read carries the client's
-    /// session.
+    /// read-your-writes session token.
     Visit {
         /// The key to read.
         key: Bytes,
         /// The zero-based index of the visited zone.
         zone: usize,
-        /// The read level, usually `Session`, `Bounded` or `Zones`.
+        /// The consistency level of the read, usually `Session`, `Bounded` or `Zones`.
         level: ReadLevel,
-        /// The writes to the key's shard that the session has observed.
+        /// The writes to the key's shard that the client has made or read in its read-your-writes
+        /// session.
         after: VersionVector,
-        /// The index in the history of the session's first operation.
+        /// The index in the run's operation history of the first operation of the client's
+        /// read-your-writes session.
         since: usize,
     },
 }
 
 impl Action {
-    /// Returns the zone that a `Visit` is sent to, regardless of the client's own zone, or `None`
-    /// for other actions.
+    /// Returns the target zone of a `Visit` (a read by a client that has moved to that zone), or
+    /// `None` for other actions.
     pub const fn visited_zone(&self) -> Option<usize> {
         match self {
             Self::Visit { zone, .. } => Some(*zone),
@@ -107,11 +109,12 @@ pub struct Operation {
     pub return_ns: Option<u64>,
     /// The number of attempts made.
     pub attempts: u32,
-    /// The keyspace of the last attempt, as the receiving node resolved it from the keyspace name.
+    /// The id of the keyspace that the last attempt went to, as the receiving node resolved it from
+    /// the keyspace name.
     pub keyspace: KeyspaceId,
-    /// The request.
+    /// The read or write that the client requested.
     pub action: Action,
-    /// The result.
+    /// The result that the client received, or `Info` if it is unknown.
     pub outcome: Outcome,
 }
 
@@ -126,7 +129,7 @@ impl Operation {
         }
     }
 
-    /// Returns the receipt if the operation is an acknowledged write.
+    /// Returns the server's acknowledgment (receipt) if the operation is a write that succeeded.
     pub const fn receipt(&self) -> Option<&Receipt> {
         match &self.outcome {
             Outcome::Written(receipt) => Some(receipt),
@@ -168,7 +171,7 @@ impl Operation {
         }
     }
 
-    /// Returns the status of the operation: `ok`, `fail` or `info`.
+    /// Returns the status of the operation: `ok`, `fail`, or `info` if its outcome is unknown.
     pub const fn status(&self) -> &'static str {
         match &self.outcome {
             Outcome::Info => "info",
@@ -178,7 +181,7 @@ impl Operation {
     }
 }
 
-/// All operations of a run.
+/// All operations that the key-value clients invoked in a simulation run, with their outcomes.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// The operations, in the order in which their first attempts were sent.

@@ -103,7 +103,8 @@ pub enum InjectedBug {
 }
 
 impl InjectedBug {
-    /// Returns the core's bug switches with only this bug enabled.
+    /// Returns the set of on/off flags through which bugs are injected into a node, with only this
+    /// bug enabled.
     pub fn switches(self) -> InjectedBugs {
         let mut bugs = InjectedBugs::default();
         let bug = match self {
@@ -159,7 +160,7 @@ impl InjectedBug {
         bugs
     }
 
-    /// Returns the bug that `switches` enables, if any.
+    /// Returns the single bug that the injection flags in `switches` enable, if any.
     pub fn from_switches(switches: InjectedBugs) -> Option<Self> {
         let all = Self::value_variants().iter().copied();
         all.into_iter().find(|bug| bug.switches() == switches)

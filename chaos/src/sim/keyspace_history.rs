@@ -1,13 +1,14 @@
 //! Tracks the *lineage* of the keyspace `default`: the original keyspace, followed by the successor
-//! that each alter created.
+//! keyspace that each *alter* (change of the replication policy) created to replace it.
 //!
-//! The lineage is reconstructed from the nodes' catalogs in revision order. The control group has a
-//! single log, so this order is unique. All keyspaces of the lineage share one history: a write to
-//! one of them is present in all later ones.
+//! The lineage is reconstructed from the nodes' catalogs (cluster metadata) in revision order. One
+//! Raft group stores the catalog, so this order is unique. All keyspaces of the lineage share one
+//! history: a write to one of them is present in all later ones.
 //!
-//! A promotion forks the history. The keyspace created from a promoted mirror starts with the
-//! contents of one cut, and receives the writes that its predecessor made after that cut only
-//! later. Each promotion starts a new *era*.
+//! A *promotion*, which makes a read-only mirror the home zone, forks the history. The keyspace
+//! created from a promoted mirror starts with the contents of one consistent snapshot, and receives
+//! the writes that its predecessor made after that snapshot only later. Each promotion starts a new
+//! *era*.
 //!
 //! This module checks nothing. The guarantees from one keyspace to the next are checked in
 //! `checkers::alter` and `checkers::promotions`.
@@ -28,7 +29,8 @@ use meridian_core::ids::KeyspaceId;
 /// zone or all zones ([`ZoneId::GLOBAL`]).
 pub type ConsistencyDomain = (KeyspaceId, ZoneId);
 
-/// The recorded state of one keyspace of the lineage.
+/// The recorded state of one keyspace that has had the name `default`, or was created to take it
+/// over.
 #[derive(Clone, Debug)]
 struct KeyspaceInfo {
     policy: Policy,
@@ -38,7 +40,7 @@ struct KeyspaceInfo {
     zones_max: usize,
 }
 
-/// A keyspace that was created by promoting a mirror.
+/// A keyspace that was created by promoting a read-only mirror to be the home zone, in a failover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PromotedKeyspace {
     /// The id of the new keyspace.
@@ -47,7 +49,7 @@ pub struct PromotedKeyspace {
     pub predecessor: KeyspaceId,
     /// The zone of the mirror.
     pub zone: ZoneId,
-    /// The generation at which the mirror was frozen for the promotion.
+    /// The snapshot (mirror generation) at which the mirror was frozen when it was promoted.
     pub point: PromotionPoint,
 }
 
@@ -57,46 +59,51 @@ pub fn is_in_first_era(keyspace: KeyspaceId, first_promoted: Option<KeyspaceId>)
     first_promoted.is_none_or(|first_promoted| keyspace < first_promoted)
 }
 
-/// The number of alters in a run, by outcome.
+/// The number of alters (changes of the keyspace's replication policy) in a run, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AlterCounts {
-    /// Alters that created a successor keyspace.
+    /// Policy changes that got as far as creating a new keyspace to replace the current one.
     pub started: u64,
-    /// Alters that moved the keyspace name to the successor.
+    /// Policy changes that finished by moving the keyspace name to the new keyspace.
     pub completed: u64,
-    /// Completed alters that moved the name to a promoted mirror, without the home zone's
-    /// participation.
+    /// Completed policy changes that moved the keyspace name to a promoted mirror, without the home
+    /// zone's participation.
     pub promoted: u64,
-    /// Alters that an operator cancelled.
+    /// Policy changes that an operator cancelled.
     pub cancelled: u64,
-    /// Sealing rounds that were abandoned because they took too long.
+    /// Attempts to seal the old keyspace (stop its writes before switching to its replacement) that
+    /// were abandoned because they took too long.
     pub sealing_timeouts: u64,
 }
 
-/// The sequence of keyspaces that have had, or were created to take over, the name `default`, with
-/// their alters and promotions.
+/// The sequence of keyspaces that have had, or were created to take over, the name `default`. Each
+/// change of the replication policy, including the promotion of a mirror, adds one.
 #[derive(Clone, Debug)]
 pub struct Lineage {
     revision: u64,
     keyspaces: BTreeMap<KeyspaceId, KeyspaceInfo>,
     serving: KeyspaceId,
     current_alter: Option<Alter>,
-    /// The most recently observed sealing round of each successor.
+    /// For each replacement keyspace, the id of the last observed attempt to seal its predecessor
+    /// (stop its writes), or 0 if none was in progress.
     sealing_rounds: BTreeMap<KeyspaceId, u64>,
     sealing_timeouts: u64,
-    /// The started promotions whose mirror has reported its generation. The keyspace of an
-    /// abandoned promotion never opens.
+    /// The started mirror promotions for which the mirror has reported the snapshot that it froze
+    /// at, by new keyspace. The keyspace of an abandoned promotion never serves clients.
     promotions: BTreeMap<KeyspaceId, PromotedKeyspace>,
-    /// According to the newest catalog, the keyspaces whose home zone was deposed and that may
-    /// still have writes to hand over.
+    /// The keyspaces whose home zone was deposed (replaced by a promoted mirror without its
+    /// cooperation) and that may still have writes to deliver, according to the newest cluster
+    /// metadata.
     deposed: BTreeMap<KeyspaceId, Alter>,
-    /// For each deposed keyspace, the time since which all of its groups are known to have made
-    /// their last write.
+    /// For each keyspace that a forced failover replaced, the time since which all of its Raft
+    /// groups are known to have made their last write.
     finalized_ns: BTreeMap<KeyspaceId, u64>,
-    /// For each keyspace created from a mirror, the time since which it is known to have all writes
-    /// of its predecessor.
+    /// For each keyspace created by promoting a mirror, the time since which it is known to have
+    /// all writes of the keyspace that it replaced.
     caught_up_ns: BTreeMap<KeyspaceId, u64>,
-    /// The keyspace that was serving when the cluster reached the feature level `HANDOVER`.
+    /// The keyspace that had the name `default` when the cluster reached the feature level (cluster
+    /// version) `HANDOVER`, from which a replacement keyspace inherits leases and transaction op
+    /// ids.
     serving_at_upgrade: Option<KeyspaceId>,
 }
 
@@ -107,7 +114,8 @@ impl Default for Lineage {
 }
 
 impl Lineage {
-    /// Creates the lineage of a keyspace that has not been altered.
+    /// Creates a lineage that contains only the original keyspace, with the replication policy
+    /// `policy`.
     pub fn new(policy: Policy) -> Self {
         let first = KeyspaceInfo {
             zones_max: policy.zones.len(),
@@ -129,8 +137,8 @@ impl Lineage {
         }
     }
 
-    /// Updates the lineage from a node's catalog. Returns the promoted keyspace if this catalog is
-    /// the first to show that a promotion has completed.
+    /// Updates the recorded keyspaces from a node's catalog (cluster metadata). Returns the new
+    /// keyspace if this catalog is the first to show that the promotion of a mirror has completed.
     pub fn observe(&mut self, now: u64, catalog: &Catalog) -> Option<PromotedKeyspace> {
         if catalog.revision <= self.revision {
             return None;
@@ -204,12 +212,13 @@ impl Lineage {
         }
     }
 
-    /// Returns the keyspace that has the name `default` in the newest catalog.
+    /// Returns the keyspace that has the name `default` in the newest catalog (cluster metadata),
+    /// and therefore serves the clients.
     pub const fn serving(&self) -> KeyspaceId {
         self.serving
     }
 
-    /// Returns the replication policy of the serving keyspace.
+    /// Returns the replication policy of the keyspace that currently has the name `default`.
     pub fn serving_policy(&self) -> Policy {
         self.policy(self.serving).cloned().unwrap_or_default()
     }
@@ -226,7 +235,8 @@ impl Lineage {
             .map_or(0, |info| info.zones_max)
     }
 
-    /// Returns the alter that is in progress according to the newest catalog.
+    /// Returns the change of replication policy that is in progress, according to the newest
+    /// cluster metadata.
     pub const fn current_alter(&self) -> Option<&Alter> {
         self.current_alter.as_ref()
     }
@@ -238,7 +248,8 @@ impl Lineage {
             .is_some_and(|info| info.is_opened)
     }
 
-    /// Returns the promotions that completed.
+    /// Returns the keyspaces that completed mirror promotions (failovers) have created, oldest
+    /// first.
     pub fn promotions(&self) -> impl DoubleEndedIterator<Item = &PromotedKeyspace> {
         let all = self.promotions.values();
         all.filter(|promoted| self.is_opened(promoted.keyspace))
@@ -249,19 +260,19 @@ impl Lineage {
         self.promotions().map(|promotion| promotion.keyspace).next()
     }
 
-    /// Returns the first keyspace whose leases and transaction op ids are handed over to
-    /// `keyspace`.
+    /// Returns the oldest keyspace whose leases and transaction op ids (idempotency keys)
+    /// `keyspace` has inherited through changes of the replication policy.
     ///
-    /// This is the first keyspace of the lineage, unless the name moved during a rolling upgrade.
-    /// The previous release has no handover, so the handover is disabled until the feature level is
-    /// raised.
+    /// This is the original keyspace, unless the name moved to a new keyspace during a rolling
+    /// upgrade. The previous release cannot hand this state over, so the handover is disabled until
+    /// the feature level (cluster version) is raised.
     pub fn handover_origin(&self, keyspace: KeyspaceId) -> KeyspaceId {
         self.serving_at_upgrade
             .map_or(keyspace, |first| first.min(keyspace))
     }
 
-    /// Returns the era of `keyspace`: the number of promotions up to and including the one that
-    /// created it.
+    /// Returns the era of `keyspace`: the number of mirror promotions (failovers) up to and
+    /// including its creation.
     pub fn era(&self, keyspace: KeyspaceId) -> usize {
         let promotions = self.promotions();
         promotions
@@ -269,31 +280,34 @@ impl Lineage {
             .count()
     }
 
-    /// Returns the first promotion on the way from the keyspace `from` to the later keyspace `to`.
+    /// Returns the first mirror promotion (failover) that happened after the keyspace `from` was
+    /// created, up to and including the creation of the later keyspace `to`.
     pub fn promotion_between(&self, from: KeyspaceId, to: KeyspaceId) -> Option<&PromotedKeyspace> {
         let mut promotions = self.promotions();
         promotions.find(|next| from < next.keyspace && next.keyspace <= to)
     }
 
-    /// Returns a keyspace whose home zone was deposed and that is still in the newest catalog,
-    /// together with its alter.
+    /// Returns a keyspace that a forced failover replaced and that has not been deleted yet,
+    /// together with the record of that failover.
     pub fn deposed(&self) -> Option<(KeyspaceId, &Alter)> {
         let (id, alter) = self.deposed.first_key_value()?;
         Some((*id, alter))
     }
 
-    /// Returns the time since which a deposed keyspace is known to have made its last write.
+    /// Returns the time since which a keyspace that a forced failover replaced is known to have
+    /// made its last write.
     pub fn finalized_ns(&self, keyspace: KeyspaceId) -> Option<u64> {
         self.finalized_ns.get(&keyspace).copied()
     }
 
-    /// Returns the time since which a keyspace created from a mirror is known to have all writes of
-    /// its predecessor.
+    /// Returns the time since which a keyspace created by promoting a mirror is known to have all
+    /// writes of the keyspace that it replaced.
     pub fn caught_up_ns(&self, keyspace: KeyspaceId) -> Option<u64> {
         self.caught_up_ns.get(&keyspace).copied()
     }
 
-    /// Returns the consistency domain of an operation on `keyspace` that `zone` served.
+    /// Returns the scope within which an operation on `keyspace` that `zone` served is
+    /// linearizable: that zone in `async` mode, and all zones otherwise.
     pub fn domain(&self, keyspace: KeyspaceId, zone: ZoneId) -> ConsistencyDomain {
         match self.policy(keyspace).map(|policy| policy.mode) {
             Some(Mode::Async) | None => (keyspace, zone),
@@ -307,7 +321,7 @@ impl Lineage {
             .is_some_and(|policy| policy.mode == Mode::Snapshot && policy.home != Some(zone))
     }
 
-    /// Returns the number of alters so far, by outcome.
+    /// Returns the number of replication policy changes so far, by outcome.
     pub fn counts(&self) -> AlterCounts {
         let count = |predicate: &dyn Fn(&KeyspaceInfo) -> bool| {
             let successors = self.keyspaces.iter();

@@ -1,14 +1,15 @@
 //! Chooses the membership changes that the simulated operator requests: which nodes are added,
 //! drained, moved and removed.
 //!
-//! Each change is chosen based on the newest catalog, so that most changes can succeed. The cluster
-//! determines whether they do.
+//! Each change is chosen based on the newest catalog (cluster metadata), so that most changes can
+//! succeed. The cluster determines whether they do.
 
 use rand::rngs::SmallRng;
 
 use crate::sim::rng::Draw;
 
-/// A requested change for the machine with the given index.
+/// A change of cluster membership that the simulated operator requests. Each variant holds the
+/// index of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
     /// Adds the node to the cluster.

@@ -1,8 +1,10 @@
-//! The nemesis, which chooses the faults to inject, their times and their durations.
+//! The nemesis (fault injector), which chooses the faults to inject, their times and their
+//! durations.
 //!
 //! The nemesis only chooses the faults, and `world` applies them. Each fault is drawn from its own
 //! random stream, so that the fault schedule of a seed stays the same when the workload changes.
-//! Every fault is undone when its duration ends, or at the latest when the safety phase is over.
+//! Every fault is undone when its duration ends, or at the latest when the run stops injecting
+//! faults and heals the cluster.
 
 use meridian_core::api::node_condition::NodeCondition;
 use rand::rngs::SmallRng;
@@ -10,10 +12,11 @@ use rand::rngs::SmallRng;
 use crate::sim::rng::{Draw, MS, RngStreams, SEC};
 use crate::sim::scenario::{FaultProfile, Topology};
 
-/// The maximum error of a wrong clock while the other clocks are correct: two days.
+/// The maximum offset that the `WrongClocks` fault applies to one node's wall clock while the other
+/// clocks are correct: two days.
 const CLOCK_ERROR_MS_MAX: u64 = 2 * 24 * 3_600_000;
 
-/// A kind of fault.
+/// A kind of fault or operator action that a simulation can inject and counts in its reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
     /// Blocks all links between two zones, in both directions.
@@ -22,7 +25,8 @@ pub enum FaultKind {
     PartitionZonesOneWay,
     /// Blocks all links between one zone and the other zones.
     IsolateZone,
-    /// Isolates a zone for so long that outboxes exceed their size limit.
+    /// Isolates a zone for so long that the outboxes (the writes that are queued for other zones)
+    /// exceed their size limit.
     LongIsolation,
     /// Blocks all links of one node.
     IsolateNode,
@@ -55,12 +59,12 @@ pub enum FaultKind {
     /// happens only if every write is stored in two zones.
     WipeZone,
     /// An operator requests a new replication policy for the keyspace. The
-    /// [`operator`](crate::sim::operator) module chooses the time.
+    /// [`operator_plan`](crate::sim::operator_plan) module chooses the time.
     Alter,
-    /// An operator cancels an alter or a promotion.
+    /// An operator cancels a change of the replication policy or the promotion of a mirror.
     CancelAlter,
-    /// An operator promotes a mirror. The [`operator`](crate::sim::operator) module chooses the
-    /// time.
+    /// An operator promotes a read-only mirror to be the home zone. The
+    /// [`operator_plan`](crate::sim::operator_plan) module chooses the time.
     Promote,
     /// A disk is temporarily full. At most one disk per zone is full at a time.
     FillDisk,
@@ -140,8 +144,8 @@ impl FaultKind {
         }
     }
 
-    /// Returns whether the nemesis may inject this kind in any scenario. The other kinds occur only
-    /// in scenarios that enable them explicitly.
+    /// Returns whether any scenario may select this kind of fault at random. The other kinds occur
+    /// only in scenarios that enable them explicitly.
     pub fn is_always_eligible(self) -> bool {
         !matches!(
             self,
@@ -191,7 +195,7 @@ impl FaultKind {
     }
 }
 
-/// A concrete fault for `world` to apply.
+/// A concrete fault, with its target nodes or links and its duration, for the simulation to apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FaultAction {
     /// Temporarily blocks directed links.
@@ -217,14 +221,14 @@ pub enum FaultAction {
     ClockJump {
         /// The index of the node.
         node: usize,
-        /// The maximum amount, in milliseconds.
+        /// The maximum size of the jump, in milliseconds.
         max_ms: u64,
     },
     /// Moves the wall clock of a node by an exact amount.
     ShiftClock {
         /// The index of the node.
         node: usize,
-        /// The amount, in milliseconds.
+        /// The offset to add to the wall clock, in milliseconds.
         by_ms: i64,
     },
     /// Moves several wall clocks in sequence. Each clock is moved back before the next one is
@@ -317,7 +321,8 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// Creates the nemesis for a scenario.
+    /// Creates a fault injector that draws faults from `profile` for a cluster with the given
+    /// topology.
     pub fn new(topology: Topology, profile: FaultProfile, streams: RngStreams) -> Self {
         Self {
             topology,
@@ -436,7 +441,7 @@ impl Nemesis {
             FaultKind::WrongClocks => FaultAction::WrongClocks {
                 steps: draw_wrong_clocks(nodes, rng),
             },
-            // These are operator actions, which the `operator` module schedules separately.
+            // These are operator actions, which the `operator_plan` module schedules separately.
             FaultKind::Alter
             | FaultKind::CancelAlter
             | FaultKind::Promote
@@ -487,8 +492,9 @@ impl Nemesis {
     }
 }
 
-/// Generates two to five wrong clock settings. Most have the same offset, so that any remembered
-/// reading of one wrong clock agrees with the next wrong clock.
+/// Generates two to five steps of a `WrongClocks` fault, each a node, a clock offset and a
+/// duration. Most have the same offset, so that a reading that peers remember from one wrong clock
+/// agrees with the next wrong clock.
 fn draw_wrong_clocks(nodes: usize, rng: &mut SmallRng) -> Vec<(usize, i64, u64)> {
     let by_ms = rng.between(60_000, CLOCK_ERROR_MS_MAX).cast_signed();
     let by_ms = if rng.chance(0.3) { -by_ms } else { by_ms };

@@ -29,7 +29,7 @@ struct Link {
     last_arrival: u64,
 }
 
-/// All directed links between the nodes.
+/// The simulated network: all directed links between the nodes, with their delays and faults.
 #[derive(Debug)]
 pub struct Network {
     topology: Topology,
@@ -93,14 +93,16 @@ impl Network {
         }
     }
 
-    /// Adds one block to a directed link. The link drops all messages while it has any block.
+    /// Blocks a directed link on behalf of one fault. The link drops all messages until every such
+    /// block is removed.
     pub fn block(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
             link.blocks += 1;
         }
     }
 
-    /// Removes one block from a directed link.
+    /// Undoes one call of `block` on a directed link. The link reopens when no fault blocks it any
+    /// more.
     pub fn unblock(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
             link.blocks = link.blocks.saturating_sub(1);
@@ -114,7 +116,7 @@ impl Network {
         }
     }
 
-    /// Ends one loss burst on a directed link.
+    /// Ends one loss burst (a period of heavy message loss and duplication) on a directed link.
     pub fn end_burst(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
             link.bursts = link.bursts.saturating_sub(1);

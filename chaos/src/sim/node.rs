@@ -1,14 +1,14 @@
-//! A simulated node: an in-memory storage engine, clocks, and one or two cores that are driven by
-//! the event loop of `meridian_core`.
+//! A simulated node: an in-memory storage engine, clocks, and one or two cores (the deterministic
+//! state machines that run the node's replicas), driven by the event loop of `meridian_core`.
 //!
 //! As in the real server, a core handles nothing while its synced write is in progress, and its
 //! inputs queue up. A crash may happen before or after the write, and may keep any part of the data
 //! written since the last sync. The engine survives a crash, but the cores do not.
 //!
-//! The checkers see the entries that a core applied in a synced turn only after the turn is
-//! written. An entry that a crash undoes never happened, and its log index may be reused for
-//! another entry. An entry that survives the crash did happen, although the core never reported it
-//! (see `take_recovered`).
+//! If a turn (one iteration of a core's event loop) needs a synced write, the checkers see the log
+//! entries that it applied only after that write. An entry that a crash undoes never happened, and
+//! its log index may be reused for another entry. An entry that survives the crash did happen,
+//! although the core never reported it (see `take_recovered`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,10 +34,12 @@ use crate::sim::disk::SimDisk;
 use crate::sim::rng::{Draw, RngStreams};
 use crate::sim::scenario::{DiskProfile, Scenario, Topology};
 
-/// How long the cluster waits after its last node is upgraded before it raises the feature level.
+/// How long the cluster waits after its last node is upgraded before it raises the feature level
+/// (the cluster-wide version that enables new formats).
 const UPGRADE_WAIT_MS: u64 = 2_000;
 
-/// The next step that the event loop must take for a core.
+/// The next step that the simulator must take for a core (one of a node's state machines) after
+/// running it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextCoreStep {
     /// The core has no work until its next input.
@@ -51,7 +53,8 @@ pub enum NextCoreStep {
     Stop,
 }
 
-/// One core with its queued inputs and its write in progress.
+/// One of a node's cores (the state machines that run its replicas), with its queued inputs and its
+/// disk write in progress.
 struct CoreSlot {
     core: Core,
     inbox: Vec<Input>,
@@ -61,14 +64,16 @@ struct CoreSlot {
     has_wakeup: bool,
 }
 
-/// A turn whose synced write is in progress.
+/// The write batch of one iteration of a core's event loop, while it is being synced to disk.
 struct PendingWrite {
     turn: Turn,
-    /// The observations of the entries that the core applied in this turn.
+    /// The events that tell the checkers which log entries the core applied. They are held back
+    /// until the write completes.
     applied: Vec<Observation>,
 }
 
-/// A batch that reached the engine, but whose write was never confirmed to the core.
+/// A write batch that reached the storage engine, but whose result the core never learned, because
+/// of a crash or a disk error.
 struct UnconfirmedBatch {
     /// The one-based position among the unsynced batches. The batch survives a crash that keeps at
     /// least this many batches.
@@ -93,17 +98,19 @@ pub struct SimNode {
     pub disk_slowdown: u64,
     /// The extra delay for the next synced write.
     pub stall_ns: u64,
-    /// The node's condition, which reflects how full its disk is.
+    /// Whether the node's disk has enough free space, is low on space, or is full.
     pub condition: NodeCondition,
-    /// The conditions that the other nodes have reported since this node started, by node index.
+    /// The health (such as a full disk or damaged data) that each other node has reported since
+    /// this node started, by node index.
     pub peer_conditions: BTreeMap<usize, NodeCondition>,
     config: CoreConfig,
     slots: Vec<CoreSlot>,
     unconfirmed: Vec<UnconfirmedBatch>,
-    /// The observations of the unconfirmed batches that survived the last power loss.
+    /// The events for the checkers about log entries whose write survived the last power loss,
+    /// although it was never confirmed to the core.
     recovered: Vec<Observation>,
-    /// If the node has had two disks, the one that is not installed, with that disk's `recovered`
-    /// observations.
+    /// The disk that is not installed, if the node's disk was ever replaced, with the value of
+    /// `recovered` that belongs to that disk.
     spare: Option<(SimDisk, Vec<Observation>)>,
     has_stale_disk: bool,
     disk_profile: DiskProfile,
@@ -112,8 +119,8 @@ pub struct SimNode {
     entropy_rng: SmallRng,
 }
 
-/// Returns the contents of the cluster file for `topology`. It omits the nodes in `absent`, which
-/// are not members yet.
+/// Returns the contents of the cluster file (the initial list of zones and nodes) for `topology`.
+/// It omits the nodes in `absent`, which are not members yet.
 pub fn cluster_seed(topology: Topology, absent: &BTreeSet<usize>) -> ClusterSeed {
     let zones = (1..=topology.zones).map(|zone| ZoneSeed {
         id: ZoneId(zone),
@@ -252,8 +259,9 @@ impl SimNode {
 
     /// Replaces the disk of a node in an existing cluster with an empty one.
     ///
-    /// If the node's cluster file lists no other remaining member, the node is configured to join
-    /// instead. With that file it would bootstrap a second cluster, or wait forever.
+    /// If the node's cluster file (its initial list of nodes) names no other remaining member, the
+    /// node is configured to join instead. With that file it would bootstrap a second cluster, or
+    /// wait forever.
     pub fn lose_disk(&mut self, catalog: &Catalog) {
         self.wipe();
         let is_other = |seed: &NodeSeed| seed.id != self.id && catalog.nodes.contains_key(&seed.id);
@@ -272,12 +280,14 @@ impl SimNode {
         !self.slots.is_empty()
     }
 
-    /// Returns the newest feature level that the node's release supports.
+    /// Returns the newest feature level (version of the stored formats and messages) that the
+    /// node's software release supports.
     pub const fn feature_level(&self) -> FeatureLevel {
         self.config.announcement.level
     }
 
-    /// Makes the node run a release that supports feature level `level` from its next start.
+    /// Makes the node, from its next start, run a software release that supports formats and
+    /// messages up to feature level `level`.
     pub const fn set_feature_level(&mut self, level: FeatureLevel) {
         self.config.announcement.level = level;
     }
@@ -287,7 +297,7 @@ impl SimNode {
         self.slots.len()
     }
 
-    /// Serves a read that one of the node's cores has released for execution.
+    /// Executes a read against storage, after one of the node's cores has cleared it to be served.
     pub fn serve_read(
         &self,
         core: usize,
@@ -306,7 +316,8 @@ impl SimNode {
         cores.find_map(|slot| slot.core.shard_leader(keyspace, shard))
     }
 
-    /// Returns the node's catalog, or `None` while the node is down.
+    /// Returns the node's catalog (its copy of the cluster metadata), or `None` while the node is
+    /// down.
     pub fn catalog(&self) -> Option<Arc<Catalog>> {
         self.slots.first().map(|slot| slot.core.catalog())
     }
@@ -394,8 +405,9 @@ impl SimNode {
         unsynced - keep
     }
 
-    /// Records that a batch was passed to the engine and that the core will not learn whether it
-    /// was written. `before` is the number of unsynced batches before the write.
+    /// Records that a write batch was passed to the storage engine and that the core that produced
+    /// it will not learn whether it was written. `before` is the number of unsynced batches before
+    /// the write.
     fn record_unconfirmed(&mut self, before: usize, applied: Vec<Observation>) {
         let position = self.disk.unsynced();
         if position > before {
@@ -404,13 +416,14 @@ impl SimNode {
         }
     }
 
-    /// Takes the observations of entries that the cores of the previous boot applied and persisted
-    /// without receiving a confirmation.
+    /// Takes the events for the checkers about log entries that were applied and reached the disk
+    /// before the last crash, but were never reported because their write was not confirmed.
     pub fn take_recovered(&mut self) -> Vec<Observation> {
         std::mem::take(&mut self.recovered)
     }
 
-    /// Replaces the disk with an empty one, and keeps the old disk as the spare.
+    /// Replaces the disk with an empty one, and keeps the old disk so that `swap_disks` can
+    /// reinstall it.
     pub fn wipe(&mut self) {
         let disk = std::mem::replace(&mut self.disk, SimDisk::new(self.config.injected_bugs));
         self.spare = Some((disk, std::mem::take(&mut self.recovered)));
@@ -422,7 +435,7 @@ impl SimNode {
         self.has_stale_disk
     }
 
-    /// Swaps the installed disk with the spare, if there is one.
+    /// Swaps the installed disk with the node's other disk, if its disk was ever replaced.
     pub fn swap_disks(&mut self) {
         if let Some((disk, recovered)) = &mut self.spare {
             std::mem::swap(&mut self.disk, disk);
@@ -431,7 +444,8 @@ impl SimNode {
         }
     }
 
-    /// Undoes the corruption of the value files on both of the node's disks.
+    /// Undoes the injected corruption of the value log files, on the installed disk and on any disk
+    /// that was taken out.
     pub fn restore_value_files(&self) {
         self.disk.restore_value_files();
         if let Some((disk, _)) = &self.spare {
@@ -479,7 +493,8 @@ impl SimNode {
         }
     }
 
-    /// Runs one iteration of a core's event loop, which handles the queued inputs or runs one turn.
+    /// Advances a core by one step: passes it any queued inputs, and then writes or starts to sync
+    /// the batch that it produces.
     pub fn advance(&mut self, core: usize, virtual_ns: u64, out: &mut Outputs) -> NextCoreStep {
         let now = self.clock.now(virtual_ns);
         let Some(slot) = self.slots.get_mut(core) else {
@@ -578,8 +593,9 @@ impl SimNode {
     }
 }
 
-/// Returns whether an observation is a transaction stage. A stage marks a point at which the node
-/// may be crashed, and does not report applied state.
+/// Returns whether an event from a core only marks a stage of a protocol, such as two-phase commit.
+/// Such an event is a point at which the simulator may crash the node, and does not report applied
+/// state.
 const fn is_stage(observation: &Observation) -> bool {
     matches!(observation, Observation::Stage { .. })
 }

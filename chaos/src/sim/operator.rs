@@ -1,5 +1,5 @@
-//! Plans the actions of a simulated operator: when the keyspace is altered and to which policy, and
-//! when which mirror is promoted.
+//! Plans the actions of a simulated operator: when the keyspace's replication policy is changed and
+//! to what, and when which mirror is promoted to be the home zone.
 //!
 //! The operator only requests changes that are valid for the topology. The cluster determines
 //! whether they succeed. Each action is drawn from its own random stream, so that the actions of a
@@ -18,19 +18,23 @@ use crate::sim::scenario::{Scenario, Topology};
 /// An administrative action of the simulated operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperatorAction {
-    /// Alters the keyspace. The value is the index among the run's alters.
+    /// Changes the keyspace's replication policy. The value is the index among the run's policy
+    /// changes.
     Alter(u32),
-    /// Promotes a mirror. The value is the index among the run's promotions.
+    /// Promotes a read-only mirror to be the home zone. The value is the index among the run's
+    /// promotions.
     Promote(u32),
-    /// Cancels the alter or promotion in progress, if any.
+    /// Cancels the policy change or mirror promotion in progress, if any.
     Cancel,
     /// Adds, drains, moves or removes a node.
     ChangeMembers,
-    /// Replaces the next disk, if that is safe.
+    /// Replaces the next node's disk with an empty one, if the cluster reports that all replicas
+    /// are complete.
     ReplaceDisk,
-    /// Retires the zone that was lost.
+    /// Permanently removes from the cluster the zone that the scenario has made fail.
     Retire,
-    /// Sends the request at this index of the scenario's script.
+    /// Sends the operator request at this index of the scenario's script (its fixed schedule of
+    /// faults).
     Scripted(usize),
 }
 
@@ -183,7 +187,8 @@ fn all_zones(topology: Topology) -> Vec<ZoneId> {
     (0..usize::from(topology.zones)).map(zone_id).collect()
 }
 
-/// Returns all zones. For the modes that can work with fewer zones, one zone is sometimes omitted.
+/// Chooses the zones of a new replication policy: usually all of them. For the modes that can work
+/// with fewer zones, one zone is sometimes omitted.
 fn draw_zones(topology: Topology, mode: Mode, rng: &mut SmallRng) -> Vec<ZoneId> {
     let mut zones = all_zones(topology);
     if mode != Mode::Sync && zones.len() > 1 && rng.chance(0.3) {

@@ -1,8 +1,9 @@
-//! Deterministic random number generation, with an independent stream for each concern.
+//! Deterministic random number generation, with an independent stream for each concern, such as the
+//! network, the faults or a client.
 //!
-//! One seed yields a stream for every (concern, index) pair. An additional draw by the nemesis
-//! therefore does not change the network's random numbers, and an additional client does not change
-//! the behavior of the other clients.
+//! One seed yields a stream for every (concern, index) pair. An additional draw by the fault
+//! injector therefore does not change the network's random numbers, and an additional client does
+//! not change the behavior of the other clients.
 //!
 //! The generators are not cryptographically secure. The `scenario` module makes the first draws of
 //! a run.
@@ -27,7 +28,8 @@ impl RngStreams {
         Self { seed }
     }
 
-    /// Returns the random stream for one concern. `index` distinguishes clients, nodes or links.
+    /// Returns the random stream for the part of the simulator that `concern` names, such as
+    /// `"network"`. `index` distinguishes clients, nodes or links.
     pub fn stream(self, concern: &str, index: u64) -> SmallRng {
         let mut hash = Hash64::default();
         hash.write_bytes(concern.as_bytes());

@@ -25,11 +25,12 @@ pub struct Report {
     pub history: History,
     /// The transactions of the run. Empty after a panic.
     pub records: Vec<crate::sim::transact::check::TxnRecord>,
-    /// The first keyspace that was created by promoting a mirror, if any.
+    /// The first keyspace that was created by promoting a mirror to be the home zone, if any.
     pub first_promoted: Option<KeyspaceId>,
     /// The violated guarantee, if the run failed.
     pub violation: Option<Box<Violation>>,
-    /// The time at which each effect arrived in each zone. It is recorded only in experiments.
+    /// The time at which each replicated write arrived in each zone. It is recorded only in runs
+    /// with scripted faults.
     pub arrivals: Option<EffectArrivals>,
 }
 
@@ -38,7 +39,8 @@ pub fn run(options: Options, trace: Trace) -> Report {
     run_scenario(options, Scenario::draw(&options), trace)
 }
 
-/// Runs the given scenario. A panic in the core is reported as a violation like any other.
+/// Runs the given scenario. A panic in the code under test is reported as a violation like any
+/// other.
 pub fn run_scenario(options: Options, scenario: Scenario, trace: Trace) -> Report {
     let topology = scenario.topology;
     let result = catch_unwind(AssertUnwindSafe(|| World::new(scenario, trace).run()));

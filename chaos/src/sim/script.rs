@@ -1,7 +1,8 @@
-//! A fixed schedule of faults, which an experiment specifies instead of leaving them to the seed.
+//! A script: a fixed schedule of faults, which a fault-injection experiment specifies instead of
+//! leaving them to the seed.
 //!
-//! A script involves no randomness. In a scenario with a script, the nemesis injects no additional
-//! faults.
+//! A script involves no randomness. An experiment disables all random faults, so only those of its
+//! script occur.
 
 use meridian_core::api::request::AlterRequest;
 
@@ -10,20 +11,20 @@ use crate::sim::nemesis::FaultAction;
 /// The scripted faults of a run, each with its time since the start.
 pub type Script = Vec<(u64, ScriptedFault)>;
 
-/// One step of a script: a fault or an operator request.
+/// One step of a fixed fault schedule: a fault or an operator request.
 #[derive(Clone, Debug)]
 pub enum ScriptedFault {
-    /// A fault, of the same type that the nemesis generates.
+    /// A fault whose target and duration are fixed in advance.
     Fault(FaultAction),
     /// A fault on the node that leads the first shard at that time. The function builds the fault
     /// from the node's index and the given duration.
     OnLeader(fn(usize, u64) -> FaultAction, u64),
-    /// An operator request to alter the keyspace or promote a mirror.
+    /// An operator request to change the keyspace's replication policy or to promote a mirror.
     Request(AlterRequest),
 }
 
-/// Returns the number of steps that request a policy change, and the number that request a
-/// promotion.
+/// Returns the number of steps in `script` that request a change of the replication policy, and the
+/// number that request the promotion of a mirror.
 pub fn count_alters(script: &Script) -> (u32, u32) {
     let count = |promotes: bool| {
         let requests = script.iter().filter(|(_, step)| match step {

@@ -18,7 +18,8 @@ use crate::sim::scenario::Options;
 use crate::sim::trace::Trace;
 use crate::sim::world::Stats;
 
-/// The stop conditions and the parallelism of a swarm.
+/// The stop conditions and the parallelism of a swarm (a batch of simulation runs with consecutive
+/// seeds).
 #[derive(Clone, Copy, Debug)]
 pub struct SwarmLimits {
     /// No new seed is started after this much wall-clock time.
@@ -31,7 +32,7 @@ pub struct SwarmLimits {
     pub stop_on_failure: bool,
 }
 
-/// The combined results of all runs of a swarm.
+/// The combined results of a swarm (a batch of simulation runs with consecutive seeds).
 #[derive(Debug, Default)]
 pub struct SwarmTotals {
     /// The number of seeds run.
@@ -43,8 +44,8 @@ pub struct SwarmTotals {
     /// The CPU time spent on runs, summed over all threads. Wall-clock time is used if the system
     /// does not report CPU time.
     pub cpu_time: Duration,
-    /// The lowest throughput of any seed, in successful operations per simulated second of load,
-    /// and that seed.
+    /// The lowest throughput of any seed that passed, in successful operations per simulated second
+    /// of load, and that seed.
     pub lowest_throughput: Option<(u64, u64)>,
     /// For each failed run, the line that reproduces it and the violation message.
     pub failures: Vec<(String, String)>,
@@ -197,8 +198,8 @@ impl Stats {
         format!("levels: {}", levels.collect::<Vec<_>>().join(" "))
     }
 
-    /// Formats how often each transaction stage was reached, followed in parentheses by how often a
-    /// node was crashed there.
+    /// Formats how often each crash point (a stage of a protocol such as two-phase commit) was
+    /// reached, followed in parentheses by how often a node was crashed there.
     fn stages_line(&self) -> String {
         let stages = Stage::ALL.iter().map(|stage| {
             let (reached, crashed) = self.stages.get(stage).copied().unwrap_or_default();

@@ -9,11 +9,11 @@ pub struct Violation {
     pub message: String,
     /// The time at which the violation was detected, in virtual nanoseconds.
     pub at_ns: u64,
-    /// The operations and effects involved, one per line.
+    /// The client operations and replicated writes involved, one per line.
     pub details: Vec<String>,
 }
 
-/// The return type of every checker.
+/// The result of checking a guarantee: `Ok` if it held, or else the violation.
 pub type CheckerResult = Result<(), Box<Violation>>;
 
 impl Violation {

@@ -1,9 +1,9 @@
 //! The bank workload: transfers between accounts, and reads of all accounts. Each transfer also
-//! writes a receipt key in the same transaction.
+//! writes a receipt (a key that records the transfer) in the same transaction.
 //!
-//! Most reads use a view, which blocks no other operation. Some reads are transactions that scan
-//! the accounts, and these conflict with concurrent transfers. At the end, all accounts and
-//! receipts are read from a single view.
+//! Most reads use a view (a read-only snapshot), which blocks no other operation. Some reads are
+//! transactions that scan the accounts, and these conflict with concurrent transfers. At the end,
+//! all accounts and receipts are read from a single view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ const TXN_DURATION_MAX: Duration = Duration::from_secs(5);
 pub struct BankRun {
     /// All operations, as history entries.
     pub entries: Vec<Entry>,
-    /// The error of the final read of all accounts and receipts, if that read failed.
+    /// The error of the final read of all accounts and transfer records, if that read failed.
     pub final_read_error: Option<String>,
 }
 
@@ -87,8 +87,8 @@ struct Client {
     next_transfer: Arc<AtomicU64>,
 }
 
-/// Creates the accounts, runs transfers and reads until the session is stopped, and finally reads
-/// all accounts and receipts.
+/// Runs the bank workload: creates the accounts, runs transfers and reads until `session` is
+/// stopped, and finally reads all accounts and receipts (the keys that record each transfer).
 pub async fn drive(session: &Session) -> Result<BankRun, String> {
     create_accounts(session).await?;
     let clients = session.settings.clients;
@@ -137,8 +137,8 @@ async fn create_account_batch(session: &Session, accounts: &[u64]) -> Result<(),
     txn.commit().await.map(drop)
 }
 
-/// Reads all accounts and all receipts at one point in time, and returns a history entry for each
-/// of the two.
+/// Reads all accounts and all receipts (the keys that record each transfer) at one point in time.
+/// Returns one history entry for the accounts and one for the receipts.
 async fn audit(session: &Session, process: Process) -> Result<(Entry, Entry), String> {
     let invoke_ns = session.now_ns();
     let (balances, receipts) = with_retries(|| read_all(session)).await?;
@@ -244,8 +244,8 @@ impl Client {
         }
     }
 
-    /// Reads all accounts, from a view or in a transaction. A read has no effect, so a read without
-    /// a response is recorded as failed.
+    /// Reads all accounts, from a read-only snapshot or in a transaction. A read changes nothing,
+    /// so a read without a response is recorded as failed.
     async fn read(&self, in_transaction: bool) -> Entry {
         let mut entry = self.new_entry(READ, Edn::Nil);
         let read = if in_transaction {
@@ -312,8 +312,9 @@ impl Client {
         }
     }
 
-    /// Reads both balances, and buffers the writes of the transfer and its receipt in `txn`.
-    /// Returns `false` if the source balance is too low or an account is missing.
+    /// Reads the balances of both accounts of `transfer`, and buffers in `txn` the new balances and
+    /// a receipt key that records the transfer. Returns `false` if the source balance is too low or
+    /// an account is missing.
     async fn move_money(&self, txn: &Attempt, transfer: &Transfer) -> Result<bool, Error> {
         let names = [transfer.from, transfer.to].map(|number| account_key(&self.session, number));
         let mut balances = Vec::new();

@@ -1,5 +1,6 @@
 //! The keys for the transaction workloads. Only a few keys are in use at any time, and each is
-//! replaced after a fixed number of writes, so that lists stay short.
+//! replaced after a fixed number of writes, so that the lists that the `append` workload stores in
+//! them stay short.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +12,7 @@ use crate::sim::rng::Draw;
 /// The number of writes to a key after which a new key replaces it.
 const WRITES_MAX: u32 = 64;
 
-/// The keys in use, and a source of unique values to write.
+/// The keys that a transaction workload currently uses, and a source of unique values to write.
 #[derive(Debug)]
 pub(super) struct KeyPool {
     active: Mutex<ActiveKeys>,
@@ -43,8 +44,8 @@ impl KeyPool {
         self.next_value.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Picks a random key. If `is_write` is set, this counts as one of the writes after which the
-    /// key is replaced.
+    /// Picks a random key from the pool. If `is_write` is set, counts a write to that key; after
+    /// `WRITES_MAX` writes, a new key replaces it.
     pub(super) fn pick_key(&self, rng: &mut SmallRng, is_write: bool) -> u64 {
         let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
         let index = rng.index(active.keys.len());

@@ -33,8 +33,8 @@ struct Client {
     pool: Arc<KeyPool>,
 }
 
-/// Runs the workload until the session is stopped, and returns all transactions. `keys` selects
-/// lists or registers.
+/// Runs the transaction workload until `session` is stopped, and returns all transactions. `keys`
+/// selects whether each key holds a list that is appended to, or a register that is overwritten.
 pub async fn drive(session: &Session, keys: KeyType) -> Result<Vec<Txn>, String> {
     let pool = Arc::new(KeyPool::new(session.settings.keys.unwrap_or(DEFAULT_KEYS)));
     let clients = session.settings.clients;

@@ -1,8 +1,8 @@
 //! The register workload: puts, gets, compare-and-sets and deletes on a few keys.
 //!
-//! The client library retries an operation with the same op id, so one history record covers all
-//! attempts. A compare-and-set expects the value that its client read last. Other clients may have
-//! replaced that value since, so some compare-and-sets succeed and some fail.
+//! The client library retries an operation with the same op id (idempotency key), so one history
+//! record covers all attempts. A compare-and-set expects the value that its client read last. Other
+//! clients may have replaced that value since, so some compare-and-sets succeed and some fail.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +15,9 @@ use crate::histories::registers::{Record, RecordStatus, RegisterOp};
 use crate::serializability::Status;
 use crate::sim::rng::Draw;
 
-/// The minimum number of keys if `--keys` is not given. By default there are also enough keys for
-/// `CLIENTS_PER_KEY` clients each, because with more concurrent writers per key the linearizability
-/// search cannot reach a result.
+/// The minimum number of keys if `--keys` is not given. With many clients, the default grows to one
+/// key per `CLIENTS_PER_KEY` clients, because with more concurrent writers per key the
+/// linearizability checker cannot reach a result.
 const DEFAULT_KEYS_MIN: u64 = 5;
 const CLIENTS_PER_KEY: u64 = 2;
 /// The number of reads per ten operations in the default operation mix.

@@ -82,8 +82,8 @@ impl Session {
         Self::with_zones((0, client), Vec::new(), settings)
     }
 
-    /// Creates a session with a unique key prefix that spans several zones. Its clients are
-    /// assigned to the zones round-robin, and all use the same keys.
+    /// Creates a workload session whose clients are spread over several zones, round-robin. They
+    /// all use the same keys, under a prefix that no other session uses.
     pub fn with_zones(
         first: (usize, Client),
         others: Vec<(usize, Client)>,
@@ -112,8 +112,8 @@ impl Session {
         }
     }
 
-    /// Creates a session that has its own keys, but shares the start time, the stop flag and the
-    /// samples of this session.
+    /// Creates a session for an additional, concurrent workload. It has its own keys, but shares
+    /// this session's start time, stop flag and latency samples.
     pub fn fork(
         &self,
         name: &str,
@@ -166,8 +166,8 @@ impl Session {
         (samples.len(), failed.count())
     }
 
-    /// Returns the samples recorded so far, including those of all sessions that were forked from
-    /// the same session.
+    /// Returns the latency and result of every operation recorded so far, including those of the
+    /// sessions that are related to this one through `fork`.
     pub fn samples(&self) -> Vec<Sample> {
         let samples = self.samples.lock();
         samples.unwrap_or_else(PoisonError::into_inner).clone()
@@ -188,7 +188,8 @@ impl Session {
         u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Returns the full key for `kind` and `name`, under this session's prefix.
+    /// Returns the key `PREFIX/kind/name`, where `PREFIX` is the key prefix that is unique to this
+    /// session.
     pub fn key(&self, kind: &str, name: impl std::fmt::Display) -> String {
         format!("{}/{kind}/{name}", self.prefix)
     }
@@ -223,7 +224,8 @@ impl Session {
         self.stop();
     }
 
-    /// Returns the messages that `record_anomaly` has recorded.
+    /// Returns the descriptions of all invalid responses seen so far, such as a value that no
+    /// client wrote.
     pub fn anomalies(&self) -> Vec<String> {
         self.anomalies
             .lock()
@@ -248,8 +250,8 @@ impl Session {
     }
 }
 
-/// Returns the history status of a write that failed with `error`: `Fail` if the write definitely
-/// had no effect, otherwise `Info`.
+/// Returns the status to record in the history for a write that failed with `error`: `Fail` if the
+/// write definitely had no effect, otherwise `Info` (Jepsen's term for an unknown outcome).
 pub(super) fn write_status(error: &Error) -> Status {
     match error.effect() {
         Effect::None => Status::Fail,

@@ -1,8 +1,9 @@
-//! Simulator tests for altering a keyspace during a run.
+//! Simulator tests for altering a keyspace, such as changing its mode, during a run.
 //!
-//! They check that all guarantees hold across mode changes, and that the checkers detect injected
-//! bugs, such as switching the keyspace's name to its successor too early, or an old group that
-//! keeps serving after it was sealed.
+//! An alter can copy the data to a new keyspace (the successor), which then takes over the name.
+//! The tests check that all guarantees hold across mode changes, and that the checkers detect
+//! injected bugs, such as switching the name too early, or a shard of the old keyspace that keeps
+//! serving after it was sealed (closed to writes).
 //!
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --alters always` runs hundreds.
@@ -31,8 +32,8 @@ fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBu
     run(options, Trace::default())
 }
 
-/// Runs `seeds`, asserts that none violates a guarantee, and returns the number of alters that
-/// switched the name to a successor keyspace.
+/// Runs `seeds`, asserts that none violates a guarantee, and returns the number of completed
+/// alters: those in which a new keyspace took over the name of the altered one.
 fn count_completed_alters(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) -> u64 {
     let reports = seeds.map(|seed| run_seed(seed, mode, topology, InjectedBugs::default()));
     let counts = reports.map(|report| {
@@ -49,9 +50,9 @@ fn count_completed_alters(seeds: std::ops::Range<u64>, mode: Mode, topology: Top
     counts.sum()
 }
 
-/// Regression test for seed 20118. A home zone ran anti-entropy with its predecessor keyspace,
-/// which had already discarded the tombstone of a key. The home zone kept no tombstone either, so
-/// its mirrors returned the key forever.
+/// Regression test for seed 20118. After an alter, the new keyspace's home zone ran anti-entropy
+/// with the old keyspace, which had already discarded the tombstone of a key. The home zone kept no
+/// tombstone either, so its mirrors returned the key forever.
 #[test]
 fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
     let options = Options {
@@ -71,9 +72,9 @@ fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
     assert!(report.violation.is_none(), "{:?}", report.failure_line());
 }
 
-/// Regression test for seed 2668. A transaction read in one keyspace and was validated in the
-/// successor, whose log had reached the same index. An index is meaningless without the identity of
-/// its log, and applications never receive the index alone.
+/// Regression test for seed 2668. A transaction read from a keyspace, and was validated in the
+/// keyspace that replaced it in an alter, whose Raft log had reached the same index. An index is
+/// meaningless without the identity of its log, and applications never receive the index alone.
 #[test]
 fn read_from_the_old_keyspace_does_not_validate_against_the_successor_log() {
     let options = Options {
@@ -93,8 +94,8 @@ fn read_from_the_old_keyspace_does_not_validate_against_the_successor_log() {
     assert!(report.violation.is_none(), "{:?}", report.failure_line());
 }
 
-/// Searches seeds 1 to 40 for a violation caused by `injected_bugs`. Returns the failure line of
-/// the first violation, or an empty string.
+/// Searches seeds 1 to 40 for a violation caused by `injected_bugs`. Returns the one-line summary
+/// of the first violation, or an empty string if there is none.
 fn first_failure_line(injected_bugs: InjectedBugs) -> String {
     let failure = (1..=40)
         .map(|seed| run_seed(seed, Mode::Async, Topology::THREE_BY_ONE, injected_bugs))
@@ -126,8 +127,8 @@ fn guarantees_hold_when_a_single_zone_keyspace_is_altered() {
     assert!(count_completed_alters(31..33, Mode::Async, Topology::ONE_BY_THREE) > 0);
 }
 
-/// Regression test: a group had started another anti-entropy round when the name switched to the
-/// successor, which left the group without a peer for that round.
+/// Regression test: a shard had just started another anti-entropy round when an alter replaced the
+/// old keyspace with the new one. This left the shard without a peer for that round.
 #[test]
 fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
     let failure_line = |seed, mode, topology| {
@@ -170,19 +171,20 @@ fn sync_failure_line(seed: u64, topology: Topology) -> Option<String> {
     run(options, Trace::default()).failure_line()
 }
 
-/// Regression test for two seeds.
-/// * Seed 3667: a node lost its disk and, while catching up, received old catalogs that still
-///   listed its former generation. Its second core opened a group under the id of the replica that
-///   had lost all its state.
-/// * Seed 297: the last write of a group was kept for longer than the record of its op id.
+/// Regression test for two seeds in which a zone loses its disks while a keyspace is being altered.
+/// * Seed 3667: a node lost its disk and, while catching up, received old cluster metadata that
+///   still listed its former disk. Its second core (worker thread) joined a Raft group under the id
+///   of the replica that had lost all its state.
+/// * Seed 297: the last write of a Raft group was kept for longer than the record of its op id
+///   (idempotency key).
 #[test]
 fn zone_that_loses_its_disks_during_an_alter_does_not_recreate_old_replicas() {
     assert_eq!(sync_failure_line(297, Topology::THREE_BY_THREE), None);
     assert_eq!(sync_failure_line(3667, Topology::THREE_BY_THREE), None);
 }
 
-/// Regression test: a zone reported that it had all data, lost its disks before the name switched
-/// to the successor, and then served requests without that data.
+/// Regression test: during an alter, a zone reported that it had all data, lost its disks before
+/// the new keyspace replaced the old one, and then served requests without that data.
 #[test]
 fn zone_that_loses_its_disks_before_an_alter_completes_serves_only_after_recovery() {
     assert_eq!(sync_failure_line(2258, Topology::THREE_BY_ONE), None);
@@ -208,8 +210,9 @@ fn old_group_that_writes_after_its_final_report_is_detected() {
     assert!(line.contains("--plant unseal-in-round"), "{line:?}");
 }
 
-/// Returns the name of the first check that detects an injected bug in the handover. The runs use a
-/// `snapshot` keyspace, because that mode is altered most often.
+/// Returns the name of the first check that detects `bug`, an injected bug in how an alter passes
+/// leases and idempotency keys on to the new keyspace. The runs use a `snapshot` keyspace, because
+/// that mode is altered most often.
 fn detecting_check(bug: InjectedBug) -> &'static str {
     let options = |seed| Options {
         seed,

@@ -165,17 +165,18 @@ fn guarantees_hold_under_faults_in_a_single_zone() {
     assert_guarantees_hold(306..309, Topology::ONE_BY_THREE);
 }
 
-/// A tombstone was garbage-collected in all zones. The context of a later write then covers the
-/// versions that the delete had replaced, because their dots are folded into its version vector.
-/// This is not a violation.
+/// Checks that the following is not reported as a violation. A tombstone is garbage-collected in
+/// all zones. The causal context of a later write then covers the versions that the delete had
+/// replaced, because their write ids (dots) are folded into its version vector.
 #[test]
 fn context_that_covers_a_collected_tombstone_is_not_a_violation() {
     let report = run_seed(4832, 60, Topology::THREE_BY_THREE, NO_BUGS);
     assert_eq!(report.failure_line(), None);
 }
 
-/// After a tombstone was garbage-collected in all zones, a bounded read returns a version that was
-/// written after the delete but has a smaller context. This is not a stale read.
+/// Checks that the following is not reported as a stale read. After a tombstone is
+/// garbage-collected in all zones, a bounded-staleness read returns a version that was written
+/// after the delete but has a smaller causal context.
 #[test]
 fn version_written_after_a_collected_tombstone_is_not_stale() {
     let report = run_seed(20_524, 60, Topology::THREE_BY_THREE, NO_BUGS);
@@ -325,7 +326,9 @@ fn op_ids_stamped_by_the_wall_clock_are_detected() {
     );
 }
 
-/// The injected bug makes versions expire early, although at most one clock is wrong at any time.
+/// Checks that the simulator detects a node that keeps using clock readings from before a clock
+/// jump. This injected bug makes values with a TTL expire early, although at most one clock is
+/// wrong at any time.
 #[test]
 fn use_of_clock_samples_from_before_a_clock_jump_is_detected() {
     assert_detected_in(

@@ -83,15 +83,17 @@ fn leadership_transfers_to_a_draining_node_if_no_other_remains() {
     run_and_count_changes(&[49], Mode::Async, Topology::THREE_BY_THREE);
 }
 
-/// Regression test for seed 1091. The control group's leader had joined later than a node that was
-/// requesting admission, so that node did not know the leader.
+/// Regression test for seed 1091. A node asked to be admitted to the cluster, but did not know the
+/// leader of the control group (the Raft group that stores the cluster's metadata), because that
+/// leader had joined later than the node.
 #[test]
 fn node_is_admitted_by_a_leader_that_joined_after_it() {
     run_and_count_changes(&[1091], Mode::Snapshot, Topology::THREE_BY_THREE);
 }
 
-/// Regression test for seed 1225. The leader was being removed, but became a target member again
-/// during joint consensus. It then neither transferred leadership nor left the joint configuration.
+/// Regression test for seed 1225. A Raft leader was being removed from its group, but was added
+/// back to the desired membership during joint consensus. It then neither transferred leadership
+/// nor left the joint configuration.
 #[test]
 fn joint_consensus_ends_when_the_departing_leader_is_added_back() {
     run_and_count_changes(&[1225], Mode::Snapshot, Topology::THREE_BY_THREE);
@@ -118,15 +120,17 @@ fn node_that_loses_its_disk_while_joining_eventually_becomes_a_member() {
     run_and_count_changes(&[5052], Mode::Sync, Topology::THREE_BY_THREE);
 }
 
-/// Regression test for seed 6583. One core of a node read from the disk just after the other core's
-/// write had failed. This is a disk failure, and must not be reported as data corruption.
+/// Regression test for seed 6583. One core (worker thread) of a node read from the disk just after
+/// a write by the node's other core had failed. This is a disk failure, and must not be reported as
+/// data corruption.
 #[test]
 fn disk_failure_is_not_mistaken_for_corruption() {
     run_and_count_changes(&[6583], Mode::Snapshot, Topology::THREE_BY_THREE);
 }
 
-/// Regression test for seed 9497. A group was erased and placed on the same node again within one
-/// turn. The new replica read the old log, although the corresponding data had been deleted.
+/// Regression test for seed 9497. A replica was erased and placed on the same node again within one
+/// iteration of the event loop. The new replica read the old Raft log, although the corresponding
+/// data had been deleted.
 #[test]
 fn replica_placed_on_a_node_that_is_erasing_it_starts_empty() {
     run_and_count_changes(&[9497], Mode::Sync, Topology::THREE_BY_THREE);
@@ -139,16 +143,16 @@ fn zone_that_lost_all_its_disks_recovers_all_data() {
     run_and_count_changes(&[9172], Mode::Sync, Topology::THREE_BY_THREE);
 }
 
-/// Regression test for seed 9097. A mirror shard was relocated without waiting for an unreachable
-/// node. That node returned with a different cut under the generation number that the mirror was
-/// serving.
+/// Regression test for seed 9097. A shard of a mirror was moved between nodes without waiting for
+/// an unreachable node. That node returned with a different snapshot under the snapshot number
+/// (generation) that the mirror was serving.
 #[test]
 fn different_cuts_of_a_mirror_never_share_a_generation_number() {
     run_and_count_changes(&[9097], Mode::Snapshot, Topology::THREE_BY_THREE);
 }
 
-/// Regression test for seed 6947. Nodes that had joined later confirmed an initial member's new
-/// disk as its original store, so that member voted again under its old id.
+/// Regression test for seed 6947. One of the cluster's initial nodes lost its disk. Nodes that had
+/// joined later mistook its new disk for the original one, so it voted again under its old id.
 #[test]
 fn nodes_that_joined_later_detect_the_disk_loss_of_an_initial_member() {
     run_and_count_changes(&[6947], Mode::Sync, Topology::THREE_BY_THREE);
@@ -161,15 +165,16 @@ fn only_replica_of_a_shard_is_not_left_on_a_node_that_is_down() {
     run_and_count_changes(&[70_000], Mode::Async, Topology::THREE_BY_THREE);
 }
 
-/// Regression test for seed 80184. A mirror was promoted during its relocation, and the source node
-/// of the relocation did not have the generation that the mirror was serving.
+/// Regression test for seed 80184. A mirror was promoted to home zone while it was being moved
+/// between nodes, and the node that it was moving from did not have the snapshot that the mirror
+/// was serving.
 #[test]
 fn relocating_mirror_is_promoted_from_the_node_that_has_its_data() {
     run_and_count_changes(&[80_184], Mode::Snapshot, Topology::THREE_BY_THREE);
 }
 
-/// Regression test for seed 70027. The node that coordinates a mirror lost its disk and restarted
-/// its generation numbers at 1. Other nodes already used that number for a different cut.
+/// Regression test for seed 70027. The node that numbers a mirror's snapshots (generations) lost
+/// its disk, and started again at 1. Other nodes already used that number for a different snapshot.
 #[test]
 fn mirror_coordinator_with_a_new_disk_reuses_no_generation_number() {
     run_and_count_changes(&[70_027], Mode::Snapshot, Topology::THREE_BY_THREE);

@@ -1,7 +1,7 @@
 //! Simulator tests for `snapshot` keyspaces.
 //!
 //! They check that all guarantees hold, and that the checkers detect a mirror that switches to a
-//! new generation too early.
+//! new snapshot (generation) before all of its shards have arrived.
 //!
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --mode snapshot` runs hundreds.
@@ -60,8 +60,9 @@ fn mirrors_in_three_node_zones_serve_complete_cuts_under_faults() {
     (5..7).for_each(|seed| assert_guarantees_hold(seed, Topology::THREE_BY_THREE));
 }
 
-/// Regression test: a mirror shard had received a generation without the zone's mirror coordinator
-/// learning of it. The coordinator then assigned the same generation number to a different cut.
+/// Regression test: a shard of a mirror had received a snapshot without the knowledge of the zone's
+/// coordinator, which numbers the snapshots. The coordinator then assigned the same number
+/// (generation) to a different snapshot.
 #[test]
 fn generation_number_that_a_shard_used_for_another_cut_does_not_stall_the_mirror() {
     let options = Options {

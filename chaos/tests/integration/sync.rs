@@ -90,8 +90,8 @@ fn repeated_raft_snapshot_offer_gets_a_response() {
     assert_eq!(report.failure_line(), None);
 }
 
-/// Regression test: a disk write with an unknown outcome turned out to be in the log after the
-/// restart, and was acknowledged.
+/// Regression test: a disk write of Raft log entries failed with an unknown outcome. After the
+/// restart, the entries turned out to be in the log, and were acknowledged.
 #[test]
 fn log_entries_left_by_a_failed_disk_write_count_as_durable() {
     let report = run_seed_for(26, 60, Topology::THREE_BY_ONE, InjectedBugs::default());

@@ -1,5 +1,5 @@
-//! The inventory of a backup destination, and the rules that decide which backups and objects a
-//! prune may delete.
+//! The inventory of a backup destination, and the rules that decide which backups and objects (data
+//! files) `kv backup prune` may delete.
 //!
 //! A prune can run concurrently with an incremental backup that builds on an outdated backup B:
 //!
@@ -25,7 +25,8 @@ pub const ABANDONED_AFTER_MS: u64 = 7 * 86_400_000;
 /// The content of `running.json`, which marks a backup as in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningMarker {
-    /// The base backups, whose objects this backup's manifest will list.
+    /// The earlier backups that this incremental backup builds on. Its manifest will list their
+    /// data files.
     pub builds_on: BTreeSet<Id>,
     /// A random nonce that lets the writer distinguish its own marker from one written by another
     /// process.
@@ -33,14 +34,16 @@ pub struct RunningMarker {
     pub drawn: String,
 }
 
-/// All manifests, running markers and objects in a backup destination.
+/// Everything that a backup destination contains: manifests, markers of backups in progress, and
+/// objects (data files).
 #[derive(Clone, Debug, Default)]
 pub struct BackupInventory {
     /// The manifests of the complete backups.
     pub manifests: BTreeMap<Id, Manifest>,
-    /// The markers of backups that are incomplete, or that have not yet removed their marker.
+    /// The contents of each `running.json`, which marks a backup as in progress. A backup that has
+    /// just completed may not have removed its marker yet.
     pub running: BTreeMap<Id, RunningMarker>,
-    /// The paths of all objects, grouped by the backup that wrote them.
+    /// The paths of all data files, grouped by the backup that wrote them.
     pub objects: BTreeMap<Id, Vec<String>>,
     /// The time of each backup's most recent write, according to the destination's clock.
     pub written_ms: BTreeMap<Id, u64>,
@@ -49,8 +52,9 @@ pub struct BackupInventory {
 impl BackupInventory {
     /// Returns the backups that may be deleted.
     ///
-    /// The newest `keep` backups of each keyspace are retained, as are the newest `keep` that
-    /// contain all keyspaces and the bases of running backups. Backups are ordered by cluster time.
+    /// These backups are retained: the newest `keep` of each keyspace, the newest `keep` that
+    /// contain all keyspaces, and those that a running backup builds on. Backups are ordered by the
+    /// time that the cluster reported, not by id.
     pub fn outdated(&self, keep: usize, now_ms: u64) -> BTreeSet<Id> {
         let mut retained = self.active_bases(now_ms);
         let keyspaces = self.manifests.values().flat_map(|item| &item.keyspaces);
@@ -75,8 +79,8 @@ impl BackupInventory {
         timed.into_iter().take(count).map(|(_, id)| id).collect()
     }
 
-    /// Returns the paths of the objects that are no longer needed once the manifests in `deleted`
-    /// are removed.
+    /// Returns the paths of the objects (data files) that are no longer needed once the manifests
+    /// of the backups in `deleted` are removed.
     ///
     /// Returns no paths if a running backup builds on a backup that has no remaining manifest,
     /// because the objects which that manifest listed are unknown.
@@ -102,7 +106,7 @@ impl BackupInventory {
         paths.filter(|path| !listed.contains(path)).collect()
     }
 
-    /// Returns the incomplete backups that have been abandoned.
+    /// Returns the incomplete backups that have been inactive for longer than `ABANDONED_AFTER_MS`.
     pub fn abandoned(&self, now_ms: u64) -> BTreeSet<Id> {
         let started = self.objects.keys().chain(self.running.keys()).copied();
         let incomplete = started.filter(|id| !self.manifests.contains_key(id));
@@ -123,8 +127,8 @@ impl BackupInventory {
 
     /// Returns whether backup `id` has been inactive for longer than `ABANDONED_AFTER_MS`.
     ///
-    /// A backup with a running marker stays active as long as it keeps writing, because the first
-    /// backup over a slow link may take weeks.
+    /// A backup that is marked as in progress stays active as long as it keeps writing, because the
+    /// first backup over a slow link may take weeks.
     fn is_abandoned(&self, id: Id, now_ms: u64) -> bool {
         let written_ms = self.written_ms.get(&id).copied();
         let written_ms = written_ms.filter(|_| self.running.contains_key(&id));
@@ -148,7 +152,8 @@ mod tests {
         paths::layer(day(made_on), keyspace, 0, 0) + "0"
     }
 
-    /// Builds the manifest of a backup taken on day `at` that lists one object from each of `days`.
+    /// Builds the manifest of a backup taken on day `at` that lists one data file from the backup
+    /// of each of `days`.
     fn manifest(at: u64, keyspace: &str, days: &[u64]) -> (Id, Manifest) {
         let objects = days.iter().map(|made_on| Object {
             path: object(*made_on, keyspace),
@@ -214,8 +219,9 @@ mod tests {
         assert_eq!(contents.outdated(1, 5 * DAY_MS), [day(2), day(3)].into());
     }
 
-    /// The backup of day 4 is made on a machine whose clock is three days ahead. The next backup is
-    /// made on day 5.
+    /// Checks that a wrong clock does not affect which backup counts as the newest. The backup of
+    /// day 4 is made on a machine whose clock is three days ahead, so its id sorts after that of
+    /// the backup of day 5.
     #[test]
     fn backups_are_ordered_by_cluster_time_not_by_id() {
         let mut contents = inventory();

@@ -1,7 +1,9 @@
-//! Meridian's backup format: the encoding of entries, the manifest, the merging of layers, and the
-//! rules for pruning.
+//! Meridian's backup format: the data files, the manifest that lists them, the merging of full and
+//! incremental backups, and the rules for pruning.
 //!
-//! A backup destination has this layout:
+//! The backup of a shard is a stack of *layers*: a full copy, followed by the changes that
+//! incremental backups add. A layer has one *entry* per key, and is stored in data files called
+//! *objects*. A backup destination has this layout:
 //!
 //! ```text
 //! meridian-backup                       format version; required in every backup destination

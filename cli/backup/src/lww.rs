@@ -32,7 +32,8 @@ pub fn lww_winners(versions: Vec<BackupVersion>) -> Vec<BackupVersion> {
     kept.map(|(_, version)| version).collect()
 }
 
-/// Builds a set in which `versions` are concurrent writes with sequence numbers starting at 1.
+/// Builds a sibling set in which `versions` are concurrent writes with sequence numbers starting
+/// at 1.
 fn to_sibling_set(versions: &[BackupVersion]) -> SiblingSet {
     let (replaced, received) = (CausalContext::new(), VersionVector::new());
     let mut set = SiblingSet::new();

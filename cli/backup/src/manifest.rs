@@ -1,4 +1,5 @@
-//! The backup manifest, which describes a backup's contents and lists the objects that store them.
+//! The backup manifest, which describes a backup's contents and lists the objects (data files) that
+//! store them.
 //!
 //! Invariant: later releases can read every manifest. Changing the meaning of a field, or adding a
 //! field that cannot be omitted, requires a new format version.
@@ -8,15 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Counts, Digest, Id, ReadError, Settings};
 
-/// The format version written for manifests, objects and the backup destination itself.
+/// The format version written for manifests, data files and the backup destination itself.
 pub const FORMAT: u32 = 1;
 
 /// The format version of a manifest whose backup contains maps. Earlier releases reject it;
 /// otherwise they would restore each map as its JSON text.
 pub const FORMAT_WITH_MAPS: u32 = 2;
 
-/// Maximum number of layers per shard. Beyond it, the shard is copied in full again, because
-/// reading a shard keeps one object per layer open.
+/// Maximum number of layers (a full copy and the incremental changes on top of it) in the backup of
+/// a shard. Beyond it, the shard is copied in full again, because reading a shard keeps one data
+/// file per layer open.
 pub const LAYERS_MAX: usize = 32;
 
 /// The description of one complete backup, stored as `manifest.json`.
@@ -55,7 +57,7 @@ pub struct Keyspace {
     pub name: String,
     /// The keyspace's replication settings.
     pub settings: Settings,
-    /// The time of the cut, in Unix milliseconds.
+    /// The time of the point-in-time snapshot (cut) that was backed up, in Unix milliseconds.
     pub cut_time_ms: u64,
     /// The zone from which the keyspace was read.
     pub zone: String,
@@ -66,19 +68,21 @@ pub struct Keyspace {
     pub shards: Vec<Shard>,
 }
 
-/// The backup of one shard: a stack of layers, in which later layers override earlier ones.
+/// The backup of one shard, as a stack of layers: a full copy, followed by the changes that
+/// incremental backups added. Later layers override earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
-    /// The shard's log position at the time of the cut.
+    /// The shard's Raft log position in the snapshot that was backed up. The next incremental
+    /// backup copies the changes since this position.
     pub place: LogPosition,
-    /// The digest of the shard's entire contents. Present only if the entire shard was read.
+    /// The checksum of all keys and values in the shard. Present only if the entire shard was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
-    /// The layers, oldest first.
+    /// The full copy of the shard and the incremental changes on top of it, oldest first.
     pub layers: Vec<Layer>,
 }
 
-/// A position in a shard's log.
+/// A position in a shard's Raft log: the id of the log, and an index in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
     /// The log's id, as a hexadecimal string because many programs parse JSON numbers as floats.
@@ -86,12 +90,13 @@ pub struct LogPosition {
     index: u64,
 }
 
-/// A full or incremental copy of one shard: a run of entries sorted by key.
+/// One layer of a shard's backup: either a full copy or incremental changes, with one entry per
+/// key, sorted by key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
     /// Counts of the keys and versions in the layer.
     pub counts: Counts,
-    /// The objects that store the entries, in key order.
+    /// The data files that store the layer's entries, in key order.
     pub objects: Vec<Object>,
 }
 
@@ -127,20 +132,21 @@ impl LogPosition {
 }
 
 impl Shard {
-    /// Returns the sum of the counts of all layers.
+    /// Returns the key and version counts, summed over the shard's full copy and all of its
+    /// incremental changes.
     pub fn counts(&self) -> Counts {
         let layers = self.layers.iter().map(|layer| layer.counts);
         layers.fold(Counts::default(), Counts::combine)
     }
 
-    /// Returns the objects of all layers.
+    /// Returns the data files of the shard's full copy and of all its incremental changes.
     pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.layers.iter().flat_map(|layer| &layer.objects)
     }
 }
 
 impl Keyspace {
-    /// Returns the objects of all shards.
+    /// Returns the data files of all shards of the keyspace.
     pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.shards.iter().flat_map(Shard::objects)
     }
@@ -176,7 +182,8 @@ impl Manifest {
 
     /// Returns the time at which the backup was taken, in Unix milliseconds.
     ///
-    /// This uses cluster time, because the clock of the machine that chose the id may be wrong.
+    /// This is the time that the cluster reported, not the time in the backup's id, because the
+    /// clock of the machine that chose the id may be wrong.
     pub fn taken_ms(&self) -> u64 {
         let cuts = self.keyspaces.iter().map(|keyspace| keyspace.cut_time_ms);
         cuts.max().unwrap_or_else(|| self.id.started_ms())
@@ -215,7 +222,7 @@ impl Manifest {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
     }
 
-    /// Returns all objects that the backup needs.
+    /// Returns all data files that the backup needs, including those written by earlier backups.
     pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.keyspaces.iter().flat_map(Keyspace::objects)
     }

@@ -1,4 +1,5 @@
-//! Merges the layers of one shard into a single sorted stream of entries.
+//! Merges the layers of a shard's backup (its full copy and its incremental changes) into a single
+//! stream of entries, sorted by key.
 //!
 //! The merger does no I/O. [`LayerMerger::step`] returns the layer from which it needs more
 //! entries, and the caller supplies them.
@@ -10,19 +11,20 @@ use meridian_proto::admin::v1::BackupEntry;
 
 use crate::ReadError;
 
-/// The result of one step of a merge.
+/// The result of one step of merging a shard's full and incremental backups.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MergeStep {
-    /// The merged entry of the next key.
+    /// The next key in order, with its versions from the newest backup that contains it.
     Entry(BackupEntry),
-    /// The caller must supply more entries from the layer with this index.
+    /// The caller must supply more entries from the input layer (full copy or incremental changes)
+    /// with this index.
     NeedsEntries(usize),
     /// All keys have been returned.
     Done,
 }
 
-/// Merges layers that are indexed from oldest to newest. For each key, the entry in the newest
-/// layer wins.
+/// Merges the layers of a shard's backup (its full copy and its incremental changes), which are
+/// indexed from oldest to newest. For each key, the entry in the newest layer wins.
 #[derive(Debug)]
 pub struct LayerMerger {
     layers: Vec<LayerCursor>,
@@ -36,7 +38,8 @@ struct LayerCursor {
 }
 
 impl LayerMerger {
-    /// Creates a merger for the given number of layers.
+    /// Creates a merger for a shard whose backup has `layers` layers, counting the full copy and
+    /// each set of incremental changes.
     pub fn new(layers: usize) -> Self {
         let layers = (0..layers).map(|_| LayerCursor::default());
         Self {
@@ -44,7 +47,8 @@ impl LayerMerger {
         }
     }
 
-    /// Supplies the next entries of `layer`. `None` means that the layer is exhausted.
+    /// Supplies the next entries of the merge input with index `layer`, in key order. `None` means
+    /// that this input is exhausted.
     pub fn feed(
         &mut self,
         layer: usize,
@@ -69,7 +73,8 @@ impl LayerMerger {
         Ok(())
     }
 
-    /// Advances the merge, skipping deleted keys.
+    /// Returns the next key's entry, skipping deleted keys, or else reports that the merge needs
+    /// more input or is done.
     pub fn step(&mut self) -> MergeStep {
         loop {
             let needs_more = |layer: &LayerCursor| layer.entries.is_empty() && !layer.is_exhausted;
@@ -85,8 +90,8 @@ impl LayerMerger {
         }
     }
 
-    /// Removes the smallest key from all layers, and returns its entry from the newest layer that
-    /// has one.
+    /// Removes the smallest key from all inputs of the merge, and returns its entry from the newest
+    /// input that has one.
     fn take_next(&mut self) -> Option<BackupEntry> {
         let fronts = self.layers.iter().filter_map(|layer| layer.entries.front());
         let key = fronts.map(|entry| &entry.key).min()?.clone();
@@ -110,7 +115,8 @@ mod tests {
 
     use super::*;
 
-    /// A model of a layer: the value of each key, or `None` for a deletion.
+    /// A test model of a full or incremental backup of a shard: the value of each key, or `None`
+    /// for a deletion.
     type Layer = BTreeMap<u8, Option<u8>>;
 
     fn entries(layer: &Layer) -> Vec<BackupEntry> {

@@ -14,22 +14,23 @@ use prost::Message as _;
 
 use crate::{Object, ReadError};
 
-/// An object is closed once it reaches this size. The limit exists because a shard's reader keeps
-/// one object per layer in memory.
+/// An object (backup data file) is closed once it reaches this size. The limit exists because
+/// reading a shard keeps several objects in memory: one for its full copy, and one for each layer
+/// of incremental changes.
 const OBJECT_BYTES: usize = 8 << 20;
 
-/// A frame is closed once its uncompressed entries reach this size.
+/// A zstd frame is closed once the uncompressed entries in it reach this size.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// Limit on the uncompressed size of a frame when reading. One entry may contain 32 versions of 1
-/// MiB each, and even more if versions were replicated from other zones.
+/// Limit on the uncompressed size of a zstd frame when reading. The entry of one key may contain 32
+/// versions of 1 MiB each, and even more if versions were replicated from other zones.
 const FRAME_BYTES_MAX: u64 = 256 << 20;
 
 /// The zstd level. It compresses twice as fast as an S3 bucket accepts data, and saves three
 /// quarters of the space that a higher level would.
 const ZSTD_LEVEL: i32 = 3;
 
-/// A finished object that is ready to be stored.
+/// The content and checksum of a finished object (backup data file) that is ready to be stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedObject {
     /// The object's compressed content.
@@ -38,7 +39,8 @@ pub struct EncodedObject {
 }
 
 impl EncodedObject {
-    /// Returns the manifest's reference to this object, given the path at which it is stored.
+    /// Returns the record that a manifest keeps for this data file, given the path at which the
+    /// file is stored.
     pub fn stored_at(&self, path: String) -> Object {
         Object {
             path,
@@ -48,7 +50,8 @@ impl EncodedObject {
     }
 }
 
-/// Encodes and compresses a sorted stream of entries into objects.
+/// Encodes and compresses a sorted stream of entries (keys with their versions) into objects, the
+/// data files of a backup.
 #[derive(Debug, Default)]
 pub struct ObjectEncoder {
     frame: Vec<u8>,
@@ -56,8 +59,8 @@ pub struct ObjectEncoder {
 }
 
 impl ObjectEncoder {
-    /// Appends an entry, whose key must be greater than all previous keys. Returns the current
-    /// object if it is now full.
+    /// Appends an entry, whose key must be greater than all previous keys. Returns the current data
+    /// file if it is now full.
     pub fn add(&mut self, entry: &BackupEntry) -> std::io::Result<Option<EncodedObject>> {
         self.frame.extend(entry.encode_length_delimited_to_vec());
         if self.frame.len() < FRAME_BYTES {
@@ -67,7 +70,7 @@ impl ObjectEncoder {
         Ok((self.object.len() >= OBJECT_BYTES).then(|| self.close_object()))
     }
 
-    /// Returns the final object, or `None` if no entries remain.
+    /// Returns the last, partly filled data file, or `None` if no entries remain.
     pub fn finish(mut self) -> std::io::Result<Option<EncodedObject>> {
         self.close_frame()?;
         Ok((!self.object.is_empty()).then(|| self.close_object()))
@@ -91,7 +94,7 @@ impl ObjectEncoder {
     }
 }
 
-/// Decodes the entries of an object, one frame at a time.
+/// Decodes the entries of a backup data file, one zstd frame at a time.
 #[derive(Debug)]
 pub struct FrameReader {
     rest: Bytes,
@@ -106,7 +109,7 @@ impl FrameReader {
         Ok(Self { rest: bytes })
     }
 
-    /// Returns the entries of the next frame, or `None` after the last frame.
+    /// Returns the entries in the data file's next zstd frame, or `None` after the last frame.
     pub fn next_frame(&mut self) -> Result<Option<Vec<BackupEntry>>, ReadError> {
         if self.rest.is_empty() {
             return Ok(None);

@@ -9,7 +9,8 @@ pub const FORMAT_MARKER: &str = "meridian-backup";
 pub const BACKUPS: &str = "backups";
 
 const MANIFEST: &str = "manifest.json";
-/// The name contains a dot, so it cannot collide with a keyspace's directory.
+/// The name of the file that marks a backup as in progress. It contains a dot, so it cannot collide
+/// with a keyspace's directory.
 const RUNNING: &str = "running.json";
 
 /// Returns the directory of backup `id`.
@@ -22,13 +23,14 @@ pub fn manifest(id: Id) -> String {
     format!("{BACKUPS}/{id}/{MANIFEST}")
 }
 
-/// Returns the path of the running marker, which a backup writes first.
+/// Returns the path of the file that marks backup `id` as in progress. A backup writes this file
+/// first.
 pub fn running(id: Id) -> String {
     format!("{BACKUPS}/{id}/{RUNNING}")
 }
 
-/// Returns the path prefix of the objects of a layer written by backup `id`. Each object's path is
-/// this prefix followed by a number.
+/// Returns the path prefix of the data files in which backup `id` stores one layer (a full copy or
+/// incremental changes) of a shard. Each file's path is this prefix followed by a number.
 pub fn layer(id: Id, keyspace: &str, shard: u32, layer: u32) -> String {
     let keyspace = keyspace_dir(keyspace);
     format!("{BACKUPS}/{id}/{keyspace}/{shard:03}-{layer}-")
@@ -58,7 +60,7 @@ pub enum FileKind {
     Manifest(Id),
     /// The marker that the backup is in progress.
     Running(Id),
-    /// An object that the backup wrote.
+    /// A data file that the backup wrote.
     Object(Id),
 }
 

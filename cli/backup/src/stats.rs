@@ -1,4 +1,5 @@
-//! Entry counts, and the digest that is used to compare a cut, its backup and the restored data.
+//! Counts of backed-up keys and versions, and the checksum (digest) that is used to compare a
+//! keyspace's snapshot, its backup and the restored data.
 
 use std::fmt;
 
@@ -57,12 +58,13 @@ impl TryFrom<String> for Digest {
     }
 }
 
-/// Counts of the keys and versions in one or more layers.
+/// Counts of the keys and versions in a backup, or in a part of one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     /// Keys with at least one version.
     pub keys: u64,
-    /// Deleted keys. A layer records these to override their entries in earlier layers.
+    /// Deleted keys. An incremental backup records these to override their entries in earlier
+    /// backups.
     #[serde(default)]
     pub gone: u64,
     /// Keys with several versions.
@@ -91,17 +93,18 @@ impl Counts {
     }
 }
 
-/// Accumulates the counts and the digest of a stream of entries.
+/// Accumulates the counts and the content checksum of a stream of backup entries (keys with their
+/// versions).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EntryStats {
-    /// The counts of the entries added so far.
+    /// The numbers of keys and versions added so far.
     pub counts: Counts,
-    /// The digest of the entries added so far.
+    /// The checksum of the keys and values added so far.
     pub digest: Digest,
 }
 
 impl EntryStats {
-    /// Returns the combined counts and digest of both streams.
+    /// Returns the statistics of the entries of `self` and `other` together.
     #[must_use]
     pub const fn combine(self, other: Self) -> Self {
         Self {
@@ -110,7 +113,7 @@ impl EntryStats {
         }
     }
 
-    /// Adds `entry` to the counts and the digest.
+    /// Adds the key and versions of `entry` to the counts and the checksum.
     pub fn add(&mut self, entry: &BackupEntry) {
         let versions = &entry.versions;
         self.counts.leased += u64::from(entry.leased);

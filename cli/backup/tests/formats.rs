@@ -21,8 +21,8 @@ fn sample(id: &str) -> Keyspace {
     manifest.keyspace("sample").unwrap().clone()
 }
 
-/// Merges the layers of `shard` and formats each key with its versions. A deleted version appears
-/// as a dash.
+/// Merges the full and incremental backups of `shard`, and formats each key with its versions. A
+/// deleted version appears as a dash.
 fn read_shard(shard: &Shard) -> Vec<String> {
     let mut layers: Vec<Vec<FrameReader>> = Vec::new();
     for layer in &shard.layers {

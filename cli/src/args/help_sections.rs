@@ -7,7 +7,8 @@
 use clap::Subcommand;
 use clap::builder::{StyledStr, Styles};
 
-/// The heading and command names of each section. The commands that new users need most come first.
+/// The heading and command names of each section of `kv --help`. The commands that new users need
+/// most come first.
 const SECTIONS: [(&str, &[&str]); 7] = [
     (
         "Data",
@@ -46,7 +47,7 @@ const SECTIONS: [(&str, &[&str]); 7] = [
     ("Local tools", &["demo", "shell", "completions", "manual"]),
 ];
 
-/// A heading and the commands under it.
+/// A heading in `kv --help` and the commands under it.
 type Section<'a> = (&'static str, Vec<&'a clap::Command>);
 
 /// Returns the subcommands of `kv`, grouped into sections. Empty sections are omitted.

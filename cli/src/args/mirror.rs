@@ -1,4 +1,5 @@
-//! Arguments of `kv mirror`.
+//! Arguments of `kv mirror`, which manages the read-only copies of a `snapshot` keyspace in other
+//! zones.
 
 use clap::Subcommand;
 

@@ -1,4 +1,5 @@
-//! Arguments of `kv promote` and `kv divergence`.
+//! Arguments of `kv promote`, which makes a mirror the home zone of its keyspace, and of
+//! `kv divergence`, which lists the writes that the mirror was missing.
 
 use std::time::Duration;
 

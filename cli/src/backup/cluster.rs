@@ -71,8 +71,8 @@ pub(super) fn preferred_zone(policy: &wire::Policy, nearest: &str) -> String {
     zone.map_or_else(|| nearest.to_owned(), Clone::clone)
 }
 
-/// Returns the keyspace's preferred zone or, if that zone is in `unreachable`, another of its
-/// zones.
+/// Returns the zone in which to access a keyspace: the one that `preferred_zone` selects or, if
+/// that zone is in `unreachable`, another of the keyspace's zones.
 ///
 /// If no other zone can be used, returns the name of the preferred zone as the error.
 pub(super) fn reachable_zone(

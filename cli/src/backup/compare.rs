@@ -12,12 +12,14 @@ use super::view_reader::ViewReader;
 use crate::app::App;
 use crate::exit::Failure;
 
-/// Maximum number of views to open for one comparison. A view is lost when any node that holds a
-/// part of it fails.
+/// Maximum number of views (read snapshots) to open while comparing a restored keyspace with its
+/// backup. A view is lost when any node that holds a part of it fails.
 const VIEWS_MAX: u32 = 5;
 
-/// Reads the restored keyspace `name` through a view and with a scan, and compares the digests with
-/// those computed during the load.
+/// Checks that the restored keyspace `name` matches its backup.
+///
+/// Computes one checksum of the stored data and one of the result of an ordinary scan, and compares
+/// them with the checksums in `stats`, which were computed while the backup was loaded.
 pub(super) async fn run(
     app: &mut App<'_>,
     target: &TargetCluster,

@@ -1,7 +1,7 @@
 //! Lists the backups in a destination and selects the one that a command should use.
 //!
-//! Backups are ordered by the cluster time at which they were taken. Ids are not used for ordering,
-//! because they come from the clock of whichever machine created the backup.
+//! Backups are ordered by the time that the cluster reported when they were taken. Ids are not used
+//! for ordering, because they come from the clock of whichever machine created the backup.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use crate::human;
 /// Number of manifests that are read concurrently.
 const READ_CONCURRENCY: usize = 8;
 
-/// All files under `backups/`, by path.
+/// All files in the `backups/` directory of a backup destination, by path.
 pub(super) type Listing = BTreeMap<String, FileInfo>;
 
 /// Returns the ids of the backups that have a manifest, in id order.
@@ -127,9 +127,9 @@ pub(super) async fn read_inventory(dest: &Dest) -> Result<BackupInventory, Failu
     Ok(inventory)
 }
 
-/// Returns the error that stops a prune when a manifest cannot be read.
+/// Returns the error that stops `kv backup prune` when a manifest cannot be read.
 ///
-/// The objects that the manifest lists are unknown and may still be needed: it may have been
+/// The data files that the manifest lists are unknown and may still be needed: it may have been
 /// written by a later release, or may yet be replaced from an intact copy.
 fn prune_error(id: Id, failure: &Failure) -> Failure {
     Failure::other(format!(
@@ -140,8 +140,9 @@ fn prune_error(id: Id, failure: &Failure) -> Failure {
     ))
 }
 
-/// Reads the running markers in `listing`. A backup whose marker is damaged is assumed to build on
-/// all `known` backups.
+/// Reads the `running.json` files in `listing`, which mark backups as in progress and name the
+/// backups that they build on. A backup whose marker is damaged is assumed to build on all `known`
+/// backups.
 pub(super) async fn read_markers(
     dest: &Dest,
     listing: &Listing,

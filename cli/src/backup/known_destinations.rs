@@ -11,10 +11,12 @@ use std::path::{Path, PathBuf};
 use super::dest::endpoint;
 use crate::exit::Failure;
 
-/// The time of the latest backup, by destination name. Times are cluster time in Unix milliseconds.
+/// The time of the latest backup, by destination name. Times are in Unix milliseconds, as reported
+/// by the cluster.
 type LastBackupTimes = BTreeMap<String, u64>;
 
-/// Returns the path of the state file, or `None` if neither `XDG_STATE_HOME` nor `HOME` is set.
+/// Returns the path of the local file that records the latest backup in each destination, or `None`
+/// if neither `XDG_STATE_HOME` nor `HOME` is set.
 fn state_file() -> Option<PathBuf> {
     let env_var = |name| std::env::var_os(name).filter(|dir| !dir.is_empty());
     let home = || Some(PathBuf::from(env_var("HOME")?).join(".local/state"));

@@ -11,8 +11,8 @@
 //! * A restored keyspace is hidden, and serves no requests, until all of its data is loaded and
 //!   matches the backup.
 //!
-//! Start with `create` (waits for the zones, takes a cut and copies its shards), then read `reader`
-//! (merges a shard's layers) and `restore`.
+//! Start with `create` (waits for replication, takes a snapshot and copies its shards), then read
+//! `shard_reader` (merges a shard's full and incremental backups) and `restore`.
 
 mod cluster;
 mod compare;
@@ -41,7 +41,7 @@ use crate::exit::Failure;
 use crate::out::Out;
 
 /// Number of shards that are copied concurrently, so that the others make progress while one waits
-/// for its next page or object.
+/// for a node or for the backup destination.
 const SHARD_CONCURRENCY: usize = 4;
 
 /// Returns the error for a backup file that is damaged or cannot be decoded.

@@ -10,14 +10,14 @@ use meridian_client::{Admin, Error, NodeAdmin, reason};
 /// How long a request is retried. A failed leader is replaced in much less time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a reachability probe is retried. This is shorter than `RETRY_TIMEOUT`, because the
-/// command can continue without the zone.
+/// How long to retry the request that checks whether a zone is reachable. This is shorter than
+/// `RETRY_TIMEOUT`, because the command can continue without that zone.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Delay between two attempts.
+/// Delay before a failed request is retried on the zone's next node.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Status codes, as defined by `google.rpc.Code`.
+/// The gRPC status code `UNAVAILABLE`, as defined by `google.rpc.Code`.
 const UNAVAILABLE: i32 = 14;
 const INTERNAL: i32 = 13;
 

@@ -1,4 +1,4 @@
-//! The `kv backup prune` command, which deletes old backups and the objects that no remaining
+//! The `kv backup prune` command, which deletes old backups and the data files that no remaining
 //! backup needs.
 
 use std::collections::BTreeSet;
@@ -46,7 +46,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> Outcome {
     Ok(CommandStatus::Success)
 }
 
-/// Deletes the running markers of the backups `ids`, where they exist.
+/// Deletes the files that mark the backups `ids` as in progress (`running.json`), where they exist.
 async fn delete_markers(
     dest: &Dest,
     inventory: &BackupInventory,
@@ -57,8 +57,8 @@ async fn delete_markers(
         .await
 }
 
-/// Restores the deleted manifests that have become the base of a backup which started during this
-/// prune. Returns the backups that remain deleted.
+/// Writes back the manifests that this prune has just deleted, if an incremental backup that
+/// started in the meantime builds on them. Returns the backups that remain deleted.
 async fn restore_needed_manifests(
     dest: &Dest,
     inventory: &mut BackupInventory,
@@ -78,8 +78,8 @@ async fn restore_needed_manifests(
     Ok(deleted)
 }
 
-/// Removes the leftovers of deleted and abandoned backups: running markers, and directories that
-/// contain no listed files.
+/// Removes the leftovers of deleted and abandoned backups: their in-progress markers
+/// (`running.json`), and directories that are empty apart from temporary files.
 async fn remove_leftovers(
     dest: &Dest,
     inventory: &BackupInventory,

@@ -1,4 +1,5 @@
-//! Reads a shard from a backup by merging its layers.
+//! Reads a shard from a backup by merging its layers: the full copy and the incremental changes on
+//! top of it.
 
 use std::collections::VecDeque;
 
@@ -13,8 +14,8 @@ use super::dest::Dest;
 use super::{SHARD_CONCURRENCY, file_error};
 use crate::exit::Failure;
 
-/// Reads the entries of one shard of a backup in key order, merging its layers. Keeps one object
-/// per layer in memory.
+/// Reads the entries of one shard of a backup in key order, merging its layers (the full copy and
+/// the incremental changes). Keeps one data file per layer in memory.
 pub(super) struct ShardReader<'a> {
     dest: &'a Dest,
     merger: LayerMerger,
@@ -57,7 +58,7 @@ impl<'a> ShardReader<'a> {
         }
     }
 
-    /// Reads all remaining entries, and returns their counts and digest.
+    /// Reads all remaining entries of the shard, and returns their counts and checksum.
     pub(super) async fn read_stats(mut self) -> Result<EntryStats, Failure> {
         let mut stats = EntryStats::default();
         while let Some(entry) = self.next().await? {
@@ -67,8 +68,8 @@ impl<'a> ShardReader<'a> {
     }
 }
 
-/// Reads and verifies every object that the backup of `keyspace` needs. Returns the counts of its
-/// entries.
+/// Reads and verifies every data file that the backup of `keyspace` needs. Returns the counts of
+/// its keys and versions.
 pub(super) async fn verify(
     dest: &Dest,
     keyspace: &Keyspace,
@@ -89,8 +90,8 @@ pub(super) async fn verify(
     shards.try_fold(Counts::default(), sum).await
 }
 
-/// Returns the error for a shard whose objects are all intact, but whose merged contents do not
-/// match the digest in the manifest.
+/// Returns the error for a shard whose data files are all intact, but whose merged contents do not
+/// match the shard's checksum in the manifest.
 pub(super) fn digest_mismatch(keyspace: &str, shard: u32) -> Failure {
     Failure::other(format!(
         "the backup data of shard {shard} of keyspace {keyspace} does not match the checksum in the backup's manifest; select \
@@ -99,8 +100,8 @@ pub(super) fn digest_mismatch(keyspace: &str, shard: u32) -> Failure {
 }
 
 impl LayerReader {
-    /// Returns the path of the current object and the entries of its next frame. The entries are
-    /// `None` at the end of the layer.
+    /// Reads the next compressed block (zstd frame) from this layer's data files. Returns the path
+    /// of the current file and the block's entries, which are `None` after the last file.
     async fn next_frame(
         &mut self,
         dest: &Dest,

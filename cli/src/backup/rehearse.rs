@@ -26,11 +26,12 @@ use crate::human;
 /// Maximum length of a keyspace name.
 const NAME_CHARS_MAX: usize = 63;
 
-/// Upper bound on the duration of a rehearsal. Versions that expire within this time are restored
-/// without a TTL, because they could otherwise expire before the comparison.
+/// Upper bound on the duration of a rehearsal (a test restore). Versions that expire within this
+/// time are restored without a TTL, because they could otherwise expire before they are compared
+/// with the backup.
 const REHEARSAL_MAX_MS: u64 = 86_400_000;
 
-/// The result of the rehearsal of one keyspace.
+/// The result of the test restore (rehearsal) of one keyspace.
 struct RehearsalResult {
     name: String,
     keys: u64,
@@ -84,8 +85,9 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> Outcome 
     }
 }
 
-/// Returns `policy` with LWW losers retained for `REHEARSAL_MAX_MS`, because they could otherwise
-/// be dropped before the comparison.
+/// Returns `policy`, changed to retain the values that lose under last-writer-wins for
+/// `REHEARSAL_MAX_MS`. They could otherwise be dropped before the restored keyspace is compared
+/// with the backup.
 fn retain_losers(policy: Policy) -> Policy {
     let is_lww = policy.conflicts == "newest";
     Policy {
@@ -94,7 +96,8 @@ fn retain_losers(policy: Policy) -> Policy {
     }
 }
 
-/// Returns the name of the temporary keyspace for `keyspace`.
+/// Returns the name of the temporary keyspace into which a rehearsal (test restore) restores
+/// `keyspace`.
 ///
 /// The name is the same in every rehearsal, so that a rehearsal drops the partial restore left by
 /// one that was killed.

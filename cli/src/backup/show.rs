@@ -86,7 +86,8 @@ fn summary_json(manifest: &Manifest) -> serde_json::Value {
     })
 }
 
-/// Returns the number of bytes that this backup wrote, excluding the objects of earlier backups.
+/// Returns the number of bytes that this backup wrote, excluding the data files that it reuses from
+/// earlier backups.
 fn written_bytes(manifest: &Manifest) -> u64 {
     let dir = paths::backup_dir(manifest.id);
     total_bytes(
@@ -180,7 +181,7 @@ fn keyspace_json(manifest: &Manifest, keyspace: &Keyspace) -> serde_json::Value 
     })
 }
 
-/// Runs `kv backup verify`, which reads and verifies every object that a backup needs.
+/// Runs `kv backup verify`, which reads and verifies every data file that a backup needs.
 pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
     let dest = Dest::open_for_read(&args.dest.place).await?;
     let manifest = index::find(&dest, args.at.at, |_| true).await?;
@@ -227,8 +228,8 @@ pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
     require_complete(app, &manifest)
 }
 
-/// Returns the outcome of a command that has processed an entire backup. If the backup is partial,
-/// prints the missing keyspaces and fails.
+/// Returns success if the backup contains every keyspace that was requested when it was made.
+/// Otherwise, prints the missing keyspaces and fails.
 pub(super) fn require_complete(app: &mut App<'_>, manifest: &Manifest) -> Outcome {
     if manifest.missing.is_empty() {
         return Ok(CommandStatus::Success);

@@ -1,4 +1,4 @@
-//! Reads an open view of a keyspace, shard by shard.
+//! Reads an open view (a read-only snapshot that the nodes hold) of a keyspace, shard by shard.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use meridian_client::proto::admin::v1 as wire;
 
 use super::nodes::{self, ZoneNodes};
 
-/// Interval between keep-alive requests. Nodes close a view that has not been used for 30 s.
+/// Interval between the requests that keep a view (read snapshot) open. Nodes close a view that has
+/// not been used for 30 s.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
@@ -21,7 +22,8 @@ pub(super) struct ViewReader<'a> {
 }
 
 impl ViewReader<'_> {
-    /// Requests one page of a shard. The request also keeps the view open for that shard.
+    /// Requests one page of a shard's data from the view (read snapshot). The request also keeps
+    /// the view open for that shard.
     pub(super) async fn read_page(
         &self,
         shard: u32,
@@ -45,7 +47,7 @@ impl ViewReader<'_> {
         self.nodes.call_any(node_index, call).await
     }
 
-    /// Returns the digest of the shard's entire contents, as computed by its nodes.
+    /// Returns the checksum of all keys and values in `shard`, as computed by its nodes.
     pub(super) async fn digest(&self, shard: u32) -> Result<Digest, Error> {
         let (mut digest, mut from) = (Digest::default(), Bytes::new());
         loop {
@@ -61,7 +63,8 @@ impl ViewReader<'_> {
         }
     }
 
-    /// Keeps the view open by sending a periodic request for every shard. Never returns.
+    /// Keeps the view (read snapshot) open by sending a periodic request for every shard. Never
+    /// returns.
     ///
     /// Errors are ignored: if the view is lost, the next read reports that.
     pub(super) async fn keep_open(&self, shards: u32) {

@@ -17,7 +17,8 @@ use crate::args::ConfirmArgs;
 use crate::exit::Failure;
 use crate::human;
 
-/// Maximum number of keys to count for a prompt.
+/// Maximum number of keys to count when a confirmation prompt states how many keys a command would
+/// delete.
 const COUNT_KEYS_MAX: u32 = 1000;
 
 /// Maximum time to delay a prompt in order to count keys.

@@ -182,8 +182,8 @@ fn as_json(row: &wire::DigestRow, comparison: &DigestComparison<'_>) -> Value {
 mod tests {
     use super::*;
 
-    /// Returns the verdict for the given reports. Each has a zone, a keyspace and, if the zone
-    /// responded, a digest.
+    /// Returns the text that `kv digest` prints as the result of comparing `reports`. Each report
+    /// has a zone, a keyspace and, if the zone responded, a digest.
     fn verdict(reports: &[(&str, &str, Option<&str>)]) -> Vec<String> {
         let row = |(zone, keyspace, digest): &(&str, &str, Option<&str>)| {
             let row = |digest: &str| wire::DigestRow {

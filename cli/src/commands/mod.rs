@@ -1,7 +1,8 @@
 //! The `kv` commands that operate on a running cluster.
 //!
 //! * Data: `keys`, `txn`, `locks` and `backup`.
-//! * Administration: `keyspaces`, `cluster` and `users`. They change the catalog through `control`.
+//! * Administration: `keyspaces`, `cluster` and `users`. They change the catalog (the cluster
+//!   metadata) through `control`.
 //! * Monitoring: `status`, `lag` and `digest`. The last two query each zone through `zone_query`.
 //! * Shared helpers: `confirm`, `signals`, `broken_pipe` and `process_tree`.
 

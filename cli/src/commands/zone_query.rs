@@ -1,7 +1,7 @@
 //! Queries each zone about each keyspace that it stores, and records the queries that failed.
 //!
 //! The list of keyspaces is fetched from every zone, because a partitioned zone may not have the
-//! latest catalog change. Keyspaces may also be created or deleted during the query. In that case
+//! latest cluster metadata. Keyspaces may also be created or deleted during the query. In that case
 //! the query is repeated until the zones agree or a short timeout expires.
 
 use std::collections::BTreeSet;
@@ -19,8 +19,8 @@ use crate::{human, json};
 /// Interval between repetitions of a query.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long the zones may disagree about which keyspaces exist. A catalog change reaches every zone
-/// within this time.
+/// How long the zones may disagree about which keyspaces exist. A change to the cluster metadata
+/// reaches every zone within this time.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The `NOT_FOUND` status code of `google.rpc.Code`.
@@ -56,10 +56,10 @@ impl<T> ZoneReport<T> {
     }
 }
 
-/// A zone with the keyspaces in its catalog, or with the error that fetching them returned.
+/// A zone with the list of keyspaces that it knows of, or with the error from fetching that list.
 struct Zone {
     name: String,
-    /// The zone's nodes. The node that responded to the topology request comes first.
+    /// The zone's nodes. The node that returned the list of keyspaces comes first.
     nodes: Vec<NodeAdmin>,
     keyspaces: Result<Vec<wire::Keyspace>, Failed>,
 }
@@ -145,7 +145,7 @@ async fn zone(admin: &Admin, name: String) -> Zone {
 }
 
 /// Returns the pairs of zone and keyspace to query, ordered by zone and then by keyspace. A
-/// keyspace that is in no zone's catalog is queried in every zone.
+/// keyspace that no zone knows of is queried in every zone.
 fn query_targets<'a>(zones: &'a [Zone], name: &str) -> Vec<QueryTarget<'a>> {
     let mut known: Vec<(&str, bool, BTreeSet<&str>)> = Vec::new();
     for keyspace in zones.iter().flat_map(|zone| &zone.keyspaces).flatten() {
@@ -229,8 +229,9 @@ where
     Err(last.unwrap_or_else(|| unreachable!("every listed zone has at least one node")))
 }
 
-/// Prints the failed queries, each distinct error once per zone. Returns success only if no query
-/// failed and `goal_met` is true.
+/// Prints the failed queries, each distinct error once per zone, and returns the command's outcome.
+/// It is a success only if no query failed and `goal_met` is true, which means that the command's
+/// own check, such as a wait for replication, succeeded.
 pub(super) fn finish(app: &mut App<'_>, errors: &[ZoneQueryError<'_>], goal_met: bool) -> Outcome {
     let mut grouped: Vec<(&str, String, Vec<&str>)> = Vec::new();
     for ZoneQueryError { keyspace, failed } in errors {

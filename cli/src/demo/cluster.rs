@@ -27,7 +27,8 @@ struct SavedState {
     pids: BTreeMap<String, i32>,
 }
 
-/// A demo cluster. Dropping it kills its nodes and deletes its files, unless it has been detached.
+/// A demo cluster. Dropping it kills its nodes and deletes its files, unless it has been detached
+/// to keep running in the background.
 pub(crate) struct Cluster {
     pub(crate) topology: Topology,
     dir: PathBuf,
@@ -37,7 +38,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Creates `dir` and writes the cluster file to it. Does not start any node.
+    /// Creates `dir` and writes `cluster.toml`, which lists the zones and nodes, to it. Does not
+    /// start any node.
     pub(super) fn create(dir: PathBuf, topology: Topology) -> Result<Self, Failure> {
         let cluster = Self {
             topology,
@@ -79,7 +81,8 @@ impl Cluster {
         self.dir.join("cluster.toml")
     }
 
-    /// Returns the path of the state file in `dir`, which [`Cluster::attach`] reads.
+    /// Returns the path of the file in `dir` that describes a running demo cluster, which
+    /// [`DemoCluster::attach`] reads.
     pub(super) fn state_file(dir: &Path) -> PathBuf {
         dir.join("demo.json")
     }
@@ -272,7 +275,8 @@ impl Cluster {
     }
 }
 
-/// Applies the faults of one direction of one link on one node.
+/// Applies `fault` on one node: the simulated delay, message loss and blocking for traffic from one
+/// zone to another.
 async fn apply_fault(node: &NodeAdmin, fault: wire::Fault) -> Result<(), Failure> {
     let wire::Fault {
         from,

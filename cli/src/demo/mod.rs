@@ -130,7 +130,8 @@ fn print_intro(out: &mut Out, topology: Topology, console: Option<String>, envir
     );
 }
 
-/// Returns the directory in which a detached demo stores its files.
+/// Returns the directory in which a demo cluster that runs in the background (`kv demo --detach`)
+/// stores its files.
 fn detached_dir() -> Result<PathBuf, Failure> {
     let state = match std::env::var_os("XDG_STATE_HOME") {
         Some(dir) if !dir.is_empty() => PathBuf::from(dir),

@@ -8,8 +8,8 @@ use super::cluster::{CALL_TIMEOUT, READY_TIMEOUT};
 use crate::exit::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Number of keys that a probe reads. With 8 shards, the probability that some shard gets none of
-/// them is about 1 in 100,000.
+/// Number of keys that are read to check that every shard of a zone is ready. With 8 shards, the
+/// probability that some shard gets none of them is about 1 in 100,000.
 const PROBE_KEYS: u32 = 100;
 
 /// Waits until every shard in `zone` responds to a read that requires a leader.

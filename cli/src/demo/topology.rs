@@ -70,7 +70,8 @@ impl Topology {
         nodes
     }
 
-    /// Returns the contents of the cluster file, as TOML.
+    /// Returns the contents of `cluster.toml`, the configuration file that lists the demo cluster's
+    /// zones and nodes.
     pub(super) fn cluster_file(self) -> String {
         let zones = ZONES
             .iter()

@@ -63,7 +63,7 @@ enum NextStep {
     /// The user cancelled the line with Ctrl-C, which also discards the lines that were pasted
     /// after it.
     Interrupted,
-    /// A signal terminated the line, and the shell must exit.
+    /// A termination signal arrived while the line was running, and the shell must exit.
     Signalled(Signal),
 }
 

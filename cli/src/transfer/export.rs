@@ -4,8 +4,8 @@
 //! sibling's index, so that an import can restore the siblings. TSV and CSV cannot represent
 //! siblings.
 //!
-//! The `Debug` form of the export `Format` is stored in resume files, which must keep working
-//! across releases. Do not rename its variants.
+//! The `Debug` form of `ExportFormat` is stored in resume files, which must keep working across
+//! releases. Do not rename its variants.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -153,7 +153,8 @@ fn key_after(last_key: &str) -> Result<Bytes, Failure> {
 
 struct Export {
     format: ExportFormat,
-    /// Determines whether a TSV file needs the `END_OF_EXPORT` marker to be imported unambiguously.
+    /// Determines whether a TSV file could be misread on import. If so, the export appends
+    /// `END_OF_EXPORT`, a byte that identifies the file as written by `kv export`.
     ambiguity: AmbiguityDetector,
     target: Target,
     resume: Option<ResumeFile>,

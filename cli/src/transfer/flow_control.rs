@@ -36,12 +36,14 @@ pub(super) struct SendWindow {
     last_sent: u64,
     /// Sequence number of the last record that was sent before the window was most recently halved.
     halved_at: u64,
-    /// True until the first congestion signal.
+    /// Whether the window still doubles with each full window of responses (slow start). True until
+    /// the cluster first reports overload or a write times out.
     in_slow_start: bool,
     min_latency: Duration,
 }
 
-/// Identifies a record in flight and the share of the window that it occupies.
+/// The share of the congestion window that one record occupies while its write is in flight, with
+/// the record's sequence number.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
     number: u64,

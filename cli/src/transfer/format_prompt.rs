@@ -1,7 +1,8 @@
-//! Offers alternative ways to parse an import file that was rejected.
+//! Offers alternative parse options for an import file that was rejected.
 //!
-//! Each proposal is printed with its first records and the command that selects it. A user at a
-//! terminal can choose a proposal with one key press.
+//! Each set of options that accepts the file (a proposal) is printed with the first records that it
+//! yields and the command that selects it. A user at a terminal can choose one with a single key
+//! press.
 
 use std::borrow::Cow;
 
@@ -19,8 +20,9 @@ use crate::json;
 
 /// Opens the import file, and returns it together with the arguments that were used to parse it.
 ///
-/// If the file is rejected, prints the proposals. In an interactive session the user can choose
-/// one, and the returned arguments then include its options.
+/// If the file cannot be parsed, prints the alternative parse options that would accept it. In an
+/// interactive session the user can choose one alternative, and the returned arguments then include
+/// its options.
 pub(super) async fn open_source(
     app: &mut App<'_>,
     args: ImportArgs,

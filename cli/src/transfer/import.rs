@@ -63,8 +63,8 @@ struct Import {
     input: ImportIdentity,
     resume: Option<ResumeFile>,
     prior_progress: ImportProgress,
-    /// The numbers of the records that are in flight, or that failed with an error that a later run
-    /// may not get.
+    /// The numbers of the records that a resumed import would have to send again: those in flight,
+    /// and those that failed with an error that may be temporary.
     unfinished: BTreeSet<u64>,
     /// The highest record number that has been taken from the input.
     last_number: u64,
@@ -219,7 +219,8 @@ impl Import {
         }
     }
 
-    /// Sends the blocked record, unless a write to its key is still in flight.
+    /// Sends the record that is waiting for an earlier write to the same key, unless that write is
+    /// still in flight.
     fn send_blocked(&mut self) -> Option<WriteFuture> {
         let (_, record) = self.blocked.as_ref()?;
         if !self.keys_in_flight.insert(record.key.clone()) {

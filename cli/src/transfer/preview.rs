@@ -11,8 +11,8 @@ use crate::exit::{CommandStatus, Outcome};
 use crate::human;
 use crate::json::{set_bytes, time};
 
-/// Number of records in the short preview that is printed before an import starts, and with each
-/// proposal.
+/// Number of records in a short preview of an import file. One is printed before an import starts,
+/// and with each set of alternative parse options for a rejected file.
 const SHORT_PREVIEW_RECORDS: usize = 3;
 const KEY_CHARS_MAX: usize = 40;
 
@@ -64,8 +64,8 @@ pub(super) fn to_json(source: &Source) -> Map<String, Value> {
         .collect()
 }
 
-/// Returns the lines of a short preview, with enough detail to distinguish one proposal from
-/// another.
+/// Returns the lines of a short preview of an import file: its first records and a summary. This is
+/// enough for the user to tell alternative parse options apart.
 pub(super) fn short_preview(findings: &Findings) -> Vec<String> {
     let first = findings.sample.get(..SHORT_PREVIEW_RECORDS);
     let mut lines = format_table(first.unwrap_or(&findings.sample));

@@ -10,7 +10,7 @@ use crate::args::ExportFormat;
 use crate::human;
 use crate::json::{set_bytes, set_fields, time};
 
-/// A key and its value.
+/// A key and one of its values, as read from an import file or written to an export file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) key: Bytes,

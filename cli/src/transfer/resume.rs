@@ -49,8 +49,9 @@ impl KeyspaceIdentity {
 pub(super) struct ImportProgress {
     /// Identifies the input file and the destination keyspace.
     pub(super) input: ImportIdentity,
-    /// Every record up to and including this number has been stored or can never be stored, except
-    /// for the records in `left`.
+    /// The number of the last record that the import has taken from the file. Every record up to
+    /// and including it has been stored or can never be stored, except for those in `left`, which
+    /// must be retried.
     pub(super) last: u64,
     pub(super) left: BTreeSet<u64>,
     /// Records stored before the interruption.
@@ -69,8 +70,8 @@ impl ImportProgress {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ImportIdentity {
     pub(super) place: KeyspaceIdentity,
-    /// The `Debug` form of the file's `DetectedFormat`. It must stay the same across releases, or
-    /// existing resume files no longer match.
+    /// The file's format and parse settings, as the `Debug` form of its `DetectedFormat`. That form
+    /// must stay the same across releases, or existing resume files no longer match.
     pub(super) shape: String,
     pub(super) bytes: u64,
     pub(super) modified_ms: u64,
@@ -97,8 +98,8 @@ impl ImportIdentity {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExportProgress {
     pub(super) place: KeyspaceIdentity,
-    /// The `Debug` forms of the export `Format` and of the key range. They must stay the same
-    /// across releases, or existing resume files no longer match.
+    /// The `Debug` forms of the `ExportFormat` and of the exported key range. They must stay the
+    /// same across releases, or existing resume files no longer match.
     pub(super) query: String,
     /// The last key written, in base64.
     pub(super) last_key: String,

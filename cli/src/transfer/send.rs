@@ -1,7 +1,7 @@
 //! Writes one imported record to the cluster, with retries.
 //!
-//! If the cluster is overloaded or the outcome is unknown, the write is retried with the same op
-//! id, so it cannot take effect twice.
+//! If the cluster is overloaded or the outcome is unknown, the write is retried with the same op id
+//! (idempotency key), so it cannot take effect twice.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -122,8 +122,8 @@ impl PendingWrite {
         self.attempts < ATTEMPTS_MAX && is_congestion(error)
     }
 
-    /// Prepares a retry with the same op id, delayed by exponential backoff or by the delay that
-    /// `error` specifies, whichever is longer.
+    /// Prepares a retry with the same op id (idempotency key), delayed by exponential backoff or by
+    /// the delay that `error` specifies, whichever is longer.
     pub(super) fn into_retry(mut self, error: &Error) -> Self {
         self.op_id = error.op_id().or(self.op_id);
         let factor = 2_u32.saturating_pow(self.attempts.saturating_sub(1));
@@ -133,7 +133,8 @@ impl PendingWrite {
     }
 }
 
-/// Writes a map record. A blind write becomes an overwrite, because an imported record replaces the
+/// Writes an imported record whose value is a map. A write with the default intent
+/// (`Intent::Blind`) is sent as an overwrite, because an imported record replaces the key's
 /// existing value whatever its type.
 async fn put_map(
     client: &Client,

@@ -1,5 +1,5 @@
-//! Chooses the write intent of each imported record, so that the siblings in a file replace the
-//! key's existing value and become siblings again.
+//! Chooses which existing versions the write of each imported record replaces (its `Intent`), so
+//! that a key's siblings in the file replace its existing value and become siblings again.
 
 use std::collections::HashSet;
 
@@ -16,8 +16,8 @@ pub(super) struct SiblingTracker {
     /// With `--if-absent`, the keys that already existed, or whose first sibling has not been
     /// stored yet. Their other siblings must not be added to the existing value.
     existing: HashSet<Bytes>,
-    /// The keys whose leading siblings were skipped because they had expired. The next sibling
-    /// replaces the existing value instead.
+    /// The keys whose first sibling in the file was skipped because it had expired. The key's next
+    /// unexpired sibling takes over its task of replacing the existing value.
     first_expired: HashSet<Bytes>,
 }
 
@@ -29,8 +29,9 @@ impl SiblingTracker {
         }
     }
 
-    /// Returns the intent with which to write `record`. `is_resumed` means that an earlier run has
-    /// already started to import this key.
+    /// Returns the `Intent` with which to write `record`, which determines the existing versions
+    /// that the write replaces. `is_resumed` means that an earlier run has already started to
+    /// import this key.
     pub(super) fn intent(&mut self, record: &Record, is_resumed: bool) -> Intent {
         let (index, siblings) = record.sibling;
         let is_first = index == 1 || self.first_expired.remove(&record.key);

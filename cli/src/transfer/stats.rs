@@ -17,8 +17,8 @@ pub(super) enum StopReason {
     Interrupted,
     /// Too many records failed.
     TooManyFailures,
-    /// A stream contained a record that does not match the detected format. Holds the error
-    /// message.
+    /// Piped input, which cannot be validated entirely in advance, contained a record that does not
+    /// match the detected format. Holds the error message.
     FormatMismatch(String),
 }
 
@@ -32,8 +32,8 @@ pub(super) struct ImportStats {
     /// The number of records skipped because their key already existed (`--if-absent`).
     pub(super) skipped: u64,
     pub(super) expired: u64,
-    /// The number of records that the options exclude: those with a null value or marked as
-    /// deleted.
+    /// The number of records that were skipped because their value is null or the file marks them
+    /// as deleted.
     pub(super) excluded: u64,
     started_at: Instant,
 }

@@ -11,8 +11,8 @@ use meridian_tls::{Identity, Role};
 use crate::broken::{assert_not_leaked, broken_keys};
 use crate::support::MockNode;
 
-/// Pairs of a file in the test directory, which is replaced by the malformed key, and a command
-/// that reads that file.
+/// The test cases: a file to overwrite with a malformed private key, and the arguments of a `kv`
+/// command that reads that file.
 const FILES_AND_COMMANDS: [(&str, &[&str]); 9] = [
     ("alice.key", &["--cert", "alice.crt", "status"]),
     ("alice.crt", &["--cert", "alice.crt", "status", "--json"]),

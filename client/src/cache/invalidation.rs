@@ -14,15 +14,16 @@ use crate::options::millis;
 use crate::retry::{attempt_timeout, backoff};
 use crate::unary::{self, Attempt, NodeChoice};
 
-/// A poll waits for at most `max_age / WAIT_DIVISOR`, which leaves the rest of `max_age` for the
-/// round trip.
+/// Divides the cache's staleness bound, `max_age`, to give the time that a long poll for changed
+/// keys may wait at the node. The rest of `max_age` is left for the round trip.
 const WAIT_DIVISOR: u32 = 3;
 const WAIT_MIN: Duration = Duration::from_millis(5);
-/// Maximum wait of one poll. An unresponsive node is abandoned after the wait plus the timeout of
-/// one attempt.
+/// Maximum time that a long poll for changed keys waits at the node. An unresponsive node is
+/// abandoned after this wait plus the timeout of one attempt.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The result of the last poll, or `None` until the first poll has finished.
+/// The result of the cache's latest poll for changed keys, or `None` until the first poll has
+/// finished.
 pub(super) type LastPoll = Option<Result<(), Error>>;
 
 /// Polls for changed keys and evicts them from the cache. Runs until its task is aborted.

@@ -94,7 +94,8 @@ impl Keyspace {
 }
 
 impl Cache {
-    /// Creates a cache without waiting for a node. Use [`Cache::begun`] to check that it works.
+    /// Creates a cache without waiting for its first poll for changed keys. Use [`Cache::begun`] to
+    /// wait for that poll and check that it succeeded.
     ///
     /// This function must be called within a Tokio runtime.
     pub fn begin(keyspace: &Keyspace, options: CacheOptions) -> Result<Self, Error> {
@@ -120,8 +121,8 @@ impl Cache {
         })
     }
 
-    /// Waits until the first invalidation request has finished, and returns its error if that is
-    /// permanent.
+    /// Waits until the cache has first polled a node for changed keys, and returns the error of
+    /// that poll if it is permanent.
     ///
     /// A temporary outage is not an error. While it lasts, reads bypass the cache.
     pub async fn begun(&self) -> Result<(), Error> {
@@ -131,8 +132,8 @@ impl Cache {
             .map_or(Ok(()), Err)
     }
 
-    /// Returns the error of the last invalidation request, or `None` if that request succeeded or
-    /// none has finished yet.
+    /// Returns the error of the cache's latest poll for changed keys, or `None` if that poll
+    /// succeeded or none has finished yet.
     pub fn failure(&self) -> Option<Error> {
         self.last_poll.borrow().clone()?.err()
     }

@@ -34,8 +34,8 @@ use crate::routes::{RouteNode, RoutingScope};
 
 pub use types::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 
-/// Timeout of one attempt to acquire a lease. A request that is still waiting for the lease is then
-/// sent again, in case its node has lost the request.
+/// Timeout of one attempt to acquire a lease. If the caller is still waiting for the lease after
+/// this time, the request is sent again, in case the node has lost it.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
 type NodeClient = KvClient<crate::login::Channel>;
@@ -76,8 +76,9 @@ impl Lease {
         self.reference.token
     }
 
-    /// Returns the lease's name and token, for attaching keys through
-    /// [`WriteOptions::lease`](crate::WriteOptions::lease).
+    /// Returns the lease's name and fencing token. Pass the result as
+    /// [`WriteOptions::lease`](crate::WriteOptions::lease) to write a key that is deleted when the
+    /// lease ends.
     pub fn named(&self) -> LeaseRef {
         self.reference.clone()
     }

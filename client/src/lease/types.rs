@@ -15,7 +15,8 @@ pub struct LeaseOptions {
     /// The maximum time to wait while another client holds the lease. With zero, the default, the
     /// call fails with `LEASE_HELD` immediately.
     pub wait: Duration,
-    /// The op id of an earlier acquisition to retry. If `None`, the client generates one.
+    /// The op id (idempotency key) of an earlier attempt to acquire the lease, which this call
+    /// retries. If `None`, the client generates one.
     pub op_id: Option<OpId>,
 }
 
@@ -29,8 +30,8 @@ impl Default for LeaseOptions {
     }
 }
 
-/// Identifies one acquisition of a lease. Keys written with it are deleted when that acquisition
-/// ends.
+/// Identifies one acquisition of a lease. Keys that are written with this reference attached are
+/// deleted when the lease is released or expires.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseRef {
     /// The name of the lease.
@@ -56,7 +57,8 @@ pub struct LeaseShown {
     pub lease: LeaseRef,
     /// The time after which the lease expires unless it is renewed.
     pub ttl: Duration,
-    /// The time of the acquisition by the zone's clock, in milliseconds since the Unix epoch.
+    /// The time at which the lease was acquired, by the cluster's clock, in milliseconds since the
+    /// Unix epoch.
     pub acquired_at_ms: u64,
 }
 
@@ -67,7 +69,8 @@ pub struct LeaseHeld {
     pub lease: LeaseRef,
     /// The time after which the lease expires unless it is renewed.
     pub ttl: Duration,
-    /// The local time just before the request was sent. The client measures the TTL from this time.
+    /// The local time just before the acquire or renew request was sent. The client measures the
+    /// TTL from this time.
     pub asked_at: Instant,
 }
 

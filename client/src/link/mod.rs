@@ -1,14 +1,14 @@
-//! The link to one node, which multiplexes operations over a gRPC stream.
+//! The client's connection to one node, which multiplexes operations over a gRPC stream.
 //!
-//! A [`Link`] opens the `Operate` stream on first use, sends operations on it, and matches
+//! A [`Link`] opens a stream of the `Operate` RPC on first use, sends operations on it, and matches
 //! responses to callers. If the stream breaks, the operations in flight fail and the next call
 //! opens a new stream. Retries and failover are in `retry_loop`.
 //!
 //! Invariants:
-//! * At most `stream::SLOTS_MAX` operations are queued or in flight. Large values count as several
-//!   operations.
-//! * The link reports an error without effect only for an operation that was never written to the
-//!   stream.
+//! * At most `operate_stream::SLOTS_MAX` operations are queued or in flight. Large values count as
+//!   several operations.
+//! * The link reports that a failed operation had no effect only if the operation was never written
+//!   to the stream.
 
 mod stream;
 
@@ -32,10 +32,10 @@ use stream::OperateStream;
 pub(crate) use stream::payload_size;
 
 const OPEN_TIME_MAX: Duration = Duration::from_secs(3);
-/// How long a node is suspect after a failure. Other nodes are preferred during this time.
+/// How long after a node has failed the client prefers other nodes to it.
 const SUSPECT_TIME: Duration = Duration::from_millis(500);
-/// How long a failure to open the stream is cached. During this time, other callers receive the
-/// same error without a new attempt.
+/// How long a failure to open the gRPC stream to a node is cached. During this time, other callers
+/// receive the same error without a new attempt.
 const FAILURE_CACHE_TIME: Duration = Duration::from_millis(100);
 
 /// Creates a request whose metadata declares the largest response that the client accepts.
@@ -49,7 +49,7 @@ pub(crate) fn request_with_size_limit<T>(message: T) -> tonic::Request<T> {
 /// A node's response to one operation.
 pub(crate) struct Reply {
     pub(crate) outcome: wire::outcome::Outcome,
-    /// The node at the other end of the stream.
+    /// The node that the client sent the operation to, which may have forwarded it to another node.
     pub(crate) via: Arc<wire::ServedBy>,
 }
 
@@ -59,7 +59,8 @@ struct LastFailure {
     error: Error,
 }
 
-/// The connection to one node, with its stream if one is open.
+/// The client's connection to one node, with the gRPC stream that carries its operations, if one is
+/// open.
 pub(crate) struct Link {
     address: NodeAddress,
     transport: Transport,
@@ -68,8 +69,8 @@ pub(crate) struct Link {
     stream: RwLock<Option<Arc<OperateStream>>>,
     opening: tokio::sync::Mutex<Option<LastFailure>>,
     created_at: Instant,
-    /// The time until which the node is suspect and other nodes are preferred, in milliseconds
-    /// since `created_at`.
+    /// The time until which other nodes are preferred because this node has recently failed, in
+    /// milliseconds since `created_at`.
     suspect_until_ms: AtomicU64,
 }
 
@@ -125,7 +126,8 @@ impl Link {
         crate::options::millis(self.created_at.elapsed())
     }
 
-    /// Returns the current time of the node's zone, as the timestamp for a new op id.
+    /// Returns the timestamp to put in a new op id (idempotency key): the time that the node last
+    /// reported, plus the time elapsed since.
     pub(crate) async fn stamp_ms(&self, until: Instant) -> Result<u64, Error> {
         Ok(self.get_or_open_stream(until).await?.stamp_ms())
     }

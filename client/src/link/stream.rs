@@ -1,5 +1,5 @@
-//! One open `Operate` stream: its send queue, its operations in flight, and the task that reads
-//! responses.
+//! One open stream of the `Operate` RPC, which carries a client's reads and writes to a node: its
+//! send queue, its operations in flight, and the task that reads responses.
 //!
 //! Operations that are queued when the transport polls for the next message are sent as one batch,
 //! which amortizes the cost per message under load.
@@ -32,8 +32,8 @@ const SLOTS_MAX: u32 = 8_192;
 const SLOT_BYTES: usize = 16 << 10;
 /// Maximum number of operations in one message.
 const BATCH_OPERATIONS_MAX: usize = 128;
-/// No more operations are added to a message that has reached this size. The first operation is
-/// always included.
+/// The payload size at which a request message is considered full, so that no more operations are
+/// batched into it. The first operation is always included.
 const BATCH_BYTES: usize = 256 << 10;
 /// If fewer operations than this are queued, the sender yields once so that more can join the
 /// batch.
@@ -47,7 +47,8 @@ struct QueuedOperation {
     waiter: Waiter,
 }
 
-/// A caller that is waiting for a response, and the slots that its operation occupies until then.
+/// A caller that is waiting for a response, and the share of the stream's capacity (`SLOTS_MAX`)
+/// that its operation occupies until then.
 struct Waiter {
     reply: oneshot::Sender<OperationResult>,
     _slots: OwnedSemaphorePermit,
@@ -63,7 +64,8 @@ struct StreamState {
     closed: AtomicBool,
     in_flight: Mutex<InFlight>,
     created_at: Instant,
-    /// The offset to add to the milliseconds since `created_at` to get the zone's time.
+    /// The offset that converts the milliseconds since `created_at` to the node's clock for op id
+    /// (idempotency key) timestamps.
     stamp_offset_ms: AtomicU64,
 }
 
@@ -99,7 +101,8 @@ fn complete_waiter(waiter: Waiter, result: OperationResult) {
     drop(waiter.reply.send(result));
 }
 
-/// An open `Operate` stream.
+/// An open bidirectional gRPC stream (the `Operate` RPC), on which the client sends batches of
+/// reads and writes to one node.
 pub(super) struct OperateStream {
     queue: mpsc::UnboundedSender<QueuedOperation>,
     slots: Arc<Semaphore>,
@@ -108,7 +111,8 @@ pub(super) struct OperateStream {
 }
 
 impl OperateStream {
-    /// Opens the stream and waits for the node's first message, which contains the zone's time.
+    /// Opens the stream and waits for the node's first message, which contains the current
+    /// timestamp for new op ids (idempotency keys).
     pub(super) async fn open(channel: Channel) -> Result<Arc<Self>, Status> {
         let (queue, queued) = mpsc::unbounded_channel();
         let shared = Arc::new(StreamState {
@@ -277,10 +281,12 @@ pub(crate) fn payload_size(operation: &Operation) -> usize {
     }
 }
 
-/// The stream of request messages that the transport polls.
+/// The sending half of the gRPC stream. When the transport polls it, it batches queued operations
+/// into the next request message.
 struct Outbound {
     sent_first_message: bool,
-    /// Whether the sender has already yielded once for the current batch.
+    /// Whether this task has already yielded to the scheduler once, to let more operations join the
+    /// current batch.
     has_yielded: bool,
     queued: mpsc::UnboundedReceiver<QueuedOperation>,
     /// An operation that was already dequeued and starts the next message.
@@ -367,8 +373,8 @@ impl Outbound {
 }
 
 impl Drop for Outbound {
-    /// Fails the queued operations without effect. The transport has dropped the stream, so they
-    /// will never be sent.
+    /// Fails the queued operations with an error that reports that they had no effect. The
+    /// transport has dropped the stream, so they will never be sent.
     fn drop(&mut self) {
         self.shared.closed.store(true, Ordering::Release);
         self.queued.close();

@@ -6,8 +6,9 @@
 //!
 //! Unlike a scan, a parallel read has no order across parts and returns no causal contexts.
 //!
-//! `part` defines the serializable descriptor, `rows` reads one part, and `split` divides shards.
-//! The protocol is described in `docs/internals/parallel-reads-and-caches.md`.
+//! `descriptor` defines the serializable description of a part, `part_reader` reads one part, and
+//! `split_shards` divides shards. The protocol is described in
+//! `docs/internals/parallel-reads-and-caches.md`.
 
 mod part;
 mod rows;
@@ -26,7 +27,8 @@ use crate::unary::{self, Attempt};
 pub use part::{Moment, Part};
 pub use rows::{PartRows, RowPage};
 
-/// Maximum number of parts per shard. More parts would only queue at the shard's node.
+/// Maximum number of key ranges (parts) into which a parallel read divides one shard. More parts
+/// would only queue at the shard's node.
 const PER_SHARD_MAX: u32 = 1024;
 
 /// The key range, granularity and consistency of a parallel read.
@@ -34,19 +36,20 @@ const PER_SHARD_MAX: u32 = 1024;
 pub struct PartsQuery {
     /// The keys to read.
     pub range: KeyRange,
-    /// The maximum number of parts per shard, up to 1024. 0 is treated as 1.
+    /// The maximum number of key ranges (parts) into which each shard is divided, up to 1024. 0 is
+    /// treated as 1.
     ///
     /// With more than one part per shard, the client first reads the keys of one shard to choose
     /// the split points.
     pub per_shard: u32,
-    /// Whether all parts must be read from the same snapshot.
+    /// Whether all key ranges (parts) of the parallel read must be read from the same snapshot.
     pub moment: Moment,
 }
 
-/// The parts of a parallel read, returned by [`Keyspace::parts`].
+/// The key ranges (parts) into which a parallel read is divided, returned by [`Keyspace::parts`].
 ///
-/// Their snapshot is kept while this value exists or any part is being read, and for 20 seconds
-/// afterwards.
+/// The snapshot that they are read from is kept while this value exists or any part is being read,
+/// and for 20 seconds afterwards.
 pub struct Parts {
     client: Client,
     moment: wire::Moment,
@@ -103,19 +106,19 @@ impl Keyspace {
 }
 
 impl Parts {
-    /// Returns all parts.
+    /// Returns all parts of the parallel read. Together they cover each requested key exactly once.
     pub fn all(&self) -> &[Part] {
         &self.all
     }
 
-    /// Returns the time of the snapshot in milliseconds since the Unix epoch, or `None` if the
-    /// parts have no snapshot.
+    /// Returns the time of the snapshot that the parallel read uses, in milliseconds since the Unix
+    /// epoch, or `None` if it uses no snapshot.
     pub fn time_ms(&self) -> Option<u64> {
         Some(self.moment.time_ms).filter(|time_ms| *time_ms > 0)
     }
 
-    /// Releases the snapshot, so that nodes can discard the data that has been overwritten since it
-    /// was taken.
+    /// Releases the snapshot that the parallel read uses, so that nodes can discard the data that
+    /// has been overwritten since it was taken.
     pub async fn close(self) -> Result<(), Error> {
         let view = self.moment.view;
         if view.is_empty() {

@@ -1,4 +1,5 @@
-//! The serializable descriptor of one part of a parallel read.
+//! The serializable descriptor of one part of a parallel read: a key range within one shard, and
+//! the snapshot to read it from.
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
@@ -31,13 +32,14 @@ pub struct Part(pub(super) Described);
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Described {
-    /// The request for the first page.
+    /// The request that reads the first page of this part's key range.
     #[prost(message, required, tag = "1")]
     pub(super) request: wire::PartReadRequest,
     /// The preferred node to read from.
     #[prost(string, tag = "2")]
     pub(super) node: String,
-    /// Whether reading continues after the snapshot is lost.
+    /// Whether reading continues from the current data if the nodes lose the snapshot of the
+    /// parallel read.
     #[prost(bool, tag = "3")]
     pub(super) goes_on: bool,
 }

@@ -1,4 +1,5 @@
-//! Reads one part of a parallel read, prefetching pages and keeping the snapshot alive.
+//! Reads one part (a key range within a shard) of a parallel read, prefetching pages and keeping
+//! the read's snapshot alive.
 
 use std::time::{Duration, Instant};
 
@@ -17,24 +18,27 @@ use crate::unary::{self, Attempt};
 /// Maximum number of prefetched pages. A page is at most 3 MiB.
 const PAGES_AHEAD: usize = 8;
 
-/// Interval between snapshot renewals. Nodes keep a view for 30 seconds, so two consecutive
-/// renewals may fail.
+/// Interval at which a parallel read renews its snapshot. Nodes keep a snapshot for 30 seconds, so
+/// two consecutive renewals may fail.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(8);
 
 /// How long to retry a page while the node responds with `RATE_LIMITED`.
 const RATE_LIMIT_WAIT_MAX: Duration = Duration::from_mins(10);
 
-/// One page of a part, with rows in key order. All versions of a key are in the same page.
+/// One page of the results of a parallel read, with rows in key order. All versions of a key are in
+/// the same page.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct RowPage {
     /// The rows of the page: one for each version that has a value.
     pub rows: Vec<wire::Row>,
-    /// Whether the page was read from the snapshot that all parts share.
+    /// Whether the page was read from the snapshot that the whole parallel read shares, rather than
+    /// from the current data.
     pub is_of_moment: bool,
 }
 
-/// A reader for the pages of one part, returned by [`Client::read_part`].
+/// A reader for the pages of one part (key range) of a parallel read, returned by
+/// [`Client::read_part`].
 pub struct PartRows {
     pages: mpsc::Receiver<Result<Option<RowPage>, Error>>,
     final_result: Option<Result<(), Error>>,
@@ -42,7 +46,7 @@ pub struct PartRows {
 }
 
 impl Client {
-    /// Starts reading a part in the background.
+    /// Starts reading one part (key range) of a parallel read in the background.
     ///
     /// The part may belong to any keyspace, but the client must be in the zone where the part was
     /// created.
@@ -95,7 +99,7 @@ impl PartRows {
 
 struct PageFetcher {
     client: Client,
-    /// The unread remainder of the part, or `None` after the last page.
+    /// The key range that remains to be read, or `None` after the last page.
     remaining: Option<Described>,
 }
 
@@ -134,8 +138,9 @@ impl PageFetcher {
     }
 }
 
-/// Returns whether an error may mean that the snapshot is lost. If the node that held it is down,
-/// no node reports `VIEW_LOST`.
+/// Returns whether an error may mean that the snapshot of the parallel read is no longer available.
+/// Transient errors count too, because if the node that held the snapshot is down, no node reports
+/// `VIEW_LOST`.
 fn is_snapshot_lost(error: &Error) -> bool {
     error.reason() == reason::VIEW_LOST
         || (error.is_transient() && error.reason() != reason::RATE_LIMITED)
@@ -145,7 +150,8 @@ fn has_snapshot(moment: &wire::Moment) -> bool {
     !moment.view.is_empty() || moment.generation > 0
 }
 
-/// Removes the snapshot from a request. Returns false if the request had none.
+/// Changes a request to read the current data instead of a snapshot. Returns false if it named no
+/// snapshot.
 fn clear_snapshot(request: &mut wire::PartReadRequest) -> bool {
     let Some(moment) = request
         .moment
@@ -183,8 +189,8 @@ async fn fetch_page(
     }
 }
 
-/// Renews the snapshot periodically and never returns. If renewal fails, readers get an error on a
-/// later read.
+/// Periodically extends the lifetime of the snapshot that a parallel read uses, and never returns.
+/// If renewal fails, readers get an error on a later read.
 pub(super) async fn keep_snapshot_alive(client: Client, part_request: wire::PartReadRequest) {
     let moment = part_request.moment.filter(|moment| !moment.view.is_empty());
     if moment.is_none() {

@@ -1,4 +1,4 @@
-//! Divides each shard into several parts.
+//! Divides each shard into several key ranges (parts) of similar size, for a parallel read.
 //!
 //! Keys are assigned to shards by hash, so split points that divide one shard evenly also divide
 //! the others evenly.
@@ -9,11 +9,12 @@ use super::part::Part;
 use crate::client::Client;
 use crate::error::Error;
 
-/// Number of sampled keys per requested part. Part sizes then differ by at most one sixteenth.
+/// Number of keys to sample for each key range (part) into which a shard is split. Part sizes then
+/// differ by at most one sixteenth.
 const SAMPLES_PER_PART: usize = 32;
 
-/// Splits every shard. Consecutive parts belong to different shards, so that reading a few at a
-/// time spreads the load over nodes.
+/// Splits every shard into up to `per_shard` key ranges (parts). Consecutive parts belong to
+/// different shards, so that reading a few at a time spreads the load over nodes.
 pub(super) async fn split_shards(
     client: &Client,
     shards: Vec<Part>,
@@ -70,7 +71,8 @@ impl KeySample {
         }
     }
 
-    /// Returns the first key of every part except the first, in ascending order.
+    /// Returns the keys that divide the sample into equally large ranges, in ascending order. Each
+    /// is the first key of a range.
     fn split_points(&self) -> Vec<Bytes> {
         let indexes = (1..self.parts).map(|part| part * self.keys.len() / self.parts);
         let borders = indexes.filter_map(|index| self.keys.get(index));

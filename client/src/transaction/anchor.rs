@@ -1,5 +1,5 @@
-//! Routes a transaction to the leader of its anchor shard, which decides the commit. This minimizes
-//! forwarding.
+//! Chooses the shard to whose leader the client sends a transaction. This is the *anchor shard*,
+//! which stores the decision to commit or abort, so sending it there minimizes forwarding.
 //!
 //! The node determines the anchor shard itself, so a wrong guess by the client costs only one extra
 //! hop.
@@ -13,8 +13,8 @@ pub(crate) enum ShardRef<'a> {
     Shard(u32),
 }
 
-/// Returns the anchor shard: that of the first written key, or else of the first comparison, or
-/// else of the first key that is read.
+/// Returns the shard that decides whether the transaction commits (its anchor shard): that of the
+/// first written key, or else of the first comparison, or else of the first key that is read.
 pub(crate) fn shard_for_transact(transact: &wire::Transact) -> Option<ShardRef<'_>> {
     let actions = || transact.then.iter().chain(&transact.otherwise);
     let written = actions().find_map(|action| shard_for_action(action, Reads::Skipped));
@@ -23,7 +23,7 @@ pub(crate) fn shard_for_transact(transact: &wire::Transact) -> Option<ShardRef<'
         .or_else(|| actions().find_map(|action| shard_for_action(action, Reads::Included)))
 }
 
-/// Returns the shard of the first comparison.
+/// Returns the shard of the key or range that the first of a transaction's conditions checks.
 pub(crate) fn shard_for_compare(compare: &[wire::Compare]) -> Option<ShardRef<'_>> {
     use wire::compare::Compare;
     Some(match compare.first()?.compare.as_ref()? {

@@ -1,4 +1,4 @@
-//! Interactive transactions, one-shot transactions and read-only views.
+//! Interactive transactions, one-shot transactions and read-only snapshots (views).
 //!
 //! A [`Txn`] records its reads and buffers its writes. Each read also validates the earlier reads,
 //! so the transaction always sees a consistent state. The commit sends the reads as comparisons and
@@ -9,15 +9,16 @@
 //! shards.
 //!
 //! Invariants:
-//! * A transaction is restarted only after a `CONFLICT` error without effect, never after an
+//! * A transaction is restarted only after a `CONFLICT` error that had no effect, never after an
 //!   unknown outcome.
 //! * The number of comparisons and writes, their size, the number of attempts and the duration are
 //!   all limited.
-//! * All operations of a transaction stay in the client's zone, because version stamps are not
-//!   valid in other zones.
+//! * All operations of a transaction stay in the client's zone, because the version stamps that
+//!   detect changes to the data it has read are not valid in other zones.
 //!
-//! `txn` implements reads and the commit, `run` the retry loop, `reads` and `writes` the read and
-//! write sets, `one_shot` one-shot transactions, and `view` read-only snapshots.
+//! `interactive` implements reads and the commit, `conflict_retry` the retry loop, `read_set` and
+//! `write_set` the read and write sets, `one_shot` one-shot transactions, and `snapshot_view`
+//! read-only snapshots.
 
 mod anchor;
 mod one_shot;

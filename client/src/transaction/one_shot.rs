@@ -1,5 +1,5 @@
-//! One-shot transactions, which consist of comparisons, actions for success, and actions for
-//! failure.
+//! One-shot transactions, which are sent as a single request: comparisons, the actions to run if
+//! they all hold, and the actions to run otherwise.
 
 use std::time::Instant;
 
@@ -105,16 +105,16 @@ pub enum Action {
         key: Bytes,
         /// The value to store.
         value: Bytes,
-        /// The versions to replace. If the intent has a condition that is not met, the whole
-        /// transaction is rejected.
+        /// Selects the versions to replace, or sets a condition for the write. If the condition is
+        /// not met, the whole transaction is rejected.
         intent: Intent,
     },
     /// Deletes a key.
     Delete {
         /// The key to delete.
         key: Bytes,
-        /// The versions to delete. If the intent has a condition that is not met, the whole
-        /// transaction is rejected.
+        /// Selects the versions to delete, or sets a condition for the delete. If the condition is
+        /// not met, the whole transaction is rejected.
         intent: Intent,
     },
 }
@@ -194,7 +194,7 @@ pub struct Transaction {
     compare: Vec<Compare>,
     then: Vec<Action>,
     otherwise: Vec<Action>,
-    /// The counter adds to execute if all comparisons are true.
+    /// The counter increments, as key and amount, to execute if all comparisons are true.
     adds: Vec<(Bytes, i64)>,
     op_id: Option<OpId>,
     options: TxnOptions,
@@ -236,7 +236,7 @@ impl Transaction {
         self
     }
 
-    /// Sets the op id, to retry an earlier transaction whose outcome is unknown.
+    /// Sets the op id (idempotency key), to retry an earlier transaction whose outcome is unknown.
     #[must_use]
     pub const fn op_id(mut self, op_id: OpId) -> Self {
         self.op_id = Some(op_id);

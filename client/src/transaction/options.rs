@@ -7,8 +7,8 @@ use crate::reason;
 
 /// Maximum number of comparisons and actions that a node accepts in one transaction.
 const OPERATIONS_MAX: usize = 4096;
-/// Default limit on comparisons and actions. A larger transaction is usually a mistake, and is more
-/// likely to conflict.
+/// Default limit on the number of comparisons, reads and writes in one transaction. A larger
+/// transaction is usually a mistake, and is more likely to conflict.
 const OPERATIONS_DEFAULT: usize = 128;
 /// Maximum total size of the keys, values and contexts that a node accepts in one transaction.
 const BYTES_MAX: usize = 2 << 20;

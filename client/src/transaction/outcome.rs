@@ -13,7 +13,8 @@ pub struct TransactionOutcome {
     /// True if all comparisons were true and the `then` actions were executed, false if the
     /// `otherwise` actions were executed.
     pub succeeded: bool,
-    /// One result per executed action. The list is empty if `repeated` is true.
+    /// One result per executed action. The list is empty if the request was a retry of a
+    /// transaction that had already committed (`repeated`).
     pub results: Vec<ActionOutcome>,
     /// The number of shards that took part in the transaction.
     pub parts: u32,
@@ -22,10 +23,10 @@ pub struct TransactionOutcome {
     pub mode: String,
     /// The zones in which the transaction is durable.
     pub zones: Vec<String>,
-    /// Whether a keyspace with `--ack all` committed the transaction with only a majority, because
-    /// zones were unavailable.
+    /// Whether the transaction was committed by only a majority of zones because some were
+    /// unavailable, although the keyspace normally waits for all of them (`--ack all`).
     pub degraded: bool,
-    /// The op id of the transaction.
+    /// The op id (idempotency key) of the transaction.
     pub op_id: Option<OpId>,
     /// Whether an earlier attempt had already been committed. If so, the results of its reads are
     /// no longer available.
@@ -43,8 +44,8 @@ pub enum ActionOutcome {
     Written {
         /// The key that was written.
         key: Bytes,
-        /// The acknowledgement of the write. Its `dot` is empty if the key is in another shard that
-        /// assigns the dot after the commit.
+        /// The acknowledgement of the write. Its `dot` (the write's unique id) is empty if the key
+        /// is in another shard, which assigns the id only after the commit.
         receipt: Receipt,
     },
 }

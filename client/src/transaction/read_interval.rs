@@ -8,20 +8,22 @@
 
 use meridian_proto::kv::v1 as wire;
 
-/// The intersection of the log intervals of all reads so far.
+/// The range of Raft log indexes during which every key that a transaction has read was unchanged.
+/// If there is such a range, the reads are consistent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum ReadInterval {
     /// No key has been read.
     #[default]
     NoReads,
-    /// All reads are from one shard and are valid throughout this interval of its log.
+    /// All reads are from one shard and are valid throughout this interval of its Raft log.
     Span(wire::HeldSpan),
-    /// The responses do not prove that the reads are consistent.
+    /// No common range of log indexes is known, so the reads need a validation request.
     Unknown,
 }
 
 impl ReadInterval {
-    /// Intersects the current interval with that of another read.
+    /// Narrows this range of Raft log indexes to those at which another read was also valid. `span`
+    /// is the range that the node reported for that read, if any.
     pub(super) fn intersect(&mut self, span: Option<wire::HeldSpan>) {
         let Some(span) = span.filter(|span| span.from <= span.through) else {
             *self = Self::Unknown;
@@ -48,7 +50,8 @@ impl ReadInterval {
         };
     }
 
-    /// Returns whether the responses prove that all reads are consistent.
+    /// Returns whether all of the transaction's reads were valid at one Raft log index, so that
+    /// they need no validation request.
     pub(super) const fn proves_consistency(&self) -> bool {
         !matches!(self, Self::Unknown)
     }

@@ -9,18 +9,20 @@ use super::read_interval::ReadInterval;
 use crate::entry::Entry;
 use crate::error::Error;
 
-/// The keys and ranges that a transaction has read, with their version stamps.
+/// The keys and ranges that a transaction has read, each with the opaque version stamp that lets a
+/// node check whether it has changed since.
 #[derive(Debug, Default)]
 pub(super) struct ReadSet {
     stamps: BTreeMap<Bytes, Bytes>,
     ranges: Vec<wire::RangeStamp>,
-    /// The entries returned by gets and scans. An entry is added after the earlier reads have been
-    /// validated.
+    /// The entries returned by gets and scans. An entry is added only after the transaction's
+    /// earlier reads have been confirmed to be unchanged.
     entries: BTreeMap<Bytes, Entry>,
-    /// The number of reads that have not been validated against the earlier reads yet.
+    /// The number of reads after which the transaction's earlier reads have not yet been confirmed
+    /// to be unchanged.
     unvalidated: usize,
-    /// The log interval in which all reads are valid. It tracks whether the responses alone prove
-    /// that the reads are consistent.
+    /// The range of Raft log indexes in which all reads are valid. If there is one, the reads are
+    /// consistent without a validation request.
     interval: ReadInterval,
 }
 
@@ -30,7 +32,8 @@ impl ReadSet {
         self.entries.get(key)
     }
 
-    /// Returns whether the commit validates `key`.
+    /// Returns whether the transaction has read `key`, so that the commit checks that it is
+    /// unchanged.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         self.stamps.contains_key(key) || self.entries.contains_key(key)
     }
@@ -45,20 +48,21 @@ impl ReadSet {
         self.stamps.len() + self.ranges.len()
     }
 
-    /// Returns the size of the comparisons, in bytes.
+    /// Returns the total size of the keys and range bounds that were read, in bytes. It counts
+    /// toward the transaction's size limit.
     pub(super) fn size_bytes(&self) -> usize {
         let keys = self.stamps.keys().map(Bytes::len).sum::<usize>();
         keys + self.ranges.iter().map(range_size_bytes).sum::<usize>()
     }
 
-    /// Returns whether the responses alone prove that all reads are consistent with one point in
-    /// time.
+    /// Returns whether the responses to the reads prove that they are all consistent with one point
+    /// in time, so that no validation request is needed.
     pub(super) fn is_proven_consistent(&self) -> bool {
         self.interval.proves_consistency()
     }
 
-    /// Adds a key. Fails with `CONFLICT` if a concurrent read of the same key returned a different
-    /// stamp.
+    /// Records a read of `key`, whose version was `stamp`. Fails with `CONFLICT` if a concurrent
+    /// read of the same key returned a different version.
     pub(super) fn add_key(
         &mut self,
         key: Bytes,
@@ -94,7 +98,8 @@ impl ReadSet {
         }
     }
 
-    /// Returns the comparisons that validate all reads.
+    /// Returns the conditions that a node checks to confirm that every key and range that was read
+    /// is unchanged.
     pub(super) fn comparisons(&self) -> Vec<wire::Compare> {
         use wire::compare::Compare;
         let unchanged = |(key, stamp): (&Bytes, &Bytes)| {

@@ -103,8 +103,8 @@ where
     })
 }
 
-/// Returns whether the error is a `CONFLICT` without effect, after which the transaction can be
-/// restarted safely.
+/// Returns whether the error is a `CONFLICT` that is known to have had no effect, so that the
+/// transaction can be restarted safely.
 pub(super) fn is_conflict(error: &Error) -> bool {
     error.reason() == reason::CONFLICT && error.effect() == Effect::None
 }

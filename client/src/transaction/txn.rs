@@ -1,13 +1,14 @@
 //! One attempt of an interactive transaction, with consistent reads and buffered writes.
 //!
-//! After each read, one request validates the earlier reads, unless the responses already prove
+//! Each read returns a *version stamp*, an opaque value that changes when the key does. After each
+//! read, one request validates the stamps of the earlier reads, unless the responses already prove
 //! consistency (see `read_interval`). One validation is sufficient because an existing key never
-//! returns to an earlier version stamp. If all earlier reads are still valid after the newest read
-//! has returned, they were all valid when it was served.
+//! returns to an earlier stamp. If all earlier reads are still valid after the newest read has
+//! returned, they were all valid when it was served.
 //!
 //! The exception is an absent key that is written, deleted and garbage-collected: it then has its
 //! original stamp again. This is harmless for a transaction that writes. A read-only transaction
-//! should use a view instead.
+//! should use a snapshot (`View`) instead.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -29,8 +30,8 @@ use crate::keys::copy_bytes;
 use crate::reason;
 use crate::results::{Versions, parse_scan_response};
 
-/// Page size of a transactional scan. It is the maximum that a node allows, because each page needs
-/// its own comparisons.
+/// Page size of a transactional scan. It is the maximum that a node allows, because each page adds
+/// ranges that the commit must validate.
 const PAGE_KEYS: u32 = 1000;
 
 /// An interactive, optimistic transaction, which buffers its writes until the commit.
@@ -245,9 +246,9 @@ impl Txn {
         })
     }
 
-    /// Buffers an add to a counter, which is applied at the commit.
+    /// Buffers an increment of a counter, which is applied at the commit.
     ///
-    /// Unless the transaction also reads the key, concurrent adds do not cause a conflict.
+    /// Unless the transaction also reads the key, concurrent increments do not cause a conflict.
     pub fn add(&self, key: impl AsRef<[u8]>, by: i64) -> Result<(), Error> {
         let key = copy_bytes(key);
         self.write(key.clone(), |writes| writes.combine_add(&key, by))

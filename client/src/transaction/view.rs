@@ -48,18 +48,18 @@ impl Client {
 }
 
 impl View {
-    /// Returns the maximum time for which the view stays open.
+    /// Returns the maximum time for which the nodes keep this snapshot open.
     pub const fn open_max(&self) -> Duration {
         self.open_max
     }
 
-    /// Returns the token that identifies the view in protobuf requests. Any node of the client's
-    /// zone accepts it.
+    /// Returns the token that identifies this snapshot in protobuf requests. Any node of the
+    /// client's zone accepts it.
     pub const fn token(&self) -> &Bytes {
         &self.token
     }
 
-    /// Reads a key as it was when the view was opened.
+    /// Reads a key as it was when this snapshot was opened.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Versions, Error> {
         let entry = self.read(copy_bytes(key)).await?;
         Ok(entry.versions)
@@ -84,7 +84,7 @@ impl View {
         Ok(Entry::from_wire(key, get))
     }
 
-    /// Scans keys in order, as they were when the view was opened.
+    /// Scans keys in order, as they were when this snapshot was opened.
     ///
     /// The read level of the query is ignored. The view must stay open until the last page has been
     /// fetched.
@@ -92,7 +92,7 @@ impl View {
         Scan::from_view(self.client.clone(), query, self.token.clone())
     }
 
-    /// Closes the view. If the call fails, the nodes release the view when it expires.
+    /// Closes the snapshot. If the call fails, the nodes release the snapshot when it expires.
     pub async fn close(mut self) -> Result<(), Error> {
         self.closed = true;
         close(self.client.inner(), self.token.clone()).await
@@ -131,7 +131,8 @@ async fn open(inner: &Arc<Inner>, keyspace: &str) -> Result<wire::ViewOpenRespon
     unary::call_with_retries(inner, "", call).await
 }
 
-/// Sends one request to close a view. It is not retried, because the view expires anyway.
+/// Sends one request to close the read-only snapshot whose token is `view`. It is not retried,
+/// because the snapshot expires anyway.
 pub(crate) async fn close(inner: &Arc<Inner>, view: Bytes) -> Result<(), Error> {
     let call = |attempt: Attempt| async move {
         let request = attempt.request(wire::ViewCloseRequest { view });

@@ -21,7 +21,7 @@ use crate::results::{ServedBy, Sibling, Versions};
 pub(super) enum BufferedWrite {
     Put(Bytes),
     Delete,
-    /// An add to the stored counter, which the transaction need not have read.
+    /// An increment of the stored counter, which the transaction need not have read.
     Add(i64),
 }
 
@@ -43,7 +43,8 @@ impl WriteSet {
         self.0.insert(key, write);
     }
 
-    /// Returns the write that results from combining an add with the buffered write for `key`.
+    /// Returns the single write that is equivalent to the buffered write for `key`, if any,
+    /// followed by an increment of `by`.
     pub(super) fn combine_add(&self, key: &[u8], by: i64) -> Result<BufferedWrite, Error> {
         let sum = |number: i64| number.checked_add(by).ok_or_else(out_of_range);
         let text = |number: i64| BufferedWrite::Put(number.to_string().into());
@@ -79,8 +80,8 @@ impl WriteSet {
         self.0.iter().map(bytes).sum()
     }
 
-    /// Returns the entry that the buffered write produces, or `None` if there is no write or it is
-    /// an add.
+    /// Returns the entry that a read of `key` sees after the buffered write, or `None` if there is
+    /// no such write or it is an increment.
     pub(super) fn entry(&self, key: &[u8]) -> Option<Entry> {
         let (key, write) = self.0.get_key_value(key)?;
         match write {
@@ -90,7 +91,8 @@ impl WriteSet {
         }
     }
 
-    /// Applies the buffered add, if there is one, to an entry that was read.
+    /// Applies the transaction's buffered increment of the key, if there is one, to an entry that
+    /// was read.
     pub(super) fn apply_add(&self, read: Entry) -> Result<Entry, Error> {
         let Some(BufferedWrite::Add(by)) = self.0.get(&read.key) else {
             return Ok(read);
@@ -178,7 +180,8 @@ fn out_of_range() -> Error {
     Error::new(ErrorKind::InvalidArgument, reason::OUT_OF_RANGE, message)
 }
 
-/// Builds the entry for a buffered write. It has no dot, because no node has applied it yet.
+/// Builds the entry that a transaction sees when it reads its own buffered write. It has no dot
+/// (write id), because no node has applied it yet.
 fn buffered_entry(key: Bytes, value: Option<Bytes>) -> Entry {
     let sibling = |value| Sibling {
         value,

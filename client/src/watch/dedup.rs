@@ -1,10 +1,11 @@
-//! Filters out watch events that the initial scan of `follow` has already delivered.
+//! Filters out watch events that the initial scan of `Keyspace::follow` has already delivered.
 //!
-//! A change made during the scan can appear both in its entry and in the watch. The dots of one
-//! incarnation reach a zone in order, so an entry with such a dot includes all earlier ones, and
-//! their events are skipped. If this cannot be determined, the event and all later events for the
-//! key are delivered. The last item for a key is therefore always the last write that reached the
-//! zone.
+//! A change made during the scan can appear both in the scan's result and in the watch. Each write
+//! has an id (dot), which consists of a writer id (incarnation) and a sequence number. One writer's
+//! writes reach a zone in order, so a scanned entry includes all of that writer's earlier writes,
+//! and their events are skipped. If this cannot be determined, the event and all later events for
+//! the key are delivered. The last item for a key is therefore always the last write that reached
+//! the zone.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -18,14 +19,15 @@ use crate::entry::Entry;
 /// be delivered as an event.
 const NODE_LAG_MAX: Duration = Duration::from_secs(10);
 
-/// The dots of recently written entries, by key. A key is removed when a later change to it is
-/// delivered.
+/// The write ids (dots) of the recently written entries that the initial scan delivered, by key.
+/// They identify watch events that would repeat those writes. A key is removed when a later change
+/// to it is delivered.
 #[derive(Debug, Default)]
 pub(super) struct WatchDedup(HashMap<Bytes, Vec<String>>);
 
 impl WatchDedup {
-    /// Records the dots of an entry that the watch may deliver again. `watch_age` is the time since
-    /// the watch started.
+    /// Remembers the write ids (dots) of a scanned entry, if it is so recent that the watch may
+    /// deliver the same writes again. `watch_age` is the time since the watch started.
     pub(super) fn record_entry(&mut self, entry: &Entry, watch_age: Duration) {
         let age_max = watch_age.saturating_add(NODE_LAG_MAX);
         let siblings = entry.siblings.iter();
@@ -37,7 +39,8 @@ impl WatchDedup {
         }
     }
 
-    /// Returns whether the event is already included in the entry that was delivered for its key.
+    /// Returns whether the event is already reflected in the entry that the initial scan delivered
+    /// for its key.
     pub(super) fn is_duplicate(&mut self, event: &WatchEvent) -> bool {
         let Some(dots) = self.0.get(&event.key) else {
             return false;
@@ -53,8 +56,8 @@ impl WatchDedup {
     }
 }
 
-/// Returns whether `dot`, of the form `INCARNATION:NUMBER`, equals `other` or precedes it in the
-/// same incarnation.
+/// Returns whether the write id `dot` equals `other` or is an earlier write of the same writer.
+/// Both have the form `WRITER:NUMBER`, where the writer is an incarnation.
 fn is_at_or_before(dot: &str, other: &str) -> bool {
     let parts = |dot: &str| {
         let (incarnation, number) = dot.rsplit_once(':')?;
@@ -103,7 +106,8 @@ mod tests {
         })
     }
 
-    /// Returns which of the events are skipped after an entry with the dot `a.1:5`.
+    /// Returns which of the events are skipped as duplicates after the scan has delivered an entry
+    /// with the write id `a.1:5`.
     fn skipped<const N: usize>(events: [WatchEvent; N]) -> [bool; N] {
         let mut dedup = WatchDedup::default();
         dedup.record_entry(&entry("a.1:5", 0), Duration::ZERO);

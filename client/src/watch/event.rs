@@ -14,9 +14,10 @@ pub struct WatchEvent {
     pub key: Bytes,
     /// The value that was written, or `None` if the key was deleted or expired.
     pub value: Option<Bytes>,
-    /// Whether the version was removed because it expired, instead of by a delete.
+    /// Whether this event reports that the value's TTL ran out, rather than a put or a delete.
     pub expired: bool,
-    /// The unique id (dot) of the write that created the version.
+    /// The unique id (dot) of the write. For an expiry, it is the id of the write whose value
+    /// expired.
     pub dot: String,
     /// The zone in which the write was made.
     pub zone: String,
@@ -25,7 +26,8 @@ pub struct WatchEvent {
     /// The id of the transaction that made the change, and the number of shards that it wrote to.
     /// `None` for a single write.
     pub transaction: Option<(u128, u32)>,
-    /// The revision from which to resume the watch after this event.
+    /// The position in the zone's stream of changes from which to resume the watch after this
+    /// event.
     pub revision: Revision,
 }
 
@@ -49,7 +51,8 @@ pub enum Followed {
 pub struct WatchBatch {
     /// The changes in the batch. The list may be empty.
     pub events: Vec<WatchEvent>,
-    /// The revision from which to resume the watch after this batch.
+    /// The position in the zone's stream of changes from which to resume the watch after this
+    /// batch.
     pub revision: Revision,
     /// The node that sent the batch.
     pub served_by: ServedBy,

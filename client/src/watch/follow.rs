@@ -1,8 +1,10 @@
-//! Delivers the current entries under a prefix and then their changes, without a gap.
+//! Implements `Keyspace::follow`, which delivers the current entries under a prefix and then their
+//! changes, without a gap.
 //!
-//! A watch is started first, to obtain a revision. All entries are then read linearizably in the
-//! same zone, so they include every change up to that revision. Finally the watch resumes from the
-//! revision. Every change is thus part of an entry or is delivered after it.
+//! A watch is started first, to obtain a revision (a position in the zone's stream of changes). All
+//! entries are then read linearizably in the same zone, so they include every change up to that
+//! revision. Finally the watch resumes from the revision. Every change is thus part of an entry or
+//! is delivered after it.
 //!
 //! If the zone no longer retains all changes since the revision, the consumer receives
 //! `Followed::Reset` and all entries are read again.
@@ -25,7 +27,8 @@ use crate::retry::backoff;
 use crate::scan::Scan;
 use crate::streams::Follow;
 
-/// Maximum number of consecutive restarts after `COMPACTED`.
+/// Maximum number of consecutive times that the scan is restarted because the zone no longer
+/// retains the changes made since it began (`COMPACTED`).
 const RESETS_MAX: u32 = 8;
 
 struct FollowState {
@@ -43,7 +46,8 @@ struct FollowState {
     resets: u32,
 }
 
-/// Returns the stream of entries and changes for a query, whose read level must be linearizable.
+/// Returns a stream of the entries that match `query`, followed by their later changes. The query's
+/// read level must be linearizable.
 pub(crate) fn follow(client: Client, query: ScanQuery) -> Follow {
     let state = FollowState::new(client, query);
     Follow::new(stream::unfold(Some(state), |state| async move {
@@ -85,7 +89,8 @@ impl FollowState {
         }
     }
 
-    /// Obtains the revision from which to watch, and creates the scan.
+    /// Obtains the current position in the zone's stream of changes, from which the watch later
+    /// resumes, and creates the scan of the existing entries.
     async fn start(&mut self) -> Result<(), Error> {
         self.started_at = Instant::now();
         let mut watch = self

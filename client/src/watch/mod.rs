@@ -1,8 +1,9 @@
 //! Watches: streams of the changes to a key or prefix in one zone.
 //!
-//! A watch resumes automatically from its last revision. It moves to another node of the zone after
-//! a node or connection fails, and waits out a zone outage of any length. It never moves to another
-//! zone, because a revision is valid only in its own zone.
+//! A watch resumes automatically from its last *revision*, a token that marks a position in the
+//! zone's stream of changes. It moves to another node of the zone after a node or connection fails,
+//! and waits out a zone outage of any length. It never moves to another zone, because a revision is
+//! valid only in its own zone.
 //!
 //! Permanent errors such as `COMPACTED` are returned to the caller. So is `WATCH_TOO_SLOW`, because
 //! a slow consumer should know about it. After either error, the revision still marks the end of
@@ -10,8 +11,8 @@
 //!
 //! Invariant: no change is skipped or repeated between two batches, even if nodes fail.
 //!
-//! `reconnect` implements the retry policy, and `follow` combines a scan with a watch. The protocol
-//! is described in `docs/internals/watch.md`.
+//! `reconnect` implements the retry policy, and `scan_then_watch` combines a scan with a watch. The
+//! protocol is described in `docs/internals/watch.md`.
 
 mod dedup;
 mod event;
@@ -46,8 +47,8 @@ pub use query::{WatchKeys, WatchQuery};
 /// Timeout for opening a watch stream on a node.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// The watch moves to another node after this long without a message. A healthy node reports its
-/// revision every 5 seconds.
+/// The watch moves to another node after this long without a message. A healthy node sends a
+/// progress message every 5 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// A subscription to the changes of a key or prefix, returned by
@@ -63,7 +64,8 @@ pub struct Watch {
     stream: Option<Streaming<wire::WatchResponse>>,
     /// Whether the open stream has delivered a message.
     has_received: bool,
-    /// The round-robin offset that selects the node. It is incremented after each failure.
+    /// The round-robin offset that selects which node of the zone the watch connects to. It is
+    /// incremented after each failure.
     rotation: usize,
     reconnect: ReconnectBudget,
     outage_timeout: Duration,
@@ -160,8 +162,8 @@ impl Watch {
         self.has_received = false;
     }
 
-    /// Records the revision of a batch, and returns the batch unless it has neither events nor a
-    /// new revision.
+    /// Advances the watch's resume position (revision) to that of `batch`. Returns the batch unless
+    /// it has neither events nor a new revision.
     fn accept_batch(&mut self, batch: WatchBatch) -> Option<WatchBatch> {
         let has_advanced = batch.revision != self.revision;
         // The first message of a stream counts as progress only if it changes the revision. Without

@@ -1,4 +1,5 @@
-//! The keys and start revision of a watch.
+//! The parameters of a watch: the keys to observe, and the position in the stream of changes
+//! (revision) at which to start.
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
@@ -23,12 +24,13 @@ impl WatchKeys {
     }
 }
 
-/// The keys to watch and the revision to start from.
+/// The keys to watch, and the position in the stream of changes (revision) at which to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchQuery {
     /// The keys to watch.
     pub keys: WatchKeys,
-    /// The revision after which to start. If empty, the watch delivers only future changes.
+    /// The position in the stream of changes after which to start. If empty, the watch delivers
+    /// only future changes.
     pub from: Revision,
 }
 

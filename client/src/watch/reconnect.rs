@@ -10,7 +10,7 @@ use crate::retry::ATTEMPTS_MAX;
 #[derive(Debug, Default)]
 pub(super) struct ReconnectBudget {
     failures: u32,
-    /// The number of those failures whose error may be permanent.
+    /// The number of failures since the watch last made progress whose error may be permanent.
     maybe_permanent_failures: u32,
     first_failure_at: Option<Instant>,
 }
@@ -20,7 +20,8 @@ pub(super) struct ReconnectBudget {
 enum ErrorClass {
     /// A transient error, caused for example by a restart, a broken connection or a leader change.
     Transient,
-    /// An error that may be permanent, but may not occur at another node.
+    /// An error that may be permanent, but that is worth a limited number of retries because
+    /// another node might not return it.
     MaybePermanent,
     /// A permanent error, or one that the caller must receive.
     Permanent,
@@ -81,7 +82,8 @@ mod tests {
         })
     }
 
-    /// Returns how many failures, one per second, are retried, up to 1,000.
+    /// Simulates one failure with `error` per second, and returns how many of them are retried, up
+    /// to 1,000.
     fn count_retries(error: &Error, timeout: Duration) -> usize {
         let (start, mut budget) = (Instant::now(), ReconnectBudget::default());
         let seconds = (0..1_000).map(Duration::from_secs);

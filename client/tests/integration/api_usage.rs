@@ -269,7 +269,8 @@ fn spawn_task(task: impl Future<Output = UnitResult> + Send + 'static) {
     drop(tokio::spawn(task));
 }
 
-/// Spawns tasks as a server does for each request: a task borrows nothing from outside itself.
+/// Checks that API calls compile inside spawned tasks, which must be `Send` and `'static`, as in a
+/// server's request handlers.
 fn calls_in_spawned_tasks(client: Client, id: String, name: String) {
     let (users, session) = (client.open("users"), Session::new());
     spawn_task({

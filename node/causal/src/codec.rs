@@ -1,8 +1,9 @@
 //! Primitives of the canonical encoding in which this crate's types are stored and sent.
 //!
-//! An integer is LEB128 in its shortest form. An incarnation is a zone followed by six bytes.
-//! Strings and values are length-prefixed. The reader rejects every other encoding, so that equal
-//! values have equal bytes, and it never allocates more than a constant multiple of the input size.
+//! An integer is LEB128 in its shortest form. A writer id (incarnation) is a zone id followed by
+//! six bytes. Strings and values are length-prefixed. The reader rejects every other encoding, so
+//! that equal values have equal bytes, and it never allocates more than a constant multiple of the
+//! input size.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -47,15 +48,17 @@ pub(crate) fn put_len(out: &mut Vec<u8>, len: usize) {
     put_varint(out, len as u64);
 }
 
-/// Appends an incarnation. It takes seven bytes if the zone id is below 128.
+/// Appends a writer id (incarnation): its zone id and six random bytes. It takes seven bytes if the
+/// zone id is below 128.
 pub(crate) fn put_incarnation(out: &mut Vec<u8>, incarnation: Incarnation) {
     put_varint(out, u64::from(incarnation.zone().0));
     let [_, _, nonce @ ..] = incarnation.nonce().to_be_bytes();
     out.extend_from_slice(&nonce);
 }
 
-/// Decodes the output of the `put_*` functions. If `source` is set, it is the buffer that contains
-/// `rest`, and decoded values share that buffer.
+/// A cursor that decodes the canonical encoding written by the `put_*` functions. If `source` is
+/// set, it is the buffer that contains the unread bytes (`rest`), and decoded values share that
+/// buffer.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     source: Option<&'a Bytes>,

@@ -1,16 +1,18 @@
 //! Causal contexts: the writes of one key that a client or replica has seen.
 //!
-//! A context is a version vector plus single dots beyond it, and is bound to one key: an entry (J,
-//! n) covers the writes of J up to n *on that key*. A context may therefore be widened as long as
-//! it covers no additional write of the key ([`CausalContext::fold`]). It must not be used for
-//! another key, whose writes up to n may still be in flight.
+//! A context is a version vector plus the ids (dots) of single writes beyond it, and is bound to
+//! one key: an entry (J, n) covers the writes of writer J up to n *on that key*. A context may
+//! therefore be widened as long as it covers no additional write of the key
+//! ([`CausalContext::fold`]). It must not be used for another key, whose writes up to n may still
+//! be in flight.
 //!
 //! The single dots let a writer cover (A, 6) without covering (A, 5), which it has not read.
 
 use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
 use crate::{Dot, Incarnation, VersionVector};
 
-/// The set of dots that have been seen for one key.
+/// The writes of one key that a client or replica has seen, stored as a version vector plus the ids
+/// (dots) of single writes beyond it.
 ///
 /// Invariants:
 /// * `dots` is sorted, and each dot is at least two beyond its entry in `vector` (an adjacent dot
@@ -43,12 +45,13 @@ impl CausalContext {
         }
     }
 
-    /// Returns the contiguous part of the context.
+    /// Returns the context's version vector, which covers a gapless prefix of each writer's writes.
     pub fn vector(&self) -> &VersionVector {
         &self.vector
     }
 
-    /// Returns the single dots beyond [`CausalContext::vector`], sorted.
+    /// Returns the ids (dots) of the single writes that the context covers beyond
+    /// [`CausalContext::vector`], sorted.
     pub fn dots(&self) -> &[Dot] {
         &self.dots
     }
@@ -88,8 +91,8 @@ impl CausalContext {
         self.absorb(|_| false);
     }
 
-    /// Turns each dot that `received` covers into a vector entry, which then also covers the
-    /// earlier writes of that incarnation.
+    /// Compacts the context by turning each single write id (dot) that `received` covers into a
+    /// version vector entry, which then also covers that writer's earlier writes.
     ///
     /// Use this only on the context stored with a key, at a replica that has received all of
     /// `received` and applied it to the key. The replica then knows each earlier write, either as a
@@ -111,8 +114,9 @@ impl CausalContext {
         vector.includes(&self.vector) && self.dots.iter().all(|dot| vector.covers(*dot))
     }
 
-    /// Moves a dot into the vector if the vector covers it, if it is adjacent to its entry, or if
-    /// `should_fold` returns `true` for it. One pass suffices because the dots are sorted.
+    /// Moves each single write id (dot) into the version vector if the vector already covers it, if
+    /// it directly follows its writer's entry, or if `should_fold` returns `true` for it. One pass
+    /// suffices because the dots are sorted.
     fn absorb(&mut self, should_fold: impl Fn(Dot) -> bool) {
         let vector = &mut self.vector;
         self.dots.retain(|dot| {
@@ -125,7 +129,7 @@ impl CausalContext {
         });
     }
 
-    /// Returns the distinct incarnations that have an entry or a dot, sorted.
+    /// Returns the distinct writer ids (incarnations) that occur in the context, sorted.
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = Incarnation> + '_ {
         let mut entries = self
             .vector
@@ -156,8 +160,8 @@ impl CausalContext {
         self.dots.get(start..end).unwrap_or_default()
     }
 
-    /// Appends the canonical encoding: for each incarnation, its vector entry and the gaps between
-    /// its dots.
+    /// Appends the canonical encoding: for each writer, its version vector entry and the gaps
+    /// between the sequence numbers of its single dots.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_len(out, self.incarnations().count());
         for incarnation in self.incarnations() {
@@ -224,11 +228,14 @@ impl CausalContext {
     }
 }
 
-/// Minimum encoded size of an entry: zone, nonce, sequence number and number of dots.
+/// Minimum encoded size of one writer's entry in a context: the writer id (zone and random nonce),
+/// a sequence number and the number of single dots.
 const ENTRY_BYTES_MIN: usize = 9;
-/// Minimum distance between a vector entry and the first dot after it.
+/// Minimum difference in sequence numbers between a writer's version vector entry and its first
+/// single dot. An adjacent dot would have extended the entry.
 const MIN_STEP_AFTER_ENTRY: u64 = 2;
-/// Minimum distance between consecutive dots.
+/// Minimum difference in sequence numbers between consecutive single dots (write ids) of one
+/// writer.
 const MIN_STEP_AFTER_DOT: u64 = 1;
 
 serde_by_bytes!(CausalContext);

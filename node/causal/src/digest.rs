@@ -1,8 +1,8 @@
-//! Digests that two zones compare to check that they store the same data.
+//! Per-key digests that two zones compare to check that they store the same data.
 //!
-//! A digest covers the key and the dots and contents of its siblings. It excludes the context,
-//! because contexts differ between zones while replication is incomplete. A key without a live
-//! sibling has no digest, because zones drop its tombstones at different times.
+//! A digest covers the key and the write ids (dots) and contents of its siblings. It excludes the
+//! causal context, because contexts differ between zones while replication is incomplete. A key
+//! without a live sibling has no digest, because zones drop its tombstones at different times.
 
 use crate::{Content, CounterState, SiblingSet};
 
@@ -50,7 +50,8 @@ impl SiblingSet {
     }
 }
 
-/// Returns a digest of the data that readers see under `key`, independent of writers and dots.
+/// Returns a digest of the data that readers see under `key`, independent of which writes produced
+/// it.
 ///
 /// Each version is a value (`None` for a delete) and its expiry time in Unix milliseconds (0 for
 /// never). The order of the versions does not matter. Digests of several keys are combined by

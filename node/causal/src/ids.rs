@@ -1,18 +1,20 @@
-//! The identifiers used in causality tracking: zones, incarnations and dots.
+//! The identifiers used in causality tracking: zone ids, writer ids (incarnations) and write ids
+//! (dots).
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 /// The id of a zone, the failure domain to which writes are attributed. [`ZoneId::GLOBAL`] is
-/// reserved for groups that span zones.
+/// reserved for Raft groups that span zones.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct ZoneId(pub u16);
 
 impl ZoneId {
-    /// The id to which the writes of a group are attributed if its voters span zones.
+    /// The pseudo-zone to which writes are attributed if their Raft group has voters in several
+    /// zones, as in a `sync` keyspace.
     pub const GLOBAL: Self = Self(0);
 }
 
@@ -26,8 +28,8 @@ impl fmt::Display for ZoneId {
     }
 }
 
-/// The actor id under which a data group numbers its writes. A group that is wiped, restored or
-/// cloned gets a new incarnation, so that no dot is reused.
+/// The writer (actor) id under which a shard's Raft group numbers its writes. A group that is
+/// wiped, restored or cloned gets a new incarnation, so that no write id (dot) is reused.
 ///
 /// The upper 16 bits are the zone and the lower 48 bits are random. A dot therefore identifies its
 /// zone, and dots sort by zone.
@@ -38,19 +40,19 @@ impl Incarnation {
     const NONCE_BITS: u32 = 48;
     const NONCE_MASK: u64 = (1 << Self::NONCE_BITS) - 1;
 
-    /// Creates an incarnation from `zone` and the lower 48 bits of `nonce`.
+    /// Creates a writer id from `zone` and the lower 48 bits of the random number `nonce`.
     pub const fn new(zone: ZoneId, nonce: u64) -> Self {
         // `u64::from` is not const.
         Self(((zone.0 as u64) << Self::NONCE_BITS) | (nonce & Self::NONCE_MASK))
     }
 
-    /// Returns the zone of the group that uses this incarnation.
+    /// Returns the zone of the Raft group that writes under this id.
     pub fn zone(self) -> ZoneId {
         let [high, low, ..] = self.0.to_be_bytes();
         ZoneId(u16::from_be_bytes([high, low]))
     }
 
-    /// Returns the random part.
+    /// Returns the 48 random bits that distinguish this writer id from the others of its zone.
     pub const fn nonce(self) -> u64 {
         self.0 & Self::NONCE_MASK
     }
@@ -73,17 +75,17 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// The unique id of a write within its shard: an incarnation and a sequence number.
+/// The unique id of a write within its shard: the writer's id (incarnation) and a sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
-    /// The incarnation that numbered the write.
+    /// The id of the writer that made and numbered the write.
     pub incarnation: Incarnation,
-    /// The write's sequence number within the incarnation, starting at 1.
+    /// The write's sequence number among the writes of its writer, starting at 1.
     pub counter: u64,
 }
 
 impl Dot {
-    /// Creates the dot of the `counter`-th write of `incarnation`.
+    /// Creates the id of the `counter`-th write of the writer `incarnation`.
     pub const fn new(incarnation: Incarnation, counter: u64) -> Self {
         Self {
             incarnation,

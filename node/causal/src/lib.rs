@@ -1,11 +1,12 @@
 //! Causality tracking for Meridian: which writes have seen which others, and the resulting state of
 //! a key.
 //!
-//! A **dot** identifies one write. It consists of the incarnation of the group that made the write
-//! (the *actor*) and that group's sequence number. The state of a key is a [`SiblingSet`]: the
-//! versions that no later write has seen, and one [`CausalContext`] that covers every write this
-//! replica has seen. Zones converge to equal sets if they replicate each incarnation's writes in
-//! order, however the incarnations are interleaved.
+//! A **dot** identifies one write. It consists of a writer id and a sequence number. The writer
+//! (the *actor*) is a shard's Raft group, and its id is an **incarnation**, which changes whenever
+//! the group loses or rolls back its data. The state of a key is a [`SiblingSet`]: the versions
+//! that no later write has seen, and one [`CausalContext`] that covers every write this replica has
+//! seen. Zones converge to equal sets if they replicate each incarnation's writes in order, however
+//! the incarnations are interleaved.
 //!
 //! This crate does no storage or network I/O, reads no clock and has no notion of shard placement.
 //! It does not collect tombstones, and does not assign sequence numbers; the group does that in
@@ -19,7 +20,7 @@
 //!
 //! Start with `context`, `sibling_set` and `write_context`, in that order. Counters are in
 //! `counter` and `resolve_write`, last-writer-wins is in `lww`, and maps are in `subkey` and `map`.
-//! `codec` and `token` can be read independently.
+//! `codec` and `context_token` can be read independently.
 //!
 //! The sibling set follows Preguiça et al., "Dotted Version Vectors: Logical Clocks for Optimistic
 //! Replication" (2012), with the single dots of Almeida et al., "Scalable and Accurate Causality

@@ -1,19 +1,19 @@
-//! Last-writer-wins (LWW) views of a sibling set.
+//! Last-writer-wins (LWW) reads of a key's siblings.
 //!
 //! An LWW keyspace stores siblings like any other keyspace, but reads return only the version with
 //! the latest timestamp. The other versions are the *LWW losers*. A write replaces only the
 //! siblings that its writer could read, so losers survive later writes until they are resolved or
-//! their time runs out.
+//! their retention period ends.
 
 use std::borrow::Cow;
 
 use crate::{CausalContext, Dot, Hlc, Sibling, SiblingDedup, SiblingSet};
 
 impl SiblingSet {
-    /// Returns the set without its live LWW losers: the newest version, plus all siblings that are
-    /// not live.
+    /// Returns the set without the values that lose under last-writer-wins. What remains is the
+    /// newest version, plus all deleted and expired siblings.
     ///
-    /// If there are such losers, the context of the result covers only the remaining siblings.
+    /// If any values were removed, the context of the result covers only the remaining siblings.
     pub fn lww_view(&self, dedup: SiblingDedup) -> Cow<'_, Self> {
         let losers = self.lww_losers(dedup);
         if losers.is_empty() {
@@ -48,12 +48,13 @@ impl SiblingSet {
         Cow::Owned(Self::from_valid_parts(newest.context().clone(), live))
     }
 
-    /// Returns the one version that a client reads, or no live version if a delete is the newest.
+    /// Returns the set reduced to the one version that a client reads under last-writer-wins, or to
+    /// no live version if a delete is the newest.
     ///
     /// [`lww_live_view`](Self::lww_live_view) keeps concurrent writes of the same value, because
-    /// none of them is an LWW loser. If their expiry times differ they are still separate versions,
-    /// so this method keeps only the newest, whose expiry applies to the key. The context covers
-    /// them all.
+    /// none of them loses to another. If their expiry times differ they are still separate
+    /// versions, so this method keeps only the newest, whose expiry applies to the key. The context
+    /// covers them all.
     pub fn lww_winner(&self, dedup: SiblingDedup) -> Cow<'_, Self> {
         let view = self.lww_live_view(dedup);
         if view.siblings().len() < 2 {
@@ -76,13 +77,15 @@ impl SiblingSet {
         Cow::Owned(Self::from_valid_parts(view.context().clone(), siblings))
     }
 
-    /// Returns the dots of the live siblings that are LWW losers, oldest first.
+    /// Returns the write ids (dots) of the live siblings that last-writer-wins hides because
+    /// another version is newer, oldest first.
     pub fn lww_losers(&self, dedup: SiblingDedup) -> Vec<Dot> {
         self.losers_matching(dedup, Sibling::is_live)
     }
 
-    /// Like `lww_losers`, but also includes deleted and expired siblings that are LWW losers.
-    /// Returns no dots if the set has no live sibling.
+    /// Returns the write ids (dots) of all siblings that lose under last-writer-wins. Unlike
+    /// `lww_losers`, it includes deleted and expired siblings. Returns no dots if the set has no
+    /// live sibling.
     pub fn all_lww_losers(&self, dedup: SiblingDedup) -> Vec<Dot> {
         self.losers_matching(dedup, |_| true)
     }

@@ -18,10 +18,11 @@ pub const OP_ID_TEXT_BYTES_MAX: usize = 128;
 /// The idempotency key that identifies an operation across all its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OpId {
-    /// The time at which the zone issued the id. A shard no longer remembers ids whose timestamp is
-    /// below its floor.
+    /// The time at which the id was issued, in milliseconds. Shards discard old op ids, and use
+    /// this timestamp to recognize an id that is older than those they still remember.
     pub stamp_ms: u64,
-    /// A random number, or the hash of the caller's text.
+    /// The unique part of the op id: a random number, or the hash of the text that the caller chose
+    /// as its idempotency key.
     pub id: u128,
 }
 
@@ -57,8 +58,8 @@ impl OpId {
         }
     }
 
-    /// Parses the compact form. Accepts only the exact output of `Display`, so that each op id has
-    /// one representation.
+    /// Parses an op id in the form `stamp-id`. Accepts only the exact output of `Display`, so that
+    /// each op id has one representation.
     fn from_compact(text: &str) -> Option<Self> {
         let (stamp, id) = text.split_once('-')?;
         if id.len() != Self::ID_DIGITS {

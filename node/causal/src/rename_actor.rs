@@ -1,10 +1,10 @@
-//! Reassigns writes to a new actor: the dot (I, n) becomes (J, n − above), everywhere and
-//! atomically.
+//! Reassigns the later writes of one writer id (actor) to a new one: the write id (dot) (I, n) with
+//! n > above becomes (J, n − above), everywhere and atomically.
 //!
-//! A group needs this when it detects that it is running on an old copy of its store, because it
-//! has then reused dots that other zones associate with different writes. If the dots are renamed
-//! consistently in sets, contexts and effects, the writes keep their identity and their causal
-//! relationship to all other writes.
+//! A shard's Raft group needs this when it detects that it is running on an old copy of its store,
+//! because it has then reused dots that other zones associate with different writes. If the dots
+//! are renamed consistently in sibling sets, causal contexts and the writes queued for replication,
+//! the writes keep their identity and their causal relationship to all other writes.
 
 use crate::counter::lifetime::{ActorExpiry, ExpiryByActor};
 use crate::counter::{ActorTotal, ResetPoint};
@@ -12,25 +12,26 @@ use crate::{
     CausalContext, Content, CounterState, Dot, Incarnation, Sibling, SiblingSet, VersionVector,
 };
 
-/// A mapping that moves the later writes of one actor to a new actor. It is injective as long as no
-/// other write uses `to`.
+/// A mapping that moves the later writes of one writer id (actor) to a new one, and renumbers them.
+/// It is injective as long as no other write uses `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Renaming {
-    /// The actor whose writes are reassigned.
+    /// The writer id whose writes are reassigned.
     pub from: Incarnation,
     /// Only writes with a sequence number greater than this are reassigned.
     pub above: u64,
-    /// The actor that receives the writes, renumbered from 1.
+    /// The new writer id, under which the reassigned writes are renumbered from 1.
     pub to: Incarnation,
 }
 
-/// The point at which a renaming splits the old actor's counter total.
+/// Describes how to divide a writer's sum of increments to a counter when its later writes move to
+/// a new writer id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CounterSplit {
-    /// The old actor's total at the split point.
+    /// The sum of the increments that stay with the old writer id.
     pub total: i64,
-    /// Whether the renamed increments continue that total, rather than start a new one after a
-    /// reset.
+    /// Whether the increments that move to the new writer id were added on top of `total`, rather
+    /// than starting a new sum after the counter was reset.
     pub continues: bool,
 }
 
@@ -67,10 +68,10 @@ impl Renaming {
         renamed
     }
 
-    /// Returns `content` with the renaming applied to its counter state.
+    /// Returns `content` with the new writer id applied to its counter state, if it has one.
     ///
-    /// `split` is the point at which the old actor's total ends. Pass `None` if that is no longer
-    /// known; only the latest increment is then attributed to the new actor.
+    /// `split` tells how much of the writer's sum of increments stays with the old id. Pass `None`
+    /// if that is no longer known; only the latest increment is then attributed to the new id.
     pub fn rename_content(self, content: &Content, split: Option<CounterSplit>) -> Content {
         let tally = |tally: &CounterState| Box::new(self.rename_counter(tally, split));
         match content {
@@ -151,8 +152,8 @@ impl Renaming {
         renamed.normalized()
     }
 
-    /// Applies the renaming to expiry times. If the old actor's entry moves, any expiry that it had
-    /// set before is no longer known.
+    /// Applies the renaming to a counter's per-writer expiry times. If the old writer id's entry
+    /// moves to the new id, any expiry that the old id had set before is no longer known.
     fn rename_expiries(self, old: &ExpiryByActor) -> ExpiryByActor {
         let renamed = old.entries.iter().map(|(actor, expiry)| {
             let dot = self.rename_dot(Dot::new(*actor, expiry.seq));
@@ -165,8 +166,9 @@ impl Renaming {
         }
     }
 
-    /// Derives the split point of a key's counter from `first`, the content of the old actor's
-    /// first write to the key beyond `above`.
+    /// Determines how much of a counter's increments stays with the old writer id. `first` is the
+    /// content of the first write to the key that is reassigned. Returns `None` if it has no
+    /// counter state.
     pub fn find_split(self, first: &Content) -> Option<CounterSplit> {
         let state = first.counter_state()?;
         let entry = state.totals.get(&self.from);

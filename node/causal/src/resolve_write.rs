@@ -1,8 +1,9 @@
 //! Resolves a requested write against a key's siblings, to determine the content and expiry to
 //! store.
 //!
-//! A value is stored unchanged unless it replaces a counter and needs a reset record. Increments
-//! and TTL changes derive their content from the existing siblings.
+//! A value is stored unchanged unless it replaces a counter, in which case it also records the
+//! increments that it cancels (a *reset record*). Increments and TTL changes derive their content
+//! from the existing siblings.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -12,21 +13,22 @@ use crate::counter::parse_integer;
 use crate::version::NEVER_MS;
 use crate::{CausalContext, Content, CounterState, Dot, Sibling, SiblingSet};
 
-/// The reason why an update cannot be applied to a key's current state.
+/// The reason why an increment, a TTL change or a change of map fields cannot be applied to a key's
+/// current state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum UpdateError {
     /// The key has a value that is not an integer.
     #[error("the key's value is not an integer, so it cannot be incremented")]
     NotANumber,
-    /// The sum overflows `i64`.
+    /// The result of an increment overflows `i64`.
     #[error("the result of the increment does not fit in a signed 64-bit integer")]
     OutOfRange,
-    /// The key has conflicting versions, so it is unclear which one to keep.
+    /// A TTL change found conflicting versions of the key, so it is unclear which value to keep.
     #[error(
         "the key has several conflicting versions (siblings); resolve the conflict first: kv resolve KEY"
     )]
     Conflict,
-    /// The key has no value to keep.
+    /// A TTL change found no value in the key.
     #[error("the key does not exist")]
     Absent,
     /// A counter operation was applied to a map, or a map operation to a plain value.
@@ -144,7 +146,8 @@ impl SiblingSet {
     }
 
     /// Returns the counter siblings that have no TTL although their key has expired. Used for
-    /// counters written by an earlier release, which record no lifetime.
+    /// counters written by an earlier release, which record neither their start time nor who set
+    /// their expiry.
     fn overdue_legacy_counters(&self) -> Vec<(u64, Dot)> {
         let siblings = self.siblings().iter();
         let expired = siblings.filter(|sibling| sibling.is_expired());
@@ -164,7 +167,8 @@ impl SiblingSet {
     }
 }
 
-/// Returns the reset record for a write that replaces these siblings, or `None` if it needs none.
+/// Returns the record of the counter increments that a write cancels by replacing these siblings
+/// (its reset record), or `None` if there are none.
 fn reset_record_for<'a>(
     replaced: impl Iterator<Item = &'a Sibling> + Clone,
 ) -> Option<Box<CounterState>> {

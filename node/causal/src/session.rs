@@ -5,9 +5,9 @@
 //! read or made there. A replica that has received all of a shard's vector never returns data older
 //! than the session has already seen (protocol rule 28).
 //!
-//! Like context tokens, session tokens carry a MAC under the key that the control group stores. A
-//! forged token could otherwise make every read wait forever, or control which writes are requested
-//! from another zone.
+//! Like context tokens, session tokens carry a MAC under a secret that is stored in the cluster's
+//! metadata. A forged token could otherwise make every read wait forever, or control which writes
+//! are requested from another zone.
 //!
 //! Format: a version byte; the number of shards; for each shard in ascending order, its number and
 //! its length-prefixed vector; and 16 bytes of keyed BLAKE3. Shards with an empty vector are
@@ -74,7 +74,8 @@ impl SessionVector {
         seen.advance(dot.incarnation, dot.counter);
     }
 
-    /// Removes the entries for whose shard and incarnation `keep` returns `false`.
+    /// Removes the version vector entries for which `keep`, given the shard and the writer id,
+    /// returns `false`.
     pub fn retain(&mut self, keep: impl Fn(u16, Incarnation) -> bool) {
         for (shard, seen) in &mut self.shards {
             let kept = seen
@@ -102,7 +103,8 @@ impl SessionVector {
         token.into()
     }
 
-    /// Verifies that `token` was issued for `scope` under `key`, and decodes the session.
+    /// Verifies with the secret `key` that `token` was issued for the cluster and keyspace in
+    /// `scope`, and decodes the session.
     pub fn open(key: &TokenKey, scope: TokenScope, token: &[u8]) -> Result<Self, TokenError> {
         let bytes = token.len();
         if bytes > TOKEN_SIZE_BYTES_MAX {
@@ -141,7 +143,8 @@ impl SessionVector {
     }
 }
 
-/// Minimum encoded size of a shard: its number, a length, and a vector with one entry.
+/// Minimum encoded size of one shard's entry in a session token: the shard number, a length, and a
+/// version vector with one entry.
 const SHARD_BYTES_MIN: usize = 12;
 
 /// Computes the token's MAC. Fixed-size fields are hashed first, so that the boundaries between

@@ -1,8 +1,8 @@
-//! The encoding of a sibling set: its context, followed by each sibling.
+//! The encoding of a sibling set: its causal context, followed by each sibling.
 //!
-//! The context covers every sibling, so a sibling's incarnation is encoded as an index into the
-//! context's incarnations. A key written by one group therefore spends seven bytes on the
-//! incarnation, regardless of the number of siblings.
+//! The context covers every sibling, so a sibling's writer id (incarnation) is encoded as an index
+//! into the context's writer ids. A key with one writer therefore spends seven bytes on the writer
+//! id, regardless of the number of siblings.
 
 use bytes::Bytes;
 
@@ -15,7 +15,8 @@ const TOMBSTONE: u8 = 1 << 0;
 const EXPIRES: u8 = 1 << 1;
 const OPERATION: u8 = 1 << 2;
 const TRANSACTION: u8 = 1 << 3;
-/// Flag: a counter state or reset record follows the value, if there is a value.
+/// Flag: the sibling ends with counter data, after its value if it has one. The data is a counter's
+/// state, or the record of the increments that this write cancelled.
 const COUNTER_STATE: u8 = 1 << 4;
 /// Flag: the sibling is a counter, which has a counter state and no value.
 const COUNTER: u8 = 1 << 5;
@@ -24,7 +25,8 @@ const COUNTER: u8 = 1 << 5;
 const MAP: u8 = 1 << 6;
 const FLAGS: u8 = TOMBSTONE | EXPIRES | OPERATION | TRANSACTION | COUNTER_STATE | COUNTER | MAP;
 
-/// Minimum encoded size of a sibling: incarnation index, sequence number, flags and timestamp.
+/// Minimum encoded size of a sibling: the index of its writer id, sequence number, flags and
+/// timestamp.
 const SIBLING_BYTES_MIN: usize = 11;
 
 impl SiblingSet {

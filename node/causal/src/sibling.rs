@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{CounterState, Dot, Hlc, Map, MapChange, NEVER_MS, OpId};
 
-/// The content of a write, as requested by a client, replicated in an effect or stored in a
+/// The content of a write, as requested by a client, replicated to other zones or stored in a
 /// sibling.
 ///
-/// Live stored variants sort before deleted and expired ones, so that the expired record wins when
-/// two records of the same dot are merged.
+/// Live stored variants sort before deleted and expired ones, so that the expired copy wins when
+/// two copies of the same write are merged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Content {
     /// A plain value.
@@ -23,22 +23,25 @@ pub enum Content {
     Counter(Box<CounterState>),
     /// A counter that has expired.
     CounterExpired(Box<CounterState>),
-    /// A value that replaced counters, with the reset record of the increments that it has seen.
+    /// A value that replaced a counter, with a record of the increments that it has seen and
+    /// therefore cancels.
     ValueWithReset(Bytes, Box<CounterState>),
-    /// A tombstone that replaced counters, with the reset record of the increments that it has
-    /// seen.
+    /// A tombstone that replaced a counter, with a record of the increments that it has seen and
+    /// therefore cancels.
     TombstoneWithReset(Box<CounterState>),
-    /// A request to add this amount to the existing integer. Never stored in a set.
+    /// A request to add this amount to the existing integer. Never stored as a sibling.
     Add(i64),
     /// Like `Add`, but also replaces the counter's TTL with that of this write.
     AddAndExpire(i64),
-    /// A request to keep the existing content and change its TTL. Never stored in a set.
+    /// A request to keep the existing content and change its TTL. Never stored as a sibling.
     SetExpiry,
-    /// An effect that removes the siblings it replaces and adds none. Never stored in a set.
+    /// A replicated write that only removes the siblings that it replaces, without leaving a
+    /// tombstone. Never stored as a sibling.
     Nothing,
-    /// A request to change fields of a map. Never stored in a set.
+    /// A request to change fields of a map. Never stored as a sibling.
     Fields(Box<MapChange>),
-    /// A map that was assembled from the key's subkeys for a read. Never written to storage.
+    /// A map that was assembled for a read from its separately stored fields. Never written to
+    /// storage.
     Map(Arc<Map>),
 }
 
@@ -121,7 +124,8 @@ impl Content {
         }
     }
 
-    /// Returns the counter state or reset record, if the content has one.
+    /// Returns the counter data in this content, if any: a counter's state, or the record of the
+    /// increments that a value or tombstone cancelled.
     pub(crate) fn counter_state(&self) -> Option<&CounterState> {
         match self {
             Self::Counter(state)
@@ -170,7 +174,8 @@ impl Content {
         self.is_update() || matches!(self, Self::Value(_) | Self::Tombstone)
     }
 
-    /// Returns whether a replicated effect may carry this content.
+    /// Returns whether this content may appear in an effect (a committed write that is replicated
+    /// to other zones). Unresolved update requests and assembled maps may not.
     pub const fn is_allowed_in_effect(&self) -> bool {
         !self.is_update() && !matches!(self, Self::Map(_))
     }
@@ -189,8 +194,8 @@ impl Content {
             + self.value().map_or(0, Bytes::len)
     }
 
-    /// Attaches the reset record `record`, if any, to a value or tombstone. Other variants are
-    /// returned unchanged.
+    /// Attaches `record`, which lists the counter increments that this write cancels, to a value or
+    /// tombstone. Other variants are returned unchanged, as is any content if `record` is `None`.
     #[must_use]
     pub(crate) fn with_reset_record(self, record: Option<Box<CounterState>>) -> Self {
         match (self, record) {
@@ -200,7 +205,8 @@ impl Content {
         }
     }
 
-    /// Returns the content without its reset record. Used by injected bugs.
+    /// Returns the content without its record of the counter increments that it cancels. Used only
+    /// by bugs that tests inject on purpose.
     #[must_use]
     pub fn without_reset_record(self) -> Self {
         match self {
@@ -265,7 +271,8 @@ impl Ord for Content {
     }
 }
 
-/// Identifies the transaction that a write belongs to, and the number of parts to expect.
+/// Identifies the transaction that a write belongs to, and the number of shards that take part in
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TransactionTag {
     /// The transaction's id.
@@ -276,9 +283,9 @@ pub struct TransactionTag {
 
 /// One write of a key that no later write has seen.
 ///
-/// The dot determines all other fields, except that a logged expiry changes the [`Content`] to its
-/// expired form. Siblings are ordered by dot first. When two records of the same dot are merged,
-/// the greater one is kept.
+/// The write's id (dot) determines all other fields, except that the [`Content`] changes to its
+/// expired form when an expiry is committed to the Raft log. Siblings are ordered by dot first.
+/// When two copies with the same dot are merged, the greater one is kept.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sibling {
     /// The write's unique id.
@@ -287,9 +294,11 @@ pub struct Sibling {
     pub content: Content,
     /// The time of the write, according to the clock of the zone that accepted it.
     pub written_at: Hlc,
-    /// The time from which a logged expiry may turn the sibling into a tombstone.
+    /// The time at which the sibling is due to expire, in Unix milliseconds. It becomes a tombstone
+    /// only when the expiry is committed to the Raft log.
     pub expires_at_ms: Option<u64>,
-    /// The operation that made the write. Siblings from the same operation form one version.
+    /// The idempotency key of the operation that made the write. Siblings from retries of the same
+    /// operation are read as one version.
     pub op_id: Option<OpId>,
     /// The transaction that made the write, if any.
     pub transaction: Option<TransactionTag>,
@@ -301,7 +310,8 @@ impl Sibling {
         self.content.is_live()
     }
 
-    /// Returns whether the sibling was live until a logged expiry turned it into a tombstone.
+    /// Returns whether the sibling is a tombstone because its TTL ran out, rather than because of a
+    /// delete.
     pub const fn is_expired(&self) -> bool {
         let has_expiry = matches!(self.expires_at_ms, Some(at_ms) if at_ms != NEVER_MS);
         has_expiry && !self.is_live()

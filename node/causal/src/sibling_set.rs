@@ -4,9 +4,9 @@
 //! seen, and the siblings, which are the writes that no seen write has replaced. A write that the
 //! context covers but that is not a sibling is permanently superseded.
 //!
-//! `write_context` determines the context that a write implies, `version` groups siblings into
-//! versions, and `set_codec` encodes sets. A set never drops its tombstones. The caller that drops
-//! a key's record must account for them ([`SiblingSet::absent`]).
+//! `write_context` determines the context that a write implies, `version_grouping` groups siblings
+//! into versions, and `sibling_set_codec` encodes sets. A set never drops its tombstones. The
+//! caller that drops a key's record must account for them ([`SiblingSet::absent`]).
 
 use std::cmp::Ordering;
 use std::mem;
@@ -38,10 +38,11 @@ impl SiblingSet {
     }
 
     /// Creates the set that represents a key without a stored record: no siblings, and a context
-    /// that covers all dropped records.
+    /// that covers the deleted keys whose records the shard has garbage-collected.
     ///
     /// `dropped` must cover the context of every record that was dropped from the shard, and must
-    /// be covered by the shard's received vector V. V itself is a valid choice.
+    /// be covered by V, the version vector of the writes that the shard has received. V itself is a
+    /// valid choice.
     ///
     /// A local write to such a key must start from this set, not from an empty one, so that it
     /// replaces the dropped tombstone in zones that still have it. Otherwise those zones would
@@ -78,7 +79,7 @@ impl SiblingSet {
     }
 
     /// Returns whether the set has no siblings. The context may still cover writes, and the key's
-    /// record may be dropped only when the shard's received vector also covers them.
+    /// record may be dropped only when the shard has received all of them through replication.
     pub fn is_empty(&self) -> bool {
         self.siblings.is_empty()
     }
@@ -99,12 +100,13 @@ impl SiblingSet {
         self.context.clone()
     }
 
-    /// Applies one effect: removes the siblings that `replaced` covers, and adds `sibling` unless
-    /// it was seen before. Applying the same effect again changes nothing.
+    /// Applies one committed write, local or replicated: removes the siblings that `replaced`
+    /// covers, and adds `sibling` unless it was seen before. Applying the same write again changes
+    /// nothing.
     ///
-    /// `received` is this replica's gapless vector, which must already include the sibling's dot.
-    /// It is used to fold the context, so that all zones store identical bytes once replication is
-    /// complete.
+    /// `received` is the version vector of the writes that this replica has received without gaps,
+    /// and must already include the new write. It is used to compact (fold) the context, so that
+    /// all zones store identical bytes once replication is complete.
     pub fn apply(&mut self, sibling: Sibling, replaced: &CausalContext, received: &VersionVector) {
         let dot = sibling.dot;
         self.siblings
@@ -129,8 +131,9 @@ impl SiblingSet {
         self.join_at(other, &empty, &empty);
     }
 
-    /// Joins the complete state of a key from another replica. `other` was read from a view with
-    /// the vector `theirs_seen` (S), and this replica has received `ours_seen` (V).
+    /// Merges the complete state of a key from another replica, during anti-entropy. `other` was
+    /// read from a snapshot that contains the writes in `theirs_seen` (S), and this replica has
+    /// received the writes in `ours_seen` (V).
     ///
     /// A replica that has received a write but does not store it must have seen it superseded. Each
     /// side therefore counts as having seen its vector in addition to its context, and an absent
@@ -142,8 +145,8 @@ impl SiblingSet {
     ///   can bring it back.
     /// * A sibling that is added is covered by their context, which is stored.
     /// * A superseded write that V does not yet cover is covered by the context of the write that
-    ///   superseded it, which is part of their context. An ordered effect that arrives after an
-    ///   abandoned anti-entropy round is therefore recognized.
+    ///   superseded it, which is part of their context. It is therefore recognized if it arrives
+    ///   through ordered replication after an abandoned anti-entropy round.
     /// * For this key, every write up to both vectors is accounted for, so dots within either
     ///   vector may be folded.
     ///
@@ -221,7 +224,8 @@ impl SiblingSet {
         self
     }
 
-    /// Applies a logged expiry by turning the sibling `dot` into a tombstone with the same dot.
+    /// Applies a committed expiry by turning the sibling with the write id `dot` into a tombstone
+    /// with the same id.
     ///
     /// Returns whether the set changed. It does not if the sibling is missing, is not live or has
     /// no expiry time.
@@ -240,8 +244,8 @@ impl SiblingSet {
         changed
     }
 
-    /// Restores each expired sibling from its live copy in `source`, if `is_early` returns `true`
-    /// for that copy.
+    /// Undoes premature expiries: restores each expired sibling from its live copy in `source`, if
+    /// `is_early` returns `true` for that copy.
     pub fn revive(&mut self, source: &Self, is_early: impl Fn(&Sibling) -> bool) {
         let expired = self.siblings.iter_mut().filter(|own| own.is_expired());
         for own in expired {

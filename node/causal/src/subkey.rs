@@ -1,8 +1,8 @@
 //! Subkeys: components of a key, such as map fields, that are stored as separate records.
 //!
 //! Each subkey has its own sibling set, under a reserved name that clients cannot use as a key.
-//! Replication, anti-entropy, mirroring, actor renaming and garbage collection therefore treat a
-//! subkey like any other key, and writing one subkey does not affect the others.
+//! Replication, anti-entropy, mirroring, the renaming of writer ids and garbage collection
+//! therefore treat a subkey like any other key, and writing one subkey does not affect the others.
 //!
 //! ```text
 //! name   ff ff "meridian/parts" ff, key length (u16 BE), key, kind
@@ -17,19 +17,23 @@
 
 use bytes::Bytes;
 
-/// The prefix of every subkey name.
+/// The reserved prefix of the names of all subkeys (the separate records that store a map's fields
+/// and expiry).
 pub const SUBKEY_PREFIX: &[u8] = b"\xff\xffmeridian/parts\xff";
 
-/// The exclusive upper bound of all subkey names.
+/// The exclusive upper bound of the names of all subkeys (the separate records that store a map's
+/// fields and expiry).
 pub const SUBKEY_RANGE_END: &[u8] = b"\xff\xffmeridian/partt";
 
 const EXPIRY: u8 = 0;
 const FIELD: u8 = 1;
 
-/// The number of bytes in a subkey name in addition to its key and field name.
+/// The number of bytes that the stored name of a map field needs in addition to the map's key and
+/// the field's own name.
 pub const SUBKEY_OVERHEAD_BYTES: usize = SUBKEY_PREFIX.len() + size_of::<u16>() + 1;
 
-/// The component of a key that a subkey stores.
+/// Identifies which separately stored component of a key a record holds: the key's expiry, or one
+/// map field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubkeyKind<'a> {
     /// The expiry of the entire key.
@@ -41,9 +45,9 @@ pub enum SubkeyKind<'a> {
 /// A reference to one component of a key: its expiry or a map field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subkey<'a> {
-    /// The parent key.
+    /// The key, as clients see it, that this component belongs to.
     pub key: &'a [u8],
-    /// The component of the parent key.
+    /// Which component of the key this is: its expiry, or a map field.
     pub kind: SubkeyKind<'a>,
 }
 
@@ -74,7 +78,8 @@ impl<'a> Subkey<'a> {
     }
 }
 
-/// Returns the prefix shared by the names of all subkeys of `key`.
+/// Returns the prefix shared by the names of all records that store the map fields and the expiry
+/// of `key`.
 pub fn subkey_prefix(key: &[u8]) -> Vec<u8> {
     assert!(
         key.len() < usize::from(u16::MAX),
@@ -84,7 +89,8 @@ pub fn subkey_prefix(key: &[u8]) -> Vec<u8> {
     [SUBKEY_PREFIX, &length.to_be_bytes(), key].concat()
 }
 
-/// Returns the parent key if `name` is a subkey name, and `name` itself otherwise.
+/// Returns the key, as clients see it, that the record `name` belongs to. This is `name` itself
+/// unless the record stores a map's field or expiry.
 pub fn parent_key(name: &[u8]) -> &[u8] {
     Subkey::parse(name).map_or(name, |subkey| subkey.key)
 }

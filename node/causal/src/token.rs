@@ -3,11 +3,11 @@
 //! A context from another zone may legitimately be ahead of the writes that this zone has received,
 //! so it cannot be validated against local state. A forged context, however, would erase writes
 //! that no client has read. A token therefore carries a MAC over the cluster, keyspace, key and
-//! context, under a secret that the control group stores. The token is not encrypted; it is opaque
-//! only by contract.
+//! context, under a secret that is stored in the cluster's metadata. The token is not encrypted; it
+//! is opaque only by contract.
 //!
-//! Format: a version byte, the context, and 16 bytes of keyed BLAKE3. Session tokens (`session`)
-//! use a different MAC domain.
+//! Format: a version byte, the context, and 16 bytes of keyed BLAKE3. Session tokens
+//! (`session_token`) use a different MAC domain.
 
 use std::fmt;
 
@@ -18,16 +18,17 @@ use thiserror::Error;
 
 use crate::{CausalContext, DecodeError};
 
-/// Maximum size of a token that is accepted. It fits tens of thousands of single dots. A context
-/// only grows that large if its writer has made as many conflicting writes without reading the key,
-/// and the writer must then read it.
+/// Maximum size of a context or session token that is accepted. It fits tens of thousands of
+/// individual write ids. A context only grows that large if its writer has made as many conflicting
+/// writes without reading the key, and the writer must then read it.
 pub const TOKEN_SIZE_BYTES_MAX: usize = 64 << 10;
 
 const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian context token";
 
-/// The secret that authenticates tokens. All zones of a cluster share it.
+/// The secret that authenticates the context and session tokens given to clients. All zones of a
+/// cluster share it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenKey([u8; 32]);
 
@@ -37,7 +38,8 @@ impl TokenKey {
         Self(bytes)
     }
 
-    /// Returns the secret bytes, for the record that distributes the key.
+    /// Returns the secret bytes, so that they can be stored in the cluster's metadata and
+    /// distributed to other nodes.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -102,7 +104,8 @@ pub fn seal(key: &TokenKey, scope: TokenScope, key_bytes: &[u8], context: &Causa
     token.into()
 }
 
-/// Verifies that `token` was issued for `scope` and the key `key_bytes`, and decodes its context.
+/// Verifies that `token` was issued for the key `key_bytes` in the cluster and keyspace of `scope`,
+/// and decodes its causal context.
 pub fn open(
     key: &TokenKey,
     scope: TokenScope,

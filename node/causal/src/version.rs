@@ -1,9 +1,10 @@
 //! Groups siblings into the versions that a reader sees.
 //!
-//! An unconditional write that was retried in a second zone has two dots and one op id. The dots
-//! remain separate siblings in the stored state, but a read returns them as one version, and a
-//! context covers all of its dots. Writes with the same value and expiry time are grouped in the
-//! same way, for example when two zones have resolved a conflict identically.
+//! An unconditional write that was retried in a second zone has two write ids (dots) and one
+//! idempotency key (op id). The dots remain separate siblings in the stored state, but a read
+//! returns them as one version, and a context covers all of its dots. Writes with the same value
+//! and expiry time are grouped in the same way, for example when two zones have resolved a conflict
+//! identically.
 //!
 //! Counter siblings form one version together with the key's integer values and tombstones, because
 //! they are summed ([`crate::CounterState`]).
@@ -22,18 +23,19 @@ use crate::{
 /// The rule that decides which siblings are grouped into one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SiblingDedup {
-    /// Groups only the attempts of one operation.
+    /// Groups only siblings that are retries of the same operation.
     Operation,
-    /// Also groups writes with the same content and expiry time. Reads normally use this rule.
+    /// Groups retries of the same operation, and writes with the same content and expiry time.
+    /// Reads normally use this rule.
     Content,
-    /// Also groups writes with the same content, regardless of expiry time. Reads use this rule
-    /// under last-writer-wins, so that a session which is extended in two zones does not become two
-    /// sessions.
+    /// Groups retries of the same operation, and writes with the same content regardless of expiry
+    /// time. Reads use this rule under last-writer-wins, so that a value whose TTL is extended in
+    /// two zones, such as a login session, does not become two versions.
     Value,
 }
 
-/// The expiry time of a counter that was made persistent. It is later than any expiry that another
-/// zone may have set.
+/// The expiry time that means "never", used for a counter whose TTL was removed. It is later than
+/// any expiry that another zone may have set.
 pub const NEVER_MS: u64 = u64::MAX;
 
 /// A group of siblings that a reader sees as one value.
@@ -51,13 +53,13 @@ impl<'a> Version<'a> {
         &self.siblings
     }
 
-    /// Returns the version's dots, sorted.
+    /// Returns the write ids (dots) of the siblings that form this version, sorted.
     pub fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.siblings.iter().map(|sibling| sibling.dot)
     }
 
-    /// Returns whether any of the version's siblings is live. A version has expired only when an
-    /// expiry was logged for each of its dots.
+    /// Returns whether any of the version's siblings is neither deleted nor expired. A version has
+    /// expired only when all of its siblings have.
     pub fn is_live(&self) -> bool {
         self.siblings.iter().any(|sibling| sibling.is_live())
     }
@@ -112,8 +114,9 @@ impl<'a> Version<'a> {
         context
     }
 
-    /// Returns the timestamp and dot of the latest write of this version by `zone`, if any. Blind
-    /// writes use this to find their own zone's newest version.
+    /// Returns the timestamp and write id of the newest of this version's siblings that was written
+    /// in `zone`, if any. Writes without a causal context use this to find their own zone's newest
+    /// version.
     pub(crate) fn last_write_in(&self, zone: ZoneId) -> Option<(crate::Hlc, Dot)> {
         let own = self
             .siblings
@@ -167,9 +170,9 @@ fn is_retry(a: &Sibling, b: &Sibling) -> bool {
     a.op_id.is_some() && a.op_id == b.op_id && same
 }
 
-/// Returns whether `sibling` belongs to the same version as a concurrent counter. An integer does
-/// because it is the counter's base, and a tombstone does because it resets the increments that it
-/// has seen.
+/// Returns whether `sibling` is read as part of a counter that was written concurrently with it. An
+/// integer is, because the increments are added to it, and so is a tombstone, because it cancels
+/// the increments that it has seen.
 fn is_counter_input(sibling: &Sibling) -> bool {
     let value = sibling.content.value();
     value.is_none_or(|value| parse_integer(value).is_some())

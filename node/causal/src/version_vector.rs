@@ -1,4 +1,4 @@
-//! Version vectors, which cover a gapless prefix of each incarnation's writes.
+//! Version vectors, which cover a gapless prefix of the writes of each writer id (incarnation).
 //!
 //! Every write of a key reads, copies and writes a vector, and a vector rarely has more entries
 //! than there are zones. It is therefore a contiguous sorted list rather than a tree.
@@ -10,7 +10,7 @@
 use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
 use crate::{Dot, Incarnation};
 
-/// A version vector. An entry (I, n) covers the writes 1 to n of incarnation I.
+/// A version vector. An entry (I, n) covers the writes 1 to n of the writer id (incarnation) I.
 ///
 /// Invariants: entries are sorted by incarnation, each incarnation occurs once, and no entry is
 /// zero. Vectors with equal coverage therefore have equal entries and equal bytes.
@@ -25,7 +25,8 @@ impl VersionVector {
         Self::default()
     }
 
-    /// Returns the highest covered sequence number of `incarnation`, or 0 if it has no entry.
+    /// Returns the highest covered sequence number of the writer `incarnation`, or 0 if it has no
+    /// entry.
     pub fn get(&self, incarnation: Incarnation) -> u64 {
         let mut entries = self.entries.iter();
         let entry = entries.find(|(actor, _)| *actor >= incarnation);
@@ -42,7 +43,7 @@ impl VersionVector {
         dot.counter <= self.get(dot.incarnation)
     }
 
-    /// Raises the entry of `incarnation` to at least `counter`.
+    /// Raises the entry of the writer `incarnation` to at least the sequence number `counter`.
     pub fn advance(&mut self, incarnation: Incarnation, counter: u64) {
         if counter == 0 {
             return;
@@ -83,7 +84,7 @@ impl VersionVector {
             .all(|(incarnation, counter)| counter <= self.get(incarnation))
     }
 
-    /// Returns the entries, sorted by incarnation.
+    /// Returns each writer id with its highest covered sequence number, sorted by writer id.
     pub fn iter(&self) -> impl Iterator<Item = (Incarnation, u64)> + '_ {
         self.entries.iter().copied()
     }
@@ -93,7 +94,7 @@ impl VersionVector {
         self.entries.is_empty()
     }
 
-    /// Returns the number of incarnations that have an entry.
+    /// Returns the number of writer ids (incarnations) that have an entry.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -142,7 +143,7 @@ impl VersionVector {
     }
 }
 
-/// Minimum encoded size of an entry: zone, nonce and sequence number.
+/// Minimum encoded size of an entry: the writer id (zone and random nonce) and a sequence number.
 const ENTRY_BYTES_MIN: usize = 8;
 
 impl FromIterator<(Incarnation, u64)> for VersionVector {

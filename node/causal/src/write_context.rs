@@ -1,4 +1,5 @@
-//! Determines the context that a write replaces, and the context that is returned to the writer.
+//! Determines which of a key's siblings a write replaces, and the causal context that is returned
+//! to the writer.
 
 use crate::version::{SiblingDedup, Version};
 use crate::{CausalContext, Dot, SiblingSet, ZoneId};
@@ -18,8 +19,8 @@ pub enum Replace {
 }
 
 impl SiblingSet {
-    /// Returns the context that a write in `zone` replaces, with siblings grouped into versions by
-    /// `dedup`.
+    /// Returns a causal context that covers the siblings that a write in `zone` replaces. `dedup`
+    /// decides which siblings count as one version.
     ///
     /// If the key has no siblings, the result always includes the set's own context. There is no
     /// version to preserve, and tombstones that were dropped here must also be replaced in other
@@ -43,10 +44,11 @@ impl SiblingSet {
         }
     }
 
-    /// Returns the dots of the newest version written by any incarnation of `zone`.
+    /// Returns a context that covers the newest version written in `zone`, under any of the zone's
+    /// current or past writer ids.
     ///
-    /// If other zones also wrote that version, by a retry or with the same content, their dots are
-    /// included so that the version is replaced as a unit.
+    /// If other zones also wrote that version, by a retry or with the same content, their writes
+    /// are included so that the version is replaced as a unit.
     fn newest_in_zone(&self, zone: ZoneId, dedup: SiblingDedup) -> CausalContext {
         let versions = self.versions_by(dedup);
         let own = versions
@@ -77,9 +79,9 @@ impl SiblingSet {
     }
 }
 
-/// Returns the context that a writer has after a put: the given or implied context plus the put's
-/// own dot. The key's context must not be used instead, because it may cover siblings that the
-/// writer has not read.
+/// Returns the causal context that a writer has after a put: the context of the writes that the put
+/// replaced, plus the put's own id `dot`. The key's context must not be used instead, because it
+/// may cover siblings that the writer has not read.
 pub fn put_context(given_or_implied: &CausalContext, dot: Dot) -> CausalContext {
     let mut context = given_or_implied.clone();
     context.insert(dot);

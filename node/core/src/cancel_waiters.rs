@@ -1,9 +1,9 @@
-//! Fails the requests that wait on a group when this node loses the group's leadership, the group
-//! is removed from this node, or the store fails.
+//! Fails the requests that wait on a Raft group when this node loses the group's leadership, the
+//! group is removed from this node, or the store fails.
 //!
 //! Invariant: no request keeps waiting for something that no longer exists. Every waiting request
-//! either has a ticket that names its group (`WaitReason::group`), or is returned by the group's
-//! `LeaderState`.
+//! is either in the core's table of waiters, with a reason that names its group
+//! (`WaitReason::group`), or is returned by the group's `LeaderState`.
 
 use crate::api::origin::Origin;
 use crate::consensus::RoleChange;
@@ -82,8 +82,9 @@ impl Core {
         self.tracker.take_internal_responses();
     }
 
-    /// Removes and returns the requests that wait without a ticket: for a lease, for replication
-    /// lag to decrease, or for responses from several zones.
+    /// Removes and returns the waiting requests that are kept outside the core's table of waiters:
+    /// those that wait for a lease, for replication lag to decrease, or for responses from several
+    /// zones.
     pub(crate) fn take_unticketed_requests(&mut self) -> Vec<Origin> {
         let groups = self.groups.values_mut();
         let in_groups = groups.flat_map(|replica| replica.leader_state.take_origins());

@@ -1,4 +1,5 @@
-//! The configuration with which a core is opened.
+//! The configuration of a core, the deterministic state machine that runs a share of a node's
+//! replicas.
 
 use meridian_causal::ZoneId;
 pub use meridian_storage::BugSwitch;
@@ -8,7 +9,7 @@ use crate::catalog::feature_level::VersionAnnouncement;
 use crate::catalog::policy::Policy;
 use crate::ids::{GroupId, NodeId};
 
-/// A zone, as listed in the cluster file.
+/// A zone, as listed in the cluster's configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneSeed {
     /// The 1-based position of the zone in the cluster file. Stable for the life of the cluster.
@@ -17,7 +18,7 @@ pub struct ZoneSeed {
     pub name: String,
 }
 
-/// A node, as listed in the cluster file.
+/// A node, as listed in the cluster's configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSeed {
     /// The id of the node, from 1 to 2^32-1. Unique in the cluster.
@@ -32,8 +33,8 @@ pub struct NodeSeed {
     pub peer_addr: String,
 }
 
-/// The contents of the cluster file, which seed the first start. After that, the control group's
-/// catalog is authoritative.
+/// The zones and nodes in the cluster's configuration file, which are used for the first start.
+/// After that, the cluster's replicated metadata (the catalog) is authoritative.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSeed {
     /// The name of the cluster.
@@ -44,31 +45,36 @@ pub struct ClusterSeed {
     pub nodes: Vec<NodeSeed>,
 }
 
-/// The intervals and timeouts of a core, measured by the monotonic clock.
+/// The intervals and timeouts of a node's state machine, measured by the monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// The interval at which the driver sends [`Input::Tick`](crate::Input). This is one Raft tick.
+    /// The interval at which the server or simulator sends [`Input::Tick`](crate::Input). This is
+    /// one Raft tick.
     pub tick_ms: u64,
-    /// The number of ticks between heartbeats in a data group.
+    /// The number of ticks between heartbeats in a shard's Raft group.
     pub heartbeat_ticks: usize,
-    /// The minimum number of ticks without a leader before a data group starts an election.
+    /// The minimum number of ticks without a leader before a shard's Raft group starts an election.
     pub election_ticks: usize,
-    /// The factor by which the control group's timeouts are longer, because it spans zones.
+    /// The factor by which the timeouts of the control group (the Raft group that stores the
+    /// cluster's metadata) are longer than a shard's, because it spans zones.
     pub control_factor: usize,
-    /// The interval at which a replication receiver repeats its subscription while nothing arrives.
+    /// The interval at which a shard repeats its request for another zone's writes while none
+    /// arrive.
     pub exchange_interval_ms: u64,
-    /// The delay between the upgrade of the last node and the automatic raise of the feature level.
-    /// It gives the operator time to check the new release and to roll back to the previous one.
+    /// The delay between the upgrade of the last node and the automatic raise of the feature level
+    /// (the cluster-wide version that enables new formats). It gives the operator time to check the
+    /// new release and to roll back to the previous one.
     pub upgrade_wait_ms: u64,
-    /// The maximum time that a node with an existing store waits at startup for other nodes to
-    /// confirm that this store is the registered one. It allows for a few intercontinental round
-    /// trips. After that, a partitioned node serves without confirmation.
+    /// The maximum time that a restarting node waits for other nodes to confirm that its data
+    /// directory is the one that the cluster has registered for it, and not an outdated one. It
+    /// allows for a few intercontinental round trips. After that, a partitioned node serves without
+    /// confirmation.
     pub store_validation_ms: u64,
 }
 
 impl Timing {
-    /// Returns the factor by which the timeouts of group `id` are longer than those of a data
-    /// group.
+    /// Returns the factor by which the Raft timeouts of group `id` are longer than those of a
+    /// shard's group. It is 1 except for the group that stores the cluster's metadata.
     pub(crate) fn timeout_factor(&self, id: GroupId) -> usize {
         if id == GroupId::CONTROL {
             self.control_factor
@@ -92,14 +98,14 @@ impl Default for Timing {
     }
 }
 
-/// The limits that an operator or an experiment can configure. The fixed limits are in
+/// The size and retention limits that an operator or a test can configure. The fixed limits are in
 /// [`crate::limits`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// The maximum bytes of effects that a shard keeps for zones that have not received them. A
-    /// zone that is further behind catches up by anti-entropy.
+    /// The maximum bytes of committed writes that a shard keeps for zones that have not received
+    /// them. A zone that is further behind catches up by anti-entropy.
     pub outbox_bytes_max: u64,
-    /// The bytes of recent effects that a shard keeps so that watches can resume, even if all zones
+    /// The bytes of recent writes that a shard keeps so that watches can resume, even if all zones
     /// have received them. A watch that is further behind gets an error that the history is no
     /// longer available.
     pub watch_bytes: u64,
@@ -108,9 +114,11 @@ pub struct Bounds {
     pub log_bytes_max: u64,
     /// The maximum number of Raft log entries that a group keeps.
     pub log_entries_max: u64,
-    /// The maximum number of op ids that a shard retains.
+    /// The maximum number of op ids (idempotency keys) that a shard retains to recognize retried
+    /// writes.
     pub op_ids_max: u64,
-    /// How long an op id is retained, in milliseconds.
+    /// How long a shard retains an op id (idempotency key) to recognize a retried write, in
+    /// milliseconds.
     pub op_id_age_ms: u64,
     /// The size of each core's record cache, in bytes. The cache saves a disk lookup for keys that
     /// are written often.
@@ -131,86 +139,104 @@ impl Default for Bounds {
     }
 }
 
-/// Bugs that experiments plant on purpose, to see their checker catch them. Empty in every shipped
-/// configuration; the shell has no way to set it.
+/// Switches for bugs that tests enable on purpose, to verify that their checkers detect them. All
+/// are off in every shipped configuration, and the server has no way to set them.
 ///
 /// A switch can only be turned on in builds with the Cargo feature `injected-bugs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InjectedBugs {
-    /// A merge keeps only the newest sibling.
+    /// Merging a key's versions from two zones keeps only the newest sibling.
     pub lose_sibling_in_merge: BugSwitch,
-    /// Responses are sent before the batch that they depend on is durable.
+    /// Responses are sent before the disk writes that they depend on are durable.
     pub reply_before_durable: BugSwitch,
-    /// A restart discards the op ids.
+    /// A restart discards the op ids (idempotency keys) that shards keep to recognize retried
+    /// writes.
     pub forget_op_ids_at_restart: BugSwitch,
     /// A transaction commits without validating the key ranges that it read.
     pub skip_range_validation: BugSwitch,
-    /// The decision of a transaction is sent to the participants before it is durable.
+    /// The decision to commit or abort a transaction is sent to the participating shards before it
+    /// is durable.
     pub decide_before_durable: BugSwitch,
     /// A restart discards the locks of prepared transactions.
     pub forget_locks_at_restart: BugSwitch,
     /// Reads ignore the locks of prepared transactions.
     pub read_through_prepared: BugSwitch,
-    /// Session reads ignore the session token in shard 0.
+    /// In shard 0, reads ignore the client's session token, and may therefore miss writes that the
+    /// session has already seen.
     pub session_ignores_a_shard: BugSwitch,
-    /// A replica ignores the last of the other zones when it computes its staleness.
+    /// A replica leaves one of the other zones out when it computes how stale its data may be.
     pub staleness_ignores_a_zone: BugSwitch,
     /// The leader of a multi-zone group commits entries that are durable only in its own zone.
     pub commit_in_one_zone: BugSwitch,
-    /// A mirror switches to a new generation before the last shard has arrived.
+    /// A mirror (a zone's read-only copy of a `snapshot` keyspace) starts serving a new snapshot
+    /// before all of that snapshot's shards have arrived.
     pub mirror_swap_early: BugSwitch,
-    /// A deposed home zone that reconnects continues to act as the home zone: its groups are not
-    /// sealed, and its nodes serve them.
+    /// The former home zone of a `snapshot` keyspace, which was replaced while it was partitioned,
+    /// continues to act as the home zone when it reconnects: its shards are not closed to writes,
+    /// and its nodes serve them.
     pub deposed_home_serves: BugSwitch,
-    /// During an alter, a successor group reports that it is complete without checking the last
-    /// writes of the old groups.
+    /// When a keyspace is altered and its data moves to new Raft groups, a new group reports that
+    /// it is complete without checking that it has the last writes of the old groups.
     pub move_before_final: BugSwitch,
-    /// An old group resumes serving as soon as it has reported its last write, although the sealing
-    /// round is still in progress.
+    /// When a keyspace is altered and its data moves to new Raft groups, an old group accepts
+    /// writes again as soon as it has reported its last write, although the switch to the new
+    /// groups is still in progress.
     pub unseal_in_round: BugSwitch,
-    /// A successor group reports `Ready` without fetching the last op ids and the leases.
+    /// When a keyspace is altered and its data moves to new Raft groups, a new group reports
+    /// `Ready` without fetching the leases and the last op ids (idempotency keys) from the old
+    /// groups.
     pub ready_before_handover: BugSwitch,
-    /// A successor group keeps the leases of an abandoned sealing round instead of those of the
-    /// current one.
+    /// When a keyspace is altered and its data moves to new Raft groups, a new group keeps the
+    /// leases that it copied during an abandoned attempt to switch over, instead of only those of
+    /// the current attempt.
     pub adopt_stale_round: BugSwitch,
-    /// The cluster raises its feature level although a node is unreachable or runs an older
-    /// release.
+    /// The cluster raises its feature level (the cluster-wide version that enables new formats)
+    /// although a node is unreachable or runs an older release.
     pub raise_level_early: BugSwitch,
-    /// A write without a context treats siblings of equal length as having equal content.
+    /// A write without a causal context treats siblings of equal length as having equal content,
+    /// and therefore replaces them together.
     pub dedup_by_length: BugSwitch,
-    /// New op ids are stamped with the wall clock of the node that the client contacts. The
-    /// simulator's nodes implement this bug, because a core does not issue stamps.
+    /// New op ids (idempotency keys) get their timestamp from the wall clock of the node that the
+    /// client contacts. The simulator's nodes implement this bug, because a core does not issue
+    /// these timestamps.
     pub stamps_by_wall_clock: BugSwitch,
-    /// Other nodes keep using the readings that a node's wall clock gave before it was adjusted.
-    /// The simulator's nodes implement this bug.
+    /// After a node's wall clock is adjusted, other nodes keep using its earlier readings to agree
+    /// on the time. The simulator's nodes implement this bug.
     pub keep_old_clock_samples: BugSwitch,
-    /// A node erases a replica as soon as it is no longer a target member, even if its group still
-    /// needs it.
+    /// A node erases a replica as soon as the planned placement no longer includes it, even if its
+    /// Raft group still needs it.
     pub erase_before_removal: BugSwitch,
-    /// A replica rejoins its group with its previous id.
+    /// A replica that is added to a Raft group again gets its previous Raft id instead of a new
+    /// one.
     pub reuse_replica_ids: BugSwitch,
     /// Leaders count learners toward the quorum.
     pub count_learners: BugSwitch,
-    /// The holder of a mirror hands it over to nodes that do not have the visible generation yet.
+    /// A mirror (a zone's read-only copy of a `snapshot` keyspace) moves to other nodes before they
+    /// have the snapshot that it currently serves.
     pub mirror_moves_empty: BugSwitch,
-    /// A group is considered lost as soon as one of its replicas is empty, even if others still
-    /// have the data.
+    /// A Raft group is considered lost, and is recreated, as soon as one of its replicas is empty,
+    /// even if others still have the data.
     pub recreate_group_early: BugSwitch,
-    /// Messages from a retired zone are still processed, and its writes are accepted.
+    /// Messages from a retired (permanently removed) zone are still processed, and its writes are
+    /// accepted.
     pub accept_retired_zone: BugSwitch,
-    /// Groups skip anti-entropy when a zone is retired.
+    /// The remaining zones do not run anti-entropy with each other when a zone is retired
+    /// (permanently removed).
     pub retire_skips_anti_entropy: BugSwitch,
-    /// Anti-entropy does not copy subkeys, such as the fields of maps.
+    /// Anti-entropy does not copy the separately stored components of keys (subkeys), such as the
+    /// fields of maps.
     pub anti_entropy_drops_subkeys: BugSwitch,
     /// Deleting a map field also removes concurrent writes to that field.
     pub delete_concurrent_fields: BugSwitch,
     /// Keys changed by anti-entropy are not invalidated in client caches.
     pub anti_entropy_skips_invalidation: BugSwitch,
-    /// Replicas are reported as complete as soon as the catalog places them.
+    /// Replicas are reported as complete as soon as they are assigned to a node, before they have
+    /// received the data.
     pub report_planned_replicas: BugSwitch,
     /// Messages for an unreachable node are not relayed through other nodes.
     pub no_relays: BugSwitch,
-    /// A node serves from any store that it finds, even if a different store is registered.
+    /// A node serves from any data directory that it finds, even if the cluster has registered a
+    /// different one for that node.
     pub old_disk_serves: BugSwitch,
     /// A shard does not log the keys deleted since a backup, but reports that its deletion log is
     /// complete.
@@ -223,11 +249,12 @@ pub struct InjectedBugs {
     pub counters_use_maximum: BugSwitch,
     /// A retried counter increment is applied twice.
     pub recount_retries: BugSwitch,
-    /// A write that resets a counter does not record which increments it replaced.
+    /// A write that sets or deletes a counter does not record which increments it replaced.
     pub resets_forget: BugSwitch,
-    /// Writes still see an expired value until the next expiry sweep.
+    /// Writes still see an expired value until the periodic cleanup of expired keys removes it.
     pub writes_see_expired: BugSwitch,
-    /// The retention period of an LWW loser starts when it was written instead of when it lost.
+    /// The retention period of a sibling that lost under last-writer-wins starts when it was
+    /// written instead of when it lost.
     pub retain_losers_by_write_time: BugSwitch,
     /// A group that has lost its disks grants leases that clients may still hold.
     pub regrant_lost_leases: BugSwitch,
@@ -235,32 +262,36 @@ pub struct InjectedBugs {
     pub reapply_lost_ops: BugSwitch,
     /// A counter TTL set in one zone does not apply to increments from other zones.
     pub counter_ttl_stays_local: BugSwitch,
-    /// Records reach the disk before the large values that they reference. The simulator's disks
-    /// implement this bug.
+    /// A key's record reaches the disk before the separately stored large value that it references.
+    /// The simulator's disks implement this bug.
     pub record_before_value: BugSwitch,
     /// Garbage collection deletes value log files that records still reference. The simulator's
     /// disks implement this bug.
     pub collect_referenced_values: BugSwitch,
-    /// The placeholder for a damaged value is stored as if it were the real value.
+    /// The placeholder that a node substitutes for a value that is damaged on disk is stored as if
+    /// it were the real value.
     pub store_stand_ins: BugSwitch,
 }
 
-/// The configuration with which one core is opened.
+/// The configuration of one core, the deterministic state machine that runs a share of a node's
+/// replicas.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
     /// The node this core belongs to.
     pub node: NodeId,
-    /// The contents of the cluster file.
+    /// The zones and nodes listed in the cluster's configuration file.
     pub seed: ClusterSeed,
     /// Whether the node joins an existing cluster. Such a node never bootstraps a cluster, whatever
-    /// the seed contains.
+    /// its configuration file lists.
     pub is_joining: bool,
-    /// The index of this core on its node. Core 0 also runs the control group and the bootstrap.
+    /// The index of this core (state machine thread) on its node. Core 0 also runs the Raft group
+    /// for the cluster's metadata, and the bootstrap.
     pub core_index: u32,
-    /// The number of cores on the node. A shard is assigned to core `shard % core_count`.
+    /// The number of cores (state machine threads) on the node. A shard is assigned to core
+    /// `shard % core_count`.
     pub core_count: u32,
-    /// An unpredictable seed. It is the core's only source of randomness, and is used for token
-    /// keys, incarnations and timeouts.
+    /// An unpredictable seed. It is the core's only source of randomness, and is used for the
+    /// secrets that authenticate tokens, for writer ids (incarnations) and for timeouts.
     pub entropy: [u8; 32],
     /// The number of shards of a keyspace that is created without specifying one.
     pub default_shards: u16,
@@ -273,8 +304,9 @@ pub struct CoreConfig {
     pub bounds: Bounds,
     /// The information about its release that this node announces to other nodes.
     pub announcement: VersionAnnouncement,
-    /// Whether to emit [`Observation`](crate::api::output::Observation)s for checkers.
+    /// Whether to report internal events as [`Observation`](crate::api::output::Observation)s,
+    /// which tests use to check invariants.
     pub observe: bool,
-    /// The bugs that an experiment has injected.
+    /// The bugs that a test has enabled on purpose, to verify that its checkers detect them.
     pub injected_bugs: InjectedBugs,
 }

@@ -1,7 +1,8 @@
-//! The [`Core`] type: its components, and the entry points through which the driver passes inputs.
+//! The [`Core`] type, a node's deterministic state machine: its components, and the entry points
+//! through which the server or simulator passes it inputs.
 //!
-//! Request routing is in `requests`, periodic work is in `timers`, and the batch that a turn writes
-//! is built in `turn`.
+//! Request routing is in `requests`, periodic work is in `timers`, and the batch of disk writes for
+//! each iteration of the event loop is built in `turn`.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -39,30 +40,35 @@ use crate::tracker::RequestTracker;
 use crate::transactions::attempts::Coordinations;
 use crate::transactions::views::Views;
 
-/// The state machine of a node. A node may run several cores, each of which owns different shards.
+/// The deterministic state machine of a node. A node may run several cores, each of which owns
+/// different shards.
 pub struct Core {
     pub(crate) node: NodeContext,
     pub(crate) tracker: RequestTracker,
     pub(crate) groups: Groups,
-    /// The views that this core is opening, or for which it has pinned a shard.
+    /// The read-only keyspace snapshots (views) that this core is opening, or for which it holds a
+    /// snapshot of one of its shards.
     pub(crate) views: Views,
-    /// The cuts of `snapshot` keyspaces, and the generations that this core mirrors.
+    /// The replication state of `snapshot` keyspaces: the snapshots (cuts) taken in the home zone,
+    /// and the copies of them that this core keeps in other zones.
     pub(crate) mirrors: Mirrors,
     pub(crate) members: Membership,
     pub(crate) coordinations: Coordinations,
     pub(crate) zone_reads: ZoneReads,
     /// The Raft snapshots that followers are fetching from this core.
     pub(crate) snapshots: SnapshotSenders,
-    /// Schedules when groups send their effects to other zones.
+    /// Schedules when Raft groups send their committed writes to other zones.
     pub(crate) send_batcher: SendBatcher,
     pub(crate) commit_notices: PendingCommitNotices,
     pub(crate) record_cache: RecordCache,
     pub(crate) rng: StdRng,
-    /// The groups that take part in the turn whose batch is being written.
+    /// The Raft groups that contributed to the batch of disk writes that is currently being
+    /// written.
     pub(crate) groups_in_turn: Vec<GroupId>,
     /// The number of expired versions and tombstones that may still be cleaned up in this tick.
     pub(crate) cleanup_budget: usize,
-    /// The key ranges of removed groups, which the next turn deletes.
+    /// The storage key ranges of Raft groups that were removed from this node. The next batch of
+    /// disk writes deletes them.
     pub(crate) ranges_to_delete: Vec<(Vec<u8>, Vec<u8>)>,
     /// Whether the core has stopped serving permanently, for example because a write failed.
     pub(crate) poisoned: bool,
@@ -132,30 +138,32 @@ impl Core {
         Ok(core)
     }
 
-    /// Returns this core's copy of the catalog. Its revision is 0 until the core has learned a
-    /// catalog.
+    /// Returns this core's copy of the catalog (the cluster's metadata). Its revision is 0 until
+    /// the core has learned a catalog.
     pub fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.node.catalog)
     }
 
-    /// Returns the users and roles that core 0 loaded from disk or has published since.
+    /// Returns the users and roles for access control, as last loaded from disk or updated by core
+    /// 0, which manages the cluster's metadata.
     pub fn users(&self) -> Arc<Users> {
         Arc::clone(&self.node.users)
     }
 
-    /// Returns the largest op id stamp that this core's shards have applied or use as their floor.
-    /// See `time::op_id_clock`.
+    /// Returns the largest op id (idempotency key) timestamp that this core's shards have applied,
+    /// or below which they reject op ids as too old. New op ids must get a later timestamp; see
+    /// `time::op_id_clock`.
     pub fn max_op_id_stamp_ms(&self) -> u64 {
         self.node.max_op_id_stamp_ms()
     }
 
-    /// Processes one input.
+    /// Processes one input, such as a client request, a peer message or a timer tick.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
         self.with_outputs(now, out, |core| core.handle_input(input));
     }
 
-    /// Runs `action` with `out` installed as the core's output buffer, then reports any read error
-    /// that was recorded meanwhile.
+    /// Runs `action` with `out` installed as the core's output buffer, then reports any storage
+    /// read error that occurred meanwhile.
     pub(crate) fn with_outputs<T>(
         &mut self,
         now: Now,
@@ -385,8 +393,9 @@ impl Core {
         self.with_group(id, Replica::respond_to_zone_waiters);
     }
 
-    /// Returns how many more views this core may open. Counting visits all groups, so the result is
-    /// 0 unless `message` requests a view.
+    /// Returns how many more storage snapshots (views) this core may open for anti-entropy.
+    /// Counting the open ones visits all groups, so the result is 0 unless `message` asks to open
+    /// one.
     fn view_budget_for(&self, message: &Replication) -> usize {
         if !matches!(message, Replication::AntiEntropyOpen { .. }) {
             return 0;
@@ -399,7 +408,8 @@ impl Core {
         VIEWS_MAX.saturating_sub(open)
     }
 
-    /// Runs `action` on the replicator of group `id`, and activates the group if that queued work.
+    /// Runs `action` on the cross-zone replication state of group `id`. If that queued work,
+    /// schedules the group for the next iteration of the event loop.
     pub(crate) fn with_replication(
         &mut self,
         id: GroupId,
@@ -435,14 +445,14 @@ impl Core {
         }
     }
 
-    /// Poisons the core after a turn's batch could not be written. The batch may or may not be on
-    /// disk, so the core sends and serves nothing more.
+    /// Stops the core permanently after a batch of disk writes has failed. The batch may or may not
+    /// be on disk, so the core sends and serves nothing more.
     pub fn on_write_failed(&mut self, now: Now, out: &mut Outputs) {
         self.with_outputs(now, out, Self::poison);
     }
 
-    /// Returns whether the core has stopped permanently, after a failed write or an entry that it
-    /// could not apply. The driver must then end the process.
+    /// Returns whether the core has stopped permanently, after a failed disk write or a Raft log
+    /// entry that it could not apply. The caller must then end the process.
     pub const fn is_poisoned(&self) -> bool {
         self.poisoned
     }
@@ -459,8 +469,8 @@ impl Core {
         self.node.clock_state.is_certain = is_agreed;
     }
 
-    /// Sets the current stamp for new op ids. The driver calls this before each tick. If it does
-    /// not, the wall clock is used.
+    /// Sets the timestamp that the node currently issues for new op ids (idempotency keys). The
+    /// server or simulator calls this before each tick. If it does not, the wall clock is used.
     pub const fn set_op_id_stamp(&mut self, stamp_ms: u64) {
         self.node.clock_state.issued_ms = stamp_ms;
     }

@@ -32,14 +32,14 @@ pub enum Error {
     /// A quorum of the group's replicas is unreachable. Returned only if nothing was proposed.
     #[error("no quorum: a majority of the shard's replicas is unreachable")]
     NoQuorum,
-    /// The write was proposed but its commit was not observed in time, or its op id is older than
-    /// the retained op ids.
+    /// The write was proposed to Raft but its commit was not observed in time, or its op id
+    /// (idempotency key) is so old that the shard no longer remembers whether it was applied.
     #[error("the outcome of operation {op_id} is unknown: it may or may not have been applied")]
     OutcomeUnknown {
-        /// The op id to retry with.
+        /// The op id (idempotency key) with which the write can be retried.
         op_id: OpId,
     },
-    /// A read or a catalog change did not finish in time.
+    /// A read, or a change to the cluster's metadata, did not finish in time.
     #[error("the request did not finish before its deadline")]
     DeadlineExceeded {
         /// Whether the operation may have taken effect.
@@ -63,7 +63,7 @@ pub enum Error {
         /// The maximum number of siblings.
         limit: usize,
     },
-    /// A queue of the core is full.
+    /// One of the node's internal queues is full.
     #[error("the node is overloaded: {what} is full; retry later")]
     Overloaded {
         /// A description of the full queue.
@@ -88,7 +88,7 @@ pub enum Error {
         /// Names the argument and the problem.
         message: String,
     },
-    /// The op id was already used for another key.
+    /// The op id (idempotency key) was already used for another key.
     #[error(
         "op id (idempotency key) {op_id} was already used for another key; use a new op id for each operation"
     )]
@@ -114,8 +114,9 @@ pub enum Error {
     /// The node has not been admitted to the cluster yet.
     #[error("the node has not joined the cluster yet")]
     NotAdmitted,
-    /// The shard's store is an outdated copy. The shard rejects writes until it has a new
-    /// incarnation (protocol rule 5).
+    /// The shard was started from an outdated copy of its store, so new writes could reuse the ids
+    /// of lost writes. It rejects writes until it has a new writer id (incarnation; protocol rule
+    /// 5).
     #[error(
         "the shard temporarily rejects writes: it was started from an outdated copy of its data, so new writes could reuse the ids \
          of lost writes. The cluster must assign it new ids first; retry later"
@@ -123,13 +124,13 @@ pub enum Error {
     Quarantined,
     /// The zone has lost its disks and has not yet recovered the writes that the keyspace had
     /// acknowledged. Another zone may be able to serve the request. For a `snapshot` keyspace, no
-    /// zone can until a mirror is promoted. The request had no effect.
+    /// zone can until another one is promoted to home zone. The request had no effect.
     #[error(
         "this zone lost the shard's data in a disk failure and has not yet recovered it from another zone"
     )]
     DiskLost,
-    /// The keyspace is being altered, and this shard has handed over or has already moved. The
-    /// request had no effect. The successor group serves a retry shortly afterwards.
+    /// The keyspace is being altered, and this shard's old Raft group has stopped serving in favor
+    /// of a new one. The request had no effect. The new group serves a retry shortly afterwards.
     #[error(
         "the keyspace is being altered and this shard is briefly unavailable; retry the request"
     )]
@@ -141,8 +142,8 @@ pub enum Error {
         /// A description of the conflict.
         what: String,
     },
-    /// The view is no longer open on this node, or could not be opened. Earlier reads from the view
-    /// remain valid.
+    /// The read-only snapshot (view) that the request reads from is no longer open on this node, or
+    /// could not be opened. Earlier reads from it remain valid.
     #[error(
         "the snapshot for this read-only transaction (read view) is not available: it expired, was closed or could not be opened; \
          start a new transaction"
@@ -151,8 +152,8 @@ pub enum Error {
     /// Another client holds the lease. The request had no effect.
     #[error("the lease is held by another client")]
     LeaseHeld,
-    /// The caller does not hold the lease: it has ended, or is held under another token. The
-    /// request had no effect.
+    /// The caller does not hold the lease: it has ended, or is held under another fencing token.
+    /// The request had no effect.
     #[error(
         "the lease is no longer held: it expired, was released, or was acquired by another client"
     )]
@@ -160,16 +161,16 @@ pub enum Error {
     /// The lease that the write should attach its key to does not exist. The request had no effect.
     #[error("the lease for this write does not exist or has expired")]
     LeaseNotFound,
-    /// The replica is behind the session token, or exceeds the staleness bound. The request had no
-    /// effect.
+    /// The replica lacks writes that the client's session has already seen, or is staler than the
+    /// request allows. The request had no effect.
     #[error("the replica is too stale for the requested read level{}", behind(*behind_ms))]
     Stale {
         /// The maximum staleness of the replica's data, if it is known.
         behind_ms: Option<u64>,
-        /// A node that is more up to date, if one was requested and is known.
+        /// A more up-to-date node, if the client asked to be redirected and such a node is known.
         node: Option<NodeId>,
     },
-    /// The session has observed writes that were lost.
+    /// The client's session has read or made writes that the cluster has since lost.
     #[error("the cluster has lost data that this session wrote or read; start a new session")]
     SessionLost,
     /// Fewer zones are reachable than the request specifies, or than must store a write. Nothing
@@ -181,25 +182,25 @@ pub enum Error {
         /// The number of zones required.
         need: u16,
     },
-    /// The write did not reach the number of zones that its write level requires before the
-    /// deadline. It is not rolled back, and reaches the other zones later.
+    /// The write did not become durable in the requested number of zones before the deadline. It is
+    /// not rolled back, and reaches the other zones later.
     #[error("write {dot} was applied, but only {} of the {need} requested zones confirmed it before the deadline; replication \
         continues", zones.len())]
     LevelNotReached {
-        /// The dot of the write.
+        /// The unique id of the write.
         dot: Dot,
         /// The zones in which the write is durable.
         zones: Vec<ZoneId>,
         /// The number of zones requested.
         need: u16,
-        /// The op id. A retry with this op id waits for the same write.
+        /// The write's op id (idempotency key). A retry with this op id waits for the same write.
         op_id: OpId,
     },
-    /// The keyspace's mode or the type of request does not support the read or write level. The
-    /// request had no effect.
+    /// The keyspace's mode or the type of request does not support the requested consistency level.
+    /// The request had no effect.
     #[error("unsupported consistency level: {level}")]
     LevelUnsupported {
-        /// Describes the level and where it is unsupported.
+        /// Describes the requested consistency level and where it is unsupported.
         level: String,
     },
     /// The replication lag to another zone exceeds the keyspace's limit. The request had no effect.
@@ -209,10 +210,11 @@ pub enum Error {
     RateLimited {
         /// How long the client should wait before it retries.
         retry_after_ms: u64,
-        /// The replication lag of that zone.
+        /// The replication lag that exceeded the limit, in milliseconds.
         lag_ms: u64,
     },
-    /// This zone has only a mirror of the keyspace, and the request must be sent to the home zone.
+    /// This zone has only a read-only copy of the `snapshot` keyspace, and the request must be sent
+    /// to the home zone.
     #[error(
         "this zone has only a read-only mirror of the keyspace; send the request to its home zone, {home}"
     )]
@@ -237,22 +239,23 @@ pub enum Error {
     /// The request had no effect.
     #[error("all nodes must be upgraded and reachable, but these run an older release or are unreachable: {}", nodes.join(", "))]
     NodesBehind {
-        /// The names of those nodes.
+        /// The names of the nodes that run an older release or are disconnected.
         nodes: Vec<String>,
     },
     /// An update cannot be applied to the key's current value, for example because that is not a
     /// number, or consists of conflicting versions with no winner. The request had no effect.
     #[error("{0}")]
     InvalidUpdate(UpdateError),
-    /// The lease may have a holder that the group has no record of, because the group lost its
-    /// disks or runs on an outdated copy of them. The request had no effect.
+    /// The lease cannot be granted, because it may have a holder that the shard has no record of:
+    /// the shard lost its disks or runs on an outdated copy of them. The request had no effect.
     #[error(
         "cannot grant the lease: another client may still hold it, because the shard lost its lease records in a disk failure"
     )]
     LeasesForgotten {
         /// The name of the keyspace.
         keyspace: String,
-        /// The end of the grace period by the agreed clock, in milliseconds since 1970.
+        /// The time until which the shard waits for any forgotten leases to expire, by the clock
+        /// that the nodes agree on, in milliseconds since the Unix epoch.
         until_ms: u64,
     },
 }
@@ -345,7 +348,8 @@ impl Error {
         }
     }
 
-    /// Returns whether the same request may succeed if it is sent again with the same op id.
+    /// Returns whether the same request may succeed if it is sent again with the same op id
+    /// (idempotency key).
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::NotLeader { .. }
@@ -427,7 +431,7 @@ impl From<StorageError> for Error {
     }
 }
 
-/// The reason why a core could not be opened.
+/// The reason why a node's state machine (core) could not be opened on its store.
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum OpenError {
     /// The store belongs to another node or cluster.
@@ -440,9 +444,9 @@ pub enum OpenError {
         cluster: String,
         /// The node that the store belongs to.
         node: NodeId,
-        /// The cluster in the configuration.
+        /// The cluster that this node is configured to belong to.
         wanted_cluster: String,
-        /// The node in the configuration.
+        /// The id that this node is configured to have.
         wanted_node: NodeId,
     },
     /// The configuration is invalid.

@@ -14,18 +14,21 @@ use serde::{Deserialize, Serialize};
 )]
 pub struct NodeId(pub u64);
 
-/// Numbers the stores that a node has had. It starts at 0 and increases by one after every wipe.
+/// Numbers the successive stores (data directories) of one node. It starts at 0 and increases by
+/// one whenever the node rejoins with a wiped disk.
 pub type StoreGeneration = u32;
 
-/// Identifies a member of a Raft group by its node and that node's store generation. A wiped node
-/// rejoins with a new id, because with the old one it could vote twice in a term (protocol rule 6).
+/// Identifies a member of a Raft group by its node and that node's store generation, which
+/// increases when its disk is wiped. A wiped node rejoins with a new id, because with the old one
+/// it could vote twice in a term (protocol rule 6).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct ReplicaId(pub u64);
 
 impl ReplicaId {
-    /// Returns the id of the replica on `node` in the given store generation.
+    /// Returns the id of the replica on `node` for the given store generation, a number that
+    /// increases when the node's disk is wiped.
     pub const fn new(node: NodeId, generation: StoreGeneration) -> Self {
         Self(((generation as u64) << 32) | (node.0 & 0xffff_ffff))
     }
@@ -35,21 +38,22 @@ impl ReplicaId {
         NodeId(self.0 & 0xffff_ffff)
     }
 
-    /// Returns the store generation that this replica belongs to.
+    /// Returns the store generation in this id, which distinguishes the replica from those that its
+    /// node had before a disk wipe.
     pub const fn generation(self) -> StoreGeneration {
         (self.0 >> 32) as u32
     }
 }
 
 /// Identifies a keyspace, which is a set of keys with one replication mode. Id 0 is reserved for
-/// the control group.
+/// the control group, which stores the cluster's metadata.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct KeyspaceId(pub u32);
 
 impl KeyspaceId {
-    /// The keyspace id under which the control group stores its records.
+    /// The keyspace id under which the control group stores the cluster's metadata.
     pub const CONTROL: Self = Self(0);
     /// The keyspace `default`, which is created at bootstrap.
     pub const DEFAULT: Self = Self(1);
@@ -79,7 +83,7 @@ pub struct GroupId {
 }
 
 impl GroupId {
-    /// The control group of a cluster.
+    /// The id of the control group: the Raft group that stores the cluster's metadata.
     pub const CONTROL: Self = Self {
         keyspace: KeyspaceId::CONTROL,
         shard: ShardId(0),
@@ -93,10 +97,10 @@ impl GroupId {
     }
 }
 
-/// One endpoint of replication: the groups of one keyspace in one zone.
+/// One endpoint of replication: the Raft groups of one keyspace in one zone.
 ///
-/// In replication between zones, both endpoints have the same keyspace. During an alter, the groups
-/// of a keyspace also replicate to those of its successor.
+/// In replication between zones, both endpoints have the same keyspace. While a keyspace is
+/// altered, its groups also replicate to those of the successor keyspace that replaces it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,7 +1,7 @@
 //! The logic of a Meridian node, as a deterministic state machine.
 //!
 //! A [`Core`] owns many Raft groups. Its driver (the server `kv-node`, or the simulator in `chaos`)
-//! passes it [`Input`]s and runs this loop:
+//! passes it [`Input`]s and runs this loop, in which each *turn* produces one batch of disk writes:
 //!
 //! ```text
 //! core.step(now, input, &mut out)                  for every available input
@@ -24,7 +24,7 @@
 //! * The same inputs produce the same outputs, byte for byte.
 //!
 //! Start with `log` (the commands in the Raft log), `shard` (how they are applied), `consensus`
-//! (how they are committed) and `replication` (how their effects reach other zones).
+//! (how they are committed) and `replication` (how committed writes reach other zones).
 
 pub mod api;
 mod cancel_waiters;

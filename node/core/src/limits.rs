@@ -16,18 +16,20 @@ pub const MAP_FIELDS_MAX: usize = 1000;
 /// The map's text form then fits in a response even if every byte is escaped.
 pub const MAP_BYTES_MAX: usize = 256 << 10;
 
-/// Maximum size of a field name. The name is part of a storage key.
+/// Maximum size of the name of a field in a map. The name is part of a storage key.
 pub const FIELD_SIZE_BYTES_MAX: usize = 4096;
 
-/// Maximum size of an encoded subkey, and therefore of any key or subkey.
+/// Maximum size of an encoded subkey (the internal key under which one field of a map is stored),
+/// and therefore of any key or subkey.
 pub const SUBKEY_SIZE_BYTES_MAX: usize =
     KEY_SIZE_BYTES_MAX + FIELD_SIZE_BYTES_MAX + meridian_causal::SUBKEY_OVERHEAD_BYTES;
 
-/// Approximate maximum number of subkeys of expired maps that one garbage collection round deletes.
-/// This takes some tens of milliseconds.
+/// Approximate maximum number of subkeys (stored fields) of expired maps that one garbage
+/// collection round deletes. This takes some tens of milliseconds.
 pub const SUBKEYS_SWEPT_MAX: usize = 2048;
 
-/// Maximum size of an encoded causal context. It equals the maximum size of a token.
+/// Maximum size of an encoded causal context. It equals the maximum size of the token in which a
+/// client passes a context.
 pub const CONTEXT_SIZE_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum number of siblings of a key. A client write that would add more is rejected until the
@@ -60,62 +62,64 @@ pub const SCAN_KEYS_MAX: usize = 1000;
 pub const SCAN_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum number of index entries that one key count request visits. This takes a few
-/// milliseconds, and a core may have to do it between two turns.
+/// milliseconds, and a core may have to do it between two iterations of its event loop.
 pub const KEY_COUNT_ENTRIES_MAX: usize = 4096;
 
-/// Bytes of effects from other zones that a core proposes in one turn, unless a higher client write
-/// load allows more. This is a few hundred small writes, and delays concurrent requests by a few
-/// milliseconds.
+/// Bytes of writes replicated from other zones that a core proposes to Raft in one turn (event loop
+/// iteration), unless a higher client write load allows more. This is a few hundred small writes,
+/// and delays concurrent requests by a few milliseconds.
 pub const MERGE_TURN_BYTES: usize = 64 << 10;
 
 /// Maximum bytes of entries per group whose commands the leader caches until it applies them.
 /// Enough for the in-flight entries of a busy group.
 pub const PROPOSAL_CACHE_BYTES_MAX: usize = 8 << 20;
 
-/// Age after which an effect for another zone counts as backlog.
+/// Age after which a write that has yet to be replicated to another zone counts as backlog.
 pub const BACKLOG_AGE_MS: u64 = 1_000;
 
-/// Bytes of merges that a group may propose per byte of client writes. This is twice what two
-/// equally busy zones send, so that the backlog does not grow when all zones are under the same
-/// load.
+/// Bytes of writes from other zones that a Raft group may propose for merging, per byte of its own
+/// client writes. This is twice what two equally busy zones send, so that the backlog does not grow
+/// when all zones are under the same load.
 pub const MERGES_PER_WRITE: usize = 4;
 
 /// Maximum combined size of a key and its record in the record cache. A larger record would evict
 /// many others.
 pub const CACHED_RECORD_BYTES_MAX: usize = 1 << 10;
 
-/// Bytes of the record cache's capacity per slot. This covers a small record, its key and the slot
-/// itself.
+/// Bytes of the record cache's capacity that are budgeted for each cache slot. This covers a small
+/// record, its key and the slot itself.
 pub const RECORD_CACHE_SLOT_BYTES: usize = 256;
 
-/// Minimum interval at which a core's groups send effects to other zones. It is long enough to
-/// batch several writes into one message and one frame, and short compared with the latency between
-/// zones.
+/// Minimum interval at which a core's Raft groups replicate committed writes to other zones. It is
+/// long enough to batch several writes into one message and one frame, and short compared with the
+/// latency between zones.
 pub const REPLICATION_INTERVAL_MS: u64 = 4;
 
-/// Maximum time that a commit notification waits to be piggybacked on an append. It is longer than
-/// a turn under load, and short compared with the lag that follower reads tolerate.
+/// Maximum time that a Raft leader waits to piggyback a new commit index on an append. It is longer
+/// than one event loop iteration under load, and short compared with the lag that follower reads
+/// tolerate.
 pub const COMMIT_NOTIFY_DELAY_MS: u64 = 3;
 
 /// Target size of a replication message, small enough to be read, sent and received without
-/// delaying other work. One effect and the rest of its transaction always fit.
+/// delaying other work. One write and the rest of its transaction always fit.
 pub const REPLICATION_CHUNK_BYTES: usize = 32 << 10;
 
-/// Number of backlog chunks that are sent in response to one acknowledgment. Two chunks per
-/// acknowledged chunk let the window grow. More would stall the core while it reads them.
+/// Number of messages (chunks) of replication backlog that are sent to another zone in response to
+/// one acknowledgment. Two chunks per acknowledged chunk let the window grow. More would stall the
+/// core while it reads them.
 pub const BACKLOG_CHUNKS_PER_ACK: usize = 2;
 
-/// Backlog is sent only while fewer than this many bytes of a shard's effects are in flight to the
-/// zone. This allows 1.8 MB/s per shard at a round-trip time of 140 ms. With a larger window, more
-/// effects would be read, sent and received in one burst after a partition heals, only to queue at
-/// the receiver.
+/// Replication backlog is sent to a zone only while fewer than this many bytes of a shard's writes
+/// are in flight to it. This allows 1.8 MB/s per shard at a round-trip time of 140 ms. With a
+/// larger window, more writes would be read, sent and received in one burst after a partition
+/// heals, only to queue at the receiver.
 pub const REPLICATION_BACKLOG_BYTES: usize = 256 << 10;
 
-/// Maximum bytes of effects in one replication message. A single effect always fits.
+/// Maximum bytes of writes in one replication message. A single write always fits.
 pub const REPLICATION_BATCH_BYTES_MAX: usize = 2 << 20;
 
-/// Maximum bytes of unacknowledged effects per shard and destination zone. Covers 140 ms at 15 MB/s
-/// per shard.
+/// Maximum bytes of replicated writes that may be unacknowledged, per shard and destination zone.
+/// Covers 140 ms at 15 MB/s per shard.
 pub const REPLICATION_WINDOW_BYTES: usize = 4 << 20;
 
 /// Number of keys in a range whose hash anti-entropy compares.
@@ -131,42 +135,45 @@ pub const ANTI_ENTROPY_RANGES_MAX: usize = 64;
 /// Maximum bytes of key states in one anti-entropy message. A single key always fits.
 pub const ANTI_ENTROPY_STATES_BYTES_MAX: usize = 2 << 20;
 
-/// Maximum number of op ids that are scanned for one anti-entropy message. A zone that was only
-/// briefly unreachable already has the effects of most of them, and the scan must not keep the core
-/// busy.
+/// Maximum number of op ids (idempotency keys) that are scanned for one anti-entropy message. A
+/// zone that was only briefly unreachable already has the writes of most of them, and the scan must
+/// not keep the core busy.
 pub const ANTI_ENTROPY_OP_IDS_MAX: usize = 8_192;
 
 /// Maximum bytes of records in one page of a Raft snapshot.
 pub const SNAPSHOT_PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum number of views that a core keeps open for Raft snapshots and anti-entropy combined. An
-/// open view keeps old files on disk.
+/// Maximum number of views (read-only storage snapshots) that a core keeps open for Raft snapshots
+/// and anti-entropy combined. An open view keeps old files on disk.
 pub const VIEWS_MAX: usize = 32;
 
-/// Time without requests after which a view is closed.
+/// Time without requests after which a storage snapshot that is read page by page, such as for a
+/// Raft snapshot or anti-entropy, is closed.
 pub const VIEW_IDLE_MS_MAX: u64 = 30_000;
 
-/// Time without requests after which a view is closed once its last page has been sent. It is long
-/// enough to resend that page and for the receiver to finish. With the normal idle timeout, a node
-/// that needs many views in sequence, such as after a disk loss, would wait for free slots.
+/// Time without requests after which the view (storage snapshot) of a paged transfer is closed once
+/// its last page has been sent. It is long enough to resend that page and for the receiver to
+/// finish. With the normal idle timeout, a node that needs many views in sequence, such as after a
+/// disk loss, would wait for free slots.
 pub const VIEW_LINGER_MS_MAX: u64 = 5_000;
 
 /// Maximum time that a remote hybrid clock may be ahead. The local clock does not follow one that
 /// is further ahead.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
 
-/// Maximum retention period of LWW losers. A limit of one year keeps an unattended keyspace from
-/// filling up with them.
+/// Maximum retention period of versions that lost a last-writer-wins conflict. A limit of one year
+/// keeps an unattended keyspace from filling up with them.
 pub const KEEP_LOSERS_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1000;
 
-/// Maximum number of conflicting keys that a leader scans in one round for LWW losers whose
-/// retention period has ended.
+/// Maximum number of conflicting keys that a leader scans in one pass for versions that lost a
+/// last-writer-wins conflict and whose retention period has ended.
 pub const LOSER_SCAN_KEYS_MAX: usize = 256;
 
 /// Maximum number of tombstones that one log entry drops.
 pub const TOMBSTONES_DROPPED_MAX: usize = 512;
 
-/// Maximum number of log indexes whose op ids one log entry evicts.
+/// Maximum number of log indexes whose op ids (idempotency keys of past writes) one log entry
+/// evicts.
 pub const OP_ID_EVICTIONS_MAX: u64 = 512;
 
 /// Maximum number of shards in a keyspace. Each shard is one Raft group per zone.
@@ -207,7 +214,8 @@ pub const RANGE_KEYS_MAX: usize = 1000;
 /// the coordinator is alive.
 pub const PREPARE_MS_MAX: u64 = 1_000;
 
-/// Age at which a prepared part of a transaction queries its anchor shard for the decision.
+/// Time after which a shard that has prepared its part of a transaction queries the anchor shard,
+/// which stores the decision to commit or abort, for that decision.
 pub const INQUIRE_AFTER_MS: u64 = 250;
 
 /// Maximum number of transactions that one core coordinates concurrently.
@@ -216,14 +224,16 @@ pub const COORDINATIONS_MAX: usize = 16_384;
 /// Maximum number of prepared transactions per shard. Each is kept in memory with its locks.
 pub const PREPARED_MAX: usize = 4096;
 
-/// Maximum number of views that one core keeps open for read-only transactions.
+/// Maximum number of views (point-in-time snapshots of a keyspace) that one core keeps open for
+/// read-only transactions.
 pub const READ_VIEWS_MAX: usize = 1024;
 
-/// Maximum lifetime of a view. An open view keeps old versions on disk.
+/// Lifetime of a view (a point-in-time snapshot of a keyspace), unless a mirror or a backup that
+/// reads it extends it. An open view keeps old versions on disk.
 pub const VIEW_MS_MAX: u64 = 30_000;
 
-/// Maximum time that write acknowledgments are delayed while a view opens. After that, the view is
-/// abandoned.
+/// Maximum time that write acknowledgments are delayed while a view (a consistent snapshot of all
+/// shards) opens. After that, the view is abandoned.
 pub const VIEW_BARRIER_MS_MAX: u64 = 50;
 
 /// Maximum size of a lease name. The name prefixes the index entry of every key that is attached to
@@ -253,11 +263,12 @@ pub const LEASES_ENDED_MAX: usize = 64;
 /// operations delete the rest.
 pub const LEASED_KEYS_DELETED_MAX: usize = 512;
 
-/// Maximum bytes of lease records in one handover page. Together with the page's op ids, they fit
-/// in one log entry.
+/// Maximum bytes of lease records in one page that an altered keyspace hands over to the keyspace
+/// that replaces it. Together with the page's op ids, they fit in one log entry.
 pub const HANDOVER_LEASE_BYTES_MAX: usize = 512 << 10;
 
-/// Maximum number of leases of other shards that a shard checks in one round.
+/// Maximum number of leases that a shard checks in one pass, when it asks other shards whether the
+/// leases to which its keys are attached have ended.
 pub const LEASES_CHECKED_MAX: usize = 256;
 
 /// Number of versions that a core expires plus tombstones that it examines in one tick. This takes
@@ -273,8 +284,9 @@ pub const EXPIRE_KEYS_MAX: usize = 512;
 /// allows for a slow disk.
 pub const MULTI_ZONE_WAIT_MS_MAX: u64 = 900;
 
-/// Replaces [`VIEW_BARRIER_MS_MAX`] for a view whose shards are pinned in several zones. Allows for
-/// two intercontinental round trips.
+/// Maximum time that write acknowledgments are delayed while a consistent snapshot opens whose
+/// shards are in several zones. It replaces [`VIEW_BARRIER_MS_MAX`], and allows for two
+/// intercontinental round trips.
 pub const MULTI_ZONE_BARRIER_MS_MAX: u64 = 400;
 
 const _: () = assert!(
@@ -285,25 +297,26 @@ const _: () = assert!(REPLICATION_BATCH_BYTES_MAX <= ENTRY_BYTES_MAX);
 const _: () = assert!(REPLICATION_CHUNK_BYTES <= REPLICATION_BATCH_BYTES_MAX);
 const _: () = assert!(TRANSACTION_BYTES_MAX + REPLICATION_BATCH_BYTES_MAX <= ENTRY_BYTES_MAX);
 
-/// Minimum interval between two cuts. Each cut is a round of coordination across all shards.
+/// Minimum interval between two cuts (the consistent snapshots that mirrors copy). Each cut is a
+/// round of coordination across all shards.
 pub const MIRROR_INTERVAL_MS_MIN: u64 = 100;
 
-/// Maximum interval between two cuts. A mirror that is more than a day old is only a backup, and it
-/// delays the garbage collection of tombstones.
+/// Maximum interval between two cuts (the consistent snapshots that mirrors copy). A mirror that is
+/// more than a day old is only a backup, and it delays the garbage collection of tombstones.
 pub const MIRROR_INTERVAL_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 
 /// Minimum value of a keyspace's replication lag limit. A single round trip across a continent
 /// would exceed a lower limit.
 pub const MAX_LAG_MS_MIN: u64 = 100;
 
-/// How long before its deadline a request that waits for other zones gets a response with the level
-/// that it has reached. The margin lets the response reach a forwarding node before that node times
-/// out.
+/// How long before its deadline a request that waits for other zones stops waiting, and responds
+/// with the consistency level that it has reached. The margin lets the response reach a forwarding
+/// node before that node times out.
 pub const RESPONSE_MARGIN_MS: u64 = 100;
 
-/// Additional margin if the forwarding node may be in another zone. It covers the transit time of
-/// both the request and the response, because the forwarding node's timeout started before the
-/// request arrived here.
+/// Additional time by which a waiting request responds before its deadline if the node that
+/// forwarded it may be in another zone. It covers the transit time of both the request and the
+/// response, because the forwarding node's timeout started before the request arrived here.
 pub const CROSS_ZONE_MARGIN_MS: u64 = 200;
 
 /// Maximum number of multi-zone reads in flight in one core. Each holds the sibling sets of one
@@ -313,16 +326,16 @@ pub const ZONE_READS_MAX: usize = 4096;
 /// Maximum number of writes per shard that are throttled because another zone lags too far behind.
 /// Enough for half a second of a shard's load.
 pub const THROTTLED_MAX: usize = 4096;
-/// Maximum number of open cuts per keyspace: one that slow zones are still receiving, and a newer
-/// one for the other zones.
+/// Maximum number of open cuts (consistent snapshots for mirrors) per keyspace: one that slow zones
+/// are still receiving, and a newer one for the other zones.
 pub const CUTS_OPEN_MAX: usize = 2;
 
-/// Time after which a cut that no zone is receiving is closed. An open cut keeps old versions on
-/// disk.
+/// Time after which a cut (a consistent snapshot for mirrors) that no zone is receiving is closed.
+/// An open cut keeps old versions on disk.
 pub const CUT_IDLE_MS: u64 = 4_000;
 
-/// If no mirror zone has made contact for this long, the home zone stops taking cuts, because no
-/// zone would receive them.
+/// If no mirror zone has made contact for this long, the home zone stops taking snapshots for its
+/// mirrors, because no zone would receive them.
 pub const MIRROR_CONTACT_TIMEOUT_MS: u64 = 10_000;
 
 /// Maximum number of operator requests that wait for the mirrors of one keyspace.
@@ -339,17 +352,18 @@ pub const MIRROR_PAGE_VISITS: usize = 16_384;
 /// size, this bounds their memory use.
 pub const MIRROR_FETCHES_MAX: usize = 8;
 
-/// Number of consecutive failed page fetches after which a mirror abandons a cut.
+/// Number of consecutive failed page fetches after which a mirror abandons the snapshot that it is
+/// copying.
 pub const MIRROR_FETCH_FAILURES_MAX: u32 = 5;
 
-/// Maximum number of keys whose old versions a mirror deletes in one turn.
+/// Maximum number of keys whose old versions a mirror deletes in one event loop iteration.
 pub const MIRROR_SWEEP_KEYS: usize = 1024;
 
-/// Minimum interval at which a mirror zone polls the home zone for a cut.
+/// Minimum interval at which a mirror zone polls the home zone for a new snapshot.
 pub const MIRROR_POLL_MS_MIN: u64 = 50;
 
-/// Maximum interval at which a mirror zone polls the home zone for a cut. The home zone relies on
-/// being polled.
+/// Maximum interval at which a mirror zone polls the home zone for a new snapshot. The home zone
+/// relies on being polled.
 pub const MIRROR_POLL_MS_MAX: u64 = 1_000;
 
 const _: () = assert!(2 * MIRROR_POLL_MS_MAX < MIRROR_CONTACT_TIMEOUT_MS);
@@ -359,27 +373,29 @@ const _: () = assert!(CUT_IDLE_MS < VIEW_MS_MAX && 3 * MIRROR_POLL_MS_MAX < CUT_
 /// writes of its group.
 pub const LEADER_TRANSFERS_MAX: usize = 16;
 
-/// Maximum number of keys per shard that are listed as having recovered writes from a deposed home
-/// zone. Further keys are only counted. A shard accepts this many writes in several seconds at its
-/// full rate.
+/// Maximum number of keys per shard that are listed as having recovered writes: those that a former
+/// home zone delivers after a mirror was promoted in its place. Further keys are only counted. A
+/// shard accepts this many writes in several seconds at its full rate.
 pub const RECOVERED_KEYS_MAX: u64 = 65_536;
 
-/// Maximum number of recovered writes that are listed for one key. It equals the sibling limit.
+/// Maximum number of writes to one key that are listed as recovered from a former home zone after a
+/// failover. It equals the sibling limit.
 pub const RECOVERED_WRITES_MAX: usize = SIBLINGS_MAX;
 
-/// Maximum number of keys in one page of the list of recovered writes.
+/// Maximum number of keys in one page of the list of writes that were recovered from a former home
+/// zone after a failover.
 pub const RECOVERED_PAGE_KEYS: usize = 1024;
 
 /// Number of keys per hashed range when a zone starts to mirror a keyspace of which it already has
 /// data. If the hash of a range differs, this many keys are transferred.
 pub const DELTA_RANGE_KEYS: usize = 256;
 
-/// Maximum number of hashed ranges in one request of a new mirror. Bounds how long hashing them
-/// blocks the core.
+/// Maximum number of key ranges whose hashes a new mirror sends in one request, to skip data that
+/// its zone already has. Bounds how long hashing them blocks the core.
 pub const DELTA_RANGES_MAX: usize = 16;
 
-/// Maximum bytes of records in the hashed ranges of one request, not counting the last record. The
-/// records are copied in one batch.
+/// Maximum bytes of records in the key ranges whose hashes a new mirror sends in one request, not
+/// counting the last record. The records are copied in one batch.
 pub const DELTA_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum bytes of keys in a shard's log of deletions since the last backup: about 250,000 keys of
@@ -408,8 +424,8 @@ pub const INVALIDATION_KEY_BYTES_MAX: usize = 256 << 10;
 /// or removed. Each sends its entire state to a new replica, in addition to serving clients.
 pub const GROUPS_MOVING_MAX: usize = 4;
 
-/// Maximum number of mirrors that relocate to other nodes concurrently. Each delays its next cut
-/// until the new nodes have the current one.
+/// Maximum number of mirrors that relocate to other nodes concurrently. Each delays its next
+/// snapshot until the new nodes have the current one.
 pub const MIRRORS_MOVING_MAX: usize = 4;
 
 /// Maximum number of nodes in a cluster. Every node replicates the catalog and connects to every

@@ -30,7 +30,8 @@ pub(crate) struct NodeContext {
     pub(crate) catalog: Arc<Catalog>,
     /// The users and roles with which the server authorizes requests. Set on core 0 only.
     pub(crate) users: Arc<Users>,
-    /// The time that the driver passed with the latest call.
+    /// The current time, as passed by the driver (the server or the simulator) with its latest call
+    /// into the core.
     pub(crate) now: Now,
     pub(crate) clock_state: DriverClockState,
     /// The last storage error that [`NodeContext::ok_or_report`] received during the current call
@@ -39,7 +40,8 @@ pub(crate) struct NodeContext {
 }
 
 impl NodeContext {
-    /// Replaces the catalog, and enables the storage formats that its feature level allows.
+    /// Replaces this core's copy of the catalog (the cluster's metadata), and enables the storage
+    /// formats that the cluster's feature level allows.
     pub(crate) fn set_catalog(&mut self, catalog: Arc<Catalog>) {
         if catalog.level >= FeatureLevel::VALUE_LOG {
             self.engine.enable_value_log();
@@ -48,7 +50,7 @@ impl NodeContext {
     }
 
     /// Returns the result of a read whose caller can continue without it. A storage error yields
-    /// `None`, and is reported as a notice when the current call into the core ends.
+    /// `None`, and is reported to the server's log when the current call into the core ends.
     pub(crate) fn ok_or_report<T>(&self, read: Result<T, Error>) -> Option<T> {
         match read {
             Ok(value) => Some(value),
@@ -119,9 +121,9 @@ impl NodeContext {
         self.group_even_if_moved(keyspace, shard)
     }
 
-    /// Returns the group that serves a shard in this zone, even if its keyspace has moved and no
-    /// longer serves clients. Transactions that were prepared there must still be resolved, or a
-    /// deposed home zone could never report its last write.
+    /// Returns the group that serves a shard in this zone, even if a successor has replaced its
+    /// keyspace, which then no longer serves clients. Transactions that were prepared there must
+    /// still be resolved, or a former home zone could never report its last write after a failover.
     pub(crate) fn group_even_if_moved(
         &self,
         keyspace: KeyspaceId,
@@ -212,14 +214,15 @@ impl NodeContext {
         self.clock_state.is_certain.then_some(self.now.wall_ms)
     }
 
-    /// Returns the largest op id stamp that this core's shards have applied or use as their floor.
-    /// The driver must read it after startup and after each turn.
+    /// Returns the largest op id timestamp that this core's shards have applied, or below which
+    /// they no longer remember op ids (idempotency keys). The driver must read it after startup and
+    /// after each turn.
     pub(crate) const fn max_op_id_stamp_ms(&self) -> u64 {
         self.clock_state.stamp_ms
     }
 
-    /// Returns the current time together with this core's best estimate of the stamp for new op
-    /// ids.
+    /// Returns the current time, together with this core's best estimate of the timestamp that new
+    /// op ids (idempotency keys) get.
     pub(crate) fn op_id_time(&self) -> StampTime {
         let latest_ms = self.clock_state.issued_ms.max(self.clock_state.stamp_ms);
         StampTime {

@@ -1,5 +1,5 @@
-//! The periodic work of a core. Each tick makes one pass over all components, and over all groups
-//! that are not quiescent.
+//! The periodic work of a core. Each tick makes one pass over all components, and over all Raft
+//! groups except idle (quiescent) ones.
 
 use rand::Rng;
 
@@ -13,7 +13,7 @@ use crate::membership::rebalance::{target_members, voter_correction};
 use crate::membership::zone_fencing::{advance_retirements, has_retirement_work};
 use crate::replication::Replicator;
 
-/// The ticket of a command that no request waits for.
+/// The placeholder request id of a proposed command whose outcome no request waits for.
 const NO_TICKET: RequestId = RequestId(0);
 
 impl Core {
@@ -116,8 +116,9 @@ impl Core {
         self.tick_leases(id);
     }
 
-    /// Proposes the changes that the leader of the control group initiates itself, such as
-    /// bootstrapping the cluster, registering stores and raising the feature level.
+    /// Proposes the cluster metadata changes that the leader of the control group initiates itself,
+    /// such as bootstrapping the cluster, registering the stores of nodes and raising the feature
+    /// level.
     fn tick_control_leader(&mut self, raise_level: Option<ControlOp>) {
         let Some(group) = self.groups.group(GroupId::CONTROL) else {
             return;

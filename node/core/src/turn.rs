@@ -1,5 +1,5 @@
-//! The turn: collects the writes of all of a core's groups into one batch, and sends the outputs
-//! that depend on the batch once it is written.
+//! The turn: one iteration of a core's event loop. It collects the writes of all of the core's Raft
+//! groups into one batch, and sends the outputs that depend on the batch once it is written.
 //!
 //! The order of the steps within one group is defined in `consensus::ready`.
 //!
@@ -22,8 +22,9 @@ use crate::store::workspace::Workspace;
 use crate::time::Now;
 
 impl Core {
-    /// Starts a turn and returns the batch to write, or `None` if there is no work. After a batch
-    /// is returned, [`Core::on_batch_written`] must follow before any other call.
+    /// Starts a turn (one iteration of the core's event loop) and returns the batch to write to
+    /// storage, or `None` if there is no work. After a batch is returned,
+    /// [`Core::on_batch_written`] must follow before any other call.
     pub fn turn(&mut self, now: Now, out: &mut Outputs) -> Option<Turn> {
         self.with_outputs(now, out, Self::begin_turn)
     }
@@ -126,13 +127,13 @@ impl Core {
         Ok(Some(Turn { batch, durability }))
     }
 
-    /// Returns whether the next turn will apply entries that are already in a log.
+    /// Returns whether the next call to `turn` will apply entries that are already in a Raft log.
     pub fn has_entries_to_apply(&self) -> bool {
         self.groups.active_groups().any(Group::has_entry_to_apply)
     }
 
-    /// Finishes a turn after its batch was written with the requested durability. Adds all messages
-    /// and responses that depended on the batch to `out`.
+    /// Finishes the work that `turn` started, after the batch that it returned was written with the
+    /// requested durability. Adds all messages and responses that depended on the batch to `out`.
     pub fn on_batch_written(&mut self, now: Now, out: &mut Outputs) {
         self.with_outputs(now, out, Self::end_turn);
     }
@@ -212,7 +213,7 @@ impl Core {
         }
     }
 
-    /// Opens views for the groups that requested a Raft snapshot.
+    /// Opens a storage snapshot for each group that must send a Raft snapshot to a follower.
     fn open_snapshot_views(&mut self) {
         let needs_snapshot = |id| self.groups.group(id).is_some_and(Group::wants_snapshot);
         for id in self.snapshots.retain_requested(needs_snapshot) {
@@ -253,8 +254,8 @@ impl Core {
         }
     }
 
-    /// Returns the time at which the driver must run a turn even if no input arrives, in monotonic
-    /// nanoseconds.
+    /// Returns the time at which the server or simulator must call `turn` even if no input arrives,
+    /// in monotonic nanoseconds.
     pub fn next_wakeup_ns(&self) -> Option<u64> {
         let due = self
             .send_batcher
@@ -264,9 +265,9 @@ impl Core {
         due.min().filter(|_| !self.poisoned)
     }
 
-    /// Sends a group's new effects to other zones after its writes are in the store. They are sent
-    /// immediately during anti-entropy or while writes wait for other zones, and otherwise at the
-    /// next batching interval.
+    /// Replicates a group's newly committed writes to other zones, once they are in the store. They
+    /// are sent immediately during anti-entropy or while writes wait for other zones, and otherwise
+    /// at the next batching interval.
     fn schedule_replication(&mut self, id: GroupId) {
         let Some(replica) = self.groups.get(&id) else {
             return;
@@ -279,7 +280,8 @@ impl Core {
         }
     }
 
-    /// Sends the pending effects of all scheduled groups if the batching interval has elapsed.
+    /// Sends other zones the pending writes of all groups that are scheduled for replication, if
+    /// the batching interval has elapsed.
     fn flush_due_replication(&mut self) {
         for id in self.send_batcher.take_due(self.node.now) {
             self.with_replication(id, Replicator::flush);

@@ -1,5 +1,5 @@
-//! Describes the impact on clients: which keyspaces reject requests in which zones, and how many
-//! writes await replication.
+//! Describes how a cluster's problems affect clients: which keyspaces reject requests in which
+//! zones, and how many writes await replication.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use crate::cluster_view::{ClusterView, Node};
 use crate::finding::Finding;
 use crate::format::{join_names, keyspaces_with_verb, pluralize};
 
-/// Returns the part of the summary text that follows the most severe finding, `first`.
+/// Describes the impact of the cluster's problems on clients. In the health summary, this text
+/// follows the description of the most severe problem, `first`.
 pub(crate) fn describe(view: &ClusterView<'_>, first: &Finding) -> String {
     let mut clauses = describe_rejections(view);
     // Nodes report rejected requests only after a few seconds, so check the disks directly.
@@ -175,7 +176,8 @@ fn describe_mirrors(view: &ClusterView<'_>, down_zones: &[&str]) -> impl Iterato
     home_down.into_iter().chain(stale)
 }
 
-/// Returns the sentence about snapshot keyspaces whose home zone is unreachable.
+/// Returns a sentence that says that the home zone of the snapshot keyspaces `names` is
+/// unreachable, and how to promote a mirror so that they accept writes again.
 fn describe_promotion(view: &ClusterView<'_>, names: &[&str]) -> String {
     let subject = keyspaces_with_verb(
         names,

@@ -8,7 +8,7 @@ use meridian_proto::admin::v1 as pb;
 use crate::format::format_time;
 use crate::remedy;
 
-/// A member of the cluster, with its status if it responded.
+/// A node of the cluster, with its status if it responded to the status request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Node<'a> {
     pub(crate) name: &'a str,
@@ -74,7 +74,7 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// Returns the zones that have at least one node.
+    /// Returns the names of the zones that have at least one node.
     pub(crate) fn zones(&self) -> Vec<&'a str> {
         let all = self.topology.zones.iter().map(|zone| &*zone.name);
         all.filter(|zone| self.nodes_of(zone).next().is_some())
@@ -94,8 +94,8 @@ impl<'a> ClusterView<'a> {
         remedy::is_quorum_lost(&statuses)
     }
 
-    /// Returns the command that promotes a mirror of `keyspace`. If no mirror responded, the
-    /// command has a placeholder for the zone.
+    /// Returns the `kv promote` command that makes a mirror of `keyspace` its new home zone. If no
+    /// mirror responded to the status request, the command has a placeholder for the zone.
     pub(crate) fn promote_command(&self, keyspace: &str) -> String {
         let statuses: Vec<_> = self.statuses().collect();
         let zone = remedy::mirror_to_promote(self.topology, &statuses, keyspace).unwrap_or("ZONE");
@@ -116,15 +116,16 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns for how many milliseconds `zone` has been partitioned from all other zones, or
-    /// `None` if it is not. Only pairs of zones of which at least one responded are considered.
+    /// `None` if it is not. A pair of zones is ignored if neither of them responded to the status
+    /// request.
     pub(crate) fn isolation_ms(&self, zone: &str) -> Option<u64> {
         let others = self.zones().into_iter().filter(|other| *other != zone);
         let observed = others.filter(|other| self.has_responded(zone) || self.has_responded(other));
         observed.map(|other| self.partition_ms(zone, other)).min()?
     }
 
-    /// Returns whether all responses come from a single zone that is partitioned from two or more
-    /// other zones. Those other zones may still reach each other.
+    /// Returns whether all status responses come from a single zone that is partitioned from two or
+    /// more other zones. Those other zones may still reach each other.
     pub(crate) fn is_from_isolated_zone(&self) -> bool {
         let (responding, unresponsive): (Vec<_>, Vec<_>) = self
             .zones()

@@ -1,5 +1,5 @@
-//! Detects problems on the nodes that responded, such as full disks, clock skew, expiring
-//! certificates and missing replicas.
+//! Detects problems in the status reports of reachable nodes, such as full disks, clock skew,
+//! expiring certificates and missing replicas.
 
 use std::collections::BTreeSet;
 
@@ -57,8 +57,8 @@ pub(crate) fn findings(view: &ClusterView<'_>) -> Vec<Finding> {
     found
 }
 
-/// Reports a node that is rejecting requests, or an unfinished bootstrap. This is the fallback when
-/// no more specific cause was found.
+/// Reports a node that is rejecting requests, or a new cluster that has not finished bootstrapping.
+/// This is the fallback when no other check has found a severe problem.
 pub(crate) fn check_serving(view: &ClusterView<'_>) -> Option<Finding> {
     let Some(status) = view.statuses().find(|status| !status.serving) else {
         let bootstrapping = || {
@@ -286,7 +286,8 @@ fn check_replicas(view: &ClusterView<'_>) -> Option<Finding> {
     })
 }
 
-/// Reports shards that have no leader but are not yet reported as rejecting requests.
+/// Reports shards that have no leader, on nodes that do not report rejected requests yet. This
+/// usually means that an election is in progress.
 fn check_leaders(view: &ClusterView<'_>) -> Option<Finding> {
     let keyspaces = view
         .statuses()

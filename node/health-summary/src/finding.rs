@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// The severity of a finding, or of the state of the cluster.
+/// How severe a detected problem, or the overall state of the cluster, is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
@@ -25,7 +25,7 @@ pub struct Finding {
     pub advice: String,
     /// The command that performs the recommended action, if there is one.
     pub command: Option<String>,
-    /// The zone or node that the finding is about.
+    /// The name of the zone or node that has the problem.
     #[serde(skip)]
     pub(crate) place: Option<String>,
 }

@@ -2,11 +2,11 @@
 //! recommended action. The console and `kv status` both display this summary.
 //!
 //! ```text
-//! cluster_view    which nodes responded, and which peers each of them reaches
-//! unreachable     findings about unreachable zones and nodes
-//! degraded        findings about other problems: disks, clocks, replicas
-//! client_impact   which requests are rejected where, and how many writes await replication
-//! remedy          the arguments and preconditions of suggested commands
+//! cluster_view       which nodes responded, and which peers each of them reaches
+//! unreachable        findings about unreachable zones and nodes
+//! node_problems      findings about other problems: disks, clocks, replicas
+//! client_impact      which requests are rejected where, and how many writes await replication
+//! recovery_commands  the arguments and preconditions of suggested commands
 //! ```
 //!
 //! This crate performs no I/O and reads no clock. The caller passes in the status responses and the
@@ -38,9 +38,9 @@ pub use remedy::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
 /// A short description of a cluster's health, with the list of problems behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct HealthSummary {
-    /// The severity of the most severe finding.
+    /// The severity of the most severe problem that was detected.
     pub severity: Severity,
-    /// A description of the most severe finding, followed by the impact on clients.
+    /// A description of the most severe problem, followed by the impact on clients.
     pub text: String,
     /// All detected problems, the most severe first.
     pub findings: Vec<Finding>,

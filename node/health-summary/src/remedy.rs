@@ -1,15 +1,17 @@
-//! Checks for suggested recovery commands: which zone to name, and whether the command can succeed.
+//! Helpers for the recovery commands that the health summary suggests: whether `kv zone retire` can
+//! currently succeed, and which zone to name in `kv promote`.
 
 use meridian_proto::admin::v1 as pb;
 
-/// The advice that replaces the suggestion to retire a zone while [`is_quorum_lost`] returns
-/// `true`.
+/// The advice that is shown instead of the suggestion to retire (permanently remove) a zone, while
+/// [`is_quorum_lost`] returns `true`.
 pub const RETIRE_NEEDS_QUORUM: &str = "No zone can be retired now, because the control group (the Raft group that stores the \
     cluster metadata) has no quorum. Restart the unreachable nodes with their existing data, or repair the network. If they are \
     permanently lost, see \"Loss of the control quorum\" in docs/operations/disaster-recovery.md";
 
-/// Returns whether the control group has lost its quorum: at least one node has reported its state,
-/// and none of those nodes reaches a leader of the control group.
+/// Returns whether the control group (the Raft group that stores the cluster metadata) has lost its
+/// quorum: at least one node has reported its state, and none of those nodes reaches a leader of
+/// that group.
 pub fn is_quorum_lost(statuses: &[&pb::StatusResponse]) -> bool {
     // A node whose cores did not respond reports no leader, even if there is one.
     let responsive = || statuses.iter().filter(|status| !status.cores_silent);
@@ -28,8 +30,9 @@ pub fn is_quorum_lost(statuses: &[&pb::StatusResponse]) -> bool {
     responsive().next().is_some() && !responsive().copied().any(reaches_leader)
 }
 
-/// Returns the first zone that responded and has an intact mirror of `keyspace`. That mirror does
-/// not necessarily have the newest snapshot.
+/// Chooses the zone to suggest as the new home zone of `keyspace`: the first one that responded to
+/// the status request and has an intact mirror. That mirror does not necessarily have the newest
+/// snapshot.
 pub fn mirror_to_promote<'a>(
     topology: &'a pb::TopologyResponse,
     statuses: &[&pb::StatusResponse],

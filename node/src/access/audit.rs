@@ -23,8 +23,8 @@ use tower::Service;
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
 
-/// Maximum size of an audited request. These requests contain only names, or a policy with a few
-/// numbers and zones.
+/// Maximum size of a request that is recorded in the audit log. These requests contain only names,
+/// or a keyspace's replication policy, which has a few numbers and zones.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// Time limit for receiving the body of an audited request.

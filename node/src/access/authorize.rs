@@ -1,7 +1,8 @@
 //! Permissions, and the only place where requests are checked against them.
 //!
 //! Invariants:
-//! * a request reaches a core only with an [`Authorized`] token, which only this module can create;
+//! * a request can be submitted for execution only with an [`Authorized`] token, which only this
+//!   module can create;
 //! * a key range is allowed completely or denied, because a client would mistake a partial result
 //!   for a complete one.
 
@@ -72,7 +73,8 @@ impl Resource<'_> {
     }
 }
 
-/// A set of permissions on one scope, with the role that grants them.
+/// A set of permissions on the whole cluster, one keyspace or one key prefix, with the role that
+/// grants them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RolePermissions {
     /// The name of the role. Empty if the permissions come from the certificate, or if
@@ -90,16 +92,19 @@ pub(crate) struct Permissions {
     pub(super) grants: Vec<RolePermissions>,
     /// The caller's roles, including those that grant nothing.
     pub(super) roles: BTreeSet<String>,
-    /// The reason why all access is denied, if the cause is not a missing role.
+    /// Why the caller is denied all access, such as a revoked certificate or a changed password.
+    /// `None` if its identity is accepted, even if it has no role.
     pub(super) denial_reason: Option<String>,
-    /// Whether the permissions come from the certificate alone. If so, `rpc_policy` checks the
-    /// certificate's role instead of grants.
+    /// Whether the permissions come from the certificate alone, because its name is not a
+    /// registered user. If so, RPC methods are authorized by the kind of certificate (node, user or
+    /// operator) instead of by granted permissions.
     pub(crate) from_certificate: bool,
     pub(super) denials: Option<Arc<Denials>>,
 }
 
 impl Permissions {
-    /// Returns an empty set of permissions, for code that only builds responses.
+    /// Returns an empty set of permissions. It is a placeholder for code that only encodes
+    /// responses, and therefore authorizes nothing.
     pub(crate) fn none() -> &'static Self {
         static NONE: LazyLock<Permissions> = LazyLock::new(Permissions::default);
         &NONE
@@ -162,7 +167,8 @@ impl Permissions {
         &self.grants
     }
 
-    /// Returns the reason why all access is denied, if the cause is not a missing role.
+    /// Returns why the caller is denied all access, such as a revoked certificate or a changed
+    /// password. Returns `None` if its identity is accepted, even if it has no role.
     pub(crate) fn denial_reason(&self) -> Option<&str> {
         self.denial_reason.as_deref()
     }
@@ -315,7 +321,7 @@ impl Permissions {
         }
     }
 
-    /// Returns the caller's name without the kind of identity, such as `user`, that precedes it.
+    /// Returns the caller's bare name, such as `alice` for the caller described as `user alice`.
     fn caller_name(&self) -> &str {
         self.caller.rsplit(' ').next().unwrap_or_default()
     }

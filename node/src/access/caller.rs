@@ -9,7 +9,8 @@ use meridian_tls::Identity;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
     /// An anonymous caller on a plain-text connection, where plain text is allowed. Any client that
-    /// can reach the port has full access, unless grants are required.
+    /// can reach the port has full access, unless the node is configured with
+    /// `grants = "required"`.
     Anonymous,
     /// A caller on a plain-text connection to a port that requires TLS.
     PlainText,

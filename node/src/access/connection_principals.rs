@@ -1,4 +1,5 @@
-//! The per-connection cache of principals.
+//! Caches the principals (callers with their permissions) of each connection, so that they are not
+//! authenticated again for every request.
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
@@ -6,10 +7,11 @@ use std::sync::OnceLock;
 use super::caller::Caller;
 use super::principal::{Principal, UserDirectory};
 
-/// The principals that have sent requests on one connection.
+/// The principals (callers with their permissions) that have sent requests on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionPrincipals {
-    /// The principal of the connection itself, identified by its client certificate, if any.
+    /// The caller of the requests that carry no password. It is identified by the connection's
+    /// client certificate, if there is one.
     connection: OnceLock<Principal>,
     /// The principals that logged in with a password, each with a hash of the credentials that it
     /// sent.

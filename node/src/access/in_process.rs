@@ -20,7 +20,7 @@ pub(crate) struct InProcessChannel {
     pub(crate) access: Access,
     pub(crate) services: Routes,
     pub(crate) principal: Principal,
-    /// The network connection that the principal is using.
+    /// The network connection of the caller on whose behalf the requests are made.
     pub(crate) remote: RemoteInfo,
 }
 

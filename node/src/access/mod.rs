@@ -5,7 +5,8 @@
 //! that it accesses (`authorize`). The second check cannot be done in the middleware, because the
 //! keys are inside the messages, and one stream carries thousands of messages.
 //!
-//! Certificates are parsed in `connections`. Users and roles are stored by the control group.
+//! Certificates are parsed in `connections`. Users and roles are part of the replicated cluster
+//! metadata.
 //!
 //! Invariants:
 //! * a method that `rpc_policy` does not list requires an operator;
@@ -57,7 +58,8 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// Returns the principal of the connection on which `request` arrived.
+    /// Returns the principal (caller and permissions) for a request that carries no password. It is
+    /// determined by the client certificate, if any, of the connection on which `request` arrived.
     fn connection_principal<B>(&self, request: &Request<B>) -> Principal {
         match request.extensions().get::<RemoteInfo>() {
             Some(remote) => remote
@@ -67,7 +69,8 @@ impl Access {
         }
     }
 
-    /// Returns the principal of the user whose name and password are in the call's metadata.
+    /// Verifies the user name and password in a call's metadata, and returns that user as a
+    /// principal (a caller with its permissions).
     async fn authenticate(
         &self,
         remote: Option<RemoteInfo>,
@@ -140,7 +143,7 @@ impl<S> Layer<S> for Access {
     }
 }
 
-/// The gRPC services, wrapped in the `Access` middleware.
+/// The gRPC services, wrapped in the middleware that authenticates and authorizes each call.
 #[derive(Clone, Debug)]
 pub(crate) struct AccessService<S> {
     access: Access,

@@ -33,12 +33,13 @@ pub(crate) const PASSWORD_BYTES_MAX: usize = 1024;
 /// Maximum number of pairs of user name and address for which failed logins are counted.
 const FAILURE_COUNTS_MAX: usize = 4096;
 
-/// The delay after the first wrong password. Each further one doubles it, up to `DELAY_MAX`.
+/// How long the response to the first wrong password is delayed. Each further wrong password
+/// doubles the delay, up to `DELAY_MAX`.
 const DELAY_FIRST: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// The delay for a password that is cached as wrong. It is fixed, because rejecting such a password
-/// needs no hashing.
+/// How long a login is delayed if its password is already cached as wrong. The delay does not grow
+/// with further attempts, because rejecting such a password needs no hashing.
 const DELAY_CACHED: Duration = Duration::from_secs(1);
 
 /// Maximum time that a login waits behind other logins with the same user name and address.
@@ -65,10 +66,11 @@ pub(crate) struct Passwords {
 /// that it was verified against.
 #[derive(Debug)]
 struct VerificationCache {
-    /// The random key for the keyed hash. `None` if the OS provided no random bytes, which disables
-    /// the cache.
+    /// The random secret with which passwords are hashed into cache keys. `None` if the OS provided
+    /// no random bytes, which disables the cache.
     key: Option<[u8; blake3::KEY_LEN]>,
-    /// Whether the password was correct, by fingerprint.
+    /// Whether each verified password was correct, indexed by a keyed hash of the password and of
+    /// the stored hash that it was verified against.
     results: Mutex<BTreeMap<[u8; blake3::OUT_LEN], bool>>,
 }
 

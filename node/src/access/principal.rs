@@ -21,15 +21,16 @@ pub(crate) struct UserDirectory {
     pub(crate) denials: Arc<Denials>,
 }
 
-/// A caller whose permissions follow changes to users and roles. Clones share one permission cache.
+/// A caller together with its permissions, which are recomputed whenever users or roles change.
+/// Clones share one permission cache.
 #[derive(Clone)]
 pub(crate) struct Principal(Arc<PrincipalState>);
 
 struct PrincipalState {
     caller: Caller,
     directory: UserDirectory,
-    /// The cached permissions, with the revision of the users and roles that they were computed
-    /// from.
+    /// The cached permissions, with the version number of the users and roles that they were
+    /// computed from.
     cached: Mutex<Option<(u64, Arc<Permissions>)>>,
 }
 
@@ -139,8 +140,9 @@ impl UserDirectory {
 
     /// Returns the permissions of a certificate whose name is not a registered user.
     ///
-    /// They follow from the role in the certificate. If grants are required, this applies only to
-    /// nodes and to the first operator, who must create the other users.
+    /// They follow from the kind of certificate: node, user or operator. With
+    /// `grants = "required"`, this applies only to nodes, and to operators while no admin user
+    /// exists, because someone must create the first users.
     fn for_unregistered(&self, caller: &Caller, identity: &Identity, users: &Users) -> Permissions {
         let permissions: &[Permission] = match identity.role() {
             Role::Operator => &Permission::ALL,

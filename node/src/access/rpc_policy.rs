@@ -1,7 +1,7 @@
 //! The access policy for each RPC method, which is checked before the request message is decoded.
 //!
-//! A caller whose name is not a registered user is authorized by the role in its certificate. A
-//! registered user is authorized by the grants of its roles.
+//! A caller whose name is not a registered user is authorized by the kind of its certificate: node,
+//! user or operator. A registered user is authorized by the permissions granted to its roles.
 
 use meridian_core::catalog::users::Permission;
 use meridian_proto::admin::v1::admin_server::SERVICE_NAME as ADMIN;
@@ -48,7 +48,8 @@ const KEYSPACE_METHODS: [&str; 10] = [
 
 const WHOAMI: &str = "Whoami";
 
-/// The kind of certificate that a method requires from a caller who is authorized by certificate.
+/// The kind of certificate that an RPC method requires from a caller who is not a registered user,
+/// and is therefore authorized by its certificate alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequiredCert {
     Nothing,
@@ -58,12 +59,14 @@ enum RequiredCert {
     Operator,
 }
 
-/// The access that a method requires from a caller who is authorized by roles.
+/// The access that an RPC method requires from a registered user, whose permissions come from
+/// roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequiredAccess {
-    /// An identity, without any permission.
+    /// The caller must be authenticated, but needs no permission.
     Identity,
-    /// At least one permission. The resources in the message are checked when it is decoded.
+    /// The caller needs at least one permission of any kind. The keyspaces and keys that the
+    /// request accesses are checked later, when it is decoded.
     AnyPermission,
     /// The admin permission on the entire cluster.
     Admin,

@@ -1,7 +1,8 @@
 //! Parses the cluster file, which lists the zones, the nodes and their addresses.
 //!
-//! The file seeds the first start of a cluster. After that the catalog in the control group is
-//! authoritative, and the core reports any differences from the file.
+//! The file provides the initial metadata when a cluster first starts. After that, the cluster's
+//! replicated metadata (the catalog) is authoritative, and the node reports any differences from
+//! the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -52,9 +53,10 @@ struct NodeEntry {
 /// 1-based position unless the file sets it explicitly.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// The part of the file that is passed to the core.
+    /// The cluster's name, zones and nodes, from which a new cluster's metadata is initialized.
     pub seed: ClusterSeed,
-    /// Metrics addresses by node id. They are not in `seed` because the core does not need them.
+    /// Metrics addresses by node id. They are kept apart from `seed` because they are not part of
+    /// the cluster's replicated metadata.
     pub metrics_addrs: BTreeMap<u64, String>,
 }
 
@@ -187,7 +189,7 @@ fn check_nodes(nodes: &[NodeSeed]) -> Result<(), ConfigError> {
     )
 }
 
-/// Checks the length and characters of a cluster, zone or node name. Names appear in dots
+/// Checks the length and characters of a cluster, zone or node name. Names appear in write ids
 /// (`zone.3:42`), lists and log lines, where other characters would be ambiguous.
 fn check_name(what: &'static str, name: &str) -> Result<(), ConfigError> {
     let has_valid_length = (1..=NAME_BYTES_MAX).contains(&name.len());

@@ -80,8 +80,8 @@ pub enum ConfigError {
         /// The kind of entry that is missing: `zone` or `node`.
         what: &'static str,
     },
-    /// A name is empty, is too long, or contains characters that would make dots, lists and log
-    /// lines ambiguous.
+    /// A cluster, zone or node name is empty, is too long, or contains characters that would be
+    /// ambiguous in write ids, lists and log lines.
     #[error("{what} {value:?} has an invalid name: use 1 to 63 letters, digits, '-' or '_'")]
     BadName {
         /// The kind of object that has the name: `cluster`, `zone` or `node`.

@@ -35,11 +35,14 @@ pub struct ConfigFile {
     pub cluster: Option<PathBuf>,
     /// Peer address of a node in the cluster to join. It is an alternative to `cluster`.
     pub join: Option<String>,
-    /// This node's zone, when it joins a cluster with its certificate.
+    /// This node's zone. It is needed only if the node joins a running cluster without having been
+    /// added first, authorized by its TLS certificate.
     pub zone: Option<String>,
-    /// The address advertised to clients, when this node joins a cluster with its certificate.
+    /// The address advertised to clients. It is needed only if the node joins a running cluster
+    /// without having been added first, authorized by its TLS certificate.
     pub addr: Option<String>,
-    /// The address advertised to other nodes, when this node joins a cluster with its certificate.
+    /// The address advertised to other nodes. It is needed only if the node joins a running cluster
+    /// without having been added first, authorized by its TLS certificate.
     pub peer_addr: Option<String>,
     /// Name of this node.
     pub node: Option<String>,
@@ -57,7 +60,7 @@ pub struct ConfigFile {
     pub grants: GrantPolicy,
     /// Allows faults to be injected into the links between zones.
     pub allow_fault_injection: bool,
-    /// Number of core threads.
+    /// Number of core threads, which run the shards' Raft groups. The default is one per CPU.
     pub core_threads: Option<u32>,
     /// Address to listen on for clients, if it differs from the one in the cluster file
     /// (containers, NAT).
@@ -77,7 +80,8 @@ pub struct ConfigFile {
     pub redis_databases: Vec<String>,
     /// How long the node retries a Redis command before it returns an error, in milliseconds.
     pub redis_answer_ms: u64,
-    /// Combined rate limit for all parallel keyspace reads on this node, in bytes per second.
+    /// Combined rate limit for all parallel reads (keyspace scans that are split into parts) on
+    /// this node, in bytes per second.
     pub parts_bytes_per_s: u64,
     /// Number of shards of a keyspace that is created without a shard count.
     pub default_shards: Option<u16>,
@@ -85,11 +89,13 @@ pub struct ConfigFile {
     pub drain_ms: u64,
     /// Format of the log output.
     pub log_format: LogFormat,
-    /// Tick, heartbeat, election and other intervals of the cores.
+    /// Timer settings, such as the Raft tick, heartbeat and election intervals.
     pub timing: TimingFile,
-    /// Size and retention limits of the cores.
+    /// Size and retention limits, such as those of the Raft log, the replication backlog and the
+    /// record cache.
     pub bounds: BoundsFile,
-    /// When the cluster raises its feature level after an upgrade.
+    /// Settings for when the cluster enables a new release's features after all nodes have been
+    /// upgraded.
     pub upgrade: UpgradeFile,
     /// Options of the RocksDB store.
     pub store: StoreFile,
@@ -146,16 +152,17 @@ impl ConfigFile {
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct UpgradeFile {
-    /// If true, the feature level is raised only when an operator declares the upgrade finished.
+    /// If true, a new release's features are enabled only when an operator declares the upgrade
+    /// finished.
     pub by_hand: bool,
-    /// Delay between the upgrade of the last node and the automatic raise of the feature level, in
-    /// milliseconds.
+    /// Delay, in milliseconds, between the upgrade of the last node and the automatic enabling of
+    /// the new release's features.
     wait_ms: Option<u64>,
 }
 
 impl UpgradeFile {
-    /// Returns the validated delay before the feature level is raised automatically, or the default
-    /// if none is set.
+    /// Returns the validated delay between the upgrade of the last node and the automatic enabling
+    /// of the new release's features, or the default if none is set.
     pub fn wait_ms(self) -> Result<u64, ConfigError> {
         let defaults = Timing::default().upgrade_wait_ms;
         in_range(
@@ -217,7 +224,7 @@ impl TimingFile {
     }
 }
 
-/// The `[bounds]` section of the configuration file.
+/// The `[bounds]` section of the configuration file, which sets size and retention limits.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BoundsFile {

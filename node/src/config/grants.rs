@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-/// Determines the permissions of a client whose name was never created as a user.
+/// Determines the permissions of a client that has a valid certificate but no user account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GrantPolicy {

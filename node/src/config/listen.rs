@@ -130,8 +130,8 @@ fn resolve_all(
     Ok(found)
 }
 
-/// Rejects a host name that resolves only to loopback if any node of the cluster has a non-loopback
-/// peer address.
+/// Rejects a listen address whose host name resolves only to loopback, if the cluster spans several
+/// machines (some node has a non-loopback peer address).
 fn check_reachable(
     [field, setting]: [&'static str; 2],
     address: &str,

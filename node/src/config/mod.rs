@@ -7,8 +7,8 @@
 //!
 //! Loading does not write to disk or open a socket.
 //!
-//! `cluster` parses the cluster file, `file` parses the configuration file, and `args` defines the
-//! flags.
+//! `cluster_file` parses the cluster file, `node_file` parses the node's configuration file, and
+//! `args` defines the flags.
 
 mod args;
 mod cluster;
@@ -45,16 +45,16 @@ use listen::{ListenAddrs, Resolver};
 pub use loopback_names::LoopbackName;
 pub use tls::{TlsConfig, TlsMode};
 
-/// Maximum number of core threads. It exceeds the number of CPUs of any machine that a node is
-/// meant to run on.
+/// Maximum number of core threads, which run the shards' Raft groups. It exceeds the number of CPUs
+/// of any machine that a node is meant to run on.
 const CORE_THREADS_MAX: u32 = 256;
 
 /// Maximum number of keyspaces that Redis clients can select by database number. It exceeds the
 /// number of keyspaces in a cluster.
 const REDIS_DATABASES_MAX: u64 = 4096;
 
-/// Minimum rate limit for parallel keyspace reads. At a lower rate, a reader would wait for minutes
-/// after one page of large values.
+/// The lowest rate limit that can be configured for parallel reads (keyspace scans that are split
+/// into parts). At a lower rate, a reader would wait for minutes after one page of large values.
 const PARTS_BYTES_PER_S_MIN: u64 = 64 << 10;
 
 /// Maximum time that a node may wait for open requests at shutdown, in milliseconds. It is longer
@@ -68,7 +68,7 @@ const DRAIN_MS_MAX: u64 = 120_000;
     reason = "each is a setting of its own"
 )]
 pub struct NodeConfig {
-    /// The contents of the cluster file.
+    /// The cluster's name, zones and nodes, as listed in the cluster file.
     pub cluster: ClusterSeed,
     /// Whether the node joins an existing cluster instead of being an initial member.
     pub joins: bool,
@@ -96,13 +96,14 @@ pub struct NodeConfig {
     pub redis_databases: Vec<String>,
     /// How long the node retries a Redis command before it returns an error.
     pub redis_retry_timeout: Duration,
-    /// Combined rate limit for all parallel keyspace reads on this node, in bytes per second.
+    /// Combined rate limit for all parallel reads (keyspace scans that are split into parts) on
+    /// this node, in bytes per second.
     pub parts_bytes_per_s: u64,
     /// The command that the web console runs to test the restore of a backup.
     pub rehearse_command: Vec<String>,
     /// The data directory.
     pub data: PathBuf,
-    /// Number of core threads.
+    /// Number of core threads, which run the shards' Raft groups.
     pub core_threads: u32,
     /// Whether faults may be injected into the links between zones.
     pub fault_injection: bool,
@@ -112,12 +113,13 @@ pub struct NodeConfig {
     pub tls: TlsConfig,
     /// Number of shards of a keyspace that is created without a shard count.
     pub default_shards: u16,
-    /// Tick, heartbeat, election and other intervals of the cores.
+    /// Timer settings, such as the Raft tick, heartbeat and election intervals.
     pub timing: Timing,
-    /// Size and retention limits of the cores.
+    /// Size and retention limits, such as those of the Raft log, the replication backlog and the
+    /// record cache.
     pub bounds: Bounds,
-    /// Whether the cluster's feature level is raised only on an operator's command, instead of
-    /// automatically.
+    /// Whether the feature level (the cluster-wide version that enables a new release's features)
+    /// is raised only on an operator's command, instead of automatically.
     pub manual_upgrade: bool,
     /// Options of the RocksDB store.
     pub store: meridian_storage::RocksOptions,
@@ -263,7 +265,8 @@ fn data_dir(args: &Args, file: &ConfigFile) -> Result<PathBuf, ConfigError> {
 }
 
 impl NodeConfig {
-    /// Returns the feature level and upgrade policy that this node announces to its peers.
+    /// Returns the version information that this node announces to its peers, including whether
+    /// upgrades must be finished manually.
     pub(crate) fn announcement(&self) -> VersionAnnouncement {
         VersionAnnouncement {
             manual_upgrade: self.manual_upgrade,
@@ -293,11 +296,12 @@ fn core_threads(configured: Option<u32>) -> Result<u32, ConfigError> {
     Ok(u32::try_from(validated).unwrap_or(CORE_THREADS_MAX))
 }
 
-/// Returns the configured default shard count, or else derives it from the number of core threads.
+/// Returns the configured default shard count, or else derives it from the number of core threads
+/// (which run the shards).
 ///
 /// Two shards per core thread spread the load evenly. The minimum of four allows for a later move
-/// to a larger machine. The default is no higher because each shard is a Raft group that takes part
-/// in most turns, however little data it holds.
+/// to a larger machine. The default is no higher because each shard is a Raft group that adds work
+/// to most event loop iterations, however little data it holds.
 fn default_shards(configured: Option<u16>, core_threads: u32) -> Result<u16, ConfigError> {
     let derived = u16::try_from(core_threads.saturating_mul(2)).unwrap_or(SHARDS_MAX);
     let shards = configured.unwrap_or_else(|| derived.clamp(4, SHARDS_MAX));

@@ -19,8 +19,8 @@ pub(crate) fn read_file(path: &str) -> String {
     std::fs::read_to_string(root.join(path)).unwrap()
 }
 
-/// Returns the cells of the table rows that begin with code, in the section `## heading` and its
-/// subsections.
+/// Returns the cells of each Markdown table row of `page` that begins with a code span, in the
+/// section `## heading` and its subsections.
 fn rows(page: &str, heading: &str) -> Vec<Vec<String>> {
     let (_, rest) = page.split_once(&format!("\n## {heading}\n")).unwrap();
     let section = rest.split("\n## ").next().unwrap();
@@ -32,7 +32,8 @@ fn rows(page: &str, heading: &str) -> Vec<Vec<String>> {
     lines.map(cells).collect()
 }
 
-/// Returns each row of a section as one line of text: its first `columns` cells, without backticks.
+/// Returns each table row in the section `heading` of the Markdown `page` as one line of text: its
+/// first `columns` cells, without backticks.
 pub(crate) fn documented(page: &str, heading: &str, columns: usize) -> BTreeSet<String> {
     let rows = rows(page, heading);
     rows.iter()
@@ -50,16 +51,17 @@ pub(crate) fn differences(in_code: &BTreeSet<String>, in_docs: &BTreeSet<String>
         .collect()
 }
 
-/// Returns the field names that serde lists when it rejects the field `zzz`, or nothing for any
-/// other error.
+/// Extracts the valid field names from serde's error message about the deliberately unknown field
+/// `zzz`. Returns an empty list for any other error.
 fn expected_fields(error: &str) -> Vec<String> {
     let list = error.split_once("unknown field `zzz`, expected");
     let names = list.map_or("", |(_, names)| names).split('`');
     names.skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// Returns all keys that a parser accepts, with those of a section as `section.key`. `error_of`
-/// returns its error for a file.
+/// Discovers all keys that a TOML parser accepts, by giving it an unknown key and reading the
+/// alternatives from its error. Keys within a section are returned as `section.key`. `error_of`
+/// parses a file's text and returns the error message.
 fn accepted_keys(error_of: fn(&str) -> String) -> BTreeSet<String> {
     let mut keys = BTreeSet::new();
     for key in expected_fields(&error_of("zzz = 1")) {
@@ -116,8 +118,9 @@ fn effective_settings(text: &str) -> String {
     format!("{config:?} {:?} {}", file.log_format, file.insecure)
 }
 
-/// Lists the documented defaults that change a setting when they are written to the file. Defaults
-/// given in words are skipped.
+/// Lists the defaults that the configuration reference `page` states incorrectly. A correct default
+/// changes no setting when it is written to a configuration file. Defaults given in words are
+/// skipped.
 fn wrong_defaults(page: &str) -> Vec<String> {
     let defaults = effective_settings("");
     let rows = rows(page, NODE_SECTION);
@@ -129,7 +132,8 @@ fn wrong_defaults(page: &str) -> Vec<String> {
         .collect()
 }
 
-/// Lists every disagreement between the page and the code.
+/// Lists every disagreement between the configuration reference `page` and the keys, flags and
+/// defaults in the code.
 fn problems(page: &str) -> Vec<String> {
     let node_keys = documented(page, NODE_SECTION, 1);
     let cluster_keys = documented(page, "Cluster file", 1);

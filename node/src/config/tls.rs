@@ -1,5 +1,5 @@
-//! A node's TLS settings. They are in the node's own configuration file, because released nodes
-//! reject unknown fields in the cluster file.
+//! A node's TLS settings. They are in the node's own configuration file rather than in the shared
+//! cluster file, because nodes of earlier releases reject unknown fields there.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,7 @@ impl TlsMode {
     }
 
     /// Returns whether plain-text connections are accepted. If so, any client that can reach the
-    /// ports has full access.
+    /// ports has full access, unless the node is configured with `grants = "required"`.
     pub const fn accepts_plain_text(self) -> bool {
         !matches!(self, Self::Required)
     }

@@ -29,7 +29,7 @@ pub(super) struct AcceptedConnection {
     pub(super) cert_expiry: Option<Instant>,
 }
 
-/// Performs the server side of the handshake for the connections of one port.
+/// Performs the server side of the TLS handshake for the connections of one port.
 #[derive(Clone, Debug)]
 pub(crate) struct Acceptor {
     tls: Arc<Tls>,

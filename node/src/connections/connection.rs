@@ -22,7 +22,8 @@ use crate::access::{Caller, ConnectionPrincipals};
 /// s, so this affects only a client that has disappeared or has never sent anything.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a connection that is over the limit is kept open.
+/// How long a connection that was accepted beyond the connection limit is kept open, so that its
+/// client can be sent an error.
 const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Information about the remote end of a connection. It is attached to each request on that
@@ -56,8 +57,8 @@ pub(crate) struct Connection {
     first_byte_check: Option<(Acceptor, &'static str)>,
     /// Whether anything was read since `timeout` was last reset.
     has_read: bool,
-    /// Disables the idle timeout for a protocol that has no pings. TCP keepalive detects a dead
-    /// peer instead.
+    /// If set, disables the idle timeout. It is for protocols that have no pings, where TCP
+    /// keepalive detects a dead peer instead.
     idle_allowed: Arc<AtomicBool>,
     /// Dropped with the connection, which signals the receiver that the connection has closed.
     drop_signal: Option<oneshot::Sender<()>>,
@@ -89,7 +90,8 @@ impl Connection {
         }
     }
 
-    /// Returns the time at which a certificate expires and the connection therefore closes.
+    /// Returns when the client's certificate or this node's expires, whichever is earlier. The
+    /// connection closes at that time. Returns `None` for plain text.
     pub(super) fn cert_expiry(&self) -> Option<Instant> {
         self.cert_timer.as_ref().map(|timer| timer.deadline())
     }
@@ -106,8 +108,8 @@ impl Connection {
         (closing_tx, async { drop(dropped.await) })
     }
 
-    /// Passes the first byte that is read to `acceptor`. This is used for connections that were
-    /// accepted without a handshake.
+    /// Makes this plain-text connection pass the first byte that it reads to `acceptor`, which
+    /// detects a client that attempts TLS on a port without TLS.
     pub(super) fn with_first_byte_check(self, acceptor: &Acceptor, port: &'static str) -> Self {
         let first_byte_check = Some((acceptor.clone(), port));
         Self {

@@ -10,8 +10,8 @@ use crate::limits::{CONNECTIONS_MAX, CONNECTIONS_MIN, EXCESS_CONNECTIONS_MAX, SC
 /// tables being written) and for the process itself.
 const MISC_FILES: usize = 128;
 
-/// Incoming connections allowed per peer: its current link, and earlier ones that this node has not
-/// yet detected as closed.
+/// Incoming connections allowed per peer: its current connection, and earlier ones that this node
+/// has not yet detected as closed.
 const LINKS_PER_NODE: usize = 4;
 
 /// The maximum numbers of client and peer connections.

@@ -75,7 +75,8 @@ pub(crate) struct LimitedListener {
     overflow_permits: Arc<Semaphore>,
     log_limiter: LogLimiter,
     acceptor: Acceptor,
-    /// Connections whose handshake is in progress. Each already counts toward the limit.
+    /// Connections whose TLS handshake is in progress. Each already counts toward the connection
+    /// limit.
     handshakes: JoinSet<Option<Connection>>,
 }
 
@@ -211,7 +212,8 @@ impl Connected<IncomingStream<'_, LimitedListener>> for RemoteInfo {
     }
 }
 
-/// A gRPC interceptor that rejects the requests of a connection that is over the limit.
+/// A gRPC interceptor that rejects the requests of a connection that was accepted beyond the port's
+/// connection limit.
 ///
 /// The topology and health services do not use it and serve such connections too, so that a client
 /// can find other nodes and an operator can diagnose the problem.

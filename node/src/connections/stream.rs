@@ -14,7 +14,7 @@ pub(super) enum Stream {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// Evaluates the same expression on the inner stream of either variant.
+/// Evaluates an expression on the underlying stream, whether that is plain TCP or TLS.
 macro_rules! either {
     ($stream:expr, $inner:ident => $done:expr) => {
         match $stream.get_mut() {

@@ -1,7 +1,7 @@
 //! Runs a rehearsal (a restore test) of the newest backup.
 //!
-//! Nodes know neither the location of backups nor the keys to it, so the rehearsal runs the
-//! external command that the node's configuration specifies.
+//! Nodes know neither where backups are stored nor the credentials to read them, so the rehearsal
+//! runs the external command that the node's configuration specifies.
 //!
 //! Invariants:
 //! * No data from a request is passed to the command.
@@ -23,18 +23,21 @@ use tonic::Status;
 use crate::access::{Principal, Resource};
 use crate::config::NodeConfig;
 
-/// Time limit of a rehearsal. `kv backup rehearse` itself assumes the same limit.
+/// Time limit of a rehearsal (a test restore of the newest backup). `kv backup rehearse` itself
+/// assumes the same limit.
 const RUN_TIMEOUT: Duration = Duration::from_hours(24);
 
-/// Maximum number of bytes kept from the end of the command's output.
+/// Maximum number of bytes kept from the end of the output of the command that tests a backup's
+/// restore.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
 
-/// The configured rehearsal command and the state of its latest run.
+/// The configured command that tests the restore of the newest backup, and the state of its latest
+/// run.
 #[derive(Debug, Default)]
 pub(super) struct BackupRehearsal {
     command: Vec<String>,
-    /// This node's address. It is passed to the command as `KV_ENDPOINTS`, unless that variable is
-    /// already set.
+    /// This node's address. It is passed to the restore test command as `KV_ENDPOINTS`, unless that
+    /// variable is already set.
     endpoint: String,
     last_run: Mutex<RehearsalRun>,
 }
@@ -43,7 +46,7 @@ pub(super) struct BackupRehearsal {
 struct RehearsalRun {
     started_at: Option<Instant>,
     output: Vec<u8>,
-    /// Whether the rehearsal passed, or `None` if it has not finished.
+    /// Whether the restore test passed, or `None` if it has not finished.
     passed: Option<bool>,
 }
 
@@ -56,8 +59,8 @@ impl BackupRehearsal {
         })
     }
 
-    /// Returns the state of the latest run. If the request sets `begin`, first starts a new run
-    /// unless one is in progress.
+    /// Returns the state of the latest backup restore test. If the request sets `begin`, first
+    /// starts a new test unless one is in progress.
     pub(super) fn handle(
         self: &Arc<Self>,
         principal: &Principal,

@@ -79,13 +79,15 @@ fn page_to_json(page: &kv::ScanResponse, may_be_stale: bool) -> Value {
     json!({ "names": names, "next": encoding::to_base64(&page.next_page_token), "may_be_old": may_be_stale })
 }
 
-/// Encodes one entry of a listing. `versions` is 0 for a directory.
+/// Encodes one entry of the key browser's listing: a key with its number of versions, or a
+/// directory (a common key prefix), for which `versions` is 0.
 fn entry_to_json(key: &[u8], versions: usize) -> Value {
     json!({ "id": encoding::to_base64(key), "versions": versions })
 }
 
-/// Lists, as directories, the prefixes under `requested` that the user may read. Used when the user
-/// may not read the whole directory. Returns `None` if there is no such prefix.
+/// Lists the key prefixes under `requested` that the user may read, as directories of the key
+/// browser. Used when the user may not read all keys under `requested`. Returns `None` if there is
+/// no such prefix.
 fn readable_prefixes(user: &ConsoleUser<'_>, keyspace: &str, requested: &[u8]) -> Option<Value> {
     let lineage = user
         .console

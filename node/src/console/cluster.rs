@@ -57,8 +57,8 @@ pub(super) async fn overview(user: &ConsoleUser<'_>) -> Result<Value, Status> {
     }))
 }
 
-/// Returns, by keyspace name, the time of the cut of the last complete backup, as far as the
-/// leaders of the keyspace's shards know it.
+/// Returns, by keyspace name, the time of the snapshot from which the last complete backup was
+/// made, as far as the leaders of the keyspace's shards know it.
 fn last_backup_times<'a>(
     topology: &'a pb::TopologyResponse,
     reported: &ReportsByNode<'_>,

@@ -79,8 +79,8 @@ fn check_request(
     }
 }
 
-/// Returns whether `host` can only refer to this machine (an IP address or `localhost`), or is one
-/// of the node's configured `names`.
+/// Returns whether the `Host` header `host` is safe from DNS rebinding: it is an IP address,
+/// `localhost`, or one of the node's configured `names`.
 fn is_known_host(host: &str, names: &[String]) -> bool {
     let host_name = host_of(host);
     let is_address = host_name.parse::<IpAddr>().is_ok();

@@ -1,7 +1,8 @@
 //! Edits of a single key from the console.
 //!
-//! An edit is a put or a delete that succeeds only if the key still has the versions that the page
-//! displayed. The response is the edit that undoes it.
+//! An edit is a put or a delete that succeeds only if the key still has the versions that the
+//! console displayed. The response contains the opposite edit, which the browser can send to undo
+//! the change.
 
 use std::time::Instant;
 
@@ -22,7 +23,8 @@ use super::{encoding, resolve};
 struct Edit {
     keyspace: String,
     id: String,
-    /// The dots of the live versions that the page displayed.
+    /// The dots (unique write ids) of the key's versions that the console displayed, excluding
+    /// tombstones.
     dots: Vec<String>,
     /// The new value, or `null` to delete the key. The field is required, so omitting it does not
     /// delete the key.
@@ -115,8 +117,9 @@ pub(super) async fn apply_edit(user: &ConsoleUser<'_>, params: &Value) -> Result
     }))
 }
 
-/// Returns the live version that an edit replaces, if there is one. Fails if the key's live dots
-/// differ from `displayed`, or if the key is in conflict.
+/// Returns the live (not deleted) version that an edit replaces, if there is one. Fails if the
+/// write ids of the key's live versions differ from `displayed`, those that the user saw, or if the
+/// key is in conflict.
 fn version_to_replace<'a>(
     found: &'a kv::GetResponse,
     displayed: &[String],

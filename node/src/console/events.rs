@@ -1,4 +1,5 @@
-//! Merges the events that the nodes have recorded into one timeline without duplicates.
+//! Merges the events (faults and cluster changes) that the nodes have recorded into one timeline
+//! without duplicates.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 use crate::history::{Events, STEP_MS};
 use crate::limits::HISTORY_EVENTS_MAX;
 
-/// A node and its history, if the node returned one.
+/// A node, and its metrics and events of the last hour if it returned them.
 type NodeHistory<'a> = (&'a pb::Node, Option<&'a HistoryResponse>);
 
 /// An event and the nodes that observed it.
@@ -56,9 +57,9 @@ pub(super) fn merge_events(nodes: &[NodeHistory<'_>], from_ms: u64) -> Vec<Value
     encoded.collect()
 }
 
-/// Returns whether `one` is the same network partition as `other`, observed from the smaller side.
-/// A partitioned zone reports all other zones as unreachable, which would otherwise appear as
-/// separate faults.
+/// Returns whether the first event is the same network partition as the second, but observed from
+/// the smaller side. A partitioned zone reports all other zones as unreachable, which would
+/// otherwise appear as separate faults.
 fn is_reverse_report(
     nodes: &[NodeHistory<'_>],
     (one, few): &ObservedEvent<'_>,
@@ -78,8 +79,8 @@ fn is_reverse_report(
         && observer_names(nodes, few).len() < observer_names(nodes, many).len()
 }
 
-/// Returns the names of `observers`. A zone's name replaces the names of its nodes if all its nodes
-/// that returned a history observed the event.
+/// Returns the names of the nodes that observed an event. A zone's name replaces the names of its
+/// nodes if all of its responding nodes are among `observers`.
 fn observer_names<'a>(nodes: &[NodeHistory<'_>], observers: &[&'a pb::Node]) -> BTreeSet<&'a str> {
     let is_entire_zone = |zone: &str| {
         nodes.iter().all(|(node, history)| {

@@ -16,10 +16,12 @@ use super::{encoding, events};
 use crate::core_client::CoreClient;
 use crate::history::{STEP_MS, STEPS};
 
-/// Timeout for fetching a peer's history. The history of a slower peer is treated as unknown.
+/// Timeout for fetching a peer's metrics and events of the last hour. Those of a slower peer are
+/// treated as unknown.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time after the end of a sampling step by which all nodes have recorded their sample for it.
+/// Time after the end of a metrics sampling interval by which all nodes have recorded their sample
+/// for it.
 const SAMPLE_DELAY_MS: u64 = 1_500;
 
 pub(super) async fn last_hour(user: &ConsoleUser<'_>, params: &Value) -> Result<Value, Status> {

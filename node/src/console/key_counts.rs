@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::status_cache::{PeerReport, ReportsByNode};
 
-/// Totals over some or all shards of one keyspace.
+/// The numbers of keys, conflicts and writes, summed over some or all shards of one keyspace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct KeyspaceTotals {
     shards: u32,
@@ -25,14 +25,14 @@ struct KeyspaceTotals {
     written: u64,
 }
 
-/// The most recent complete count of each keyspace and the time when it was computed, by keyspace
-/// id.
+/// Each keyspace's most recent key count that covered all of its shards, and the time when it was
+/// computed, by keyspace id.
 #[derive(Debug, Default)]
 pub(super) struct KeyCountCache(Mutex<BTreeMap<u64, (Instant, KeyspaceTotals)>>);
 
 impl KeyCountCache {
-    /// Updates the cached count of `keyspace` from the nodes' reports, and returns the JSON fields
-    /// that the page displays.
+    /// Updates the cached key count of `keyspace` from the nodes' status reports, and returns the
+    /// JSON fields that the console displays.
     pub(super) fn update(
         &self,
         keyspace: &pb::Keyspace,
@@ -75,8 +75,9 @@ impl KeyCountCache {
     }
 }
 
-/// Sums the reports for each zone that has its own Raft groups for the keyspace. The groups of a
-/// `sync` keyspace span all zones, so it has a single entry with an empty name.
+/// Sums the key counts that the nodes reported, for each zone that has its own Raft groups for the
+/// keyspace. The groups of a `sync` keyspace span all zones, so it has a single entry with an empty
+/// name.
 fn totals_by_zone<'a>(
     keyspace: &'a pb::Keyspace,
     topology: &'a pb::TopologyResponse,
@@ -149,8 +150,8 @@ mod tests {
         }
     }
 
-    /// Returns the counts for a cluster of two zones with one node each. Each element of `reports`
-    /// is `(node id, shards, keys, conflicts)`.
+    /// Returns the key counts that the console would display for a cluster of two zones with one
+    /// node each. Each element of `reports` is `(node id, shards, keys, conflicts)`.
     fn count_with(counts: &KeyCountCache, mode: &str, reports: &[(u64, u32, u64, u64)]) -> Value {
         let zone = |name: &str| pb::Zone {
             name: name.to_owned(),

@@ -14,7 +14,7 @@ use super::{edit_key, encoding};
 /// Maximum total size of the displayed values. It fits four values of the maximum size.
 const PREVIEW_BYTES_MAX: usize = 4 << 20;
 
-/// Timeout of a read at one read level, after which the next weaker level is tried.
+/// Timeout for reading a key at one consistency level, after which the next weaker level is tried.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the versions of a key. By default this reads only the local zone, which is fast. If the

@@ -8,14 +8,15 @@
 //! user           the logged-in user of a request
 //! status_cache   the status of all nodes, fetched at most once a second
 //! routes         dispatches API requests to these handlers:
-//!                  cluster (zone_link, key_counts), history (series, events), browse,
-//!                  key_versions, edit_key, conflicts, resolve (resolution), actions,
-//!                  backup_rehearsal
+//!                  cluster_overview (zone_link, key_counts),
+//!                  metrics_history (time_series, event_timeline),
+//!                  key_browser, key_versions, edit_key, conflicts,
+//!                  resolve_conflicts (resolved_value), admin_actions, backup_rehearsal
 //! ```
 //!
-//! The console itself authorizes only backup rehearsals. It passes other requests to the node's own
-//! services as the logged-in user, so they get the same permission checks, limits and log lines as
-//! gRPC calls.
+//! The console itself authorizes only backup rehearsals (restore tests). It passes other requests
+//! to the node's own services as the logged-in user, so they get the same permission checks, limits
+//! and log lines as gRPC calls.
 //!
 //! Invariants:
 //! * No data is returned and no action is performed without a session.
@@ -69,7 +70,8 @@ pub(crate) struct Console {
     status_cache: StatusCache,
     key_counts: KeyCountCache,
     calls: Arc<CoreClient>,
-    /// Used for directory listings of keys, which the gRPC API does not offer.
+    /// The key-value service. The console calls it directly to list keys grouped by prefix, which
+    /// the gRPC API does not offer.
     service: KvService,
     rehearsal: Arc<BackupRehearsal>,
 }

@@ -13,7 +13,8 @@ use tonic::Status;
 /// A user's choice of how to resolve a conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Resolution {
-    /// Keep the version that has this dot.
+    /// Keep the version that has this dot (unique write id), and discard the other displayed
+    /// versions.
     Keep(String),
     /// Write a new value.
     Write(Bytes),

@@ -87,8 +87,8 @@ pub(super) async fn read_key(
     .await
 }
 
-/// Returns a linearizable read of `key`. A stale replica might be missing versions that the page
-/// displayed.
+/// Builds a request for a linearizable read of `key`. A weaker read could miss versions that the
+/// console has already displayed.
 pub(super) fn linearizable_get(key: &Bytes) -> kv::Get {
     kv::Get {
         key: key.clone(),
@@ -100,7 +100,8 @@ pub(super) fn linearizable_get(key: &Bytes) -> kv::Get {
     }
 }
 
-/// Returns a linearizable read that also includes the losers of `--conflicts newest`.
+/// Builds a request for a linearizable read of all versions of `key`, including the siblings that a
+/// last-writer-wins keyspace (`--conflicts newest`) normally hides.
 fn get_all_versions(key: &Bytes) -> kv::Get {
     kv::Get {
         every_version: true,
@@ -109,7 +110,8 @@ fn get_all_versions(key: &Bytes) -> kv::Get {
 }
 
 impl ConsoleUser<'_> {
-    /// Decodes the context token of `key`, which identifies the versions that the page displayed.
+    /// Decodes the causal context token that the browser sent for `key`. It identifies the versions
+    /// that the console displayed.
     fn decode_context(
         &self,
         keyspace: &str,
@@ -124,8 +126,8 @@ impl ConsoleUser<'_> {
     }
 }
 
-/// Writes `resolved` to the key as a map, a delete or a plain value. All retries use the same op
-/// id, so the write takes effect at most once.
+/// Writes `resolved` to the key as a map, a delete or a plain value. All retries use the same op id
+/// (idempotency key), so the write takes effect at most once.
 pub(super) async fn write_key(
     user: &ConsoleUser<'_>,
     keyspace: &str,

@@ -1,4 +1,5 @@
-//! Combines the samples of a zone's nodes into time series with one value per sampling step.
+//! Combines the metric samples of a zone's nodes into time series with one value per step (sampling
+//! interval).
 //!
 //! A step for which no node has a sample is `null`, never 0.
 
@@ -12,7 +13,7 @@ use crate::history::{STEP_MS, traffic};
 
 type SeriesValues = Vec<Option<f64>>;
 
-/// The samples of one zone's nodes, grouped by sampling step.
+/// The metric samples of one zone's nodes, grouped by sampling interval.
 pub(super) struct Series<'a>(Vec<StepSamples<'a>>);
 
 struct StepSamples<'a> {

@@ -21,10 +21,11 @@ const CACHE_TTL: Duration = Duration::from_secs(1);
 /// Timeout for fetching a peer's status. The status of a slower peer is displayed as unknown.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The status sample of each node that responded, including this node.
+/// The undecoded status response and round-trip time of each node that responded, including this
+/// node.
 pub(super) type StatusSamples = BTreeMap<NodeId, PeerStatusSample>;
 
-/// A node's status sample, together with the decoded status that it contains.
+/// A node's response to a status request, together with the decoded status that it contains.
 pub(super) struct PeerReport<'a> {
     pub(super) sample: &'a PeerStatusSample,
     pub(super) status: pb::StatusResponse,

@@ -14,14 +14,16 @@ use super::status_cache::{PeerReport, ReportsByNode};
 /// sends a message about once a second. `kv status` uses the same threshold.
 const UNREACHABLE_AFTER_MS: u64 = 5_000;
 
-/// The observations of one direction of a link.
+/// What the nodes of one zone (the source) report about their connectivity to another zone (the
+/// destination).
 struct LinkObservations<'a> {
     to: &'a str,
     /// The nodes of the destination zone. `observers` has the reports from the nodes of the source
     /// zone.
     targets: Vec<&'a pb::Node>,
     observers: Vec<&'a PeerReport<'a>>,
-    /// Whether every node of the source zone sent a complete report.
+    /// Whether every node of the source zone sent a status report that includes the state of its
+    /// replicas.
     is_complete: bool,
 }
 
@@ -71,7 +73,8 @@ enum LinkState {
     Reachable,
     /// No message has arrived for this many milliseconds.
     Unreachable(u64),
-    /// No node has reported, or none has been waiting for messages long enough to decide.
+    /// No node of the source zone has reported its status, or none has been waiting for messages
+    /// long enough to consider the other zone unreachable.
     Unknown,
 }
 

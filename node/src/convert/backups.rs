@@ -17,7 +17,8 @@ use super::ApiError;
 use super::operations::{check_key, check_value};
 use super::policy::zone_id_by_name;
 
-/// Converts a request for the keys of `shard` that changed since a log position.
+/// Converts a backup's request for the keys of `shard` that changed since a given position in the
+/// shard's log.
 pub(crate) fn changed_from_wire(
     shard: ShardId,
     request: pb::ChangedRequest,
@@ -154,7 +155,8 @@ pub(crate) fn restored_from_wire(
     })
 }
 
-/// Converts a keyspace id. A restore target has no name yet, so requests identify it by id.
+/// Converts a keyspace id from its protobuf form. A keyspace that is being restored has no name
+/// yet, so restore requests identify it by id.
 pub(crate) fn keyspace_id_from_wire(id: u64) -> Result<KeyspaceId, ApiError> {
     let id = u32::try_from(id).map(KeyspaceId);
     id.map_err(|_out_of_range| invalid("the keyspace id is out of range".to_owned()))
@@ -191,7 +193,8 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, ApiError> {
     })
 }
 
-/// Returns the stored name of `key`, or of its subkey if `part` is set.
+/// Returns the name under which a restored version is stored: `key` itself or, if `part` is set,
+/// the subkey (separate record) that holds the key's expiry or one of its map fields.
 fn stored_name(key: Bytes, part: Option<pb::backup_version::Part>) -> Result<Bytes, ApiError> {
     use pb::backup_version::Part as Wire;
     let kind = match &part {

@@ -2,7 +2,7 @@
 //! error reason.
 //!
 //! An [`ApiError`] becomes a `Status` with `ErrorInfo` and `RetryInfo` in unary calls, and a
-//! `kv::Error` on the stream. Both forms carry the same information.
+//! `kv::Error` message on a streaming call. Both forms carry the same information.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, UNIX_EPOCH};
@@ -79,8 +79,8 @@ impl ApiError {
         self
     }
 
-    /// Attaches `op_id`, unless the error already has one, so that the client can retry with the
-    /// same op id.
+    /// Attaches the write's op id (idempotency key), unless the error already has one, so that the
+    /// client can retry safely.
     pub(crate) fn with_op_id(mut self, op_id: Option<OpId>) -> Self {
         self.0.op_id = self.0.op_id.or(op_id);
         self
@@ -135,8 +135,8 @@ impl ApiError {
             .with_effect(effect)
     }
 
-    /// Creates the error for a transaction whose results were too large for another node to send
-    /// back.
+    /// Creates the error for a transaction that was forwarded to another node, and whose read
+    /// results were too large to be sent back.
     pub(crate) fn results_too_large(effect: EffectStatus) -> Self {
         let message = "the results of the transaction's reads are too large to send between nodes; read less data in one transaction";
         Self::new("ANSWER_TOO_LARGE", Code::ResourceExhausted, message).with_effect(effect)
@@ -147,14 +147,14 @@ impl ApiError {
         self
     }
 
-    /// Creates the error for a token that this cluster did not issue for the request's key or
-    /// keyspace.
+    /// Creates the error for an opaque token from a client, such as a causal context, that this
+    /// cluster did not issue for the request's key or keyspace.
     pub(crate) fn bad_token(error: TokenError) -> Self {
         Self::invalid("BAD_TOKEN", error.to_string())
     }
 
-    /// Creates the error for a read or write level that the keyspace's mode or this release does
-    /// not support.
+    /// Creates the error for a read or write consistency level that the keyspace's mode or this
+    /// release does not support.
     pub(crate) fn level_unsupported(level: &str) -> Self {
         Self::new(
             "LEVEL_UNSUPPORTED",
@@ -174,7 +174,8 @@ impl ApiError {
         .with("mode", mode)
     }
 
-    /// Creates the error for an unknown write intent, which a newer client may send.
+    /// Creates the error for an unknown write intent (which versions a write replaces, and under
+    /// which condition). A newer client may send one.
     ///
     /// The default intent must not be used instead, because it gives weaker guarantees.
     pub(crate) fn intent_unsupported(intent: i32) -> Self {
@@ -186,8 +187,8 @@ impl ApiError {
         .with("intent", intent)
     }
 
-    /// Creates the error for an unknown `want` value in a backup request, which a newer client may
-    /// send.
+    /// Creates the error for an unknown value in a backup request's `want` field, which selects the
+    /// kind of data to return. A newer client may send one.
     pub(crate) fn want_unsupported(want: i32) -> Self {
         Self::new(
             "WANT_UNSUPPORTED",
@@ -226,8 +227,8 @@ impl ApiError {
         .retryable()
     }
 
-    /// Creates the error for a node that may not serve requests from its store, or may not do so
-    /// yet.
+    /// Creates the error for a request to a node that the cluster has not admitted, or not yet, for
+    /// example because its data directory is an outdated copy.
     pub(crate) fn not_admitted(reason: String) -> Self {
         Self::new("NOT_ADMITTED", Code::Unavailable, reason).retryable()
     }
@@ -240,8 +241,8 @@ impl ApiError {
         Self::new("DRAINING", Code::Unavailable, message).retryable()
     }
 
-    /// Creates the error for a watch that cannot resume because the changes after its revision are
-    /// no longer stored.
+    /// Creates the error for a watch that cannot resume because the changes after its revision
+    /// (resume token) are no longer stored.
     pub(crate) fn compacted() -> Self {
         let message = "cannot resume the watch: the changes after the requested revision (resume token) have been compacted; read \
             the keys again and start a new watch";
@@ -249,7 +250,7 @@ impl ApiError {
     }
 
     /// Creates the error for a watcher that reads its events too slowly. The watcher can resume
-    /// from the last revision that it received.
+    /// from the last revision (resume token) that it received.
     pub(crate) fn watch_too_slow(timeout: Duration) -> Self {
         let seconds = timeout.as_secs();
         let message = format!(
@@ -301,8 +302,8 @@ impl ApiError {
         Self::new("TLS_REQUIRED", Code::Unauthenticated, message)
     }
 
-    /// Creates the error for a login when the hashing queue is full, or when it has waited too long
-    /// behind other logins with the same user name and address.
+    /// Creates the error for a login when too many password hash computations are queued, or when
+    /// it has waited too long behind other logins with the same user name and address.
     pub(crate) fn too_many_logins() -> Self {
         let message = "too many concurrent login attempts; retry later";
         Self::new("OVERLOADED", Code::Unavailable, message).retryable()
@@ -316,8 +317,8 @@ impl ApiError {
         Self::new("OVERLOADED", Code::ResourceExhausted, message).retryable()
     }
 
-    /// Creates the error for a shard whose changes this node cannot serve. Another node in the zone
-    /// may be able to serve them.
+    /// Creates the error for a request for a shard's changes on a node that has no complete replica
+    /// of that shard. Another node in the zone may be able to serve it.
     pub(crate) fn no_replica(shard: meridian_core::ids::ShardId) -> Self {
         let message = format!(
             "this node has no complete replica of shard {}; retry on another node in the zone",
@@ -328,7 +329,8 @@ impl ApiError {
             .with("shard", shard.0)
     }
 
-    /// Creates the error for a parallel read whose snapshot is no longer available.
+    /// Creates the error for a parallel read (a keyspace scan split into parts) whose snapshot is
+    /// no longer available.
     pub(crate) fn read_point_lost(cause: &str) -> Self {
         let message = format!(
             "the snapshot for this parallel read (a scan split into parts) is no longer available: {cause}. Start the read again"
@@ -340,8 +342,8 @@ impl ApiError {
         )
     }
 
-    /// Creates the error for a cache request while the cluster's feature level does not support
-    /// client-side caches yet.
+    /// Creates the error for a request from a client-side cache while the cluster has not finished
+    /// upgrading to a release that supports such caches.
     ///
     /// The error is retryable because a program creates its cache at startup, and an upgrade must
     /// not prevent that. Until the upgrade is finished, the cache reads from the cluster.
@@ -350,8 +352,8 @@ impl ApiError {
         Self::new("NODES_BEHIND", Code::FailedPrecondition, message).retryable()
     }
 
-    /// Creates the error for a parallel read when the node's rate limit for such reads has been
-    /// reached.
+    /// Creates the error for a parallel read (a keyspace scan split into parts) when the node's
+    /// rate limit for such reads has been reached.
     pub(crate) fn readers_throttled(bytes_per_s: u64) -> Self {
         let message = format!(
             "parallel reads are throttled: they have reached this node's limit of {bytes_per_s} bytes per second (parts_bytes_per_s)"
@@ -366,7 +368,7 @@ impl ApiError {
     }
 
     /// Creates the error for a lease that has no known holder, but may still be held because the
-    /// zone lost its lease records.
+    /// zone lost its lease records in a disk failure.
     pub(crate) fn lease_holder_unknown(keyspace: &str) -> Self {
         let message = format!(
             "a client may still hold this lock: the zone lost its lock records in a disk failure. Run kv status to see when keyspace \
@@ -375,8 +377,8 @@ impl ApiError {
         Self::new("LEASE_HELD", Code::Aborted, message)
     }
 
-    /// Creates the error for a request that a core did not respond to in time. The outcome is
-    /// unknown.
+    /// Creates the error for a request that its core thread did not respond to in time. The request
+    /// may or may not have taken effect.
     pub(crate) fn no_response(op_id: Option<OpId>) -> Self {
         Self::from_core(match op_id {
             Some(op_id) => Error::OutcomeUnknown { op_id },
@@ -386,8 +388,8 @@ impl ApiError {
         })
     }
 
-    /// Creates the error for a core response whose type does not match the request, which indicates
-    /// a bug.
+    /// Creates the error for an internal response whose type does not match the request, which
+    /// indicates a bug.
     pub(crate) fn unexpected_response() -> Self {
         let mut error = Self::new(
             "INTERNAL",
@@ -398,7 +400,7 @@ impl ApiError {
         error
     }
 
-    /// Converts a core error to a client error with its gRPC code and metadata.
+    /// Converts an error from `meridian_core` to a client error with its gRPC code and metadata.
     #[expect(clippy::too_many_lines, reason = "one arm for each error")]
     pub(crate) fn from_core(error: Error) -> Self {
         if let Error::TooLarge { what, found, limit } = &error
@@ -497,7 +499,7 @@ impl ApiError {
         Status::with_error_details(fields.code, fields.message.clone(), details)
     }
 
-    /// Converts the error to the message that is sent on the stream.
+    /// Converts the error to the message that reports one failed operation on a streaming call.
     pub(crate) fn into_wire(self) -> kv::Error {
         let fields = *self.0;
         let retry_after_ms = fields.retry_after.map_or(0, |after| after.as_millis());
@@ -518,7 +520,7 @@ impl ApiError {
     }
 }
 
-/// Converts an op id to its protobuf form.
+/// Converts an op id (a write's idempotency key) to its protobuf form.
 pub(crate) fn op_id_to_wire(op_id: OpId) -> kv::OpId {
     kv::OpId {
         stamp_ms: op_id.stamp_ms,
@@ -526,13 +528,14 @@ pub(crate) fn op_id_to_wire(op_id: OpId) -> kv::OpId {
     }
 }
 
-/// Formats an op id for error metadata: the timestamp in decimal, then the id in hexadecimal.
+/// Formats an op id (a write's idempotency key) for error metadata: its timestamp in decimal, then
+/// its unique part in hexadecimal.
 fn format_op_id(op_id: OpId) -> String {
     format!("{}-{:032x}", op_id.stamp_ms, op_id.id)
 }
 
-/// Formats a message that explains why a keyspace grants no locks yet, and how to end that grace
-/// period.
+/// Formats the message for a keyspace that has lost its lock records, and therefore grants no locks
+/// until `until_ms`. It explains the wait and how to end it early.
 fn lease_grace_message(keyspace: &str, until_ms: u64) -> String {
     let until = UNIX_EPOCH + Duration::from_millis(until_ms);
     let until = humantime::format_rfc3339_seconds(until);

@@ -13,7 +13,7 @@ use crate::access::{Authorized, Resource};
 
 impl Scope<'_> {
     /// Validates and authorizes a request to acquire a lease, and returns it with the lease's
-    /// shard. `new_id` generates the op id if the client sent none.
+    /// shard. `new_id` generates the op id (idempotency key) if the client sent none.
     pub(crate) fn prepare_lease_acquire(
         &self,
         request: kv::LeaseAcquireRequest,
@@ -122,8 +122,8 @@ pub(crate) fn lease_get_response(
     }
 }
 
-/// Checks that a lease TTL is within the allowed range. A TTL of 0 must not reach the core, which
-/// treats it as a cancellation.
+/// Checks that a lease TTL is within the allowed range. A TTL of 0 must be rejected here, because
+/// the lease's shard would treat it as a cancellation.
 fn check_ttl(ttl_ms: u64) -> Result<(), ApiError> {
     if (LEASE_TTL_MS_MIN..=LEASE_TTL_MS_MAX).contains(&ttl_ms) {
         return Ok(());

@@ -33,7 +33,8 @@ fn change_from_wire(change: Option<kv::field_change::Change>) -> Result<FieldCha
 }
 
 impl Scope<'_> {
-    /// Converts the fields of `content`, or returns `None` if it is not a map.
+    /// Converts the fields of a stored map value to their protobuf form, or returns `None` if
+    /// `content` is not a map.
     pub(super) fn map_to_wire(&self, content: &Content) -> Option<kv::Map> {
         let convert = |fields: &[Field]| {
             fields

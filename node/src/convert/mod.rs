@@ -1,14 +1,15 @@
-//! Conversion between protobuf wire types and the core's types.
+//! Conversion between protobuf wire types and the internal types of `meridian_core`.
 //!
 //! The conversions are stateless, never wait, and do no routing. Input from the network produces a
 //! typed value or a typed error, and never a panic.
 //!
 //! * `peer`: messages between nodes.
-//! * `scope` and `operations`: client requests.
-//! * `responses` and `failure`: responses and errors for clients.
+//! * `request_scope` and `operations`: client requests.
+//! * `responses` and `api_error`: responses and errors for clients.
 //! * `transactions`: transaction requests and responses.
-//! * `views`, `revisions` and `sessions`: the tokens of views, watches and sessions.
-//! * `policy`: the replication policies of keyspaces.
+//! * `view_tokens`, `watch_revisions` and `sessions`: the tokens that identify a snapshot, a watch
+//!   position, and the writes that a client has seen.
+//! * `keyspace_policy`: the replication policies of keyspaces.
 
 pub(crate) mod backups;
 pub(crate) mod clocks;

@@ -1,5 +1,5 @@
-//! Converts client operations to core requests. All API limits are checked here, before any work
-//! starts.
+//! Converts client operations, such as gets, puts and deletes, from protobuf to `meridian_core`
+//! requests. All API limits are checked here, before any work starts.
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
@@ -48,7 +48,8 @@ impl Scope<'_> {
         })
     }
 
-    /// Prepares a stamped read of one key's metadata.
+    /// Validates and authorizes a read of one key's metadata. The result includes the key's stamp,
+    /// which identifies its version so that a transaction can later check that it has not changed.
     pub(crate) fn prepare_metadata(&self, get: kv::Get) -> Result<Prepared, ApiError> {
         let key = get.key.clone();
         let mut prepared = self.prepare_get(get)?;
@@ -58,8 +59,9 @@ impl Scope<'_> {
         Ok(prepared)
     }
 
-    /// Returns the level for a read: the requested level, or else the keyspace's default. A stamped
-    /// read can only be linearizable, so that is its default.
+    /// Returns the consistency level for a read: the requested level, or else the keyspace's
+    /// default. A `stamped` read (one that returns the key's version for a later transaction to
+    /// compare) can only be linearizable, so that is its default.
     pub(crate) fn resolve_read_level(
         &self,
         requested: Option<kv::ReadLevel>,
@@ -72,8 +74,8 @@ impl Scope<'_> {
         }
     }
 
-    /// Returns the level for a read of `shard`. If the request has a view token, the read uses that
-    /// view.
+    /// Returns the consistency level for a read of `shard`. If the request has the token of a view
+    /// (a read-only snapshot), the read is served from that snapshot.
     fn level_for_get(&self, get: &kv::Get, shard: ShardId) -> Result<ReadLevel, ApiError> {
         if get.view.is_empty() {
             let level = self.resolve_read_level(get.level, get.stamped)?;
@@ -85,7 +87,8 @@ impl Scope<'_> {
         Ok(level)
     }
 
-    /// Validates and authorizes a put. `new_id` generates the op id if the client sent none.
+    /// Validates and authorizes a put. `new_id` generates the op id (idempotency key) if the client
+    /// sent none.
     pub(crate) fn prepare_put(
         &self,
         put: kv::Put,
@@ -394,8 +397,9 @@ pub(crate) fn check_value(value: &[u8]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Checks that a stamped read is linearizable. A stamp must identify the latest version, or else a
-/// transaction that compares it could not commit.
+/// Checks that a read is linearizable if it is `stamped`, which means that it returns the key's
+/// version for a later transaction to compare. With a stale version, that transaction could not
+/// commit.
 pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), ApiError> {
     match level {
         ReadLevel::Linearizable => Ok(()),
@@ -422,7 +426,8 @@ pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), ApiEr
     }
 }
 
-/// Checks that a session token from a client is within the size limit.
+/// Checks that a client's session token (its record of the writes that it has seen) is within the
+/// size limit.
 pub(crate) fn check_session(session: &[u8]) -> Result<(), ApiError> {
     if session.len() > SESSION_SIZE_BYTES_MAX {
         return Err(ApiError::too_large(
@@ -435,7 +440,8 @@ pub(crate) fn check_session(session: &[u8]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Converts the requested read level. An unknown kind of level is rejected.
+/// Converts the requested read consistency level from its protobuf form. An unknown kind of level
+/// is rejected.
 fn read_level_from_wire(level: kv::ReadLevel) -> Result<ReadLevel, ApiError> {
     use kv::read_level::Kind;
     match Kind::try_from(level.kind) {
@@ -452,8 +458,8 @@ fn read_level_from_wire(level: kv::ReadLevel) -> Result<ReadLevel, ApiError> {
     }
 }
 
-/// Converts the number of zones in a level. The core checks whether the keyspace has that many
-/// zones.
+/// Validates and converts the `N` of the consistency level `zones:N`. Whether the keyspace has that
+/// many zones is checked later, when the request is executed.
 fn zone_count(zones: u32) -> Result<u16, ApiError> {
     u16::try_from(zones)
         .ok()

@@ -1,5 +1,6 @@
-//! Wire conversions for messages between nodes: the envelope, Raft snapshots, forwarded requests
-//! and admission messages.
+//! Wire conversions for messages between nodes: the outer `PeerMessage`, Raft snapshots, forwarded
+//! requests, and the admission messages with which nodes check the identities of each other's
+//! stores.
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
@@ -18,8 +19,9 @@ use super::wire::{
 };
 use super::{raft, replication};
 
-/// The subject of the `Error::TooLarge` for an oversized response between nodes. It distinguishes
-/// that case from an oversized argument when the error is converted for the client.
+/// The `what` field of the `Error::TooLarge` that replaces a response that is too large to send
+/// between nodes. It distinguishes that case from an oversized argument when the error is converted
+/// for the client.
 pub(super) const OVERSIZED_RESPONSE: &str = "bytes of an answer between nodes";
 
 /// Converts a message for sending to a peer.
@@ -78,8 +80,8 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
     }
 }
 
-/// Returns a replacement for a response that is too large for a link, or `None` if `message` is not
-/// a response.
+/// Returns a smaller replacement for the response to a forwarded request that is too large to send
+/// to another node, or `None` if `message` is not such a response.
 ///
 /// A transaction's response keeps only the results of its writes. Any other response is replaced by
 /// `Error::TooLarge`.
@@ -175,8 +177,9 @@ pub(crate) const fn condition_to_wire(condition: NodeCondition) -> pb::Fitness {
     }
 }
 
-/// Converts a peer's condition. An unknown value, which a node of another release may send, is
-/// treated like an absent one: the node counts as healthy.
+/// Converts the condition that a peer reports: healthy, short of disk space, stopping or damaged.
+/// An unknown value, which a node of another release may send, is treated like an absent one: the
+/// node counts as healthy.
 pub(crate) fn condition_from_wire(condition: i32) -> NodeCondition {
     match pb::Fitness::try_from(condition) {
         Ok(pb::Fitness::Fit) | Err(_) => NodeCondition::Healthy,

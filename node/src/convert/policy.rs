@@ -13,7 +13,7 @@ use meridian_proto::admin::v1 as pb;
 
 use super::ApiError;
 
-/// Converts the policy in a request.
+/// Converts the keyspace policy (replication mode and its settings) in a request.
 ///
 /// `mode` is the request's top-level field, which older clients send instead of a policy. If both
 /// specify a mode, they must agree.
@@ -54,8 +54,8 @@ pub(crate) fn from_wire(
     })
 }
 
-/// Converts the policy changes in an alter request. A field that is empty or 0 leaves its setting
-/// unchanged.
+/// Converts the policy changes in a request to alter a keyspace. A field that is empty or 0 leaves
+/// its setting unchanged.
 pub(crate) fn change_from_wire(
     catalog: &Catalog,
     policy: &pb::Policy,
@@ -121,13 +121,14 @@ pub(crate) fn conflicts_from_wire(
     }
 }
 
-/// The default retention time for LWW losers: one week, which leaves an operator time to inspect
-/// them.
+/// The default time for which a last-writer-wins keyspace keeps the siblings that lost to a newer
+/// one: one week, which leaves an operator time to inspect them.
 const KEEP_LOSERS_MS_DEFAULT: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// Converts an alter request, which must specify at most one action.
+/// Converts a request to alter a keyspace, which must specify at most one action.
 ///
-/// A cancellation, a promotion or `give_up_return` cannot be combined with changes to settings.
+/// The actions are: change settings, cancel a change in progress, promote a mirror to be the home
+/// zone, or stop waiting to recover writes from the former home zone (`give_up_return`).
 pub(crate) fn alter_from_wire(
     catalog: &Catalog,
     request: &pb::KeyspaceAlterRequest,
@@ -219,7 +220,7 @@ fn parse_optional_choice<T: Copy>(
     parse_choice(field, name, choices).map(Some)
 }
 
-/// Converts all open keyspaces for a response.
+/// Converts all keyspaces that are open to clients to their admin API form.
 pub(crate) fn keyspaces_to_wire(catalog: &Catalog) -> Vec<pb::Keyspace> {
     let keyspaces = catalog.open_keyspaces();
     keyspaces
@@ -227,8 +228,8 @@ pub(crate) fn keyspaces_to_wire(catalog: &Catalog) -> Vec<pb::Keyspace> {
         .collect()
 }
 
-/// Converts a keyspace for a response, including any alter in progress and any divergence after a
-/// promotion.
+/// Converts a keyspace to its admin API form. This includes the progress of any policy change, and
+/// what is known about writes that a mirror was missing when it was promoted to be the home zone.
 pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Keyspace {
     pb::Keyspace {
         name: keyspace.name.clone(),
@@ -331,8 +332,8 @@ fn alter_progress_to_wire(
     })
 }
 
-/// Maximum number of groups listed as blocking an alter. This is enough to show where the alter is
-/// stuck.
+/// Maximum number of Raft groups that a response lists as holding up a keyspace's policy change.
+/// This is enough to show where the change is stuck.
 const WAITS_FOR_MAX: usize = 8;
 
 fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
@@ -366,8 +367,8 @@ fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
     }
 }
 
-/// The two values of an option, with their names on the wire. The first is the default, which an
-/// empty string selects.
+/// The two possible values of a policy option, with their names on the wire. The first is the
+/// default, which an empty string selects.
 type Choices<T> = [(&'static str, T); 2];
 
 const ACKS: Choices<Ack> = [("majority", Ack::Majority), ("all", Ack::All)];

@@ -1,4 +1,5 @@
-//! Converts the results of a core to responses of the client API.
+//! Converts the results that a core (the state machine that runs shard replicas) returns to
+//! responses of the client API.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, OpId, SiblingDedup, SiblingSet, Version, ZoneId, token};
@@ -11,16 +12,19 @@ use meridian_proto::kv::v1 as kv;
 use super::failure::op_id_to_wire;
 use super::scope::Scope;
 
-/// The metadata of a response: where it was served, and the timestamp and session token for the
-/// client's next requests.
+/// The metadata of a response: the node that served it, and the timestamp and session token that
+/// the client uses in its next requests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ResponseMeta {
-    /// The node that served the request. `None` if the stream reports it instead of each response.
+    /// The node that served the request. `None` if the client's gRPC stream reports the node, so
+    /// that individual responses omit it.
     pub(crate) served_by: Option<kv::ServedBy>,
-    /// The timestamp for new op ids. 0 if the stream reports it instead of each response.
+    /// The timestamp that the client should put into new op ids (idempotency keys for writes). 0 if
+    /// the client's gRPC stream reports it, so that individual responses omit it.
     pub(crate) stamp_ms: u64,
     pub(crate) session: Bytes,
-    /// The mirror's generation and cut time, if a mirror served the read.
+    /// Identifies the snapshot from which the read was served, if a mirror (a read-only copy of the
+    /// keyspace) served it.
     pub(crate) mirror: Option<MirrorStamp>,
 }
 
@@ -96,7 +100,8 @@ impl Scope<'_> {
         }
     }
 
-    /// Builds the receipt for a write that is on disk in `zones`.
+    /// Builds the receipt (the acknowledgment to the client) for a write that is on disk in
+    /// `zones`.
     pub(super) fn receipt(&self, dot: Option<Dot>, zones: Vec<String>, op_id: OpId) -> kv::Receipt {
         kv::Receipt {
             dot: dot.map(|dot| self.dot_to_wire(dot)),
@@ -109,7 +114,8 @@ impl Scope<'_> {
         }
     }
 
-    /// Returns the write level that a write has reached when it is on disk in `zones` zones.
+    /// Returns the write level (one zone, several zones or all) that a write has reached when it is
+    /// on disk in `zones` zones.
     fn level_reached(&self, zones: usize) -> kv::WriteLevel {
         use kv::write_level::Kind;
         let count = u32::try_from(zones).unwrap_or(u32::MAX);
@@ -162,7 +168,8 @@ impl Scope<'_> {
             .collect()
     }
 
-    /// Converts a version, which has at least one dot, to a single sibling on the wire.
+    /// Converts one version of a key to a single sibling on the wire. A version stands for one or
+    /// more equal writes, each identified by a dot (a unique write id).
     fn sibling_to_wire(&self, version: &Version<'_>) -> Option<kv::Sibling> {
         let newest = version.newest()?;
         let dots: Vec<Dot> = version.dots().collect();
@@ -221,7 +228,8 @@ impl Scope<'_> {
     }
 }
 
-/// Converts the generation and cut time of the mirror that served a read.
+/// Converts the sequence number (generation) and time of the snapshot from which a mirror served a
+/// read.
 pub(crate) const fn mirror_to_wire(stamp: MirrorStamp) -> kv::MirrorStamp {
     kv::MirrorStamp {
         generation: stamp.generation,
@@ -229,7 +237,7 @@ pub(crate) const fn mirror_to_wire(stamp: MirrorStamp) -> kv::MirrorStamp {
     }
 }
 
-/// Converts the level at which a read was served.
+/// Converts the consistency level at which a read was served to its wire form.
 pub(crate) fn read_level_to_wire(level: ReadLevel) -> kv::ReadLevel {
     use kv::read_level::Kind;
     let (kind, max_age_ms, zones) = match level {

@@ -1,7 +1,7 @@
-//! Watch revisions: tokens that record a watcher's position in the changes of each shard.
+//! Watch revisions: resume tokens that record a watcher's position in the changes of each shard.
 //!
 //! A token is opaque and authenticated. It consists of a version byte, a 16-byte keyed BLAKE3 MAC,
-//! and the postcard encoding of a [`Revision`].
+//! and the postcard encoding of a [`RevisionPayload`].
 
 use bytes::Bytes;
 use meridian_causal::ZoneId;
@@ -17,21 +17,22 @@ const TOKEN_VERSION: u8 = 2;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian watch revision";
 
-/// A watcher's position in each shard.
+/// A watcher's position in each shard's stream of changes.
 pub(crate) type Positions = BTreeMap<ShardId, ChangePosition>;
 
-/// The payload of a revision token.
+/// The payload of a revision token, with which a client resumes a watch.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Revision {
     zone: u16,
     keyspace: u32,
     lineage: u32,
-    /// For each shard: its number, the incarnation of its group, and the last change that the
-    /// watcher received.
+    /// For each shard: its number, the incarnation of its Raft group (an id that changes if the
+    /// group loses its data), and the number of the last change that the watcher received.
     shards: Vec<(u16, u32, u64)>,
 }
 
-/// Creates the revision token for `positions` in `zone`, which is this node's zone.
+/// Creates the authenticated token with which a watch resumes from `positions`. It is valid only in
+/// `zone`, which is this node's zone.
 pub(crate) fn seal(scope: &Scope<'_>, zone: ZoneId, positions: &Positions) -> Bytes {
     let entry = |(shard, position): (&ShardId, &ChangePosition)| {
         (shard.0, position.incarnation, position.change)
@@ -52,8 +53,8 @@ pub(crate) fn seal(scope: &Scope<'_>, zone: ZoneId, positions: &Positions) -> By
     token.into()
 }
 
-/// Returns the positions of `shards` in `token`. Fails unless the token was issued in `zone` for
-/// this keyspace and covers all of `shards`.
+/// Verifies a watch's resume token, and returns the watcher's position in each of `shards`. Fails
+/// unless the token was issued in `zone` for this keyspace and covers all of `shards`.
 pub(crate) fn open(
     scope: &Scope<'_>,
     zone: ZoneId,

@@ -1,5 +1,5 @@
-//! The context in which an operation is validated and authorized: its keyspace and its caller. The
-//! result is a [`Prepared`] request for a core.
+//! The context in which a client's operation is validated and authorized: its keyspace and its
+//! caller. Validation produces a [`PreparedRequest`], which is ready to submit to a core thread.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Incarnation, OpId, TokenKey, TokenScope, ZoneId, token};
@@ -13,8 +13,8 @@ use super::failure::ApiError;
 use crate::access::{Authorized, Permissions, Resource};
 use crate::clock::RequestTimes;
 
-/// The context of one operation: its keyspace, which its tokens are bound to, and the zone, time
-/// and permissions of the request.
+/// The context of one client operation: its keyspace, and the zone, time and permissions of the
+/// request. Tokens that the operation accepts or issues are valid only for this keyspace.
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
     pub(crate) catalog: &'a Catalog,
@@ -37,15 +37,16 @@ pub(crate) struct Prepared {
     pub(crate) level: ReadLevel,
     /// Whether the read returns all versions, regardless of the keyspace's conflict policy.
     pub(crate) all_versions: bool,
-    /// The op id of a write.
+    /// The op id (idempotency key) of the operation, if it is a write.
     pub(crate) op_id: Option<OpId>,
-    /// The keys of a transaction's actions.
+    /// If the operation is a transaction, the keys that its actions read or write.
     pub(crate) action_keys: Option<Box<ActionKeys>>,
     /// Proof that the caller is allowed to perform the operation.
     pub(crate) authorized: Authorized,
 }
 
-/// The keys in a transaction's two action lists, which are needed to build its response.
+/// The keys in a transaction's two action lists: `then`, which runs if its comparisons hold, and
+/// `otherwise`. They are needed to build its response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ActionKeys {
     pub(super) then: Vec<Bytes>,
@@ -53,7 +54,7 @@ pub(crate) struct ActionKeys {
 }
 
 impl<'a> Scope<'a> {
-    /// Sets the caller's permissions. A scope without permissions denies every operation, and can
+    /// Sets the caller's permissions. Until they are set, every operation is denied, and `self` can
     /// only build responses.
     #[must_use]
     pub(crate) const fn with_permissions(self, permissions: &'a Permissions) -> Self {
@@ -72,7 +73,8 @@ impl<'a> Scope<'a> {
             .authorize(permission, Resource::Key(self.keyspace, key))
     }
 
-    /// Returns the scope for the keyspace `name` in `catalog`. An empty name selects `default`.
+    /// Looks up the keyspace `name` in `catalog`, and returns the context for a request to it that
+    /// arrived in `zone`. An empty name selects `default`.
     pub(crate) fn find(
         catalog: &'a Catalog,
         name: &str,
@@ -95,8 +97,8 @@ impl<'a> Scope<'a> {
         })
     }
 
-    /// Returns the current incarnation of the group that serves `shard` in this zone. The
-    /// incarnation identifies the group's log.
+    /// Returns the id of the log of the Raft group that serves `shard` in this zone. This id, the
+    /// group's incarnation, changes if the group loses or rolls back its data.
     pub(crate) fn log_incarnation(&self, shard: ShardId) -> Incarnation {
         let group = self
             .catalog
@@ -104,8 +106,8 @@ impl<'a> Scope<'a> {
         group.map_or(Incarnation::from_raw(0), |group| group.incarnation)
     }
 
-    /// Verifies and decodes a context token that a client sent for `key`. An empty token is the
-    /// empty context.
+    /// Verifies and decodes the causal context token that a client sent for `key`, which identifies
+    /// the versions that the client has read. An empty token is the empty context.
     pub(crate) fn open_context(
         &self,
         key: &[u8],

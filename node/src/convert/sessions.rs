@@ -1,9 +1,11 @@
-//! Wire conversions for sessions and read levels: session tokens, the metadata of read responses,
-//! and errors that name zones and nodes.
+//! Wire conversions for session tokens, the metadata of read responses, and errors that name zones
+//! and nodes.
 //!
-//! A session token belongs to one keyspace. Everything that a response revealed is merged into it
-//! (protocol rule 28). For a key that has any version, this is the key's context. An absent key has
-//! no context, so the version vector of all writes that the replica had received is merged instead.
+//! A session token records the writes that a client has made or read in one keyspace, so that its
+//! later reads are at least as recent. Everything that a response revealed is merged into it
+//! (protocol rule 28). For a key that has any version, this is the key's causal context. An absent
+//! key has no context, so the version vector of all writes that the replica had received is merged
+//! instead.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, SessionVector, VersionVector, ZoneId};
@@ -21,15 +23,15 @@ use super::responses::mirror_to_wire;
 use super::scope::Scope;
 use crate::limits::SESSION_SIZE_BYTES_MAX;
 
-/// The token that a client sends to start a session.
+/// The token that a client sends to start a read-your-writes session.
 const NEW_SESSION: [u8; 1] = [0];
 
 /// The first byte of a bundle of session tokens. A client with concurrent requests receives several
 /// tokens and cannot merge them, so it sends them as a bundle.
 const BUNDLE_TAG: u8 = 255;
 
-/// Splits a bundle into its tokens, each of which has a four-byte length prefix. Input that is not
-/// a bundle is returned as a single token.
+/// Splits a bundle of session tokens into its tokens, each of which has a four-byte length prefix.
+/// Input that is not a bundle is returned as a single token.
 fn split_bundle(bundle: &[u8]) -> Result<Vec<&[u8]>, ApiError> {
     let Some((&BUNDLE_TAG, mut rest)) = bundle.split_first() else {
         return Ok(vec![bundle]);
@@ -52,8 +54,8 @@ fn split_bundle(bundle: &[u8]) -> Result<Vec<&[u8]>, ApiError> {
 }
 
 impl Scope<'_> {
-    /// Verifies and decodes a request's session token or bundle. Returns `None` if the request has
-    /// no session.
+    /// Verifies and decodes a request's session token, or merges its bundle of several tokens.
+    /// Returns `None` if the request has no session.
     pub(crate) fn decode_session(&self, token: &[u8]) -> Result<Option<SessionVector>, ApiError> {
         check_session(token)?;
         if token.is_empty() {
@@ -74,9 +76,10 @@ impl Scope<'_> {
         opened.map_err(ApiError::bad_token)
     }
 
-    /// Returns the part of the session that a read of `shard` needs.
+    /// Returns the writes of the client's session that a read of `shard` must reflect, and what to
+    /// do if the replica lacks them.
     ///
-    /// `requested` is the level in the request, and `level` is the level at which the read is
+    /// `requested` is the read level in the request, and `level` is the level at which the read is
     /// served. A request that explicitly specifies a level other than `session` does not wait for
     /// its session.
     pub(crate) fn session_for_read(
@@ -101,8 +104,9 @@ impl Scope<'_> {
         }))
     }
 
-    /// Encodes the token for the client's next request. If it exceeds the size limit, incarnations
-    /// that no group uses any more are dropped.
+    /// Encodes `session` as the authenticated token for the client's next request. If it exceeds
+    /// the size limit, the entries of incarnations (writer ids) that no Raft group uses any more
+    /// are dropped.
     fn seal_session(&self, mut session: SessionVector) -> Bytes {
         let (key, scope) = (self.token_key(), self.token_scope());
         let token = session.seal(&key, scope);
@@ -151,8 +155,8 @@ impl Scope<'_> {
         })
     }
 
-    /// Converts `context` to a version vector, capping the counters of retired zones at their
-    /// values in `received`.
+    /// Converts `context` to a version vector, capping the counters of retired (permanently
+    /// removed) zones at their values in `received`.
     ///
     /// A context can contain writes that were lost with their zone, if a client read them there and
     /// then wrote in another zone. A session that merely encounters that context has not observed
@@ -236,8 +240,8 @@ fn on_behind_from_wire(number: i32) -> Result<OnBehind, ApiError> {
     }
 }
 
-/// Splits an annotated read response into the plain response and its metadata. Other responses are
-/// returned unchanged.
+/// Splits a read response into the plain response and the metadata that is attached to it, such as
+/// its staleness. A response without such metadata is returned unchanged.
 pub(crate) fn split_metadata(response: Response) -> (Response, Option<Box<AnnotatedRead>>) {
     if let Response::Read(ReadResult::Annotated(mut annotated)) = response {
         let result = std::mem::replace(&mut annotated.result, ReadResult::Validated(false));

@@ -29,10 +29,11 @@ const ON_BEHIND: &str = "kv.v1.OnBehind";
 const WRITE_LEVEL: &str = "kv.v1.WriteLevel.Kind";
 const WANT: &str = "admin.v1.Want";
 const STANDING: &str = "peer.v1.Standing";
-/// An unknown value of this enum is accepted and treated as healthy, because it only affects the
-/// choice of leaders.
+/// The protobuf enum in which a node reports its health. An unknown value is accepted and treated
+/// as healthy, because it only affects the choice of leaders.
 const FITNESS: &str = "peer.v1.Fitness";
-/// This enum appears only in responses.
+/// The protobuf enum that says whether a failed operation took effect. It appears only in
+/// responses, so no request needs to reject it.
 const EFFECT: &str = "kv.v1.Effect";
 
 /// Returns the full names of all enums in the protobuf definitions.

@@ -24,8 +24,8 @@ fn permission_from_wire(name: &str) -> Result<Permission, ApiError> {
     })
 }
 
-/// Converts the scope of a grant. An omitted scope is an error and does not mean the entire
-/// cluster, so that cluster-wide access cannot be granted by mistake.
+/// Converts the scope of a permission grant: the entire cluster, a keyspace or a key prefix. An
+/// omitted scope is an error, so that cluster-wide access cannot be granted by mistake.
 fn scope_from_wire(scope: Option<pb::Scope>) -> Result<GrantScopeByName, ApiError> {
     let pb::Scope {
         all,
@@ -187,7 +187,8 @@ pub(crate) fn whoami(principal: &Principal, catalog: &Catalog) -> pb::WhoamiResp
     }
 }
 
-/// Evaluates whether a given user has a permission on a resource, without recording a denial.
+/// Evaluates whether a given user has a permission on a resource. This is only a query, so a
+/// negative answer is not recorded as a denied request.
 pub(crate) fn check_access(
     directory: &UserDirectory,
     catalog: &Catalog,

@@ -1,4 +1,5 @@
-//! View tokens, by which a client refers to an open view.
+//! View tokens, by which a client refers to a view (a read-only snapshot of a keyspace) that it has
+//! opened.
 //!
 //! A token is opaque and authenticated, because it lists the nodes that reads are sent to, and only
 //! a node of this cluster may choose them. It consists of a version byte, a 16-byte keyed BLAKE3
@@ -17,8 +18,8 @@ const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian view token";
 
-/// Creates the token for `view`. The view includes its keyspace, so the MAC covers the keyspace
-/// too.
+/// Creates the authenticated token by which a client refers to `view`, a read-only snapshot. The
+/// view includes its keyspace, so the token's MAC covers the keyspace too.
 pub(crate) fn seal(catalog: &Catalog, view: &OpenView) -> Bytes {
     // Serializing this type into memory cannot fail. If it did, the resulting token would be
     // rejected by `open`.
@@ -29,7 +30,8 @@ pub(crate) fn seal(catalog: &Catalog, view: &OpenView) -> Bytes {
     token.into()
 }
 
-/// Decodes the view in `token`. Fails unless this cluster issued the token.
+/// Decodes the view (read-only snapshot) that `token` refers to. Fails unless this cluster issued
+/// the token.
 pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<OpenView, ApiError> {
     let (version, rest) = token.split_first().ok_or_else(bad_token)?;
     let (claimed, body) = rest
@@ -47,8 +49,8 @@ pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<OpenView, ApiError
 }
 
 impl Scope<'_> {
-    /// Decodes the view in `token`, and checks that it belongs to this keyspace and covers all of
-    /// its shards.
+    /// Decodes the view (read-only snapshot) that `token` refers to, and checks that it belongs to
+    /// this keyspace and covers all of its shards.
     pub(crate) fn open_view_token(&self, token: &[u8]) -> Result<OpenView, ApiError> {
         let view = open(self.catalog, token)?;
         let covers_all_shards = view.pins.len() == usize::from(self.keyspace.shards);
@@ -60,8 +62,8 @@ impl Scope<'_> {
     }
 }
 
-/// Returns the read level that directs a read of `shard` to the node on which `view` pins that
-/// shard.
+/// Returns the read level that directs a read of `shard` to the node that holds that shard's part
+/// of the snapshot `view`.
 pub(crate) fn read_level_for(view: &OpenView, shard: ShardId) -> Result<ReadLevel, ApiError> {
     let pin = view.pins.get(usize::from(shard.0));
     let node = *pin.ok_or_else(bad_token)?;

@@ -1,5 +1,5 @@
-//! Dispatches a core's outputs: sends messages to links, completes waiting requests, and runs
-//! released reads against the store.
+//! Dispatches a core's outputs: sends messages to other nodes, completes waiting requests, and
+//! executes the reads that the core has cleared to run against the store.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -17,12 +17,13 @@ use super::FailedRead;
 use super::response_queue::{Completion, ResponseQueue, Ticket};
 use super::thread::CoreThread;
 
-/// Maximum number of comparisons in a validation that runs on the core's own thread.
+/// Maximum number of comparisons for which the validation of a transaction's reads runs on the
+/// core's own thread. A larger one runs on the blocking thread pool.
 const INLINE_COMPARISONS_MAX: usize = 64;
 
 impl CoreThread {
-    /// Passes outgoing messages to their links, or to other cores of this node. They may be sent
-    /// before the batch of the same turn is written.
+    /// Passes outgoing messages to the links to other nodes, or to other cores of this node. They
+    /// may be sent before the storage batch from the same event loop iteration is written.
     pub(super) fn deliver_messages(&mut self) {
         if self.out.messages.is_empty() {
             return;
@@ -109,8 +110,8 @@ impl CoreThread {
         }
     }
 
-    /// Serves a read that the core has released. Point reads run immediately on this thread. Range
-    /// reads run on the blocking pool, from a view.
+    /// Serves a read that the core has cleared to run. Point reads run immediately on this thread.
+    /// Range reads run on the blocking thread pool, from a snapshot of the store.
     fn serve_read(&mut self, to_wake: &mut Vec<Arc<ResponseQueue>>, released: ReleasedRead) {
         let Some(ticket) = self.pending.remove(&released.id.0) else {
             return;
@@ -155,8 +156,8 @@ impl CoreThread {
         }
     }
 
-    /// Runs a range read on the blocking pool. The core has already pinned the state that the read
-    /// must see.
+    /// Runs a range read on the blocking thread pool. The core has already taken a snapshot of the
+    /// state that the read must see.
     fn serve_read_blocking(&self, ticket: Ticket, released: ReleasedRead, shards: u16) {
         let (engine, shared) = (Arc::clone(&self.engine), Arc::clone(&self.shared));
         let (cores, index) = (Weak::clone(&self.cores), self.index);
@@ -198,8 +199,8 @@ impl CoreThread {
     }
 
     /// Returns the other node that served a request, if it is known: the shard's leader, or the
-    /// node that holds the view. Reads that this node serves itself are released and do not pass
-    /// through here.
+    /// node that holds the snapshot that was read. Reads that this node serves from its own store
+    /// do not pass through here.
     fn remote_responder(
         &self,
         ticket: &Ticket,

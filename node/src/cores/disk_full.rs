@@ -22,7 +22,8 @@ use super::{Submission, Work};
 const DISK_FULL_RETRY: Duration = Duration::from_millis(200);
 
 impl CoreThread {
-    /// Retries the write until it succeeds, it fails with another error, or the node is stopped.
+    /// Retries a write that failed because the disk is full, until it succeeds, it fails with
+    /// another error, or the node is stopped.
     pub(super) fn retry_until_space_is_free(
         &mut self,
         batch: &Batch,
@@ -55,8 +56,8 @@ impl CoreThread {
         }
     }
 
-    /// Rejects incoming requests for the duration of `timeout`, because no new work can start. Then
-    /// fails the pending requests whose deadline has passed.
+    /// Rejects incoming requests for the duration of `timeout`, because no new work can start while
+    /// the disk is full. Then fails the pending requests whose deadline has passed.
     fn reject_requests_for(&mut self, timeout: Duration) -> Flow {
         let until = Instant::now() + timeout;
         loop {
@@ -91,8 +92,9 @@ impl CoreThread {
         Flow::Continue
     }
 
-    /// Returns the error for a request that arrives during a stall. If the group has other voters,
-    /// they soon elect a leader without this core, so `NotLeader` sends the client to another node.
+    /// Returns the error for a request that arrives while this thread is stalled by a full disk. If
+    /// the shard's Raft group has other voters, they soon elect a leader without this core, so
+    /// `NotLeader` sends the client to another node.
     fn stall_error(&self, ticket: &Ticket) -> Error {
         let zone = self.shared.zone;
         let group = self

@@ -45,8 +45,9 @@ impl Cores {
     }
 }
 
-/// Groups messages by destination core. Returns, for each of the `cores` cores, its messages with
-/// their ids translated for that core, and their approximate size in bytes.
+/// Groups messages by destination core. Returns, for each of the `cores` cores, its messages and
+/// their approximate size in bytes. Request ids in the messages are translated to the ids that the
+/// destination core uses.
 fn group_by_core(
     messages: Vec<PeerMessage>,
     catalog: &Catalog,

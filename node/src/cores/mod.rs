@@ -1,4 +1,5 @@
-//! Core threads. Each thread owns one core, which no other thread accesses.
+//! Core threads. Each thread owns one core (a deterministic state machine that runs a share of the
+//! node's replicas), which no other thread accesses.
 //!
 //! This module only routes work; the cores make all decisions. Requests and peer messages are
 //! passed in batches to the core that owns their shard. When a core's inbox is full, requests are
@@ -7,8 +8,9 @@
 //!
 //! Invariants: every submitted request gets exactly one response; each core's inbox is bounded.
 //!
-//! `thread` contains the event loop, `deliver` dispatches a core's outputs, `response_queue`
-//! collects responses, and `local_messages` passes messages between the cores of this node.
+//! `event_loop` contains the loop that each thread runs, `output_dispatch` dispatches a core's
+//! outputs, `response_queue` collects responses, and `local_messages` passes messages between the
+//! cores of this node.
 
 mod deliver;
 mod disk_full;
@@ -43,10 +45,12 @@ pub(crate) use thread::{StartError, start};
 /// How long peer messages may wait for capacity in a core's inbox before they are dropped.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Interval at which a full inbox is checked for capacity.
+/// Interval at which waiting peer messages check whether a core thread's full inbox has capacity
+/// again.
 const PEER_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A request to submit to a core, with the ticket that routes its response.
+/// A request to submit to a core thread, with the state that is needed to route and encode its
+/// response.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub(crate) request: Request,
@@ -101,13 +105,14 @@ enum Work {
         messages: Vec<PeerMessage>,
         bytes: usize,
     },
-    /// A read that failed on the blocking pool.
+    /// A read that failed in the store while it ran on Tokio's blocking thread pool.
     ReadFailed(Box<FailedRead>),
     Catalog(Arc<Catalog>),
     StoreValidity(StoreValidity),
     RelayRoutes(Arc<RelayRoutes>),
     StoreRolledBack,
-    /// The condition that a node has reported. The node may be this one.
+    /// The health that a node has reported, such as being low on disk space or about to stop. The
+    /// node may be this one.
     NodeCondition {
         node: NodeId,
         condition: NodeCondition,
@@ -119,8 +124,8 @@ enum Work {
     Stop,
 }
 
-/// A released read (one that the core has cleared to run) that failed in the store. The core
-/// decides whether another replica can serve it.
+/// A read that the core cleared to run but that then failed in the store. The core decides whether
+/// another replica can serve it.
 #[derive(Debug)]
 struct FailedRead {
     ticket: Ticket,
@@ -149,7 +154,8 @@ pub(crate) struct InboxDepth {
     peer_bytes: AtomicUsize,
 }
 
-/// A handle for sending work to the cores of this node.
+/// A handle for sending work to this node's core threads, each of which runs a share of the node's
+/// replicas.
 #[derive(Debug)]
 pub(crate) struct Cores {
     inboxes: Vec<Inbox>,
@@ -290,8 +296,8 @@ impl Cores {
         }
     }
 
-    /// Returns a failed read to the core that released it. If that core's thread has exited, the
-    /// read is returned to the caller instead.
+    /// Sends a read that failed in the store back to the core at `index`, which had cleared it to
+    /// run. If that core's thread has exited, the read is returned to the caller instead.
     fn return_read(&self, index: u64, failed: Box<FailedRead>) -> Option<Box<FailedRead>> {
         let inbox = usize::try_from(index)
             .ok()
@@ -306,7 +312,7 @@ impl Cores {
         Some(failed)
     }
 
-    /// Notifies every core of a node's condition.
+    /// Notifies every core of a node's health, such as being low on disk space or about to stop.
     pub(crate) fn report_condition(&self, node: NodeId, condition: NodeCondition) {
         for inbox in &self.inboxes {
             // A thread that has exited neither leads nor writes, so it does not need the update.
@@ -314,8 +320,8 @@ impl Cores {
         }
     }
 
-    /// Passes a peer's version announcement to the first core, which runs the control group. `None`
-    /// means that the peer's link has closed.
+    /// Passes the version information that a peer announced to the first core, which runs the Raft
+    /// group for cluster metadata. `None` means that the peer's link has closed.
     pub(crate) fn report_announcement(
         &self,
         node: NodeId,
@@ -343,7 +349,7 @@ impl Cores {
     }
 }
 
-/// Splits requests into chunks that each fit into one turn.
+/// Splits requests into chunks that each fit into one turn (one iteration of a core's event loop).
 fn split_into_turns(submissions: Vec<Submission>) -> Vec<Vec<Submission>> {
     let mut chunks = Vec::new();
     let mut chunk = Vec::new();

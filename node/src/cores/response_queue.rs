@@ -1,6 +1,6 @@
-//! Response queues, one per stream or call. Core threads fill a queue in batches, and the task that
-//! encodes the responses drains it. All responses that are ready at that point are sent in one
-//! message.
+//! Queues of responses to clients, one per gRPC stream or call. Core threads fill a queue in
+//! batches, and the task that encodes the responses drains it. All responses that are ready at that
+//! point are sent in one message.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -21,9 +21,9 @@ use crate::convert::scope::ActionKeys;
 pub(crate) enum RequestKind {
     /// A read of one key.
     Get,
-    /// A put.
+    /// A write of one key's value.
     Put,
-    /// A delete.
+    /// A delete of one key.
     Delete,
     /// An increment of a counter.
     Add,
@@ -31,19 +31,19 @@ pub(crate) enum RequestKind {
     Expire,
     /// An update of a map's fields.
     Fields,
-    /// A transaction.
+    /// A transaction: comparisons, and the actions to run depending on their outcome.
     Transact,
-    /// One shard's part of the validation of a transaction's reads.
+    /// One shard's part of a check that a transaction's reads are still current.
     Validate,
-    /// Opening or closing a view.
+    /// Opening or closing a view (a read-only snapshot of a keyspace).
     View,
     /// Any lease operation.
     Lease,
     /// One shard's part of a scan.
     Scan,
-    /// One shard's part of a digest.
+    /// One shard's part of computing a hash of a keyspace's content.
     Digest,
-    /// One shard's part of a client cache's request for invalidations.
+    /// One shard's part of a client cache's query for the keys that have changed.
     Invalidation,
     /// Any `admin.v1` request.
     Admin,
@@ -53,7 +53,8 @@ pub(crate) enum RequestKind {
 #[derive(Debug)]
 pub(crate) struct Ticket {
     pub(crate) responses: Arc<ResponseQueue>,
-    /// The id that the client gave the request, or the request's position within its call.
+    /// Matches the response to its request: the id that the client gave the request, or the
+    /// request's position in a call that contains several.
     pub(crate) slot: u64,
     pub(crate) kind: RequestKind,
     pub(crate) started: Instant,
@@ -67,14 +68,14 @@ pub(crate) struct Ticket {
     /// hides.
     pub(crate) all_versions: bool,
     pub(crate) op_id: Option<OpId>,
-    /// The keys of a transaction's actions.
+    /// If the request is a transaction, the keys that its actions read or write.
     pub(crate) action_keys: Option<Box<ActionKeys>>,
     /// Proof that the request was authorized. No request can be submitted to a core without it.
     #[expect(dead_code, reason = "that there is one says all")]
     pub(crate) authorized: Authorized,
 }
 
-/// A completed request: its ticket and its result.
+/// A completed request: its result, and the state that is needed to route and encode its response.
 #[derive(Debug)]
 pub(crate) struct Completion {
     pub(crate) ticket: Ticket,
@@ -132,7 +133,7 @@ impl ResponseQueue {
 }
 
 impl Completion {
-    /// Adds this single completion to its queue and wakes the consumer.
+    /// Adds this completed request to its response queue, and wakes the task that drains the queue.
     pub(crate) fn deliver(self) {
         let queue = Arc::clone(&self.ticket.responses);
         if queue.push(self) {

@@ -1,14 +1,14 @@
-//! The event loop of a core thread: it collects inputs, writes one batch and dispatches the
-//! outputs.
+//! The event loop of a core thread. In each iteration, called a turn, it collects inputs, writes
+//! one batch to the store and dispatches the outputs.
 //!
 //! The thread takes the queued inputs, up to a limit, and steps the core with each. The core then
-//! writes one batch for all of its groups. Unless logged entries are ready to be applied, the
+//! writes one batch for all of its Raft groups. Unless logged entries are ready to be applied, the
 //! thread checks its inbox again before the next turn, so that long-running work (such as catching
 //! up with another zone) does not delay other requests for long.
 //!
 //! If the disk fills before the free space monitor notices, the thread stalls until space is
-//! available (see `disk_full`). Any other failed write stops the node, and so does a core that is
-//! poisoned or panics.
+//! available (see `disk_full`). Any other failed write stops the node, and so does a core that
+//! panics or is poisoned (disabled by an unrecoverable error).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -54,15 +54,16 @@ pub enum StartError {
     },
 }
 
-/// One core and all of the state that its thread uses.
+/// One core (the state machine that runs a share of the node's replicas) and all of the state that
+/// its thread uses.
 pub(super) struct CoreThread {
     pub(super) index: u64,
     pub(super) core: Core,
     pub(super) engine: Arc<dyn Engine>,
     pub(super) inbox: Receiver<Work>,
     pub(super) depth: Arc<InboxDepth>,
-    /// The inboxes of the node's other cores, to which the catalog is broadcast. This is empty
-    /// except on the first core.
+    /// The inboxes of the node's other cores, to which the first core broadcasts the catalog (the
+    /// cluster's metadata). This is empty except on the first core.
     pub(super) other_inboxes: Vec<Inbox>,
     /// The handle to all cores of the node, including this one. It is weak so that the threads exit
     /// when the last strong reference is dropped.
@@ -82,7 +83,7 @@ pub(super) struct CoreThread {
     tick: Duration,
 }
 
-/// The amount of input that has been collected for a turn.
+/// The amount of input that has been collected for one turn (iteration) of the event loop.
 #[derive(Clone, Copy, Debug, Default)]
 struct InputSize {
     inputs: usize,
@@ -106,9 +107,9 @@ impl InputSize {
     }
 }
 
-/// Maximum number of consecutive turns before the core receives new inputs. The first turn writes
-/// the log, and the second applies the entries that this committed, if any, so that no response
-/// waits for the disk twice.
+/// Maximum number of consecutive turns (event loop iterations, each with one write to the store)
+/// before the core receives new inputs. The first turn writes the Raft log, and the second applies
+/// the entries that this committed, if any, so that no response waits for the disk twice.
 const TURNS_MAX: usize = 2;
 
 /// Whether the event loop continues or stops.
@@ -118,7 +119,7 @@ pub(super) enum Flow {
     Stop,
 }
 
-/// The event loop's next action after a series of turns.
+/// What a core thread does after it has written its batches and dispatched its outputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NextAction {
     /// The core has nothing left to do, so the thread waits for work.
@@ -193,7 +194,7 @@ fn open(
 }
 
 /// Gives the first core the inboxes of the others, and publishes the state that it loaded from
-/// disk, including the catalog.
+/// disk, including the catalog (the cluster's metadata).
 fn init_first_core(threads: &mut [CoreThread], inboxes: &[Inbox]) {
     let Some(first) = threads.first_mut() else {
         return;
@@ -256,7 +257,8 @@ impl CoreThread {
         }
     }
 
-    /// Returns when the thread must wake up: at the next tick, or earlier if the core needs a turn.
+    /// Returns when the thread must wake up: at the next timer tick, or earlier if the core has
+    /// work that is due before then.
     fn next_wakeup(&self, next_tick: Instant) -> Instant {
         let Some(at_ns) = self.core.next_wakeup_ns() else {
             return next_tick;
@@ -265,8 +267,8 @@ impl CoreThread {
         next_tick.min(Instant::now() + Duration::from_nanos(remaining_ns))
     }
 
-    /// Waits for work until `until`, and then steps the core with all queued work, up to the limits
-    /// of one turn.
+    /// Waits for work until `until`, and then passes all queued work to the core, up to the limits
+    /// for one event loop iteration.
     fn collect_inputs(&mut self, until: Instant) -> Flow {
         for work in std::mem::take(&mut self.deferred) {
             self.step_work(work);
@@ -387,7 +389,8 @@ impl CoreThread {
         InputSize { inputs, bytes }
     }
 
-    /// Runs up to `TURNS_MAX` turns. Each turn writes the core's batch and dispatches its outputs.
+    /// Runs up to `TURNS_MAX` turns of the event loop. Each turn writes the core's pending changes
+    /// to the store as one batch, and dispatches its outputs.
     fn run_turns(&mut self) -> NextAction {
         for _ in 0..TURNS_MAX {
             let now = self.shared.clock.now();
@@ -448,7 +451,8 @@ impl CoreThread {
         Flow::Stop
     }
 
-    /// Fails all pending requests of a poisoned core, and ends the process with exit code 1.
+    /// Fails all pending requests after an unrecoverable error in this core, and ends the process
+    /// with exit code 1.
     fn stop_node(&mut self, reason: String) {
         self.out.messages.clear();
         self.out.reads.clear();
@@ -462,7 +466,8 @@ impl CoreThread {
         self.shared.poison(reason);
     }
 
-    /// Publishes the store's validity to the other cores and the services.
+    /// Tells the other cores and the services whether this node's store is the one that the cluster
+    /// has on record for it.
     pub(super) fn publish_store_validity(&self, validity: StoreValidity) {
         for other in &self.other_inboxes {
             drop(other.send(Work::StoreValidity(validity)));
@@ -470,7 +475,8 @@ impl CoreThread {
         self.shared.set_store_validity(validity);
     }
 
-    /// Sends the relay routes to the other cores.
+    /// Sends the relay routes to the other cores. For each unreachable node, they name a node that
+    /// can forward messages to it.
     pub(super) fn publish_relay_routes(&self, routes: &Arc<RelayRoutes>) {
         for other in &self.other_inboxes {
             drop(other.send(Work::RelayRoutes(Arc::clone(routes))));
@@ -484,8 +490,8 @@ impl CoreThread {
         }
     }
 
-    /// Publishes the catalog to the other cores, the links and the services. Only the first core
-    /// does this.
+    /// Publishes the catalog (the cluster's metadata) to the other cores, the links to peers and
+    /// the services. Only the first core does this.
     pub(super) fn publish_catalog(&self, catalog: Arc<Catalog>) {
         if self.index > 0 {
             return;

@@ -11,7 +11,8 @@ use crate::limits::HISTORY_EVENTS_MAX;
 /// This covers brief interruptions, and nodes that observe an event at slightly different times.
 const MERGE_GAP_MS: u64 = 2_000;
 
-/// A bounded list of events. When it is full, the oldest event is dropped.
+/// A bounded list of recent faults and cluster changes. When it is full, the oldest event is
+/// dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Events(VecDeque<Event>);
 

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The history is lost on restart. Monitoring and alerts use `metrics` instead. `run/history.rs`
-//! takes the samples, one per step of `STEP_MS`.
+//! takes one sample per step, which is a sampling interval of `STEP_MS`.
 //!
 //! Invariants: steps are in ascending order, and both their number and their total size are
 //! bounded.
@@ -28,10 +28,11 @@ pub(crate) use events::Events;
 
 pub(crate) const STEP_MS: u64 = 10_000;
 
-/// The number of steps that are kept, which covers one hour.
+/// The number of steps (sampling intervals) that are kept, which covers one hour.
 pub(crate) const STEPS: u64 = 360;
 
-/// The traffic of the current step, the samples of completed steps, and the recent events.
+/// The data behind the web console's charts: the request statistics of the current and past
+/// sampling intervals, and the recent events.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     current: Mutex<BTreeMap<KeyspaceId, Traffic>>,
@@ -41,10 +42,11 @@ pub(crate) struct History {
 
 #[derive(Debug)]
 struct Step {
-    /// The sample, with the traffic of all keyspaces combined.
+    /// The measurements of this sampling interval, with the request statistics of all keyspaces
+    /// combined.
     sample: Sample,
-    /// The traffic of each keyspace that had any. It is stored in protobuf encoding, which takes a
-    /// fifth of the memory.
+    /// The request statistics of each keyspace that had any in this interval. They are stored in
+    /// protobuf encoding, which takes a fifth of the memory.
     by_keyspace: Vec<(u64, Box<[u8]>)>,
     bytes: usize,
 }
@@ -92,13 +94,14 @@ impl History {
         }
     }
 
-    /// Returns the traffic recorded since the previous call, and resets it.
+    /// Returns each keyspace's request statistics since the previous call, and resets them.
     pub(crate) fn take_current(&self) -> BTreeMap<KeyspaceId, Traffic> {
         std::mem::take(&mut lock(&self.current))
     }
 
-    /// Stores the sample of a completed step, and evicts samples beyond the age and size limits. If
-    /// the clock has moved backwards, samples of the same or later steps are dropped.
+    /// Stores the sample of a completed sampling interval, and evicts samples beyond the age and
+    /// size limits. If the clock has moved backwards, samples of the same or later intervals are
+    /// dropped.
     pub(crate) fn push_sample(&self, mut sample: Sample, by_keyspace: &BTreeMap<u64, Traffic>) {
         sample.traffic = Some(traffic::sum(by_keyspace.values()));
         let by_keyspace: Vec<(u64, Box<[u8]>)> = by_keyspace

@@ -1,4 +1,4 @@
-//! Request statistics for one step of the history.
+//! Request statistics for one sampling interval of the web console's charts.
 //!
 //! Latencies are stored as histograms, because percentiles from several nodes cannot be combined.
 

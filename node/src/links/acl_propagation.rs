@@ -14,16 +14,16 @@ use super::connect::connect;
 use super::peer_address::PeerAddress;
 use crate::node_state::NodeState;
 
-/// How long a node waits to receive the change. This allows for several round trips between distant
-/// zones, and an election.
+/// How long a node waits to receive a change to users and roles. This allows for several round
+/// trips between distant zones, and an election.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for a node's response, including its `APPLY_TIMEOUT`, before treating the node
 /// as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Waits for up to `APPLY_TIMEOUT` until this node has applied users revision `target`, and returns
-/// the revision that it then has.
+/// Waits for up to `APPLY_TIMEOUT` until this node has applied revision `target` of the cluster's
+/// users and roles, and returns the revision that it then has.
 pub(super) async fn await_users_revision(shared: &NodeState, target: u64) -> u64 {
     let mut users = shared.watch_users();
     let reached = users.wait_for(|users| users.revision >= target);
@@ -33,7 +33,7 @@ pub(super) async fn await_users_revision(shared: &NodeState, target: u64) -> u64
 
 impl Links {
     /// Returns the names of the nodes, including this one, that do not confirm in time that they
-    /// have applied users revision `revision`.
+    /// have applied the given revision of the cluster's users and roles.
     pub(crate) async fn nodes_with_stale_users(
         &self,
         revision: u64,

@@ -67,7 +67,7 @@ impl<T: Copy> Setting<T> {
     }
 }
 
-/// All fault settings of one direction.
+/// The injected block, delay and loss for messages in one direction between two zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Settings {
     blocked: Setting<bool>,
@@ -105,7 +105,8 @@ impl Settings {
 #[derive(Debug, Default)]
 pub(crate) struct FaultInjector {
     rules: RwLock<BTreeMap<(ZoneId, ZoneId), Settings>>,
-    /// Whether any rule exists. Most clusters never have one, so this flag saves the lookup.
+    /// Whether any fault is set for any pair of zones. Most clusters never have one, so this flag
+    /// saves the lookup.
     has_rules: AtomicBool,
 }
 
@@ -122,7 +123,8 @@ impl FaultInjector {
         self.update(zones, |settings| settings.loss.set(probability, until));
     }
 
-    /// Removes blocks, losses and temporary delays, for one pair of zones or for all.
+    /// Removes injected blocks, message loss and temporary delays, for one pair of zones or for
+    /// all.
     pub(crate) fn heal(&self, pair: Option<ZonePair>) {
         if let Some(zones) = pair {
             self.update(zones, Settings::heal);
@@ -145,7 +147,8 @@ impl FaultInjector {
         })
     }
 
-    /// Returns every rule that currently has an effect, with its zones and remaining durations.
+    /// Returns the faults that are currently active, per source and destination zone, with their
+    /// remaining durations.
     pub(crate) fn list(&self) -> Vec<(ZoneId, ZoneId, FaultRule, FaultTimeLeft)> {
         let rules = self.rules.read().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();

@@ -38,8 +38,8 @@ pub(super) fn split_batch(mut batch: Batch, limit: usize) -> (Vec<Batch>, usize)
     (batches, dropped)
 }
 
-/// Returns `message` if it fits within `limit`, a substitute if it is an oversized response, and
-/// otherwise `None`.
+/// Returns `message` if it fits within `limit`. An oversized response is replaced with a smaller
+/// one, usually an error for the requester. Returns `None` for any other oversized message.
 fn fit_message(message: PeerMessage, limit: usize) -> Option<PeerMessage> {
     let bytes = message.encoded_len();
     if bytes <= limit {

@@ -38,7 +38,7 @@ use crate::node_state::NodeState;
 /// How long a new stream may take to send its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The `peer.v1` gRPC service, which is served on the peer address.
+/// The `peer.v1` gRPC service, which other nodes call on this node's peer port.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerService {
     pub(crate) shared: Arc<NodeState>,
@@ -48,7 +48,7 @@ pub(crate) struct PeerService {
     status_provider: StatusProvider,
 }
 
-/// The peer that opened a link, with its version announcement.
+/// The peer that opened a link, with the version information from its handshake.
 struct ConnectedPeer {
     node: NodeId,
     address: PeerAddress,

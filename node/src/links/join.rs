@@ -19,7 +19,8 @@ use crate::access::Caller;
 use crate::core_client::{CoreCall, CoreClient};
 use crate::cores::RequestKind;
 
-/// How long to wait for the new node to be added, and for it to appear in this node's catalog.
+/// How long to wait for a joining node to be added to the cluster, and for it to appear in this
+/// node's copy of the cluster metadata.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Builds the description of the cluster that a joining node needs.

@@ -15,7 +15,8 @@ use crate::convert::transactions;
 /// Estimated size of a message, excluding its keys and values.
 const OVERHEAD: usize = 64;
 
-/// Estimated size of an effect, excluding its key and value.
+/// Estimated size of an effect (a committed write that is replicated to another zone), excluding
+/// its key and value.
 const EFFECT_OVERHEAD: usize = 96;
 
 pub(crate) fn estimate_size(message: &PeerMessage) -> usize {

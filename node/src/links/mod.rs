@@ -52,13 +52,13 @@ pub(crate) use connect::connect_to;
 pub(crate) use incoming::PeerService;
 pub(crate) use peer_status::{PeerStatusSample, StatusProvider};
 
-/// This node's links to all of its peers.
+/// This node's links (message streams) to all other nodes of the cluster.
 #[derive(Debug)]
 pub(crate) struct Links {
     pub(crate) faults: Arc<FaultInjector>,
     pub(crate) peer_versions: PeerVersions,
     shared: Arc<NodeState>,
-    /// Peer addresses from the cluster file.
+    /// Peer addresses from the cluster file, the configuration file that lists the cluster's nodes.
     file_addrs: BTreeMap<NodeId, String>,
     outgoing: RwLock<BTreeMap<NodeId, Arc<OutgoingLink>>>,
     status_cache: peer_status::PeerStatusCache,
@@ -68,7 +68,8 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// Starts links to the nodes in the cluster file. Must be called within the Tokio runtime.
+    /// Starts links to the nodes that the cluster configuration file lists. Must be called within
+    /// the Tokio runtime.
     pub(crate) fn start(seed: &ClusterSeed, shared: &Arc<NodeState>) -> Arc<Self> {
         let links = Arc::new(Self {
             faults: Arc::new(FaultInjector::default()),
@@ -139,8 +140,8 @@ impl Links {
 
     /// Returns the address that an unknown peer reports in its handshake.
     ///
-    /// The report is trusted only while this node is joining and has no catalog of its own. The
-    /// current leader may have been added after this node received the member list.
+    /// The report is trusted only while this node is joining and has no catalog (cluster metadata)
+    /// of its own. The current leader may have been added after this node received the member list.
     fn address_from_handshake(
         &self,
         handshake: &Handshake,
@@ -218,8 +219,8 @@ impl Links {
     /// Returns whether a peer reports that this node was removed from the cluster, and no peer
     /// accepts a link from it.
     ///
-    /// If the whole zone was retired, the other nodes in it are equally unaware of that. Links to
-    /// them therefore count only if there is no other zone.
+    /// If this node's whole zone was removed, the other nodes in the zone are equally unaware of
+    /// that. Links to them therefore count only if there is no other zone.
     pub(crate) fn is_reported_removed(&self) -> bool {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         let mut rejections = outgoing.values().filter_map(|link| link.rejection());

@@ -34,7 +34,8 @@ use crate::pubsub::Mailbox;
 const BACKOFF_MS_MIN: u64 = 50;
 const BACKOFF_MS_MAX: u64 = 2_000;
 
-/// Interval at which a blocked link checks whether the block was lifted, before it connects.
+/// Interval at which a link that is blocked by fault injection checks whether the block was lifted,
+/// before it connects.
 const BLOCKED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Interval at which this node sends its clock readings to each peer, regardless of other traffic.
@@ -50,8 +51,8 @@ pub(super) struct OutgoingLink {
     node: NodeId,
     address: Mutex<PeerAddress>,
     queue: SendQueue,
-    /// Pub/sub messages. They are queued separately, so that a flood of them cannot displace the
-    /// cores' messages.
+    /// Pub/sub messages that are waiting to be sent. They are queued separately, so that a flood of
+    /// them cannot displace Raft and replication messages.
     pub(super) published: Mailbox,
     connected: AtomicBool,
     closed: AtomicBool,
@@ -271,7 +272,8 @@ impl OutgoingLink {
         }
     }
 
-    /// Builds a batch that contains `messages` and this node's condition.
+    /// Builds a batch that contains `messages` and this node's health, such as whether it is low on
+    /// disk space.
     fn batch(&self, messages: Vec<wire::PeerMessage>) -> Batch {
         Batch {
             messages,

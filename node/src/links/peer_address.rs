@@ -9,15 +9,15 @@ pub(crate) struct PeerAddress {
     pub(crate) zone: ZoneId,
     pub(crate) zone_name: String,
     pub(crate) peer_addr: String,
-    /// The peer's address in the cluster file, if it may differ from `peer_addr`. A node that was
-    /// down while its peers moved can find them through a cluster file that an operator has
+    /// The peer's address in the cluster configuration file, if it may differ from `peer_addr`. A
+    /// node that was down while its peers moved can find them through a file that an operator has
     /// corrected.
     pub(crate) file_addr: Option<String>,
 }
 
 impl PeerAddress {
-    /// Selects the address for connection attempt number `attempt`, alternating between the
-    /// catalog's address and the cluster file's.
+    /// Selects the address for connection attempt number `attempt`, alternating between the address
+    /// in the cluster's metadata and the one in the cluster configuration file.
     pub(super) fn for_attempt(mut self, attempt: u64) -> Self {
         if let Some(addr) = self.file_addr.clone().filter(|_| attempt % 2 == 1) {
             self.peer_addr = addr;

@@ -37,10 +37,11 @@ pub(crate) struct PeerStatusSample {
 /// Age after which the round-trip times are measured again.
 const ROUND_TRIP_MAX_AGE: Duration = Duration::from_secs(3);
 
-/// A zone that takes longer than this to respond is considered unreachable.
+/// How long a round-trip measurement waits for another zone. A zone that takes longer is considered
+/// unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Measurements that are cached between status requests.
+/// The round-trip times to other zones, cached between status requests.
 #[derive(Debug, Default)]
 pub(super) struct PeerStatusCache {
     round_trips: Mutex<RoundTripTimes>,

@@ -1,5 +1,6 @@
-//! Tracks the feature level and upgrade policy that each peer announced, for as long as its
-//! incoming link is open.
+//! Tracks the version information that each peer announced, for as long as its incoming link is
+//! open: the highest feature level (format version) that it supports, and whether it requires
+//! upgrades to be finished manually.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,7 +10,7 @@ use meridian_core::ids::NodeId;
 
 use crate::cores::Cores;
 
-/// The version announcements of the connected peers.
+/// The version information that each connected peer announced in its handshake.
 ///
 /// Links are numbered, because a peer that reconnects opens its new link before the old one is
 /// detected as closed.
@@ -23,7 +24,8 @@ struct OpenLinks {
 }
 
 impl PeerVersions {
-    /// Records the announcement on a new link from `node`, and returns the link's number.
+    /// Records the version information that `node` announced on a new link, and returns the link's
+    /// number.
     pub(super) fn on_link_opened(
         &self,
         node: NodeId,
@@ -39,8 +41,8 @@ impl PeerVersions {
         link
     }
 
-    /// Records that a link has closed. The announcement is kept if a newer link has replaced that
-    /// link.
+    /// Records that a link has closed, and forgets the peer's version information unless a newer
+    /// link has replaced that link.
     pub(super) fn on_link_closed(&self, node: NodeId, link: u64, cores: &Cores) {
         let mut state = self.lock();
         if state
@@ -53,7 +55,7 @@ impl PeerVersions {
         }
     }
 
-    /// Returns the highest feature level that each connected peer supports.
+    /// Returns the highest feature level (format version) that each connected peer supports.
     pub(crate) fn levels(&self) -> BTreeMap<NodeId, FeatureLevel> {
         let state = self.lock();
         let links = state.links.iter();
@@ -62,7 +64,7 @@ impl PeerVersions {
             .collect()
     }
 
-    /// Returns the announcements of all connected peers.
+    /// Returns the version information that each connected peer has announced.
     pub(crate) fn all(&self) -> Vec<VersionAnnouncement> {
         let state = self.lock();
         state

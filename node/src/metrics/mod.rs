@@ -83,7 +83,7 @@ const LATENCY_BUCKETS: u16 = 19;
 /// The node's metrics.
 pub(crate) struct Metrics {
     registry: Registry,
-    /// The time at which the cores last responded to a scrape.
+    /// The time at which the core threads last responded to a Prometheus scrape.
     ///
     /// The lock also serializes scrapes. A scrape removes obsolete series and sets the others
     /// again, and a concurrent scrape must not see that half done.
@@ -441,7 +441,7 @@ impl Metrics {
         }
     }
 
-    /// Records the duration and size of a turn's write to the store.
+    /// Records the duration and size of one batch that a core thread wrote to the store.
     pub(crate) fn record_write(&self, elapsed: Duration, bytes: usize, durability: Durability) {
         self.apply.observe(elapsed.as_secs_f64());
         self.written_bytes

@@ -11,7 +11,7 @@ pub(crate) struct RejectionReason {
 }
 
 /// Counters of failed TLS handshakes and denied requests. They are separate from `Metrics` because
-/// the ports use them before the rest of the node exists.
+/// the network listeners use them before the rest of the node exists.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RejectionCounters {
     pub(crate) handshakes: Family<RejectionReason, Counter>,

@@ -1,5 +1,5 @@
-//! Handles a scrape: queries the cores for the values that only they have, and then encodes all
-//! metrics.
+//! Handles a Prometheus scrape: queries the core threads for the values that only they have, and
+//! then encodes all metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::access::Access;
 use crate::core_client::CoreClient;
 use crate::service::admin_api::peer_status;
 
-/// How long a scrape waits for the cores.
+/// How long a Prometheus scrape waits for the core threads to report their values.
 const CORE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects and encodes the metrics for each scrape.
@@ -159,7 +159,8 @@ impl Scraper {
         }
     }
 
-    /// Updates the mirror metrics of the keyspaces whose cuts this node takes.
+    /// Updates the age and transfer size of the mirrors of each `snapshot` keyspace whose first
+    /// shard this node leads.
     async fn update_mirrors(&self, groups: &[GroupStatus]) {
         let catalog = self.calls.shared.catalog();
         let metrics = &self.calls.shared.metrics;

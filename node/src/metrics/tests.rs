@@ -58,8 +58,8 @@ fn sampled_metrics() -> Metrics {
     metrics
 }
 
-/// Converts the text after `# TYPE ` to `NAME TYPE LABEL, LABEL`, taking the labels from the first
-/// sample.
+/// Returns a metric's signature, `NAME TYPE LABEL, LABEL`. `family` is the text after `# TYPE ` in
+/// the exported metrics, and the labels are taken from its first sample.
 fn signature(family: &str) -> String {
     let mut lines = family.lines();
     let (name, kind) = lines.next().unwrap().split_once(' ').unwrap();
@@ -100,7 +100,8 @@ fn alerts() -> BTreeSet<String> {
         .collect()
 }
 
-/// Lists every disagreement between the page and the code.
+/// Lists every disagreement between `page`, the text of the metrics reference, and the actual
+/// metrics and alert rules.
 fn problems(page: &str) -> Vec<String> {
     let mut found = differences(&exported(), &documented(page, "Metrics", 3));
     found.extend(differences(&alerts(), &documented(page, "Alerts", 1)));

@@ -11,12 +11,12 @@ use tokio::time::Instant;
 
 use crate::limits::PUBLISHED_BYTES_MAX;
 
-/// The size at which a batch is complete. It is limited because the batch shares a frame with
-/// messages that writes are waiting for.
+/// The size at which a batch of pub/sub messages is complete. It is limited because the batch
+/// shares a network frame with Raft and other messages that client writes are waiting for.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// If a non-empty mailbox is not read for this long, its destination node is considered
-/// unreachable, and publishers stop waiting for it.
+/// If a non-empty queue of pub/sub messages is not read for this long, its destination node is
+/// considered unreachable, and publishers stop waiting for it.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
 /// Returns the memory used by a message, in bytes.

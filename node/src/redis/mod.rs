@@ -149,15 +149,16 @@ impl RedisFrontend {
         self.next_client_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Reserves a distinct microsecond timestamp for each of `count` steps, and returns the first.
+    /// Reserves `count` distinct microsecond timestamps for replies to `TIME`, and returns the
+    /// first. A transaction reserves one for each of its commands or scripts.
     fn reserve_times(&self, count: usize) -> u64 {
         let now_us = self.service.calls.shared.clock.wall_us();
         self.times
             .reserve(now_us, u64::try_from(count).unwrap_or(1))
     }
 
-    /// Returns the current time on the cluster clock, which is the clock that expiry times refer
-    /// to.
+    /// Returns the current Unix time in milliseconds according to the clock that the cluster's
+    /// nodes agree on. Expiry times refer to this clock.
     fn now_ms(&self) -> u64 {
         self.service.calls.shared.clock.times().wall_ms
     }

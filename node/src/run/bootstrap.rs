@@ -1,9 +1,9 @@
 //! Delays client access until the bootstrap of a new cluster has finished.
 //!
-//! A cluster bootstraps at the first feature level and raises the level shortly afterwards. In
-//! between, it would reject all newer features with an error about an unfinished upgrade. An
-//! initial member therefore does not present itself to clients as a member until the level has been
-//! raised.
+//! A new cluster starts at the lowest feature level (the cluster-wide version that enables
+//! features), and raises the level shortly afterwards. In between, it would reject all newer
+//! features with an error about an unfinished upgrade. An initial member therefore does not present
+//! itself to clients as a member until the level has been raised.
 
 use std::time::Duration;
 
@@ -12,15 +12,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::core_client::CoreClient;
 
-/// How long to wait for the feature level to be raised. A node that fails during the bootstrap
-/// blocks the raise, and the other nodes then serve at the first level.
+/// How long a node waits for a new cluster to raise its feature level (the cluster-wide version
+/// that enables features). A node that fails during the bootstrap blocks the raise, and the other
+/// nodes then serve at the lowest level.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval between checks of the bootstrap's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Admits clients once the feature level has been raised or no raise is imminent, and the voters of
-/// the control group are in place. The node must already have a catalog.
+/// Waits for a new cluster to finish its bootstrap, for at most `TIMEOUT`, and then admits clients.
+///
+/// The bootstrap has finished when no raise of the feature level is imminent, and the Raft group
+/// that stores the cluster metadata has all its voters in place. The node must already have
+/// received that metadata.
 pub(super) async fn finish(calls: &CoreClient) {
     let (shared, started) = (&calls.shared, Instant::now());
     let is_raising = || {
@@ -35,8 +39,9 @@ pub(super) async fn finish(calls: &CoreClient) {
     shared.end_bootstrap();
 }
 
-/// Returns whether the feature level is about to be raised, for a node that started with an empty
-/// store or during an unfinished bootstrap.
+/// Returns whether a new cluster is about to raise its feature level (the cluster-wide version that
+/// enables features) from the initial one. Applies to a node that started with an empty store or
+/// during an unfinished bootstrap.
 fn is_raise_imminent(
     level: FeatureLevel,
     own: VersionAnnouncement,

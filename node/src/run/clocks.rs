@@ -1,5 +1,5 @@
-//! Recomputes the cluster clock several times per second, and logs the nodes whose clocks are
-//! skewed.
+//! Recomputes the cluster clock (the wall-clock time that the nodes agree on) several times per
+//! second, and logs the nodes whose clocks are skewed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,10 +11,11 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::node_state::NodeState;
 use crate::task::AbortOnDrop;
 
-/// The polling interval. It is short so that a step of the system clock is detected quickly.
+/// The interval at which the wall-clock time that the nodes agree on is recomputed. It is short so
+/// that a jump of the system clock is detected quickly.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts the polling task, which runs until the returned handle is dropped.
+/// Starts the task that monitors the nodes' clocks. It runs until the returned handle is dropped.
 pub(super) fn spawn(shared: &Arc<NodeState>) -> AbortOnDrop {
     AbortOnDrop(tokio::spawn(poll(Arc::clone(shared))))
 }
@@ -30,8 +31,8 @@ async fn poll(shared: Arc<NodeState>) {
     }
 }
 
-/// Logs the nodes whose clocks became skewed or recovered since `reported`, and returns the nodes
-/// that are skewed now.
+/// Logs the nodes whose clocks have become skewed or have recovered, and returns the nodes that are
+/// skewed now. `reported` is the result of the previous call.
 fn log_skew_changes(shared: &NodeState, reported: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let skewed = shared.clock.skewed_nodes();
     let name = |node| shared.served_by_node(node).map(|served_by| served_by.node);

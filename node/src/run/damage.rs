@@ -1,5 +1,5 @@
-//! Polls the store for damaged values. Logs each affected record once, and notifies the cores and
-//! the other nodes that this node should not lead.
+//! Polls the store for damaged (corrupt) values. Logs each affected record once, and notifies this
+//! node's replicas and the other nodes that this node should not be a Raft leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,10 +15,12 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::core_client::CoreClient;
 use crate::task::AbortOnDrop;
 
-/// The polling interval. The list is in memory, so a poll is cheap.
+/// The interval between checks for damaged records. The engine keeps its list of them in memory, so
+/// a check is cheap.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Starts the polling task, which runs until the returned handle is dropped.
+/// Starts the task that polls the store for damaged values. It runs until the returned handle is
+/// dropped.
 pub(super) fn spawn(calls: &Arc<CoreClient>, engine: &Arc<dyn Engine>) -> AbortOnDrop {
     AbortOnDrop(tokio::spawn(poll(Arc::clone(calls), Arc::clone(engine))))
 }
@@ -72,8 +74,9 @@ fn log_damage(catalog: &Catalog, record: &DamagedRecord) {
     );
 }
 
-/// Returns the client's key if `stored` is the storage key of a version. Log entries and outbox
-/// records are not stored under a client's key.
+/// Returns the key that clients use for the record with the storage key `stored`. Returns `None`
+/// for records that are not stored under a client's key, such as Raft log entries and writes that
+/// await replication.
 fn client_key(stored: &[u8]) -> Option<String> {
     let name = match stored.first().copied().and_then(RecordKind::from_number) {
         Some(RecordKind::Version) => VersionKey::user_key(stored).ok()?.to_vec(),

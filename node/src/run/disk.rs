@@ -22,15 +22,17 @@ use crate::core_client::CoreClient;
 use crate::links::log_limit::LogLimiter;
 use crate::task::AbortOnDrop;
 
-/// The polling interval. At 100 MB/s, 50 MB are written between two polls.
+/// The interval between measurements of the free disk space. At 100 MB/s, 50 MB are written between
+/// two measurements.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// On a small file system, the engine's reserve is limited to the total size divided by this
-/// number.
+/// Limits the disk space that the storage engine keeps free (its reserve) on a small file system:
+/// the reserve is at most the total size divided by this number.
 const RESERVE_DIVISOR: u64 = 8;
 
-/// The space that turns may still need if they began before the full disk was detected. The engine
-/// requires eight times the size of a batch, and a batch can hold the bytes of up to four turns.
+/// The disk space set aside for writes that were already under way when the full disk was detected.
+/// The engine requires eight times the size of a batch, and a batch can hold the writes of up to
+/// four turns (iterations of a core's event loop).
 const IN_FLIGHT_BYTES: u64 = 32 << 20;
 
 /// The free and the total space of a file system, in bytes.
@@ -40,7 +42,7 @@ struct DiskSpace {
     total: u64,
 }
 
-/// Starts the polling task, which runs until the returned handle is dropped.
+/// Starts the task that monitors free disk space. It runs until the returned handle is dropped.
 pub(super) fn spawn(store: &Path, options: &RocksOptions, calls: &Arc<CoreClient>) -> AbortOnDrop {
     let (path, reserve, calls) = (store.to_owned(), options.reserve_bytes, Arc::clone(calls));
     AbortOnDrop(tokio::spawn(poll(path, reserve, calls)))
@@ -100,8 +102,8 @@ fn measure_space(path: &Path) -> Result<DiskSpace, rustix::io::Errno> {
     })
 }
 
-/// Returns the condition of a disk with the given space. The previous condition provides
-/// hysteresis.
+/// Classifies a disk with the given space as healthy, low or full. The `previous` classification
+/// provides hysteresis.
 fn classify_space(space: DiskSpace, reserve: u64, previous: NodeCondition) -> NodeCondition {
     let reserve = reserve.min(space.total / RESERVE_DIVISOR);
     let full_threshold = reserve + IN_FLIGHT_BYTES.min(space.total / 4);

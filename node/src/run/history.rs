@@ -1,5 +1,6 @@
-//! Records the samples of the last hour of history, at the same times on all nodes, and polls for
-//! faults between samples.
+//! Samples this node's metrics for the web console's charts of the last hour. All nodes take their
+//! samples at the same times. In between, the task records cluster changes and faults, such as
+//! unreachable peers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +19,11 @@ use crate::task::AbortOnDrop;
 
 const POLL_INTERVAL_MS: u64 = 1_000;
 
-/// The timeout for requests to the cores.
+/// The timeout for querying this node's replicas for their status and replication lag.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Starts the sampling task, which runs until the returned handle is dropped.
+/// Starts the task that samples metrics for the web console's charts. It runs until the returned
+/// handle is dropped.
 pub(super) fn spawn(calls: &Arc<CoreClient>, engine: &Arc<dyn Engine>) -> AbortOnDrop {
     AbortOnDrop(tokio::spawn(poll(Arc::clone(calls), Arc::clone(engine))))
 }

@@ -1,5 +1,6 @@
-//! Reads this node's record from the stored catalog at startup. The catalog overrides the node's
-//! cluster file, because a node can never change its zone.
+//! Reads this node's zone and bootstrap state from its stored catalog (the cluster metadata) at
+//! startup. The catalog overrides the cluster configuration file, because a node can never change
+//! its zone.
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::feature_level::FeatureLevel;
@@ -8,8 +9,8 @@ use meridian_storage::Engine;
 
 use crate::config::NodeConfig;
 
-/// Returns `config` with the node's zone replaced by the zone in the stored catalog, if there is a
-/// catalog.
+/// Returns `config` with the node's zone replaced by the zone in the stored cluster metadata, if
+/// the store has any.
 pub(super) fn apply_stored_zone(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfig {
     let Some((zone, name)) = stored_zone(&config, engine) else {
         return config;
@@ -36,8 +37,9 @@ pub(super) fn apply_stored_zone(mut config: NodeConfig, engine: &dyn Engine) -> 
     config
 }
 
-/// Returns whether the store has no catalog, or has the catalog of a bootstrap by this release that
-/// was interrupted before the feature level was raised.
+/// Returns whether this node has yet to complete the bootstrap of a cluster. That is the case if
+/// its store has no catalog (cluster metadata), or has the catalog of a bootstrap by this release
+/// that was interrupted before the feature level was raised.
 ///
 /// An unreadable catalog is reported later, when the cores open the store.
 pub(super) fn is_bootstrapping(engine: &dyn Engine, level: FeatureLevel) -> bool {
@@ -50,8 +52,8 @@ pub(super) fn is_bootstrapping(engine: &dyn Engine, level: FeatureLevel) -> bool
     })
 }
 
-/// Returns the id and name of this node's zone according to the stored catalog. An unreadable
-/// catalog is reported later, when the cores open the store.
+/// Returns the id and name of this node's zone according to the stored cluster metadata. Unreadable
+/// metadata is reported later in the startup, when the replicas are loaded.
 fn stored_zone(config: &NodeConfig, engine: &dyn Engine) -> Option<(ZoneId, String)> {
     let key = CatalogKey::encode();
     let stored = engine.get(&key).ok()??;

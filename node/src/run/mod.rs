@@ -59,8 +59,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// nodes are down or also starting, no reports arrive.
 const CLOCK_AGREEMENT_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// The lower bound on the limit of connections from peers, because a cluster can grow while this
-/// node runs.
+/// The number of connections from peers that a node always accepts, even if the cluster is small at
+/// startup, because it can grow while this node runs.
 const PEER_CONNECTIONS_MIN: usize = 128;
 
 /// An error that prevented a node from starting, or that stopped it.
@@ -75,7 +75,7 @@ pub enum RunError {
     /// The store could not be opened.
     #[error("cannot open the store: {0}{advice}", advice = advice(.0))]
     Store(#[from] StorageError),
-    /// A core failed to start.
+    /// One of the cores (the state machines that run this node's replicas) failed to start.
     #[error(transparent)]
     Core(#[from] StartError),
     /// A listen address could not be bound.
@@ -128,7 +128,7 @@ const fn advice(error: &StorageError) -> &'static str {
     }
 }
 
-/// The listeners that are bound but not yet serving.
+/// The node's listening sockets, which are bound but not yet serving.
 struct Listeners {
     clients: LimitedListener,
     peers: LimitedListener,
@@ -137,7 +137,8 @@ struct Listeners {
     console: Option<LimitedListener>,
 }
 
-/// The running parts of a node: the core client, the storage engine and the core threads.
+/// The running parts of a node: the storage engine, the threads of the cores (the state machines
+/// that run its replicas), and the handle that sends requests to them.
 struct Node {
     calls: Arc<CoreClient>,
     engine: Arc<dyn Engine>,
@@ -165,8 +166,8 @@ pub fn run(config: NodeConfig) -> Result<(), RunError> {
 }
 
 /// Returns the number of threads that handle connections, which is half the number of CPUs. They do
-/// between a third and a half as much work as the cores, and each additional thread causes more
-/// wakeups.
+/// between a third and a half as much work as the core threads, which run the replicas, and each
+/// additional thread causes more wakeups.
 fn io_thread_count() -> usize {
     std::thread::available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2))
 }
@@ -348,8 +349,8 @@ impl Node {
     }
 }
 
-/// Builds the configuration of the core with the given index. Its entropy is generated afresh on
-/// every start.
+/// Builds the configuration of one core (a state machine that runs a share of this node's
+/// replicas). Its random seed is generated afresh on every start.
 fn core_config(config: &NodeConfig, index: u32) -> Result<CoreConfig, RunError> {
     let mut entropy = [0; 32];
     getrandom::fill(&mut entropy).map_err(|error| RunError::System {

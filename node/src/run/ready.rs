@@ -24,14 +24,14 @@ use crate::config::NodeConfig;
 use crate::core_client::CoreClient;
 use crate::health::{self, HealthHistory};
 
-/// How long to wait for all groups to have leaders. Without leaders, the node can still serve
-/// eventual reads.
+/// How long a starting node waits for all its Raft groups to have leaders before it reports itself
+/// ready. Without leaders, it can still serve eventually consistent reads.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The interval between checks for leaders.
+/// The interval at which a starting node checks whether all its Raft groups have leaders.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The timeout of one check for leaders.
+/// The timeout of one check whether all Raft groups on this node have leaders.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Spawns a task that waits until the node is ready, and then announces this in the health service,

@@ -1,8 +1,8 @@
 //! Stops serving clients once peers report that this node was removed from the cluster, which they
-//! do when they reject its links.
+//! do when they reject its connections.
 //!
-//! The report counts only while no peer accepts a link, because a misconfigured address may lead to
-//! another cluster.
+//! The report counts only while no peer accepts a connection, because a misconfigured address may
+//! lead to another cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,12 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::core_client::CoreClient;
 use crate::task::AbortOnDrop;
 
-/// The polling interval. It is shorter than the time after which a starting node serves without
-/// having reached a peer.
+/// The interval between checks whether peers report this node as removed. It is shorter than the
+/// time after which a starting node serves clients without having reached a peer.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Starts the polling task, which runs until the returned handle is dropped.
+/// Starts the task that checks whether this node was removed from the cluster. It runs until the
+/// returned handle is dropped.
 pub(super) fn spawn(calls: &Arc<CoreClient>) -> AbortOnDrop {
     AbortOnDrop(tokio::spawn(poll(Arc::clone(calls))))
 }

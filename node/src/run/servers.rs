@@ -72,7 +72,7 @@ impl Servers {
         self.stop_clients.send_replace(true);
     }
 
-    /// Stops all other servers, including those for peers and metrics.
+    /// Stops the servers that `stop_clients` leaves running, including those for peers and metrics.
     pub(super) fn stop_others(&self) {
         self.stop_others.send_replace(true);
         for server in &self.others {

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The time that clients get to read a `DRAINING` response before their streams are closed.
 const LINGER: Duration = Duration::from_millis(100);
 
-/// How long to wait for the core threads to exit.
+/// How long a shutdown waits for the core threads, which run the replicas, to exit.
 const THREADS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a node shuts down.
@@ -63,7 +63,7 @@ impl ShutdownSignals {
 }
 
 /// Shuts the node down in order: rejects new requests, finishes pending ones, closes the sockets,
-/// stops the cores, and closes the store.
+/// stops the threads that run the replicas, and closes the store.
 pub(super) async fn shut_down(
     config: &NodeConfig,
     node: Node,

@@ -1,7 +1,8 @@
 //! The gRPC services that clients and operators call.
 //!
 //! The services store no data and make no replication decisions. They validate and authorize a
-//! call, submit its operations to the cores, and encode the results with `convert`.
+//! call, submit its operations to the cores (the state machines that run this node's replicas), and
+//! encode the results with `convert`.
 //!
 //! * `client_api`: the `Kv` service, which the Redis front end also calls in process.
 //! * `watch`: the `Watch` RPC of the `Kv` service.
@@ -49,7 +50,7 @@ pub(crate) struct CallContext<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct KvService {
     pub(crate) calls: Arc<CoreClient>,
-    /// The store. Each watcher's task reads its changes directly from the store.
+    /// The storage engine, from which watches read changed keys directly.
     pub(crate) engine: Engine,
 }
 
@@ -57,15 +58,15 @@ pub(crate) struct KvService {
 #[derive(Clone, Debug)]
 pub(crate) struct AdminService {
     pub(crate) calls: Arc<CoreClient>,
-    /// Whether fault injection on links is enabled.
+    /// Whether operators may inject network faults between zones.
     pub(crate) faults_enabled: bool,
-    /// The zones listed in the cluster file. Fault injection uses these, because faults can be set
-    /// before a catalog exists.
+    /// The zones listed in the cluster configuration file. Fault injection uses these, because
+    /// faults can be set before the node has received the cluster metadata.
     pub(crate) seed_zones: Arc<[meridian_core::config::ZoneSeed]>,
     pub(crate) engine: Engine,
     pub(crate) user_directory: UserDirectory,
     pub(crate) passwords: Arc<Passwords>,
-    /// The sessions of this node's console, or `None` if the node has no console.
+    /// The login sessions of this node's web console, or `None` if the node has no console.
     pub(crate) console_sessions: Option<Arc<Sessions>>,
 }
 

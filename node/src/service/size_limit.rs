@@ -20,7 +20,8 @@ use crate::limits::{PAGE_BYTES_MAX, RESPONSE_BYTES_DEFAULT, RESPONSE_BYTES_MAX};
 /// Protobuf overhead of one item: its field number and its length.
 const ITEM_OVERHEAD_BYTES: usize = 8;
 
-/// Space that a stream message needs in addition to its outcomes: the serving node and a timestamp.
+/// Space that a message on a response stream needs in addition to its results: the identity of the
+/// serving node and a timestamp.
 pub(super) const ENVELOPE_BYTES: usize = 1 << 10;
 
 /// Space reserved for one error in a batch response.
@@ -134,12 +135,12 @@ pub(super) fn check_response<M: Message>(
         .map_err(|error| error.to_status())
 }
 
-/// Returns the effect of a read-only call, for use with `check_response`.
+/// Reports that a call changed nothing. Read-only calls pass this function to `check_response`.
 pub(super) const fn no_effect<M>(_: &M) -> EffectStatus {
     EffectStatus::None
 }
 
-/// Returns the effect of a completed transaction, which counts as applied if it wrote anything.
+/// Returns whether a completed transaction took effect, which it did if it wrote anything.
 pub(super) fn transaction_effect(response: &kv::TransactResponse) -> EffectStatus {
     use kv::action_result::Result as ActionOutcome;
     let mut results = response.results.iter();
@@ -150,8 +151,8 @@ pub(super) fn transaction_effect(response: &kv::TransactResponse) -> EffectStatu
     }
 }
 
-/// Returns a stream outcome with its encoded size. An outcome that is larger than `limit` is
-/// replaced with an error.
+/// Returns the result of one operation on the `Operate` stream, with its encoded size. A result
+/// that is larger than `limit` is replaced with an error.
 pub(super) fn check_outcome(outcome: kv::Outcome, limit: usize) -> (kv::Outcome, usize) {
     use kv::outcome::Outcome;
     let bytes = outcome.encoded_len();

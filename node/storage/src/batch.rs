@@ -14,8 +14,9 @@ pub enum Op {
         /// The new value.
         value: Bytes,
     },
-    /// Writes a record that still refers to damaged values. The damaged values must have been read
-    /// under the same key, from the same engine.
+    /// Rewrites a record some of whose large, separately stored values are corrupt, keeping its
+    /// references to them. Those values must have been read under the same key, from the same
+    /// engine.
     PutPartial {
         /// The key to write.
         key: Bytes,

@@ -1,11 +1,12 @@
-//! The switch that turns on an injected bug.
+//! The switch that turns on an injected bug: a deliberate defect that shows whether the tests
+//! detect it.
 
 use std::fmt;
 
 /// Whether one injected bug is turned on. The default is off.
 ///
-/// Without the Cargo feature `injected-bugs`, the type is zero-sized, `BugSwitch::ON` does not exist and [`BugSwitch::is_on`] is
-/// constant `false`, so the compiler removes the faulty branches.
+/// Without the Cargo feature `injected-bugs`, the type is zero-sized, `BugSwitch::ON` does not
+/// exist and [`BugSwitch::is_on`] is constant `false`, so the compiler removes the faulty branches.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct BugSwitch {
     #[cfg(feature = "injected-bugs")]

@@ -1,4 +1,4 @@
-//! The traits through which the core reads and writes storage.
+//! The traits through which the replication logic reads and writes storage.
 //!
 //! The traits are used as trait objects, so that dependent crates need no type parameter for the
 //! engine. There are no transactions and no read-modify-write operations: a single writer computes
@@ -13,8 +13,8 @@ use crate::{Batch, DamagedRecord, PartialRecord, StorageError};
 /// The callback that a scan invokes with each key and value. Returning `Break` ends the scan.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// The visitor of [`Read::scan_partial`]. The third argument is true if the record contains a
-/// stand-in for a damaged value.
+/// The callback that [`Read::scan_partial`] invokes with each key and record. The third argument is
+/// true if the record contains placeholder bytes in place of a damaged value.
 pub type PartialVisitor<'a> = dyn FnMut(&[u8], &[u8], bool) -> ControlFlow<()> + 'a;
 
 /// Read access to an engine (its latest state) or to a view (a fixed state).
@@ -37,14 +37,15 @@ pub trait Read {
         visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError>;
 
-    /// Like [`Read::get`], but returns stand-ins for damaged large values. Damage to the record
-    /// itself is still an error.
+    /// Like [`Read::get`], but if a large value that is stored outside its record is damaged,
+    /// returns placeholder bytes (a stand-in) for it. Damage to the record itself is still an
+    /// error.
     fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
         Ok(self.get(key)?.map(PartialRecord::intact))
     }
 
-    /// Like [`Read::get`], but large values may be replaced by stand-ins of the same length, so
-    /// that no value file is read.
+    /// Like [`Read::get`], but large values may be replaced by stand-ins (placeholder bytes) of the
+    /// same length, so that the separate files that hold them are not read.
     ///
     /// Stand-ins for equal values are equal. They must never be stored, sent or returned to a
     /// client.
@@ -52,7 +53,8 @@ pub trait Read {
         Ok(self.get_partial(key)?.map(|record| record.bytes))
     }
 
-    /// Like [`Read::scan`], but with stand-ins for damaged large values.
+    /// Like [`Read::scan`], but replaces damaged large values with placeholder bytes instead of
+    /// failing.
     fn scan_partial(
         &self,
         from: &[u8],
@@ -73,7 +75,8 @@ pub trait Engine: Read + Send + Sync + 'static {
     /// batch only performs the sync.
     ///
     /// After [`StorageError::DiskFull`] the write has had no effect, and the caller may retry it.
-    /// After any other error the outcome is unknown and the engine is poisoned.
+    /// After any other error the outcome is unknown and the engine is poisoned: all later reads and
+    /// writes fail.
     fn write(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError>;
 
     /// Returns a snapshot of the current state. Creating a view is cheap, but an open view keeps
@@ -90,8 +93,9 @@ pub trait Engine: Read + Send + Sync + 'static {
     /// Returns the approximate number of bytes that the engine occupies on disk.
     fn size_bytes(&self) -> Result<u64, StorageError>;
 
-    /// Allows the engine to store large values in the value log, a format that earlier releases
-    /// cannot read. Until this call, the engine writes only data that those releases can read.
+    /// Allows the engine to store large values in separate files (the value log), a format that
+    /// earlier releases cannot read. Until this call, the engine writes only data that those
+    /// releases can read.
     fn enable_value_log(&self) {}
 
     /// Returns the records that are known to refer to a damaged value. A record leaves the list

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 /// an effect; see [`StorageError::has_no_effect`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// A system call failed. If the operation was a write, it may or may not be on disk, and the
-    /// engine is now poisoned.
+    /// A system call failed. If the operation was a write, it may or may not be on disk, and all
+    /// later operations fail with `Poisoned`.
     #[error("I/O error in the storage engine: {detail}")]
     Io {
         /// The attempted operation and the operating system's error message.
@@ -20,7 +20,8 @@ pub enum StorageError {
         /// The location of the corruption, as far as it is known.
         detail: String,
     },
-    /// Records refer to value files that are not in the store's directory. No record was changed.
+    /// Some of the files that hold large values are missing from the store's directory, although
+    /// records refer to them. No record was changed.
     #[error("records refer to missing value files: {}", format_file_names(files))]
     MissingValueFiles {
         /// The numbers of the missing files.
@@ -39,7 +40,8 @@ pub enum StorageError {
         /// The offset at which the last valid write ends.
         at: u64,
     },
-    /// The write would have reduced the free disk space below the reserve. Nothing was written.
+    /// The write would have used disk space that the engine keeps in reserve for its background
+    /// work. Nothing was written.
     #[error(
         "the disk is full: {free_bytes} bytes are free, and {reserve_bytes} bytes must stay in reserve"
     )]

@@ -1,11 +1,12 @@
-//! Key conventions shared by all engines: prefix ranges, and the boundary of the short-lived keys.
+//! Key conventions shared by all engines: the end of a prefix range, and the first byte that marks
+//! short-lived keys, such as those of the Raft log.
 
-/// The lowest first byte of a key in the log column family. These keys are written once, rarely
-/// read and soon deleted.
+/// Keys whose first byte is at least this value belong to the log column family. These keys, such
+/// as those of the Raft log, are written once, rarely read and soon deleted.
 pub const LOG_FAMILY_FIRST: u8 = 0x80;
 
-/// The length of the upper bound of an open-ended range. No stored key begins with this many `0xff`
-/// bytes.
+/// The length of the all-`0xff` key that serves as the upper bound of an open-ended range. No
+/// stored key begins with this many `0xff` bytes.
 const OPEN_END_LEN: usize = 16;
 
 /// Returns the exclusive upper bound of the keys that begin with `prefix`, so that

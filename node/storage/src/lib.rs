@@ -1,10 +1,10 @@
 //! Meridian's storage engines: ordered maps from byte keys to byte values, with atomic, ordered
 //! writes.
 //!
-//! The core accesses storage only through the [`Engine`] trait. [`DiskEngine`] is the production
-//! engine: it stores records in RocksDB and large values in a separate value log. [`MemoryEngine`]
-//! has the same behaviour, takes about a microsecond per operation, and can inject crashes, torn
-//! writes, corruption and a full disk.
+//! The core (`meridian_core`, the replication logic) accesses storage only through the [`Engine`]
+//! trait. [`DiskEngine`] is the production engine: it stores records in RocksDB and large values in
+//! a separate value log. [`MemoryEngine`] has the same behaviour, takes about a microsecond per
+//! operation, and can inject crashes, torn writes, corruption and a full disk.
 //!
 //! Keyspaces, shards, Raft groups and record formats are defined by the core. This crate interprets
 //! one bit of a key: keys whose first byte is at least [`LOG_FAMILY_FIRST`] are short-lived (the

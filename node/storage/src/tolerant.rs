@@ -1,5 +1,5 @@
-//! A reader for code that needs the structure of records, but not the content of their large
-//! values.
+//! A storage reader that tolerates damaged large values, for code that needs the structure of
+//! records but not the content of those values.
 
 use bytes::Bytes;
 

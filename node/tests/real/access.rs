@@ -20,8 +20,8 @@ use tonic_prost::ProstCodec;
 use crate::certs::{Certs, connect};
 use crate::cluster::Cluster;
 
-/// This and the next three constants are sets of allowed callers, as space-separated certificate
-/// roles. `none` is a caller without a certificate.
+/// Allows only nodes to call an RPC. Like the next three constants, it lists certificate roles
+/// separated by spaces, where `none` is a caller without a certificate.
 const NODES: &str = "node";
 const USERS: &str = "user operator";
 const OPERATORS: &str = "operator";
@@ -112,7 +112,7 @@ pub(crate) fn rpc_paths(descriptors: &[u8]) -> Vec<String> {
     paths
 }
 
-/// The result of sending an empty request to an RPC.
+/// Whether an empty request to an RPC was authorized, denied, or could not connect.
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     /// The request passed authorization and reached the service, which may still have returned an

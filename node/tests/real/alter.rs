@@ -1,4 +1,5 @@
-//! Changing a keyspace's replication mode while a client writes to it and a node is killed.
+//! Tests of changing a keyspace's replication mode while a client writes to it and a node is
+//! killed.
 
 use meridian_proto::admin::v1 as admin;
 use meridian_proto::kv::v1 as kv;

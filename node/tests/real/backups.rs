@@ -1,4 +1,4 @@
-//! The RPCs that restore a backup, called over gRPC.
+//! Tests of the gRPC calls that restore a keyspace from a backup.
 
 use std::fmt::Debug;
 
@@ -23,8 +23,8 @@ async fn retry_call<T: Debug>(
 
 /// Restores a last-writer-wins keyspace with the given versions of the key `k`.
 ///
-/// Each version is a value and its order within the same millisecond. An empty value is a
-/// tombstone.
+/// All versions have the same timestamp. Each is given as a value and the number that orders it
+/// among them. An empty value is a tombstone.
 async fn restore(cluster: &Cluster, versions: &[(&'static str, u32)]) -> admin::Keyspace {
     let policy = admin::Policy {
         conflicts: "newest".to_owned(),

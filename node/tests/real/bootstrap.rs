@@ -1,5 +1,5 @@
-//! Cluster bootstrap. Even the first request to a new cluster may use the newest feature that its
-//! nodes support.
+//! Tests of cluster bootstrap. Even the first request to a new cluster may use the newest feature
+//! that its nodes support.
 
 use std::time::Instant;
 

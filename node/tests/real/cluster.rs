@@ -1,8 +1,8 @@
 //! The test harness: a cluster of `kv-node` processes on its own loopback network, 127.x.y.0/24.
 //!
 //! Before any node starts, the harness binds the addresses to check that they are free. It never
-//! sleeps for a fixed time to await an effect. Instead it polls until the expected state appears or
-//! a generous timeout expires.
+//! sleeps for a fixed time to wait for a change. Instead it polls until the expected state appears
+//! or a generous timeout expires.
 
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -83,12 +83,14 @@ impl Cluster {
         }
     }
 
-    /// Prepares a cluster, starts all nodes and waits until they are ready.
+    /// Writes the configuration files of a cluster, starts all nodes and waits until they are
+    /// ready.
     pub(crate) fn start(zones: &[usize], flags: &[&'static str]) -> Self {
         Self::prepare(zones, flags).start_all()
     }
 
-    /// Like `start`, but appends `config` to the configuration of every node.
+    /// Starts a cluster with `config` appended to the configuration of every node, and waits until
+    /// it is ready.
     pub(crate) fn with_config(zones: &[usize], config: &str) -> Self {
         let cluster = Self::prepare(zones, &[]);
         let path = cluster.dir.path().join("node.toml");
@@ -96,8 +98,8 @@ impl Cluster {
         cluster.start_all()
     }
 
-    /// Allocates a name and an address for a node that is not in the cluster file, and returns its
-    /// index. Does not start the node.
+    /// Allocates a name and an address for a node that is not among the initial members in
+    /// `cluster.toml`, and returns its index. Does not start the node.
     pub(crate) fn reserve_node(&mut self) -> usize {
         let id = self.nodes.len() + 1;
         let (net, _) = self.nodes[0].ip.rsplit_once('.').unwrap();
@@ -127,7 +129,7 @@ impl Cluster {
         self
     }
 
-    /// Returns the command that runs node `index` with the cluster file.
+    /// Returns the command that runs node `index` as one of the initial members in `cluster.toml`.
     pub(crate) fn command(&self, index: usize) -> Command {
         let mut command = self.base_command(index);
         command
@@ -136,7 +138,8 @@ impl Cluster {
         command
     }
 
-    /// Returns the command that runs node `index` without a cluster file.
+    /// Returns the command that runs node `index` without `cluster.toml`, the file that lists the
+    /// initial members.
     pub(crate) fn base_command(&self, index: usize) -> Command {
         let node = &self.nodes[index];
         let mut command = Command::new(env!("CARGO_BIN_EXE_kv-node"));
@@ -320,7 +323,8 @@ impl Cluster {
         }
     }
 
-    /// Retries a write, with the same op id, until it is acknowledged.
+    /// Retries a write until it is acknowledged. All attempts have the same op id (idempotency
+    /// key), so it is applied only once.
     pub(crate) async fn put_until_acknowledged(&self, index: usize, key: &str, value: &str) {
         let op_id = kv::OpId {
             stamp_ms: self.stamp(index).await,

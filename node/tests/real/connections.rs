@@ -1,4 +1,4 @@
-//! A node that receives more connections than its open-file limit allows.
+//! Tests of a node that receives more connections than its open-file limit allows.
 
 use std::process::{Command, Stdio};
 

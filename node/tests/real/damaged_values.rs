@@ -1,4 +1,4 @@
-//! Value files that are damaged or missing on one node.
+//! Tests of nodes whose value files (the files that hold large values) are damaged or missing.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
@@ -9,7 +9,8 @@ use tonic::Code;
 
 use crate::cluster::{Cluster, eventually, run_to_exit};
 
-/// Returns a value that is large enough to be stored in a value file.
+/// Returns a value that is large enough to be stored in a separate value file instead of in
+/// RocksDB.
 fn document() -> String {
     "a".repeat(300_000)
 }
@@ -51,7 +52,8 @@ async fn expect_status(cluster: &Cluster, node: usize, matches: impl Fn(&StatusR
     matched.await.unwrap();
 }
 
-/// Returns the index of the node that serves linearizable reads of `doc`.
+/// Returns the index of the leader of the shard with the key `doc`, which is the node that serves
+/// its linearizable reads.
 async fn leader(cluster: &Cluster) -> usize {
     let get = kv::Get {
         key: "doc".into(),
@@ -67,7 +69,8 @@ async fn leader(cluster: &Cluster) -> usize {
     leader.unwrap()
 }
 
-/// Sets a TTL on `doc`, which copies its value.
+/// Sets a TTL on the key `doc`. To apply this write, each replica must read the key's current
+/// value.
 async fn expire(cluster: &Cluster, node: usize) -> Result<(), tonic::Status> {
     let expire = kv::Expire {
         key: "doc".into(),

@@ -31,7 +31,8 @@ async fn lock(cluster: &Cluster, owner: u8) -> Result<(), Status> {
     cluster.kv(0).await.lease_acquire(request).await.map(drop)
 }
 
-/// Requests the lock, retries while it is unavailable, and returns the first other result.
+/// Tries to acquire the lock `job` for `owner`. Retries while the error is `Unavailable`, and
+/// returns the first other result.
 async fn lock_once_available(cluster: &Cluster, owner: u8) -> Result<(), Status> {
     let response = eventually(async || match lock(cluster, owner).await {
         Err(status) if status.code() == tonic::Code::Unavailable => Err(status),
@@ -66,8 +67,9 @@ async fn locks_from_ms(cluster: &Cluster) -> u64 {
     keyspaces[0].locks_from_ms
 }
 
-/// Checks that the zone rejects the lock because it does not know the holder, explains this in the
-/// error, and grants the lock after an operator unlocks the keyspace.
+/// Checks that a zone that lost its disk refuses to grant a lock, because it no longer knows who
+/// holds it. The error must explain this, and the zone must grant the lock after an operator
+/// unlocks the keyspace.
 async fn expect_lease_grace_period(cluster: &Cluster) {
     let error = lock_once_available(cluster, 2).await.unwrap_err();
     assert_eq!(reason(&error), "LEASE_HELD", "{error}");

@@ -1,5 +1,5 @@
-//! Status, the gRPC health service, metrics and lag positions, on healthy clusters and with nodes
-//! down.
+//! Tests of what the `Status` RPC, the gRPC health service and the metrics report, on healthy
+//! clusters and with nodes down.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,8 +15,8 @@ use crate::cluster::{Cluster, TIMEOUT, eventually};
 /// shard that rejects requests.
 const OBSERVATION: Duration = Duration::from_secs(5);
 
-/// The metrics that trigger an alert of `deploy/prometheus/alerts.yml` when they are above zero,
-/// and the count of degraded groups.
+/// The metrics that are zero in a healthy cluster: those that trigger an alert of
+/// `deploy/prometheus/alerts.yml`, and the number of degraded Raft groups.
 const ALERT_METRICS: [&str; 8] = [
     "meridian_shards_refusing",
     "meridian_copies_missing",
@@ -92,7 +92,7 @@ async fn status(cluster: &Cluster, index: usize) -> admin::StatusResponse {
     node.status(admin::StatusRequest {}).await.unwrap()
 }
 
-/// Returns the sum of all series of each metric.
+/// Scrapes node `index`, and returns the sum over all series of each metric in `names`.
 fn metrics<const N: usize>(cluster: &Cluster, index: usize, names: [&str; N]) -> [f64; N] {
     let mut stream = TcpStream::connect(format!("{}:7402", cluster.nodes[index].ip)).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
@@ -107,7 +107,8 @@ fn metrics<const N: usize>(cluster: &Cluster, index: usize, names: [&str; N]) ->
     })
 }
 
-/// Returns the first problem that status, health or metrics report.
+/// Checks the `Status` RPC, the gRPC health service and the metrics of every node, and returns the
+/// first problem that they report.
 async fn check_healthy(cluster: &Cluster) -> Result<(), String> {
     let mut statuses = Vec::new();
     for index in 0..cluster.nodes.len() {
@@ -134,7 +135,8 @@ async fn check_healthy(cluster: &Cluster) -> Result<(), String> {
         .ok_or(summary.text)
 }
 
-/// Waits until a node reports exactly these rejection reasons and shards for a keyspace.
+/// Waits until a node's status lists exactly the `expected` reasons for rejecting requests to a
+/// keyspace, each with the affected shards.
 async fn expect_rejections(
     cluster: &Cluster,
     index: usize,

@@ -1,5 +1,5 @@
-//! How a running client behaves when a node restarts, or when a node of another cluster takes over
-//! its address.
+//! Tests of how a running client behaves when a node restarts, or when a node of another cluster
+//! takes over its address.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Joining a cluster as a new node. The node is admitted by its certificate, or else an operator
-//! must add it first.
+//! Tests of joining a cluster as a new node. The node is admitted by its certificate, or else an
+//! operator must add it first.
 
 use std::process::Command;
 use std::time::Duration;
@@ -25,8 +25,8 @@ fn start_with_tls() -> (Cluster, Certs, usize) {
     (cluster, certs, new_node)
 }
 
-/// Returns the command that starts node `index` without a cluster file and joins it through the
-/// first node.
+/// Returns the command that starts node `index` as a new member of `zone`, which joins the cluster
+/// through the first node.
 fn join_command(cluster: &Cluster, index: usize, zone: &str) -> Command {
     let (node, seed_ip) = (&cluster.nodes[index], &cluster.nodes[0].ip);
     let mut command = cluster.base_command(index);

@@ -1,5 +1,5 @@
-//! A malformed private key in any file that a node reads. The log must describe the problem without
-//! revealing the file's contents.
+//! Tests that put a malformed private key into each file that a node reads. The log must describe
+//! the problem without revealing the file's contents.
 
 use crate::broken::{assert_not_leaked, broken_keys};
 use crate::certs::Certs;

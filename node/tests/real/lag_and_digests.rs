@@ -1,5 +1,5 @@
-//! The `Lag` and `Digest` RPCs in three zones. Each zone reports on the keyspaces that it stores,
-//! regardless of any other keyspaces.
+//! Tests of the RPCs `Lag` (replication lag) and `Digest` (a hash of a keyspace's data) in three
+//! zones. Each zone reports on the keyspaces that it stores, regardless of any other keyspaces.
 
 use meridian_proto::admin::v1 as admin;
 
@@ -23,7 +23,7 @@ async fn create(cluster: &Cluster, name: &str, mode: &str, zones: &[&str]) {
     created.unwrap();
 }
 
-/// Returns the lag rows of `node`, each formatted as `from>to keyspace`.
+/// Returns the replication paths whose lag `node` reports, each formatted as `from>to keyspace`.
 async fn lag(cluster: &Cluster, node: usize, keyspace: &str) -> Result<Vec<String>, tonic::Status> {
     let keyspace = keyspace.to_owned();
     let request = admin::LagRequest { keyspace };
@@ -32,8 +32,8 @@ async fn lag(cluster: &Cluster, node: usize, keyspace: &str) -> Result<Vec<Strin
     Ok(response.rows.into_iter().map(row).collect())
 }
 
-/// Returns the digests of `node`. Retries because the call fails until a new mirror has data to
-/// serve.
+/// Returns the digest (a hash of the data) of each keyspace at `node`. Retries because the call
+/// fails until a new mirror has data to serve.
 async fn digests(cluster: &Cluster, node: usize) -> Vec<admin::DigestRow> {
     let response = eventually(async || {
         let request = admin::DigestRequest::default();
@@ -42,13 +42,14 @@ async fn digests(cluster: &Cluster, node: usize) -> Vec<admin::DigestRow> {
     response.await.unwrap().into_inner().rows
 }
 
-/// Returns the keyspaces for which `node` reports a digest.
+/// Returns the keyspaces for which `node` reports a digest (a hash of their data).
 async fn digest_keyspaces(cluster: &Cluster, node: usize) -> Vec<String> {
     let rows = digests(cluster, node).await.into_iter();
     rows.map(|row| row.keyspace).collect()
 }
 
-/// Waits until every node knows the keyspace `name`, and therefore all earlier catalog changes.
+/// Waits until every node knows the keyspace `name`, and therefore all earlier changes to the
+/// cluster's metadata.
 async fn expect_known(cluster: &Cluster, name: &str) {
     for node in ALL {
         let request = admin::KeyspaceShowRequest {

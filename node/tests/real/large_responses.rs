@@ -1,4 +1,4 @@
-//! Responses that exceed the message size limit.
+//! Tests of responses that exceed the gRPC message size limit.
 //!
 //! A client that declares a large enough limit can read any stored key. For other clients, only the
 //! oversized read fails.
@@ -15,8 +15,8 @@ use tonic_types::StatusExt as _;
 
 use crate::cluster::{Cluster, eventually};
 
-/// Number of siblings of the large key. Together they exceed 16 MiB, the response limit for a
-/// request that declares none.
+/// Number of siblings written to the key `LARGE`. Together they exceed 16 MiB, which is the
+/// response size limit unless a request declares another.
 const SIBLINGS: usize = 17;
 const VALUE_BYTES: usize = 1_000_000;
 
@@ -25,8 +25,9 @@ const LARGE: &str = "large";
 /// The default limit of gRPC libraries on the size of a received message.
 const GRPC_DEFAULT_BYTES_MAX: usize = 4 << 20;
 
-/// Starts a cluster at the feature level of the previous release, which did not limit the total
-/// size of a key's siblings. Keys written at that level remain stored.
+/// Starts a cluster that enables only the features of the previous release, which did not limit the
+/// total size of a key's siblings. Oversized keys that were written then remain stored after an
+/// upgrade.
 fn start_at_old_level(zones: &[usize]) -> Cluster {
     // On a slow machine, a large response can take longer than the default election timeout.
     let timing = "[timing]\nelection_ticks = 40\n";
@@ -108,7 +109,7 @@ async fn count_siblings(cluster: &Cluster, node: usize, get: kv::Get) -> Result<
     Ok(response.into_inner().siblings.len())
 }
 
-/// Waits until each of `nodes` returns all siblings of the large key.
+/// Waits until each of `nodes` returns all siblings of the key `LARGE`.
 async fn expect_large(cluster: &Cluster, nodes: &[usize], get: kv::Get) {
     for node in nodes {
         let result = eventually(
@@ -133,8 +134,8 @@ fn too_large(effect: &str) -> (String, String) {
     ("ANSWER_TOO_LARGE".into(), effect.into())
 }
 
-/// Reads `keys`, one per message, on an `Operate` stream that declares no size limit. Returns the
-/// sibling count or the error reason for each key.
+/// Reads `keys`, one per message, over the streaming RPC `Operate`, without declaring a response
+/// size limit. Returns the sibling count or the error reason for each key.
 async fn read_on_stream(
     cluster: &Cluster,
     node: usize,

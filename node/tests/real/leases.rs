@@ -1,4 +1,4 @@
-//! Leases and TTLs over gRPC, mostly in a zone of three nodes.
+//! Tests of leases (on which locks are built) and TTLs over gRPC, mostly in a zone of three nodes.
 
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ impl Cluster {
         Ok(response.into_inner().lease.unwrap())
     }
 
-    /// Retries an acquisition, with the same op id, until the lease is granted.
+    /// Repeats a request for a lease, with the same op id (idempotency key), until the lease is
+    /// granted.
     async fn must_acquire(&self, index: usize, message: &kv::LeaseAcquireRequest) -> kv::LeaseRef {
         let granted = eventually(async || self.acquire(index, message.clone()).await);
         granted
@@ -87,8 +88,8 @@ fn put(key: &str) -> kv::Put {
     }
 }
 
-/// Alters `default` to a `snapshot` keyspace whose home is the zone of node `home`, and waits until
-/// every node reports the new home.
+/// Changes the keyspace `default` to `snapshot` mode with the zone of node `home` as its home zone,
+/// and waits until every node reports the new home.
 async fn move_home(cluster: &Cluster, home: usize) {
     let status = cluster
         .admin(home)

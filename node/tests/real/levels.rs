@@ -1,4 +1,5 @@
-//! Read levels, write levels and the replication lag limit, in three zones of one node each.
+//! Tests of the consistency levels of reads and writes, and of the replication lag limit, in three
+//! zones of one node each.
 
 use bytes::Bytes;
 use meridian_proto::admin::v1 as admin;
@@ -343,8 +344,8 @@ async fn write_that_misses_its_level_stays_applied_and_reaches_it_after_healing(
     cluster.expect_no_panic();
 }
 
-/// Checks that a keyspace rejects writes once a partitioned zone exceeds the lag limit, and accepts
-/// them again after the zone has caught up.
+/// Checks that a keyspace rejects writes once a partitioned zone exceeds the keyspace's limit on
+/// replication lag, and accepts them again after the zone has caught up.
 async fn expect_bounded_lag(on_breach: &str) {
     let cluster = three_zones();
     let create = admin::KeyspaceCreateRequest {

@@ -1,5 +1,5 @@
-//! With `--conflicts newest`, concurrent writes of the same value with different TTLs appear as one
-//! version to every kind of client.
+//! Tests that in a last-writer-wins keyspace (`--conflicts newest`), concurrent writes of the same
+//! value with different TTLs appear as one version to every kind of client.
 
 use meridian_client::Client;
 use meridian_proto::admin::v1 as admin;

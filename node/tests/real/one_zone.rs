@@ -1,4 +1,4 @@
-//! Node failures in a single zone of three nodes.
+//! Tests of node failures in a single zone of three nodes.
 
 use crate::cluster::Cluster;
 

@@ -1,5 +1,5 @@
-//! How nodes report unreachable peers: a zone that is partitioned in one or both directions, and a
-//! node that is down or removed.
+//! Tests of how nodes report unreachable peers: a zone that is partitioned in one or both
+//! directions, and a node that is down or removed.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,5 +1,6 @@
-//! Promoting a mirror after its home zone is killed: the data that it serves, the recovery of
-//! unreplicated writes, and failback.
+//! Tests of promoting a mirror (a read-only copy of a `snapshot` keyspace) to be the home zone
+//! after the old one is killed: the data that it serves, the recovery of unreplicated writes, and
+//! failback.
 
 use std::time::Duration;
 
@@ -12,12 +13,13 @@ use crate::cluster::{Cluster, eventually};
 const KEYSPACE: &str = "s";
 const SHARDS: u32 = 3;
 
-/// `OLD` is the node of the home zone that fails, and `NEW` is the node of the zone that is
-/// promoted.
+/// `OLD_HOME` is the node of the home zone that fails, and `NEW_HOME` is the node of the zone that
+/// takes over.
 const OLD: usize = 0;
 const NEW: usize = 1;
 
-/// A mirror interval that never elapses during a test, so that cuts are taken only on request.
+/// A mirror interval that never elapses during a test, so that snapshots are sent to the mirror
+/// zones only on request.
 const NEVER_MS: u64 = 3_600_000;
 
 async fn create(cluster: &Cluster) {
@@ -130,8 +132,8 @@ fn is_fully_recovered(keyspace: &admin::Keyspace) -> bool {
     divergence.is_some_and(|divergence| divergence.returned == "whole")
 }
 
-/// Returns the keys that have writes recovered from the old home zone, each with the outcome of its
-/// last recovered write.
+/// Returns the keys whose unreplicated writes were recovered from the old home zone after it came
+/// back, each with what its last such write became, such as the newest value or a sibling.
 async fn recovered_writes(cluster: &Cluster) -> Vec<(String, String)> {
     let mut recovered = Vec::new();
     for shard in 0..SHARDS {

@@ -1,5 +1,5 @@
-//! Guarantees of the Redis front end that need a store or several nodes: counters, expiry, mirrors
-//! and shared scripts.
+//! Tests of the Redis front end's guarantees that need real storage or several nodes: counters,
+//! expiry, read-only mirror zones, and scripts that are shared between nodes.
 
 use std::collections::BTreeSet;
 

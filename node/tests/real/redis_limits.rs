@@ -1,10 +1,10 @@
-//! Limits on the memory that Redis commands and scripts use on a real node.
+//! Tests of the limits on the memory that Redis commands and scripts use on a real node.
 
 use crate::redis::Client;
 use crate::redis_scripts::start_with_long_timeout;
 
-/// How much a node's peak memory may grow: a script's budget, one batch of values, and the
-/// allocator's overhead.
+/// How much a node's peak memory may grow during a test. It allows for a script's memory limit, one
+/// batch of values that are read together, and the allocator's overhead.
 const GROWTH_MIB_MAX: u64 = 128;
 
 #[tokio::test]

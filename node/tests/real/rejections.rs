@@ -1,5 +1,5 @@
-//! Invalid requests, connections and data directories. A node must reject each with the right
-//! error, and a running node must keep serving.
+//! Tests with invalid requests, connections and data directories. A node must reject each with the
+//! right error, and a running node must keep serving.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -12,7 +12,8 @@ use meridian_proto::peer::v1::peer_client::PeerClient;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-/// Returns the code, reason and effect of an error.
+/// Returns an error's gRPC code, its reason, and its `effect` field, which says whether the
+/// operation was applied.
 fn error_parts(status: &Status) -> (Code, String, String) {
     let details = status.get_error_details();
     let info = details
@@ -244,7 +245,8 @@ fn handshake(cluster: &str, node: u64) -> peer::Frame {
     }
 }
 
-/// Opens a peer link, sends `frames`, and returns the status with which the node closes the link.
+/// Opens a node-to-node stream to the first node, sends `frames`, and returns the status with which
+/// the node closes the stream.
 async fn link_status(cluster: &Cluster, frames: Vec<peer::Frame>) -> Status {
     let address = format!("http://{}:7401", cluster.nodes[0].ip);
     let mut client = PeerClient::connect(address).await.unwrap();

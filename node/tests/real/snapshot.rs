@@ -1,5 +1,5 @@
-//! A `snapshot` keyspace in three zones of one node each: writes in the home zone, reads from the
-//! mirrors, and mirrors that are killed while they receive a cut.
+//! Tests of a `snapshot` keyspace in three zones of one node each: writes in the home zone, reads
+//! from the mirror zones, and mirrors that are killed while they receive a snapshot.
 
 use std::time::Duration;
 
@@ -13,13 +13,15 @@ const KEYSPACE: &str = "s";
 const HOME: usize = 0;
 const MIRROR: usize = 1;
 
-/// Number of keys written in each round. They are spread over all shards.
+/// Number of keys that a test writes, or overwrites in each round of writes. They are spread over
+/// all shards.
 const KEYS: usize = 64;
 
-/// Number of times that the mirror is killed.
+/// Number of times that a test kills the mirror zone's node while it receives snapshots.
 const KILLS: usize = 5;
 
-/// A mirror interval that never elapses during a test, so that cuts are taken only on request.
+/// A mirror interval that never elapses during a test, so that snapshots are sent to the mirror
+/// zones only on request.
 const NEVER_MS: u64 = 3_600_000;
 
 async fn create(cluster: &Cluster, interval_ms: u64) {
@@ -95,7 +97,7 @@ async fn get_from(
     Ok(response.into_inner())
 }
 
-/// Takes a cut and waits until every mirror serves it.
+/// Makes the home zone take a consistent snapshot now, and waits until every mirror zone serves it.
 async fn mirror_now(cluster: &Cluster) -> admin::MirrorResponse {
     let report = eventually(async || {
         let request = admin::MirrorRequest {
@@ -109,8 +111,8 @@ async fn mirror_now(cluster: &Cluster) -> admin::MirrorResponse {
     report.await.unwrap().into_inner()
 }
 
-/// Scans the mirror and returns its generation and all values. The page size is small, so that the
-/// scan takes several pages.
+/// Scans the mirror zone, and returns its generation (the number of the snapshot that it serves)
+/// and all values. The page size is small, so that the scan takes several pages.
 async fn scan(cluster: &Cluster) -> Result<(u64, Vec<String>), tonic::Status> {
     let mut values = Vec::new();
     let mut generation = None;
@@ -251,8 +253,9 @@ async fn mirror_killed_during_a_transfer_never_serves_a_mix_of_cuts() {
 
 /// Asserts that `values` come from a single point in time.
 ///
-/// Keys are written sequentially in key order. A consistent cut therefore has one round up to some
-/// key, the previous round from there on, and nothing else.
+/// The test overwrites all keys in rounds, in key order, and each value is the number of its round.
+/// A consistent snapshot therefore has one round up to some key, the previous round from there on,
+/// and nothing else.
 fn expect_one_cut(values: &[String]) {
     let rounds: Vec<u64> = values
         .iter()

@@ -1,4 +1,4 @@
-//! Starting a node from an old data directory that a newer one has already replaced.
+//! Tests of starting a node from an old data directory after it has already run with a newer one.
 
 use meridian_proto::admin::v1::{StatusRequest, StatusResponse};
 

@@ -1,5 +1,5 @@
-//! A `sync` keyspace in three zones: all zones see a single copy of the data, and a partitioned
-//! zone rejects requests with the right error.
+//! Tests of a `sync` keyspace in three zones: all zones see a single copy of the data, and a
+//! partitioned zone rejects requests with the right error.
 
 use meridian_proto::admin::v1 as admin;
 use meridian_proto::kv::v1 as kv;
@@ -85,7 +85,7 @@ async fn get_latest(
     get(cluster, node, key, kv::read_level::Kind::Linearizable).await
 }
 
-/// Returns the reason and the effect of an error.
+/// Returns an error's reason and its `effect` field, which says whether the operation was applied.
 fn reason_and_effect(status: &tonic::Status) -> (String, String) {
     let info = status.get_error_details().error_info().unwrap().clone();
     let effect = info.metadata.get("effect").cloned().unwrap_or_default();
@@ -113,7 +113,8 @@ async fn heal(cluster: &Cluster) {
     }
 }
 
-/// Retries a write until it is rejected with `reason` and the effect `none`.
+/// Retries a write until it fails with `reason`, and the error states that the write was not
+/// applied.
 async fn expect_rejected(cluster: &Cluster, node: usize, key: &str, reason: &str) {
     let rejected = eventually(async || match put(cluster, node, key, "refused").await {
         Err(status) if reason_and_effect(&status) == (reason.to_owned(), "none".to_owned()) => {
@@ -218,8 +219,9 @@ async fn degraded_keyspace_is_reported_and_recovers_automatically() {
     cluster.expect_no_panic();
 }
 
-/// Asserts that every zone reads `value` and has the same digest, and that lag is reported relative
-/// to the `global` store instead of another zone.
+/// Asserts that every zone reads `value` and reports the same hash of its data. Also asserts that
+/// lag is measured from `global` (the single copy that all zones share) instead of from another
+/// zone.
 async fn expect_single_copy(cluster: &Cluster, key: &str, value: &str) {
     for node in ALL {
         let read = eventually(async || get_latest(cluster, node, key).await).await;

@@ -1,4 +1,4 @@
-//! Enabling TLS in a running cluster and renewing its certificates while clients write.
+//! Tests of enabling TLS in a running cluster and renewing its certificates while clients write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -40,15 +40,15 @@ impl Load {
         Self { stop, writes, task }
     }
 
-    /// Stops the task, asserts that no write failed, and returns the number of writes.
+    /// Stops writing, asserts that no write failed, and returns the number of writes.
     async fn finish(self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.unwrap().unwrap();
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// Waits for 50 more writes, so that the preceding change has been exercised. Returns early if
-    /// the task has exited.
+    /// Waits for 50 more writes, to show that writes still succeed after a change to the TLS setup.
+    /// Returns early if the writing task has exited.
     async fn await_progress(&self) {
         let target = self.writes.load(Ordering::Relaxed) + 50;
         let progress = eventually(async || {

@@ -1,5 +1,6 @@
-//! The server's part of transactions, through any node of a zone: version stamps, read validation
-//! and the rejection of invalid requests.
+//! Tests of the server side of transactions, through any node of a zone: the stamps (tokens that
+//! identify the version that a read saw), checking that those versions are unchanged, and rejecting
+//! invalid requests.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use tonic_types::StatusExt as _;
 
 use crate::cluster::{Cluster, eventually};
 
-/// Sends `operations` in one message and returns their outcomes, keyed by index.
+/// Sends `operations` to node `index` in one message. Returns their outcomes, keyed by their
+/// position in `operations`.
 async fn operate(
     cluster: &Cluster,
     index: usize,
@@ -209,7 +211,7 @@ fn absent(key: &str) -> kv::Compare {
     }
 }
 
-/// Returns a transaction that writes all keys if the first key is absent. If that key exists and
+/// Returns a transaction that writes the keys `k0` to `k7` if `k0` is absent. If `k0` exists and
 /// `otherwise` is set, the transaction reads it instead.
 fn fill_if_absent(value: &str, otherwise: bool) -> kv::Transact {
     let get = kv::Action {

@@ -38,20 +38,22 @@ impl Watcher {
         })
     }
 
-    /// Starts a watch at the current revision, retrying until the node accepts it.
+    /// Starts a watch for changes from now on, retrying until the node accepts it.
     async fn start(cluster: &Cluster, index: usize, prefix: &'static str) -> Self {
         let opened = eventually(async || Self::open(cluster, index, prefix, Bytes::new()).await);
         opened.await.unwrap()
     }
 
-    /// Resumes the watch from its last revision at node `index`.
+    /// Resumes the watch at node `index`, from the revision (position in the stream of changes)
+    /// that it last received.
     async fn resume(self, cluster: &Cluster, index: usize) -> Self {
         let (prefix, from) = (self.prefix, self.revision);
         let opened = eventually(async || Self::open(cluster, index, prefix, from.clone()).await);
         opened.await.unwrap()
     }
 
-    /// Receives the next `count` events and sets `revision` to that of the last one.
+    /// Receives the next `count` events, and stores the position of the last one in `revision`,
+    /// from which the watch can resume.
     async fn next_events(&mut self, count: usize) -> Result<Vec<kv::WatchEvent>, Status> {
         let mut events = Vec::new();
         while events.len() < count {
@@ -71,7 +73,8 @@ impl Watcher {
     }
 }
 
-/// Retries a write, with the same op id, until it is acknowledged.
+/// Retries a write until it is acknowledged. All attempts have the same op id (idempotency key), so
+/// it is applied only once.
 async fn put_once(cluster: &Cluster, index: usize, key: &str, value: &str) {
     let mut client = cluster.kv(index).await;
     let stamp = client.hello(kv::HelloRequest {}).await.unwrap();

@@ -1,4 +1,4 @@
-//! Asynchronous replication, conflicts and recovery in three zones of one node each.
+//! Tests of asynchronous replication, conflicts and recovery in three zones of one node each.
 
 use crate::cluster::{Cluster, eventually};
 use meridian_proto::admin::v1 as admin;
@@ -46,7 +46,8 @@ async fn heal(cluster: &Cluster) {
     }
 }
 
-/// Replaces all siblings of `k` that `node` returns with `value`.
+/// Resolves the conflict on the key `k`: reads its siblings at `node`, and replaces them with
+/// `value`.
 async fn resolve(cluster: &Cluster, node: usize, value: &'static str) {
     let get = kv::Get {
         key: "k".into(),

@@ -47,7 +47,7 @@ pub enum PeerCert {
     Absent,
     /// The certificate was issued by a trusted CA, but contains no Meridian identity.
     Unrecognized,
-    /// The certificate identifies this holder.
+    /// The certificate is valid, and names this node, user or operator.
     Identity(Identity),
 }
 
@@ -58,8 +58,8 @@ pub struct AcceptedStream<S> {
     pub stream: TlsStream<S>,
     /// The certificate that the client presented.
     pub peer_cert: PeerCert,
-    /// The earlier of the expiry times of the two certificates. The connection must be closed at
-    /// this time.
+    /// The time at which the server's or the client's certificate expires, whichever is earlier.
+    /// The connection must be closed at this time.
     pub expiry: SystemTime,
 }
 

@@ -16,7 +16,7 @@ use crate::provider;
 const DAMAGED_MESSAGE: &str =
     "is damaged and cannot be parsed as an X.509 certificate: replace it with an intact copy";
 
-/// The local certificate, together with its private key.
+/// The certificate that this process presents to its peers, together with its private key.
 #[derive(Clone, Debug)]
 pub struct OwnCert {
     /// The identity that the certificate was issued to.
@@ -35,8 +35,8 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Reads and parses the files. Expiry is not checked here, because the peer rejects an expired
-    /// certificate.
+    /// Reads and parses the CA certificate and, if there is one, this process's certificate and
+    /// key. Expiry is not checked here, because the peer rejects an expired certificate.
     pub fn load(files: &CertFiles) -> Result<Self, TlsError> {
         Self::parse(files, &files.read()?)
     }

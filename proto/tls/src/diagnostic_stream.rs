@@ -1,5 +1,6 @@
-//! A stream wrapper that translates TLS read errors into actionable messages, and replays bytes
-//! that were read ahead.
+//! A stream wrapper that translates TLS read errors into actionable messages. It also replays the
+//! server's first bytes, which the client reads early to learn whether its certificate was
+//! accepted.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -9,11 +10,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::handshake_error::HandshakeError;
 
-/// A stream that first returns the bytes that were read ahead, and that converts TLS read errors
-/// into a `HandshakeError`.
+/// A client's TLS stream that converts read errors into a `HandshakeError`. It first returns the
+/// bytes that were already read while connecting.
 #[derive(Debug)]
 pub struct DiagnosticStream<S> {
-    /// The bytes that were read ahead and not yet returned, in reverse order.
+    /// The bytes that were read while connecting and not yet returned to the caller, in reverse
+    /// order.
     buffered: Vec<u8>,
     stream: S,
 }

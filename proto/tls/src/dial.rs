@@ -184,8 +184,8 @@ fn client_config(
     Ok(config)
 }
 
-/// Verifies a node by the identity in its certificate. The address is ignored, because it differs
-/// for published ports and for nodes that have moved.
+/// Verifies a node by the identity in its certificate. The dialed address is ignored, because it
+/// differs for a container's published ports and for nodes that have moved.
 #[derive(Debug)]
 struct NodeVerifier {
     roots: Arc<RootCertStore>,

@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-/// The kind of content that a file should have.
+/// The kind of content that a PEM file is expected to have: a private key or certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PemKind {
     /// A private key.
@@ -47,7 +47,8 @@ pub(crate) enum CertFileError {
     NotPkcs8,
     Truncated,
     Damaged,
-    /// The file has the described content instead of the expected one.
+    /// The file contains something other than the expected key or certificate. The string says
+    /// what, such as "a public key".
     WrongContent(&'static str),
 }
 

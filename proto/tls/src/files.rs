@@ -37,7 +37,8 @@ pub enum TlsError {
     Damaged {
         /// The path of the file.
         path: PathBuf,
-        /// A description of the problem, worded to follow the path.
+        /// A description of the problem, worded to follow the file's path in the error message,
+        /// such as "is empty".
         problem: String,
     },
     /// The private key is accessible to other users.
@@ -110,7 +111,8 @@ impl CertFiles {
         }
     }
 
-    /// Uses only a CA certificate. The server is verified, and the client stays anonymous.
+    /// Returns the files of a client that has only a CA certificate. It verifies the server, and
+    /// stays anonymous itself.
     pub fn ca_only(ca: impl Into<PathBuf>) -> Self {
         Self {
             ca: ca.into(),

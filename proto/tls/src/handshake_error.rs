@@ -22,7 +22,7 @@ pub enum HandshakeError {
     OwnCaUntrusted,
     /// The peer rejected the local certificate as expired.
     OwnCertExpired,
-    /// The peer rejected the local certificate for another reason.
+    /// The peer rejected the local certificate for a reason other than expiry or an untrusted CA.
     OwnCertRejected,
     /// The peer did not respond in time.
     Timeout,

@@ -10,8 +10,9 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 const SCHEME: &str = "meridian://";
 
-/// The prefix of a second URI that carries the holder's revocation number, if that number is not 0.
-/// Releases without revocation ignore this URI.
+/// The prefix of the URI in a certificate that carries the holder's revocation number (how many
+/// times its name had been revoked), if that number is not 0. Releases without revocation ignore
+/// this URI.
 const LIFE_URI_PREFIX: &str = "urn:meridian:life:";
 
 /// Maximum length of the name of a cluster or of a certificate's holder.
@@ -55,8 +56,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Creates an identity with the revocation number 0. Returns `None` if `cluster` or `name` is
-    /// not a valid name.
+    /// Creates an identity whose name has never been revoked. Returns `None` if `cluster` or `name`
+    /// is not a valid name.
     pub fn new(cluster: &str, role: Role, name: &str) -> Option<Self> {
         let is_valid = is_valid_name(cluster) && is_valid_name(name);
         is_valid.then(|| Self {
@@ -67,25 +68,26 @@ impl Identity {
         })
     }
 
-    /// Returns this identity with the revocation number `life`.
+    /// Returns this identity with the revocation number `life` (how many times its name has been
+    /// revoked).
     #[must_use]
     pub fn with_life(self, life: u32) -> Self {
         Self { life, ..self }
     }
 
-    /// Returns the revocation number, which is 0 for a name that has never been revoked.
+    /// Returns how many times the holder's name had been revoked when the certificate was issued.
     pub const fn life(&self) -> u32 {
         self.life
     }
 
-    /// Returns whether both identities have the same cluster, role and name, regardless of their
-    /// revocation numbers.
+    /// Returns whether both identities have the same cluster, role and name, even if that name was
+    /// revoked between the two certificates.
     pub fn is_same_holder(&self, other: &Self) -> bool {
         self.clone().with_life(other.life) == *other
     }
 
-    /// Returns the URI that carries the revocation number in a certificate, or `None` for the
-    /// number 0, which is omitted.
+    /// Returns the URI that records in a certificate how many times the name had been revoked, or
+    /// `None` if it never was.
     pub fn life_uri(&self) -> Option<String> {
         (self.life > 0).then(|| format!("{LIFE_URI_PREFIX}{}", self.life))
     }
@@ -160,8 +162,8 @@ pub(crate) fn parse_cert(
     ))
 }
 
-/// Returns the identity that a certificate's URIs specify. There must be exactly one identity, and
-/// at most one revocation number.
+/// Returns the identity that a certificate's URIs specify. Exactly one URI must name the holder,
+/// and at most one may say how many times that name had been revoked.
 fn identity_from_uris(uris: &[&str]) -> Option<Identity> {
     let mut found = uris.iter().filter_map(|uri| Identity::parse(uri));
     let identity = found.next().filter(|_| found.next().is_none())?;

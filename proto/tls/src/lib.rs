@@ -10,8 +10,8 @@
 //!   certificates again.
 //! * A private key that other users can read is rejected.
 //! * Invalid files never replace valid certificates that are in use.
-//! * No error message contains any byte of a key: `file_error` has a fixed message for each problem
-//!   that a file can have.
+//! * No error message contains any byte of a key: `cert_file_error` has a fixed message for each
+//!   problem that a file can have.
 //!
 //! `identity` defines the names in certificates, `credentials` parses the files, and `reload` picks
 //! up changed files. `dial` is the client side of a connection, and `accept` is the server side.

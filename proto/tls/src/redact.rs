@@ -1,10 +1,11 @@
 //! Removes file contents from the error messages of a configuration parser, because a private key
 //! may have been pasted into the file.
 
-/// Maximum length of a field name that may appear in a message. Private keys are longer.
+/// Maximum length of an unknown field name that a parse error may quote. Private keys are longer,
+/// so they are never quoted.
 const NAME_BYTES_MAX: usize = 32;
 
-/// The prefixes of the parser messages that quote their input.
+/// The prefixes of the configuration parser's error messages that quote part of the file.
 const QUOTING_PREFIXES: [&str; 4] = [
     "invalid type: ",
     "invalid value: ",
@@ -12,8 +13,9 @@ const QUOTING_PREFIXES: [&str; 4] = [
     "unknown ",
 ];
 
-/// Formats a parse error as a line number followed by the redacted `message`. `offset` is the byte
-/// offset of the error in `text`.
+/// Formats an error from parsing a configuration file as a line number followed by `message`,
+/// without any file contents that the message quotes. `offset` is the byte offset of the error in
+/// `text`.
 pub fn format_parse_error(text: &str, offset: Option<usize>, message: &str) -> String {
     let before = text.get(..offset.unwrap_or(0)).unwrap_or(text);
     let line = before.matches('\n').count() + 1;

@@ -23,14 +23,15 @@ pub struct CertReloader {
     last_poll: Mutex<LastPoll>,
 }
 
-/// The contents of the files at the last poll, and whether those contents have been validated.
+/// The contents of the certificate files when they were last polled for changes, and whether those
+/// contents have been validated.
 struct LastPoll {
     contents: Option<FileContents>,
     is_validated: bool,
 }
 
 impl std::fmt::Debug for LastPoll {
-    /// Omits the contents, because they include a private key.
+    /// Omits the contents of the certificate files, because they include a private key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("LastPoll")
     }
@@ -74,7 +75,7 @@ impl CertReloader {
         }
     }
 
-    /// Reads the files again, and switches to new contents if `validate` accepts them.
+    /// Reads the certificate files again, and switches to new contents if `validate` accepts them.
     ///
     /// New contents are used only after two consecutive polls have read the same bytes, because the
     /// certificate and its key are not written at the same time.

@@ -118,7 +118,8 @@ fn parse_fault(
 }
 
 impl RawFault {
-    /// Returns every fault type that this table specifies. A valid table has exactly one.
+    /// Returns every fault type that this `[[fault]]` table of the experiment file specifies. A
+    /// valid table has exactly one.
     fn fault_types(
         &self,
         topology: &ClusterTopology,

@@ -10,7 +10,8 @@ use super::units::duration_ms;
 use crate::experiments::experiment::{ClusterTopology, Keyspace, Load, ReadConsistency};
 use crate::experiments::guarantee::Guarantee;
 
-/// Maximum number of keyspaces, because the report displays them side by side.
+/// Maximum number of keyspaces in an experiment. It is small because the report displays them side
+/// by side.
 const KEYSPACES_MAX: usize = 6;
 
 #[derive(Debug, Deserialize)]
@@ -123,8 +124,8 @@ fn default_label(policy: &Policy) -> String {
     format!("{}{all}", policy.mode.name())
 }
 
-/// Rejects a setting unless `mode` is one of the `modes` that it applies to, because the file's
-/// author would expect it to have an effect.
+/// Rejects a keyspace setting that does not apply to the replication mode `mode`, because the
+/// file's author would expect it to have an effect. `modes` lists the modes that it applies to.
 fn check_applies<T>(
     field: &str,
     given: Option<&Spanned<T>>,
@@ -143,8 +144,8 @@ fn check_applies<T>(
     }
 }
 
-/// Returns the guarantees listed in `hold`. Without `hold`, returns all guarantees that `mode`
-/// provides at the load's read level.
+/// Returns the guarantees to check for a keyspace: those listed in its `hold` setting, or else all
+/// that `mode` provides at the load's read level.
 fn parse_guarantees(
     hold: Option<&Spanned<Vec<String>>>,
     mode: Mode,

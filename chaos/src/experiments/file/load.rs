@@ -22,8 +22,8 @@ pub(super) struct RawLoad {
 }
 
 impl RawLoad {
-    /// Returns the position of the setting that determines the volume of the load: `rate`, or else
-    /// `clients`.
+    /// Returns the byte range, in the experiment file, of the setting to blame if the load has too
+    /// many operations: `rate`, or else `clients`.
     pub(super) fn volume_span(&self) -> Option<std::ops::Range<usize>> {
         let rate = self.rate.as_ref().map(Spanned::span);
         rate.or_else(|| self.clients.as_ref().map(Spanned::span))

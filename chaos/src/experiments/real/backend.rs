@@ -17,8 +17,9 @@ pub(super) trait Backend {
     /// Connects a client to `zone`. The client never sends data requests to another zone.
     async fn client(&self, zone: &str, timeout: Duration) -> Result<Client, String>;
 
-    /// Cuts (`is_start`) or restores those of `links` that the backend can control from outside the
-    /// nodes. Returns the other links, which the nodes' own fault injection must handle.
+    /// Starts (`is_start`) or ends a network partition on those of `links` that the backend can
+    /// control from outside the nodes. Returns the other links, which the nodes' own fault
+    /// injection must handle.
     fn cut(
         &mut self,
         links: &[(usize, usize)],

@@ -16,7 +16,8 @@ pub(super) const KEYSPACE: &str = "lab";
 pub(super) const OWNER_KEY: &str = "made-by-process";
 
 const SHARDS: u32 = 4;
-/// The number of keys that a readiness probe reads, which is enough to cover every shard.
+/// The number of keys that are read to test whether a zone serves the keyspace. It is enough to
+/// cover every shard.
 const PROBE_KEYS: u32 = 32;
 
 /// Creates the keyspace in `zones` and waits until every zone serves it.

@@ -76,7 +76,8 @@ impl Links {
         }
     }
 
-    /// Clears every fault and keeps only the base delays.
+    /// Clears every injected link fault, and keeps only the experiment's normal delays between
+    /// zones.
     pub(super) fn heal(&mut self) {
         for link in self.by_zone_pair.values_mut() {
             *link = Link {

@@ -1,4 +1,5 @@
-//! Applies the steps of an experiment's timeline to its running nodes.
+//! Injects an experiment's faults into its running nodes, and ends them, one scheduled step at a
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,7 +58,8 @@ impl<S: Backend> LiveCluster<S> {
         Ok(clients)
     }
 
-    /// Applies one step of the timeline.
+    /// Applies one step of the fault schedule to the cluster, such as killing a node or ending a
+    /// partition.
     pub(super) async fn apply_step(&mut self, step: Step) -> Result<(), String> {
         match step {
             Step::Cut(links, is_start) => {
@@ -155,8 +157,8 @@ impl<S: Backend> LiveCluster<S> {
         self.backend.pause(&self.node_names(&nodes), false)
     }
 
-    /// Requests a change of the keyspace's policy. During a partition the request may have to wait,
-    /// and the timeline continues.
+    /// Requests a change of the keyspace's replication policy. During a partition the change may
+    /// have to wait, and the fault schedule continues in the meantime.
     async fn alter(&self, policy: admin::Policy) -> Result<(), String> {
         let request = admin::KeyspaceAlterRequest {
             name: KEYSPACE.to_owned(),

@@ -1,9 +1,11 @@
-//! The client workload of an experiment on real nodes: register operations, write chains and
-//! transactions, in every zone that accepts writes.
+//! The client workload of an experiment on real nodes. Every zone that accepts writes runs register
+//! operations (reads and overwrites that are checked for linearizability), write chains (each write
+//! replaces the versions that its client last saw) and transactions.
 //!
-//! If all zones form a single store, all clients share all keys, regardless of their zone.
-//! Otherwise each key whose order of operations is checked belongs to one zone, and only the write
-//! chains are written from every zone.
+//! A *store* here is a set of zones whose operations are linearizable together. If all zones form a
+//! single store, all clients share all keys, regardless of their zone. Otherwise each key whose
+//! order of operations is checked belongs to one zone, and only the write chains are written from
+//! every zone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,17 +27,17 @@ use crate::processes::workload::Writer;
 use crate::serializability::Txn;
 use crate::workloads::{self, Session, WorkloadSettings};
 
-/// The number of accounts in the bank workload.
+/// The number of accounts between which the bank workload transfers money.
 const ACCOUNTS: u64 = 12;
-/// The number of keys that a mirror reader cycles through.
+/// The number of keys that a client in a read-only mirror zone cycles through.
 const MIRRORED_KEYS: u64 = 25;
 
 /// Everything that the clients observed during a run.
 #[derive(Default)]
 pub(super) struct ClientHistory {
     pub(super) operations: Vec<RecordedOp>,
-    /// One register history for each store that orders its operations: one per zone, or one for all
-    /// zones together.
+    /// The reads and writes to check for linearizability. There is one history per zone, or a
+    /// single one if the keyspace is linearizable across all zones.
     pub(super) registers: Vec<Vec<Record>>,
     pub(super) txns: Vec<Vec<Txn>>,
     pub(super) banks: Vec<Vec<Entry>>,
@@ -50,7 +52,8 @@ pub(super) struct ClientHistory {
 
 /// The running clients of an experiment.
 pub(super) struct RunningLoad {
-    /// The root session, which provides the clock and the stop signal for all clients.
+    /// The workload session from which all clients' sessions are forked. It provides their shared
+    /// clock and stop signal.
     pub(super) session: Session,
     sessions: Vec<Session>,
     registers: Vec<JoinHandle<Result<Vec<Record>, String>>>,
@@ -63,7 +66,9 @@ pub(super) struct RunningLoad {
     mirror_zones: Vec<usize>,
 }
 
-/// Groups the zones that accept writes by the store that their clients share.
+/// Groups the zones that accept writes into *stores*: sets of zones whose operations are
+/// linearizable together. That is all zones in `sync` mode, each zone alone in `async` mode, and
+/// the home zone in `snapshot` mode.
 pub(super) fn zones_by_store(keyspace: &Keyspace, zones: usize) -> Vec<Vec<usize>> {
     let home = keyspace.policy.home.map(|home| usize::from(home.0) - 1);
     match keyspace.policy.mode {
@@ -118,10 +123,12 @@ impl RunningLoad {
         Ok(load)
     }
 
-    /// Starts the clients of one store.
+    /// Starts the clients of one `store`: a set of zones whose operations are linearizable
+    /// together.
     ///
-    /// Half of the single-key clients run register operations, and the other half write chains. At
-    /// least one client writes chains, unless the experiment only reads.
+    /// Half of the single-key clients run register operations, for the linearizability check. The
+    /// other half run write chains, in which each write replaces the versions that its client last
+    /// saw. At least one client writes chains, unless the experiment only reads.
     fn start_store_clients(
         &mut self,
         index: usize,
@@ -170,7 +177,8 @@ impl RunningLoad {
         Ok(())
     }
 
-    /// Creates a session with `clients_per_zone` clients in each of `zones`.
+    /// Creates a workload session (a group of clients that run one workload) with
+    /// `clients_per_zone` clients in each of `zones`.
     fn new_session(
         &self,
         name: &str,

@@ -7,7 +7,7 @@
 //! Invariant: an experiment leaves nothing behind, however it ends. If it is killed, the next
 //! experiment finishes the cleanup.
 //!
-//! * `timeline`: the schedule of fault steps;
+//! * `fault_timeline`: the steps that start and end each fault, in time order;
 //! * `live_cluster`: applies the steps to the nodes;
 //! * `backend`: the interface to the processes or containers;
 //! * `load`: the clients;
@@ -92,7 +92,8 @@ impl Trial<'_> {
         eprintln!("{}: {message}", self.keyspace.label);
     }
 
-    /// Runs the trial on the nodes of `backend`, which must already be serving requests.
+    /// Runs the experiment for this keyspace on the nodes of `backend`, which must already be
+    /// serving requests.
     async fn run_on(&self, backend: impl Backend, steps: Vec<(u64, Step)>) -> Result<Run, String> {
         let mut cluster = LiveCluster::new(self.experiment, backend).await?;
         let clients = cluster.clients(OPERATION_TIMEOUT).await?;
@@ -252,7 +253,8 @@ impl Trial<'_> {
     }
 }
 
-/// Samples how far each zone lags behind the others, once per step of the report.
+/// Samples how far each zone's replication lags behind the other zones, once for each data point of
+/// the report's time series.
 async fn sample_lag(
     clients: Vec<Client>,
     length_ms: u64,

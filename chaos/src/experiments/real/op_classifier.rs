@@ -1,5 +1,5 @@
-//! Determines the kind of each operation on real nodes, by looking up its call time in the
-//! workloads' histories.
+//! Determines whether each operation on real nodes was a write, a transaction, a linearizable read
+//! or an eventual read, by looking up its start time in the workloads' histories.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ use crate::experiments::operation::RecordedOp;
 use crate::experiments::outcome::OpKind;
 use crate::histories::samples::Sample;
 
-/// Classifies operations by their call time. It stores the call times of the operations that are
-/// neither plain writes nor linearizable reads.
+/// Determines the kind of an operation from its start time. It stores the start times of the
+/// transactions and eventual reads; any other operation is a plain write or a linearizable read.
 pub(super) struct OpClassifier {
     transactions: BTreeSet<u64>,
     eventual: BTreeSet<u64>,
@@ -19,8 +19,9 @@ pub(super) struct OpClassifier {
 }
 
 impl OpClassifier {
-    /// Builds a classifier from the clients' history. Register reads use the experiment's read
-    /// level, `reads`; the write-chain clients always use linearizable reads.
+    /// Builds a classifier from the clients' history. `reads` is the consistency level of the reads
+    /// in `history.registers`. The other single-key clients in zones that accept writes always use
+    /// linearizable reads.
     pub(super) fn new(
         history: &ClientHistory,
         reads: ReadConsistency,
@@ -37,7 +38,8 @@ impl OpClassifier {
         }
     }
 
-    /// Returns `sample` together with its kind.
+    /// Returns the operation `sample`, labeled as a write, a transaction, a linearizable read or an
+    /// eventual read.
     pub(super) fn classify(&self, sample: Sample) -> RecordedOp {
         let is_eventual =
             self.eventual.contains(&sample.call_ns) || self.mirror_zones.contains(&sample.zone);

@@ -27,8 +27,8 @@ pub(super) fn create_owned_dir() -> Result<tempfile::TempDir, String> {
     Ok(dir)
 }
 
-/// Kills the nodes and removes the directories of experiments whose owner has exited. Returns the
-/// number of processes killed.
+/// Kills the nodes and removes the directories of experiments whose `kv-chaos` process has exited.
+/// Returns the number of processes killed.
 pub(in crate::experiments) fn kill_all() -> Result<usize, String> {
     let mut killed = 0;
     for dir in find_abandoned_dirs(&std::env::temp_dir()) {

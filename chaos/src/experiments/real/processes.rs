@@ -15,8 +15,8 @@ use crate::processes::cluster::{Cluster, ClusterConfig};
 use crate::processes::topology::{ClusterShape, Node};
 
 impl Trial<'_> {
-    /// Runs the trial on local processes, which stop when the trial ends. `program` is the path of
-    /// `kv-node`.
+    /// Runs the experiment for this keyspace on local node processes, which stop when the run ends.
+    /// `program` is the path of `kv-node`.
     pub(in crate::experiments) fn run_on_processes(
         &self,
         program: Option<PathBuf>,

@@ -8,8 +8,9 @@ use crate::experiments::file::RESTART_EVERY_MS;
 /// The downtime of each node in a rolling restart.
 const RESTART_DOWNTIME_MS: u64 = 500;
 
-/// One action in the fault schedule. A `usize` argument is the index of the fault, under which the
-/// affected nodes are recorded.
+/// One action in the fault schedule, which starts or ends a fault. A lone `usize` argument is the
+/// index of the fault in the experiment, so that the step that ends the fault can find the affected
+/// nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Step {
     Cut(Vec<(usize, usize)>, bool),

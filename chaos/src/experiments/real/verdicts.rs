@@ -1,7 +1,7 @@
 //! Checks the observations of clients on real nodes against the guarantees.
 //!
-//! A guarantee whose check needs access to the disks or to every single effect is left to the
-//! simulator, and the verdict states this.
+//! A guarantee whose check needs access to the disks, or to every write that a replica applies, is
+//! left to the simulator, and the verdict states this.
 
 use meridian_core::catalog::Mode;
 
@@ -21,7 +21,8 @@ use crate::serializability::anomaly::Finding;
 /// Maximum number of counterexample lines that are kept.
 const COUNTEREXAMPLE_LINES_MAX: usize = 50;
 
-/// The report's description of the write-chain operations that are checked.
+/// The report's description of the acknowledged writes that are read back after the faults end, to
+/// check that none was lost.
 const VERIFIED_WRITES: &str = "acknowledged writes (verified after recovery)";
 
 /// The problems found by verifying the cluster after a run, in addition to the clients'
@@ -44,8 +45,8 @@ struct GuaranteeCheck {
     violations: Vec<String>,
 }
 
-/// Returns the verdict for each guarantee of the trial's keyspace. Times in counterexamples are
-/// relative to `begin_ns`.
+/// Returns the verdict for each guarantee that is checked for the keyspace under test. Times in
+/// counterexamples are relative to `begin_ns`.
 pub(super) fn build_verdicts(
     trial: &Trial<'_>,
     history: &ClientHistory,
@@ -102,7 +103,8 @@ const fn unsupported_reason(guarantee: Guarantee) -> &'static str {
     }
 }
 
-/// The observations from a finished run.
+/// The evidence from a finished run on real nodes, against which the guarantees are checked: the
+/// clients' history and the problems found afterward.
 struct Observations<'a> {
     mode: Mode,
     reads: ReadConsistency,
@@ -169,9 +171,9 @@ impl Observations<'_> {
         self.history.ledger.count_acknowledged(covers)
     }
 
-    /// Checks the register histories, and returns the number of reads that count as evidence,
-    /// together with the violations. Eventual reads can disprove linearizability, but never count
-    /// as evidence for it.
+    /// Checks the clients' single-key reads and writes for linearizability. Returns the number of
+    /// reads that count as evidence that it held, together with the violations. Eventual reads can
+    /// disprove linearizability, but never count as evidence for it.
     fn check_registers(&self) -> (usize, Vec<String>) {
         let stores = self.history.registers.iter();
         let results: Vec<RegisterCheck> = stores
@@ -226,7 +228,7 @@ fn finding_lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Str
     lines.cloned().collect()
 }
 
-/// The result of the linearizability check of one store's registers.
+/// The result of checking one history of single-key reads and writes for linearizability.
 struct RegisterCheck {
     /// The number of reads that returned a written value, on keys for which the check was
     /// conclusive.
@@ -234,7 +236,8 @@ struct RegisterCheck {
     findings: Vec<Finding>,
 }
 
-/// Checks the registers of one store for linearizability.
+/// Checks the single-key reads and writes of one zone (of all zones, in `sync` mode) for
+/// linearizability.
 fn check_store(records: &[Record], period: FaultPeriod) -> RegisterCheck {
     let result = registers::check(records);
     let is_evidence = |record: &&Record| {

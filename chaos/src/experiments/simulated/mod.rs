@@ -1,5 +1,5 @@
-//! Runs an experiment on the simulator: the production core with virtual clocks, networks and
-//! disks. The seed fully determines the run.
+//! Runs an experiment on the simulator, which executes the production state machine
+//! (`meridian_core`) with virtual clocks, networks and disks. The seed fully determines the run.
 //!
 //! All of the simulator's checkers are applied, in addition to any checks that the experiment
 //! requires.

@@ -63,11 +63,13 @@ pub(super) fn collect_operations(report: &Report, mode: Mode) -> Vec<RecordedOp>
     operations.chain(transactions).collect()
 }
 
-/// In an `async` keyspace, one in this many writes requests two zones. The op id selects these
-/// writes (see `sim::world::name_resolution`).
+/// In an `async` keyspace, one in this many simulated writes asks to be durable in two zones before
+/// it is acknowledged. These writes are selected by their op id (see
+/// `sim::world::name_resolution`).
 const TWO_ZONE_WRITE_EVERY: u128 = 8;
 
-/// Returns the kind under which outages count an operation, or `None` if they ignore it.
+/// Returns the kind of an operation for measuring outages per kind, or `None` if it does not
+/// indicate its zone's availability.
 ///
 /// Operations that depend on other zones exercise guarantees, but do not indicate an outage of
 /// their own zone. These are writes that must reach two zones, and reads by a client that visits

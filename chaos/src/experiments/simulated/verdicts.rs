@@ -63,7 +63,8 @@ fn assess_violation(violation: &Violation) -> Assessment {
     Assessment::broken(reason, lines.collect())
 }
 
-/// The observations from a run in which none of the simulator's checkers found a violation.
+/// The evidence for assessing each guarantee, from a simulated run in which none of the simulator's
+/// checkers found a violation.
 struct Observations<'a> {
     report: &'a Report,
     samples: &'a [RecordedOp],
@@ -73,8 +74,8 @@ struct Observations<'a> {
 }
 
 impl Observations<'_> {
-    /// Assesses one guarantee. Linearizability is checked with the register reads at the
-    /// experiment's read level, even if that level is `eventual`.
+    /// Determines whether one guarantee held, was broken or was not exercised. Linearizability is
+    /// checked with the reads at the experiment's read level, even if that level is `eventual`.
     fn assess(&self, guarantee: Guarantee) -> Assessment {
         match self.findings.first() {
             Some(finding) if guarantee == Guarantee::Linearizable => {
@@ -158,18 +159,21 @@ impl Observations<'_> {
         self.period.count_successes(self.samples, is_write)
     }
 
-    /// Returns whether `op` is a linearizable read of a register that returned a value.
+    /// Returns whether `op` is a linearizable read that returned a value from a register (a key
+    /// that is overwritten and read to test linearizability).
     ///
     /// The simulator checks every such read, even where a linearizability search would give up.
-    /// Reads after a promotion are excluded, because they belong to a different register.
+    /// Reads after a failover to a mirror are excluded, because they belong to a different
+    /// register.
     fn is_register_read(&self, op: &Operation) -> bool {
         let is_register = op.key().is_some_and(|key| key.starts_with(REGISTER_PREFIX));
         let is_checked = is_in_first_era(op.keyspace, self.report.first_promoted);
         is_register && is_checked && op.level() == Some(ReadLevel::Linearizable) && has_value(op)
     }
 
-    /// Returns whether a mirror served the read `op`. Until another keyspace replaces the original
-    /// one, every zone except the home zone has a mirror.
+    /// Returns whether a read-only mirror served the read `op`. In `snapshot` mode, every zone
+    /// except the home zone has a mirror, until a mode change or a failover replaces the original
+    /// keyspace.
     fn is_mirror_read(&self, op: &Operation) -> bool {
         let is_mirrored = self.policy.mode == Mode::Snapshot && op.keyspace == KeyspaceId::DEFAULT;
         let is_outside_home = self.policy.home != Some(zone_id(op.zone));

@@ -15,10 +15,11 @@ use super::guarantee::Guarantee;
 use super::outcome::{GuaranteeStatus, OpKind, Run, ZoneSeries};
 use unavailability::describe_outages;
 
-/// The shortest period of unreplicated writes that the summary mentions.
+/// The summary mentions that writes were stored in only one zone if that lasted at least this long.
 const UNREPLICATED_MS_MIN: u64 = 1_000;
 
-/// Returns the summary sentence for `run`, without the keyspace's name.
+/// Returns one sentence that summarizes an experiment's results for one keyspace, without the
+/// keyspace's name.
 pub(super) fn summarize(run: &Run) -> String {
     let parts = [
         violation_phrases(run),
@@ -79,7 +80,8 @@ fn durability_status(run: &Run) -> GuaranteeStatus {
     durable.map_or(GuaranteeStatus::NotTried, |result| result.verdict)
 }
 
-/// Returns the phrases about outages, and about whether acknowledged writes survived.
+/// Returns the parts of the summary sentence that describe outages, and whether acknowledged writes
+/// survived.
 fn availability_phrases(run: &Run) -> Vec<String> {
     let mut parts = describe_outages(&run.zones);
     let has_operations = run.zones.iter().any(|zone| !zone.outages.is_empty());
@@ -92,8 +94,8 @@ fn availability_phrases(run: &Run) -> Vec<String> {
     parts
 }
 
-/// Returns the phrases about writes that the loss of a zone would have lost, and about conflicts
-/// that need to be resolved.
+/// Returns the parts of the summary sentence that describe risks: how long writes were stored in
+/// only one zone, and how many keys had conflicting values.
 fn risk_phrases(run: &Run) -> Vec<String> {
     let unreplicated = run.one_zone_only_ms.filter(|ms| *ms >= UNREPLICATED_MS_MIN);
     let unreplicated = unreplicated.map(|ms| {

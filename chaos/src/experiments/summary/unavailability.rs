@@ -13,11 +13,12 @@ struct Unavailability<'a> {
     zones: Vec<&'a str>,
     /// The unavailable operations as verbs, such as "write". Empty if clients were only delayed.
     verbs: Vec<&'static str>,
-    /// The durations of the shortest and the longest of these outages.
+    /// The durations of the shortest and the longest outage in these zones, in milliseconds.
     range_ms: (u64, u64),
 }
 
-/// Returns one phrase for each group of zones with similar outages, in zone order.
+/// Describes the zones' outages for an experiment's summary sentence. Returns one phrase, such as
+/// "zone a could not write for 15 s", for each group of zones with similar outages, in zone order.
 pub(super) fn describe_outages(zones: &[ZoneSeries]) -> Vec<String> {
     let mut groups: Vec<Unavailability<'_>> = Vec::new();
     for entry in zones.iter().filter_map(zone_unavailability) {
@@ -71,8 +72,9 @@ fn unavailable_operations(zone: &ZoneSeries) -> Vec<(&'static str, &Outages)> {
     unavailable.into_iter().flatten().collect()
 }
 
-/// Returns the verb and the outages for unavailable reads. The verb is a plain "read" only if
-/// neither of the two read levels was still served.
+/// Returns a zone's long read outages, with the verb that describes them in the summary. The verb
+/// is "read the latest value" if eventual reads were still served, and a plain "read" only if
+/// neither linearizable nor eventual reads were.
 fn unavailable_reads<'a>(
     zone: &'a ZoneSeries,
     long_outages: impl Fn(OpKind) -> Option<&'a Outages>,
@@ -98,8 +100,9 @@ fn merge_ranges(ranges: [(u64, u64); 2]) -> (u64, u64) {
 }
 
 impl Unavailability<'_> {
-    /// Returns whether both have the same unavailable operations for about the same time, within
-    /// one second or 10%. All stalls are similar, regardless of their duration.
+    /// Returns whether `self` and `other` have the same unavailable operations for about the same
+    /// time, within one second or 10%. Stalls (outages that only delayed clients) are all similar,
+    /// regardless of their duration.
     fn is_similar(&self, other: &Self) -> bool {
         let (own_ms, other_ms) = (self.range_ms.1, other.range_ms.1);
         let has_similar_duration =

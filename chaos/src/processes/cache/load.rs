@@ -15,7 +15,7 @@ use crate::processes::three_zones::error_text;
 const WRITERS: usize = 16;
 const WRITE_INTERVAL: Duration = Duration::from_millis(80);
 
-/// For each key, the times at which its numbers 1, 2, … were acknowledged.
+/// For each key, the times at which the writes of its successive values 1, 2, … were acknowledged.
 #[derive(Debug)]
 struct AckTimes(Mutex<Vec<Vec<Instant>>>);
 

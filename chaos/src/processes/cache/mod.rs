@@ -5,15 +5,16 @@
 //! * For a `sync` keyspace, the writers are in zone 1 with the leaders, and continue while zone 3
 //!   is partitioned. The node of zone 3 keeps running but receives no writes. In this situation, a
 //!   cache that trusts an open connection would become stale.
-//! * For an `async` keyspace, the writers are in zone 3, because the staleness bound applies only
-//!   within one zone.
+//! * For an `async` keyspace, the writers are in zone 3, because the cache's staleness bound
+//!   applies only within one zone.
 //!
 //! The writers write increasing numbers to each key. The staleness of a read is the time from the
 //! acknowledgment of the next number to the start of the read. It is measured on this process's
 //! clock, and does not rely on any age that the cache reports.
 //!
-//! The guarantee is broken if a read is staler than the bound. The target is missed if most reads
-//! are not served from memory, either before the faults or after them.
+//! The run reports a broken guarantee if a read is staler than the bound, `--max-age-ms`. It
+//! reports a missed performance target if most reads are not served from memory, either before the
+//! faults or after them.
 
 mod load;
 mod report;
@@ -36,8 +37,8 @@ const SHARDS: u32 = 8;
 /// The index of the zone in which the cache runs.
 const CACHE_ZONE: usize = 2;
 const CACHE_BYTES: usize = 16 << 20;
-/// The timeout of the reader's calls. It is short, so that the reader keeps querying the cache
-/// often while the store does not respond.
+/// The timeout of the calls that the cache makes to the store on a miss. It is short, so that the
+/// reader keeps querying the cache often while the store does not respond.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Reads through a cache while others write, and measures how old its answers are.
@@ -80,8 +81,8 @@ impl CacheArgs {
     }
 }
 
-/// Runs the experiment. The exit code is 0 if the staleness bound held, 1 if it did not, and 2 if
-/// the experiment could not be run.
+/// Runs the cache experiment. The exit code is 0 if no read was staler than `--max-age-ms`, 1 if
+/// one was or if the cache was not exercised, and 2 if the experiment could not be run.
 pub fn main(args: &CacheArgs) -> ExitCode {
     let experiment = Experiment {
         name: "cache",

@@ -1,5 +1,5 @@
-//! The report of the cache experiment: the reader's statistics for each phase, and whether the
-//! staleness bound held.
+//! The report of the cache experiment: the reader's statistics for each phase, and whether any read
+//! was staler than the cache's maximum age.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use serde::Serialize;
 use crate::processes::experiment::{ExperimentReport, Failures};
 use crate::processes::table;
 
-/// The read and write statistics of one phase.
+/// The read and write statistics of one phase of the cache experiment, such as the time during a
+/// partition.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct PhaseStats {
     name: &'static str,
@@ -43,7 +44,8 @@ impl PhaseStats {
     }
 }
 
-/// The statistics of all phases, and the failures found in them.
+/// The results of the cache experiment: the statistics of each phase, and the failures found in
+/// them.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     phases: Vec<PhaseStats>,

@@ -2,16 +2,16 @@
 //! this slows concurrent writes.
 //!
 //! The cluster has three zones of one node each, with network delays, and the experiment uses the
-//! `async` keyspace `default`. An open loop sends puts to all zones at a quarter of the maximum
-//! rate throughout each run. The experiment makes several runs, each with three phases:
-//! 1. A baseline without faults.
-//! 2. One zone is partitioned, and a backlog builds up on both sides.
-//! 3. The partition is healed, and the backlog drains.
+//! `async` keyspace `default`. Throughout each run, puts are sent to all zones at a fixed rate, a
+//! quarter of the maximum. The experiment makes several runs, each with three phases:
+//! * First, a baseline without faults.
+//! * Then one zone is partitioned, and a replication backlog builds up on both sides.
+//! * Finally, the partition is healed, and the backlog drains.
 //!
-//! The backlog is the number of effects that some zone is missing, as reported by the zones and
-//! summed over all pairs. It counts as drained when it is no larger than its maximum during the
-//! baseline. New effects keep arriving meanwhile, so the measured rate is the net rate: the backlog
-//! at the end of the partition, divided by the time that it took to drain.
+//! The backlog is the number of committed writes that one zone has and another is missing, as
+//! reported by the zones and summed over all pairs. It counts as drained when it is no larger than
+//! its maximum during the baseline. New writes keep arriving meanwhile, so the measured rate is the
+//! net rate: the backlog at the end of the partition, divided by the time that it took to drain.
 //!
 //! The report gives the ratio of the drain rate to the growth rate, and the put latency during
 //! draining compared with the baseline. The experiment checks that the backlog drains, that puts
@@ -37,18 +37,18 @@ use super::three_zones::{StartOptions, ThreeZoneCluster, three_delays};
 use report::Report;
 use run::{CpuSteal, PhaseTimes, RunResult};
 
-/// The load, as a fraction of the maximum rate.
+/// The put rate during each run, as a fraction of the maximum rate that the cluster can replicate.
 const LOAD_FRACTION: f64 = 0.25;
 /// The index of the zone that is partitioned.
 const PARTITIONED_ZONE: usize = 2;
 /// The initial period of each run that is excluded from the measurements.
 const WARM_UP: Duration = Duration::from_secs(2);
 const DRAIN_TIME_MAX: Duration = Duration::from_mins(3);
-/// The time that the experiment may take in addition to the requested durations, for startup,
-/// measuring the maximum rate and the final check.
+/// The allowance in the experiment's time limit for startup, measuring the maximum put rate and the
+/// final check. It is added to the durations given on the command line.
 const EXTRA_TIME: Duration = Duration::from_mins(6);
-/// The time that each run may take in addition to the requested durations, for draining the
-/// backlog.
+/// The allowance in the experiment's time limit for draining the replication backlog, per run. It
+/// is added to the durations given on the command line.
 const EXTRA_TIME_PER_RUN: Duration = Duration::from_mins(2);
 
 /// Blocks a zone under load, heals it, and measures how the backlog drains.
@@ -172,7 +172,8 @@ async fn measure(args: &DrainArgs, dir: &Path) -> Result<Report, String> {
     Ok(Report::new(max_rate, runs, convergence.err()))
 }
 
-/// Makes one run, with a load of `per_second` puts per second.
+/// Partitions and heals a zone once under a load of `per_second` puts per second, and returns the
+/// measurements.
 async fn run_once(
     args: &DrainArgs,
     zones: &ThreeZoneCluster,
@@ -185,7 +186,8 @@ async fn run_once(
     Ok(RunResult::new(&times?, &results))
 }
 
-/// Runs the baseline, partition and drain phases while the caller keeps the load running.
+/// Runs the three phases of one run while the caller keeps the load running: a baseline without
+/// faults, a partition, and the draining of the replication backlog.
 async fn run_phases(args: &DrainArgs, zones: &ThreeZoneCluster) -> Result<PhaseTimes, String> {
     tokio::time::sleep(WARM_UP).await;
     let (baseline_start, baseline_ticks) = (Instant::now(), CpuTicks::now());

@@ -15,11 +15,12 @@ pub(super) struct Report {
     processors: usize,
     /// The maximum rate at which puts are replicated to every zone, per second.
     maximal_puts_per_second: f64,
-    /// The rate at which puts are acknowledged, per second, during a load that exceeds the
-    /// replicated rate.
+    /// The rate at which puts are acknowledged at full load, per second. It can exceed the rate at
+    /// which they are replicated.
     taken_puts_per_second: f64,
-    /// This field and the next two summarize the [`RunResult`] fields of the same names over all
-    /// runs.
+    /// The rate at which the replication backlog drained, divided by the rate at which it grew.
+    /// This field and the next two summarize the [`CatchUpRunResult`] fields of the same names over
+    /// all runs.
     faster: RunSummary,
     median_times: RunSummary,
     p99_times: RunSummary,

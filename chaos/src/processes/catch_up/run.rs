@@ -8,20 +8,21 @@ use serde::Serialize;
 
 use crate::processes::put_load::{AckedPut, LoadResults, percentile};
 
-/// The start time of each phase of a run, and the size of the backlog.
+/// The start time of each phase of a run (baseline, partition and drain), and the size of the
+/// replication backlog.
 pub(super) struct PhaseTimes {
     pub(super) baseline_start: Instant,
     pub(super) partitioned: Instant,
     pub(super) healed: Instant,
     pub(super) drained: Instant,
-    /// The largest backlog during the baseline phase.
+    /// The largest replication backlog before the partition, in writes.
     pub(super) baseline_backlog: u64,
-    /// The backlog at the end of the partition.
+    /// The replication backlog at the end of the partition, in writes.
     pub(super) backlog: u64,
     pub(super) stolen: CpuSteal,
 }
 
-/// The CPU steal time during the baseline phase and the drain phase, in percent.
+/// The CPU steal time, in percent, before the partition and while the replication backlog drained.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct CpuSteal {
     pub(super) quiet_percent: f64,
@@ -29,7 +30,7 @@ pub(super) struct CpuSteal {
 }
 
 impl CpuSteal {
-    /// Formats the steal time of the baseline phase and of the drain phase.
+    /// Formats the steal time before the partition and while the replication backlog drained.
     pub(super) fn format(&self) -> String {
         let Self {
             quiet_percent,
@@ -78,7 +79,7 @@ impl Latencies {
     }
 }
 
-/// The put latencies in each phase, for one zone or for all zones.
+/// The put latencies before, during and after the partition, for one zone or for all zones.
 #[derive(Debug, Serialize)]
 pub(super) struct PhaseLatencies {
     zone: String,
@@ -99,7 +100,7 @@ impl PhaseLatencies {
     }
 }
 
-/// The results of one run.
+/// The measurements of one partition and the catch-up after it.
 #[derive(Debug, Serialize)]
 pub(super) struct RunResult {
     pub(super) quiet_backlog: u64,
@@ -107,13 +108,13 @@ pub(super) struct RunResult {
     pub(super) stolen: CpuSteal,
     pub(super) blocked_s: f64,
     pub(super) drained_s: f64,
-    /// The rate at which the backlog grew, in effects per second.
+    /// The rate at which the replication backlog grew during the partition, in writes per second.
     built_up_per_s: f64,
     drained_per_s: f64,
-    /// The drain rate of the backlog divided by its growth rate.
+    /// The rate at which the replication backlog drained, divided by the rate at which it grew.
     pub(super) faster: f64,
-    /// The median put latency during the drain phase divided by that during the baseline phase.
-    /// `p99_times` is the same ratio for p99.
+    /// The median put latency while the replication backlog drained, divided by the median before
+    /// the partition. `p99_times` is the same ratio for p99.
     pub(super) median_times: f64,
     pub(super) p99_times: f64,
     pub(super) all: PhaseLatencies,

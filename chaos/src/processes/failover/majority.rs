@@ -16,7 +16,8 @@ const PUT_INTERVAL: Duration = Duration::from_millis(20);
 const READ_TIME_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The probes for the two zones that are not partitioned.
+/// The majority side of the partition: a client for each of the two zones that can still reach each
+/// other.
 pub(super) struct MajoritySide {
     probes: Vec<Probe>,
 }
@@ -100,7 +101,8 @@ async fn wait_for_recovery(
     }
 }
 
-/// Returns a description of each acknowledged key that is missing in some zone.
+/// Looks up `keys`, whose puts were acknowledged, in every zone. Returns a description of each key
+/// that a zone is missing.
 pub(super) async fn find_missing_keys(zones: &ThreeZoneCluster, keys: &[String]) -> Vec<String> {
     let mut lost = Vec::new();
     for (zone, probe) in zones.probes.iter().enumerate() {

@@ -16,10 +16,10 @@ const REQUEST_PAUSE: Duration = Duration::from_millis(50);
 /// The results of the requests that were sent to the minority side.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MinorityResults {
-    /// The latency and the error reason of each strong operation (put or linearizable get) that was
-    /// rejected.
+    /// The latency and the error reason of each put or linearizable get that was rejected.
     pub(super) rejected: Vec<(Duration, String)>,
-    /// The name of each strong operation that succeeded.
+    /// The name of each put or linearizable get that succeeded. On the minority side, none may
+    /// succeed.
     pub(super) succeeded: Vec<String>,
     /// The latency of each eventual get that succeeded.
     pub(super) eventual: Vec<Duration>,
@@ -49,7 +49,7 @@ pub(super) struct MinoritySide {
     tasks: Vec<JoinHandle<MinorityResults>>,
 }
 
-/// The kind of request that one task sends.
+/// The kind of request that one task sends to the minority side of the partition.
 #[derive(Clone, Copy, Debug)]
 enum RequestKind {
     Put,

@@ -44,7 +44,8 @@ use minority::MinoritySide;
 use report::{PartitionResult, Report};
 
 pub(super) const KEYSPACE: &str = "sync";
-/// The index of the home zone, which has the leaders and is partitioned.
+/// The index of the keyspace's home zone, which is the preferred zone for its leaders. The
+/// experiment partitions this zone.
 pub(super) const HOME: usize = 0;
 /// The default election timeout of a node: ten ticks of 50 ms.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -185,7 +186,8 @@ fn key_in_shard(shard: u32, shards: u32, name: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Waits until every node reports that the leaders of all shards are in the home zone.
+/// Waits until every node reports that the leaders of all shards are in the keyspace's home zone,
+/// their preferred location.
 async fn wait_for_home_leaders(zones: &ThreeZoneCluster, shards: u32) -> Result<(), String> {
     let deadline = Instant::now() + LEADER_RETURN_TIMEOUT;
     let home = zones.name(HOME)?;

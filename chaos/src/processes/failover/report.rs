@@ -1,5 +1,5 @@
-//! The report of the failover experiment: the measurements, and whether they meet the targets and
-//! guarantees.
+//! The report of the failover experiment: the measurements, and whether they meet the performance
+//! targets and the guarantees.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,17 +20,19 @@ const REJECTION_TIME_MAX: Duration = Duration::from_secs(1);
 /// The error reasons with which the minority side may reject a put or a linearizable get.
 const ALLOWED_REASONS: [&str; 2] = ["NO_QUORUM", "OUTCOME_UNKNOWN"];
 
-/// The results of one partition.
+/// The measurements from partitioning the leaders' zone once.
 pub(super) struct PartitionResult {
     /// For each shard, the time from the start of the partition until it accepted a write, or
     /// `None` if it never did.
     pub(super) failover_times: Vec<Option<Duration>>,
     pub(super) minority: MinorityResults,
-    /// The acknowledged keys that are missing after the partition was healed.
+    /// The keys whose puts were acknowledged during the partition, but that are missing after it
+    /// was healed.
     pub(super) lost: Vec<String>,
 }
 
-/// The number and the latencies of the rejections with one error reason.
+/// The number and the latencies of the requests that the minority side of the partition rejected
+/// with one error reason.
 #[derive(Debug, Default, Serialize)]
 struct RejectionStats {
     count: usize,

@@ -39,13 +39,13 @@ use super::three_zones::{StartOptions, ThreeZoneCluster, three_delays};
 use report::{Report, RunResult};
 use samples::Sampler;
 
-/// The load, as a fraction of the maximum rate.
+/// The put rate during each run, as a fraction of the maximum rate that the cluster can replicate.
 const LOAD_FRACTION: f64 = 0.5;
 /// The initial period of each run, during which no samples are taken.
 const WARM_UP: Duration = Duration::from_secs(1);
 const DRAIN_TIME_MAX: Duration = Duration::from_mins(2);
-/// The time that the experiment may take in addition to the requested durations, for startup,
-/// measuring the maximum rate and draining the backlog.
+/// The allowance in the experiment's time limit for startup, measuring the maximum put rate and
+/// draining the replication backlog. It is added to the durations given on the command line.
 const EXTRA_TIME: Duration = Duration::from_mins(4);
 
 /// Measures how long writes take between zones under half of the maximal load.
@@ -177,7 +177,8 @@ async fn measure(args: &LagArgs, dir: &Path) -> Result<Report, String> {
     Ok(Report::new(&zones, max_rate, runs))
 }
 
-/// Makes one run: starts a load of `per_second` puts per second, and takes samples concurrently.
+/// Makes one run: starts a load of `per_second` puts per second, and samples the replication lag
+/// while it runs.
 async fn run_once(
     args: &LagArgs,
     zones: &ThreeZoneCluster,

@@ -14,12 +14,12 @@ use crate::processes::repeated_runs::RunSummary;
 use crate::processes::table::print;
 use crate::processes::three_zones::ThreeZoneCluster;
 
-/// The raw measurements of one run.
+/// The raw measurements of one run of the lag experiment.
 pub(super) struct RunResult {
     samples: Vec<LagSample>,
     latencies: Vec<Duration>,
     errors: BTreeMap<String, u64>,
-    /// The CPU steal time during the run, in percent. [`Report`] summarizes it over all runs.
+    /// The CPU steal time during the run, in percent. [`LagReport`] summarizes it over all runs.
     stolen_percent: f64,
 }
 
@@ -42,14 +42,14 @@ struct ZonePairLag {
     to: String,
     delay_ms: f64,
     samples: usize,
-    /// The number of samples that never became visible.
+    /// The number of sampled puts that never became visible in the destination zone.
     lost: usize,
-    /// The median time from a put's acknowledgment until it was visible. The next two fields are
-    /// the p99 and the maximum.
+    /// The median time from a put's acknowledgment until it was visible in the destination zone.
+    /// The next two fields are the p99 and the maximum.
     median_ms: RunSummary,
     p99_ms: RunSummary,
     most_ms: RunSummary,
-    /// The p99 of the time from the start of a put until it was visible.
+    /// The p99 of the time from the start of a put until it was visible in the destination zone.
     since_asked_p99_ms: RunSummary,
 }
 
@@ -59,8 +59,8 @@ pub(super) struct Report {
     processors: usize,
     /// The maximum rate at which puts are replicated to every zone, per second.
     maximal_puts_per_second: f64,
-    /// The rate at which puts are acknowledged, per second, during a load that exceeds the
-    /// replicated rate.
+    /// The rate at which puts are acknowledged at full load, per second. It can exceed the rate at
+    /// which they are replicated.
     taken_puts_per_second: f64,
     /// The CPU steal time, in percent.
     stolen_percent: RunSummary,

@@ -14,13 +14,14 @@ use crate::processes::probe::level;
 use crate::processes::put_load::put;
 use crate::processes::three_zones::ThreeZoneCluster;
 
-/// The pause between two polls. On average it adds half of this time to the measured lag. It is not
-/// shorter because polling uses the same CPUs as the nodes.
+/// The pause between two polls for a key in another zone. On average it adds half of this time to
+/// the measured lag. It is not shorter because polling uses the same CPUs as the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// How long before the earliest possible arrival the first poll is sent. Polling starts early
-/// because a key that the first poll finds may have been visible for an unknown time.
+/// How long before a put can first arrive in another zone, given the network delay, that zone is
+/// first polled for it. Polling starts early because a key that the first poll finds may have been
+/// visible for an unknown time.
 const FIRST_POLL_LEAD: Duration = Duration::from_millis(3);
-/// A key that is not visible within this time counts as lost.
+/// A key that is not visible in another zone within this time after its put counts as lost.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The replication lag of one put to one other zone.
@@ -28,10 +29,10 @@ const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct LagSample {
     pub(super) from: usize,
     pub(super) to: usize,
-    /// The time from the put's acknowledgment until it was visible, or `None` if it never became
-    /// visible.
+    /// The time from the put's acknowledgment until it was visible in zone `to`, or `None` if it
+    /// never became visible there.
     pub(super) lag: Option<Duration>,
-    /// The time from the start of the put until it was visible.
+    /// The time from the start of the put until it was visible in zone `to`.
     pub(super) since_request: Option<Duration>,
 }
 

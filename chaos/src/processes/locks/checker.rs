@@ -1,8 +1,11 @@
-//! Checks the guarantees of leases and fencing tokens against the register's event log.
+//! Checks the guarantees of leases and fencing tokens against the event log of the fenced register,
+//! the test resource that the lease protects. The events are reported by contenders, the processes
+//! that compete for the lease.
 //!
 //! * No two acquisitions get the same token, so no two holders act with the same token.
 //! * An acquisition that was requested after another was reported has the greater token.
-//! * No action with an older token is accepted after an action with a newer token.
+//! * No action (an access to the register) with an older token is accepted after an action with a
+//!   newer token.
 //! * While a contender holds the lease according to its own clock, no other contender acquires it.
 //!   This applies from the holder's report of the acquisition to its report that it is done.
 //!
@@ -13,7 +16,7 @@ use std::collections::BTreeMap;
 
 use super::fenced_register::{Event, EventKind};
 
-/// The violations found in an event log, and statistics about its events.
+/// The violations found in the log of lease events, and statistics about those events.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
     /// One message for each violated guarantee.
@@ -49,19 +52,21 @@ impl Verdict {
 #[derive(Default)]
 struct LockChecker {
     verdict: Verdict,
-    /// The contender to which each token was issued.
+    /// For each fencing token, the number of the competing process to which it was issued.
     holders: BTreeMap<u64, u32>,
-    /// For each contender, the greatest token that had been reported before its latest request for
-    /// the lease.
+    /// For each competing process, the greatest fencing token that any process had reported before
+    /// this one last requested the lease.
     max_token_at_request: BTreeMap<u32, u64>,
     max_token: u64,
     newest_accepted: u64,
-    /// The token of each holder that is not done yet, with the other tokens that have been reported
-    /// since its acquisition.
+    /// The fencing token of each lease holder that has not yet reported that it is done, with the
+    /// tokens that other processes have acquired since. If there are any, the holder must have lost
+    /// the lease.
     active_holders: BTreeMap<u64, Vec<u64>>,
 }
 
-/// Checks `events`, which must be in the order in which the register recorded them.
+/// Checks the lease and fencing guarantees against `events`, which must be in the order in which
+/// they were logged.
 pub(super) fn check_events(events: &[Event]) -> Verdict {
     let mut checker = LockChecker::default();
     for event in events {

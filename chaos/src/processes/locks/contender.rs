@@ -1,6 +1,7 @@
-//! One process that competes for the lease. In a loop, it checks with the register whether to
-//! continue, acquires the lease, sends actions with its fencing token, reports that it is done, and
-//! releases the lease.
+//! One process that competes for the lease in the lock experiment. The lease protects a test
+//! resource, the fenced register, which also coordinates the experiment. In a loop, the process
+//! asks the register whether to continue, acquires the lease, sends actions (accesses that carry
+//! its fencing token) to the register, reports that it is done, and releases the lease.
 //!
 //! It deliberately behaves like a careless program: once it knows that it holds the lease, it sends
 //! its actions, no matter how long it was paused in between.
@@ -16,15 +17,17 @@ use super::ContendArgs;
 
 /// The name of the lease for which all contenders compete.
 const LEASE_NAME: &str = "the lock";
-/// How long a contender waits for the lease before it checks again whether to continue.
+/// How long a competing process waits for the lease before it checks again whether the experiment
+/// is over.
 const ACQUIRE_WAIT: Duration = Duration::from_secs(20);
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
-/// The number of actions that a holder sends per acquisition.
+/// The number of times that a lease holder accesses the protected resource per acquisition.
 const ACTIONS_PER_LEASE: u32 = 3;
-/// The pause after a failed acquisition.
+/// The pause after a failed attempt to acquire the lease.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs one contender until the register signals that the experiment is over.
+/// Runs one process that competes for the lease, until the parent process tells it that the
+/// experiment is over.
 #[expect(
     clippy::print_stderr,
     reason = "what a child process says of its failure"
@@ -81,7 +84,8 @@ async fn use_lease(register: &mut RegisterConnection, lease: Lease) -> Result<()
     Ok(())
 }
 
-/// The connection to the register. Each request and each response is one line of text.
+/// The connection to the fenced register, the test resource that the lease protects. Each request
+/// and each response is one line of text.
 struct RegisterConnection {
     stream: BufReader<UnixStream>,
 }

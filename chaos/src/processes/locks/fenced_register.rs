@@ -1,6 +1,6 @@
-//! The resource that the contenders access: a register that rejects any fencing token older than
-//! the newest that it has seen. The register also logs the contenders' events in order, and pauses
-//! some of the lease holders.
+//! The test resource that the lease protects: a register that rejects any fencing token older than
+//! the newest that it has seen. The register also logs, in order, the events of the contenders (the
+//! processes that compete for the lease), and pauses some of the lease holders.
 //!
 //! The register logs an event before it responds. If one contender's report completes before
 //! another contender sends a request, the report therefore comes first in the log.
@@ -17,16 +17,16 @@ use tokio::net::{UnixListener, UnixStream};
 
 use super::LocksArgs;
 
-/// An entry in the register's event log.
+/// A logged step of one process that competes for the lease, such as acquiring it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Event {
-    /// The number of the contender.
+    /// The number of the competing process that the event is about.
     pub(super) holder: u32,
     /// The kind of the event.
     pub(super) kind: EventKind,
 }
 
-/// The kind of a contender's event.
+/// What a contender (a process that competes for the lease) did, or what happened to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EventKind {
     /// The contender is about to request the lease.
@@ -35,14 +35,16 @@ pub(super) enum EventKind {
     Acquired { token: u64 },
     /// The contender was paused for longer than the lease's TTL.
     Paused { token: u64 },
-    /// The contender sent an action, which the register accepted or rejected.
+    /// The contender tried to access the register with its fencing token, and the register accepted
+    /// or rejected the access.
     Acted { token: u64, accepted: bool },
     /// The contender is done and about to release the lease. `kept` is `true` if, according to its
     /// own clock, it held the lease the entire time.
     Done { token: u64, kept: bool },
 }
 
-/// A server that checks fencing tokens, logs the contenders' events, and pauses some lease holders.
+/// The test resource that the lease protects: a server that checks fencing tokens, logs the events
+/// of the competing processes, and pauses some lease holders.
 pub(super) struct FencedRegister {
     target_acquisitions: u64,
     ttl_ms: u64,
@@ -57,18 +59,18 @@ struct RegisterState {
     newest_token: u64,
 }
 
-/// The point at which a lease holder is paused.
+/// The point at which a lease holder's process is paused with SIGSTOP, so that its lease expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum PausePoint {
     #[default]
     Never,
-    /// Before the holder's first action.
+    /// Before the lease holder first accesses the register.
     BeforeActing,
-    /// After the holder's first action.
+    /// After the lease holder's first access to the register.
     AfterFirstAction,
 }
 
-/// The state of the contender on one connection.
+/// The register's state for one connected process that competes for the lease.
 #[derive(Default)]
 struct Contender {
     number: u32,
@@ -105,7 +107,8 @@ impl FencedRegister {
         access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Accepts and serves connections from contenders until the task is aborted.
+    /// Accepts and serves connections from the processes that compete for the lease, until the task
+    /// is aborted.
     pub(super) async fn serve(self: Arc<Self>, listener: UnixListener) {
         while let Ok((stream, _)) = listener.accept().await {
             let register = Arc::clone(&self);
@@ -182,7 +185,7 @@ impl FencedRegister {
         "go\n"
     }
 
-    /// Logs an acquisition, and decides whether and when to pause the new holder.
+    /// Logs that `contender` acquired the lease, and decides whether and when to pause it.
     fn on_acquired(&self, contender: &Contender, token: u64) -> PausePoint {
         let holder = contender.number;
         self.with_state(|state| {
@@ -198,8 +201,8 @@ impl FencedRegister {
         })
     }
 
-    /// Logs an action, and returns whether it passes the fencing check: `token` must not be older
-    /// than the newest token seen.
+    /// Logs an access to the register, and returns whether it passes the fencing check: `token`
+    /// must not be older than the newest token seen.
     fn on_action(&self, contender: &Contender, token: u64) -> bool {
         let holder = contender.number;
         self.with_state(|state| {

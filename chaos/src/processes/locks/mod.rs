@@ -27,9 +27,10 @@ use super::topology::ClusterShape;
 pub use contender::contend;
 use fenced_register::FencedRegister;
 
-/// The average time that an acquisition may take before the experiment is aborted, in milliseconds.
+/// The time that each acquisition of the lease adds to the experiment's time limit, in
+/// milliseconds.
 const ACQUISITION_MS_MAX: u64 = 2_000;
-/// The time that the experiment may take in addition to the time for the acquisitions.
+/// The fixed part of the experiment's time limit, to which a time per lease acquisition is added.
 const EXTRA_TIME: Duration = Duration::from_mins(2);
 /// The maximum number of violations that are printed.
 const PRINTED_VIOLATIONS_MAX: usize = 20;
@@ -226,7 +227,8 @@ impl Contenders {
         Ok(started)
     }
 
-    /// Waits until all contenders have exited. Fails if one of them fails, or on timeout.
+    /// Waits until all processes that compete for the lease have exited. Fails if one of them
+    /// fails, or on timeout.
     async fn wait(&mut self, args: &LocksArgs, register: &FencedRegister) -> Result<(), String> {
         let timeout = EXTRA_TIME
             + Duration::from_millis(ACQUISITION_MS_MAX.saturating_mul(args.acquisitions));

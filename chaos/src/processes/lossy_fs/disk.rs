@@ -441,8 +441,9 @@ fn undo_changes(bytes: &mut Vec<u8>, changes: std::vec::Drain<'_, FileUndo>) {
     }
 }
 
-/// Simulates torn writes: copies some of the sectors and some of the added length of `newer` into
-/// `bytes`, the synced contents of the file. If the file was truncated, it gets exactly the
+/// Simulates a crash that persisted a file's unsynced writes only in part. `bytes` holds the synced
+/// contents and `newer` the contents after those writes; `keep` chooses which sectors and how much
+/// of the added length are copied into `bytes`. If the file was truncated, it gets exactly the
 /// contents `newer`.
 fn tear_writes(bytes: &mut Vec<u8>, newer: &[u8], keep: &mut impl FnMut(usize) -> usize) {
     let Some(added) = newer.len().checked_sub(bytes.len()) else {

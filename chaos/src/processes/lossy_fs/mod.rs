@@ -2,7 +2,7 @@
 //! that was not fsynced.
 //!
 //! Killing a process does not test its use of fsync, because the kernel keeps everything that the
-//! process has written. Here the data is stored in an in-memory [`Disk`](disk::Disk) that is
+//! process has written. Here the data is stored in an [`InMemoryDisk`](disk::InMemoryDisk) that is
 //! mounted with FUSE. After a kill, the file system is unmounted, so that the kernel drops its
 //! caches. The disk then simulates a crash and is mounted again.
 //!

@@ -1,4 +1,5 @@
-//! The FUSE adapter of the lossy disk: translates requests from the kernel into calls of [`Disk`].
+//! Mounts an [`InMemoryDisk`] with FUSE, and translates the kernel's requests into calls of that
+//! disk.
 //!
 //! There is no write-back cache, so every write of the node reaches the disk before its system call
 //! returns. Unmounting discards the kernel's cache.
@@ -34,7 +35,8 @@ pub fn unavailable_reason() -> Option<String> {
         .map(|error| format!("cannot open /dev/fuse: {error}"))
 }
 
-/// An in-memory disk that is mounted on a directory.
+/// An in-memory disk that is mounted on a directory, and that loses unsynced changes in a simulated
+/// crash.
 #[derive(Debug)]
 pub struct LossyDisk {
     disk: Arc<Mutex<Disk>>,

@@ -1,10 +1,11 @@
-//! Checks whether the values of chains and batches could have existed at a single point in time.
+//! Checks whether the values that a mirror returned could have existed at a single point in time.
+//! The writers use two patterns that make this decidable.
 //!
 //! *Chain*: a writer writes the number 1 to the keys 0, 1, …, each after the previous write is
 //! acknowledged. It then writes the number 2 to all of them, and so on. At any point in time, the
 //! keys before some index have a number n, and the remaining keys have n - 1. The number 0 means
-//! that the key does not exist. In a mixture of two cuts, some key has a number that is too small
-//! or too large for its index.
+//! that the key does not exist. In a mixture of two snapshots, some key has a number that is too
+//! small or too large for its index.
 //!
 //! *Batch*: a transaction writes one number to a key in every shard. At any point in time, all
 //! these keys have the same number.
@@ -13,25 +14,26 @@ use std::collections::BTreeMap;
 
 use meridian_client::proto::routing::shard_of;
 
-/// The number in each key of one chain or batch, by key index.
+/// The number that is stored in each of one writer's keys, by key index.
 pub(super) type NumbersByIndex = BTreeMap<usize, u64>;
 
-/// The numbers of all chains and batches, by name. These are either the contents that a mirror
-/// returned or the last values that were written.
+/// The numbers that are stored in every writer's keys, by writer name. These are either the
+/// contents that a mirror returned or the last values that were written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct KeyspaceContents(pub(super) BTreeMap<String, NumbersByIndex>);
 
-/// The name prefix of chains. `BATCH` is the name prefix of batches.
+/// The name prefix of chain writers, which update their keys one by one in a fixed order. `BATCH`
+/// is that of batch writers, which update all their keys in one transaction.
 pub(super) const CHAIN: &str = "chain";
 pub(super) const BATCH: &str = "batch";
 
-/// Returns the key with the given index in the chain `name`.
+/// Returns the key with the given index among the keys of the writer `name`.
 pub(super) fn indexed_key(name: &str, index: usize) -> String {
     format!("{name}/{index:04}")
 }
 
-/// Returns the key of the batch `name` that belongs to `shard`. The index of that key is the shard
-/// number.
+/// Returns the key that the batch writer `name`, which writes one key per shard, uses in `shard`.
+/// The index of that key is the shard number.
 pub(super) fn batch_key(name: &str, shard: u32, shards: u32) -> String {
     let mut keys = (0_u32..).map(|salt| format!("{name}/{shard:04}.{salt}"));
     keys.find(|key| shard_of(key.as_bytes(), shards) == shard)
@@ -61,8 +63,9 @@ impl KeyspaceContents {
         Ok(())
     }
 
-    /// Returns a message for each chain or batch whose values cannot have existed at one point in
-    /// time. Every chain has `keys` keys, and every batch has `shards` keys.
+    /// Returns a message for each writer whose keys have values that cannot have existed at one
+    /// point in time. A chain writer updates `keys` keys in order, and a batch writer updates
+    /// `shards` keys in one transaction.
     pub(super) fn find_inconsistencies(&self, keys: usize, shards: usize) -> Vec<String> {
         let mut messages = Vec::new();
         for (name, numbers) in &self.0 {

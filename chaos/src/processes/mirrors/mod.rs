@@ -1,19 +1,20 @@
-//! `kv-chaos mirrors`: repeatedly kills a mirror while it receives a generation, and checks that it
-//! never returns a mixture of two cuts.
+//! `kv-chaos mirrors`: repeatedly kills a mirror (a zone's read-only copy of a `snapshot` keyspace)
+//! while it receives a new snapshot, and checks that it never returns a mixture of two snapshots.
 //!
-//! The cluster has three zones of one node each, with network delays. The `snapshot` keyspace has
-//! its home in zone 1, and its interval is so short that a transfer is almost always in progress.
-//! The node of zone 2 is killed with SIGKILL at a random time after the home zone reports that this
+//! The cluster has three zones of one node each, with network delays. The keyspace has its home in
+//! zone 1, and its snapshot interval is so short that a transfer is almost always in progress. The
+//! node of zone 2 is killed with SIGKILL at a random time after the home zone reports that this
 //! mirror is receiving, and is then restarted. Both mirrors are scanned completely in a loop,
 //! whenever their nodes respond.
 //!
-//! Two kinds of writers make a mixture of cuts detectable:
+//! Two kinds of writers make a mixture of snapshots detectable:
 //! * A *chain* writer writes one number to each of its keys in order, one key at a time, and then
 //!   continues with the next number.
 //! * A *batch* writer runs transactions that write the same number to one key in every shard.
 //!
-//! It is also a violation if a mirror returns different contents for the same generation, returns
-//! an older generation than before, or does not eventually return the final data of the home zone.
+//! It is also a violation if a mirror returns different contents for the same generation (the
+//! version number of its snapshot), returns an older generation than before, or does not eventually
+//! return the final data of the home zone.
 //!
 //! `writers` and `readers` generate the load, and `consistency` defines which contents are valid at
 //! a single point in time.
@@ -46,12 +47,12 @@ const HOME: usize = 0;
 const KILLED_ZONE: usize = 1;
 /// The maximum time for which a killed node stays down, in milliseconds.
 const DOWN_MS_MAX: u64 = 300;
-/// The maximum delay from the home zone's report that the mirror is receiving to the kill, in
-/// milliseconds.
+/// The maximum random delay before a mirror's node is killed, in milliseconds. It starts when the
+/// home zone reports that the mirror is receiving a snapshot.
 const KILL_DELAY_MS_MAX: u64 = 80;
 /// The interval between two status requests to the home zone.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The maximum time to wait for a mirror to start receiving a generation. After that, it is
+/// The maximum time to wait for a mirror to start receiving a new snapshot. After that, it is
 /// considered stuck. `CATCH_UP_TIMEOUT` is the corresponding limit for returning the final writes.
 const TRANSFER_START_TIMEOUT: Duration = Duration::from_secs(30);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -124,8 +125,8 @@ impl MirrorsArgs {
     }
 }
 
-/// Runs the experiment. The exit code is 0 if every read returned a consistent cut, 1 if a
-/// guarantee was violated, and 2 if the experiment could not be run.
+/// Runs the mirror experiment. The exit code is 0 if every read returned a consistent snapshot, 1
+/// if a guarantee was violated, and 2 if the experiment could not be run.
 pub fn main(args: &MirrorsArgs) -> ExitCode {
     let experiment = Experiment {
         name: "mirrors",
@@ -175,8 +176,8 @@ async fn measure(args: &MirrorsArgs, dir: &Path) -> Result<Report, String> {
     Ok(report)
 }
 
-/// The number of kills, and how many of them happened while the home zone reported that the mirror
-/// was receiving.
+/// The number of times that the mirror's node was killed, and how many of those kills happened
+/// while the home zone reported that the mirror was receiving a snapshot.
 #[derive(Clone, Copy, Debug, Default)]
 struct KillCounts {
     total: u32,
@@ -248,8 +249,8 @@ async fn is_receiving(zones: &ThreeZoneCluster, zone: &str) -> bool {
     status.is_some_and(|mirror| mirror.receiving)
 }
 
-/// Waits until the mirror has switched to a newer generation than it had at the start of this call,
-/// and is receiving another one.
+/// Waits until the mirror in `zone` has switched to a newer snapshot than it had at the start of
+/// this call, and is receiving another one.
 async fn wait_for_transfer(zones: &ThreeZoneCluster, zone: &str) -> Result<(), String> {
     let deadline = Instant::now() + TRANSFER_START_TIMEOUT;
     let mut first = None;

@@ -18,7 +18,7 @@ const PAGE_SIZE: u32 = 50;
 /// The maximum number of violations that one reader keeps.
 const VIOLATIONS_MAX: usize = 20;
 
-/// The statistics, violations and latest result of one reader.
+/// The statistics, violations and latest scan result of the task that reads one mirror.
 #[derive(Debug, Default)]
 pub(super) struct ReaderState {
     pub(super) zone: String,
@@ -32,7 +32,8 @@ pub(super) struct ReaderState {
 }
 
 impl ReaderState {
-    /// Checks and records the contents that the mirror returned for `generation`.
+    /// Checks and records the result of one scan of the mirror. `generation` is the version number
+    /// of the snapshot that served it.
     fn record_scan(
         &mut self,
         generation: u64,
@@ -66,7 +67,8 @@ impl ReaderState {
         self.last = Some((generation, contents));
     }
 
-    /// Records a response that is invalid in itself as a violation.
+    /// Records a violation for a response that is wrong regardless of other scans, such as one with
+    /// a key that no client wrote.
     fn record_invalid_response(&mut self, message: String) {
         if self.violations.len() < VIOLATIONS_MAX {
             self.violations.push(format!("{}: {message}", self.zone));
@@ -74,7 +76,7 @@ impl ReaderState {
     }
 }
 
-/// The running reader tasks.
+/// The running tasks that scan the mirrors, one per mirror.
 pub(super) struct Readers {
     stop: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
@@ -166,8 +168,8 @@ enum ScanError {
     InvalidResponse(String),
 }
 
-/// Scans a mirror completely, and returns its generation and contents. Returns `None` if the mirror
-/// is empty.
+/// Scans a mirror completely, and returns its generation (the version number of its snapshot) and
+/// contents. Returns `None` if the mirror is empty.
 async fn scan_mirror(client: &Client) -> Result<Option<(u64, KeyspaceContents)>, ScanError> {
     let mut scan = client.scan(ScanQuery {
         page_size: PAGE_SIZE,

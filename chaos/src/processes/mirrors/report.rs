@@ -25,8 +25,8 @@ struct MirrorStats {
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     kills: u32,
-    /// The number of kills that happened while the home zone reported that the mirror was
-    /// receiving.
+    /// The number of kills that happened while the home zone reported that the killed mirror was
+    /// receiving a snapshot.
     while_receiving: u32,
     seconds: f64,
     puts: u64,

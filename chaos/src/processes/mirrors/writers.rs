@@ -1,5 +1,6 @@
-//! The writers of the mirror experiment. They write chains and batches in the home zone until they
-//! are stopped.
+//! The writers of the mirror experiment. Until they are stopped, they write in the home zone, in
+//! two patterns that reveal an inconsistent snapshot: chains (keys updated one by one in a fixed
+//! order) and batches (keys updated in one transaction).
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use tokio::task::JoinHandle;
 use super::MirrorsArgs;
 use super::consistency::{BATCH, CHAIN, KeyspaceContents, batch_key, indexed_key};
 
-/// The pause before a failed write is retried, for example a transaction that conflicted with a
-/// cut.
+/// The pause before a failed write is retried, for example a transaction that conflicted with the
+/// taking of a snapshot.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// The combined results of all writers.
@@ -25,7 +26,7 @@ pub(super) struct WriteSummary {
     pub(super) transactions: u64,
 }
 
-/// The running writer tasks.
+/// The running tasks that write to the home zone of the mirrored keyspace.
 pub(super) struct Writers {
     stop: watch::Sender<bool>,
     chains: Vec<JoinHandle<Writer>>,
@@ -100,8 +101,9 @@ impl Writer {
         numbers.insert(index, number);
     }
 
-    /// Writes a chain of `keys` keys until it is stopped. It stops only between two rounds, so that
-    /// the final contents are known.
+    /// Writes the number 1 to each of `keys` keys in order, then the number 2, and so on until it
+    /// is stopped. It stops only after the last key of a number, so that the final contents are
+    /// known.
     async fn run_chain(mut self, keys: usize) -> Self {
         for number in 1.. {
             if self.is_stopped() {
@@ -115,8 +117,8 @@ impl Writer {
         self
     }
 
-    /// Retries a put until it is acknowledged, because the next key of the chain must not be
-    /// written before then.
+    /// Writes `number` to the key `index`, and retries until the put is acknowledged. The
+    /// consistency check relies on the next key not being written before then.
     async fn put(&mut self, index: usize, number: u64) {
         let (key, value) = (indexed_key(&self.name, index), self.value(number));
         let options = WriteOptions::default();

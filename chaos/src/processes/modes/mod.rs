@@ -8,10 +8,11 @@
 //!
 //! It checks the following guarantees, and only reports all other results:
 //! * A `sync` keyspace loses no writes.
-//! * A put or linearizable get on the minority side is rejected within its time bound.
+//! * A put or linearizable get on the minority side of a partition is rejected within its time
+//!   bound.
 //! * Every zone of an `async` keyspace stays available.
 //!
-//! `phases` has the measurements, and `processes::three_zones` sets up the cluster.
+//! `phases` has the measurements, and `processes::three_zone_cluster` sets up the cluster.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"

@@ -21,13 +21,15 @@ const REJECTION_TIME_MAX: Duration = Duration::from_millis(1_500);
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The snapshot interval, which is how much a mirror ages between two cuts.
+/// The interval between two snapshots of the `snapshot` keyspace, which is how much its mirrors age
+/// between updates.
 const SNAPSHOT_INTERVAL_MS: u64 = 1_000;
 
-/// The names of the keyspaces.
+/// The names of the measured keyspaces: one for each replication mode, and `sync-all`, a `sync`
+/// keyspace whose writes wait for all zones.
 const KEYSPACES: [&str; 4] = ["sync", "sync-all", "async", "snapshot"];
-/// The index of the zone that is partitioned and then lost. It is also the home zone of the
-/// `snapshot` keyspace.
+/// The index of the zone that the experiment first partitions and then kills permanently. It is
+/// also the home zone of the `snapshot` keyspace.
 const LOST_ZONE: usize = 2;
 
 /// The cluster that the modes experiment measures, and the violations found so far.

@@ -1,11 +1,12 @@
-//! Compares the reply of each operation with the final values of its keys.
+//! Checks that each operation of the Redis workload took effect as often as its reply promised,
+//! judging by the final values of its keys.
 
 use std::collections::BTreeMap;
 
 use super::workload::{Kind, Operation, Outcome, SHARED_KEY};
 
-/// Checks each operation's reply against its effect, and returns the violations. `values` has the
-/// final value of each key that exists.
+/// Checks that each operation was atomic and took effect as often as its reply allows, and returns
+/// the violations. `values` has the final value of each key that exists.
 pub(super) fn check(operations: &[Operation], values: &BTreeMap<String, i64>) -> Vec<String> {
     let value = |key: &str| values.get(key).copied().unwrap_or(0);
     let (mut violations, mut shared) = (Vec::new(), 0);

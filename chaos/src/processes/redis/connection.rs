@@ -1,5 +1,5 @@
-//! A minimal Redis client that never resends a command. The checker relies on this, and client
-//! libraries do not guarantee it.
+//! A minimal Redis client that never resends a command. The check that commands take effect at most
+//! once relies on this, and client libraries do not guarantee it.
 
 use std::fmt::Write as _;
 use std::io;

@@ -54,7 +54,8 @@ const FAULT_PAUSE_MS: std::ops::Range<u64> = 1000..2000;
 /// final values.
 const STEP_TIME_MAX: Duration = Duration::from_mins(1);
 
-/// The maximum number of keys in one `MGET` of the final read.
+/// The maximum number of keys in one `MGET` when the final values are read at the end of the
+/// experiment.
 const READ_KEYS_MAX: usize = 500;
 
 /// The arguments of `kv-chaos redis`.
@@ -89,7 +90,8 @@ enum Fault {
     Partition,
 }
 
-/// The result of a run.
+/// The results of the Redis experiment: the faults injected, the operations by outcome, and the
+/// violations.
 #[derive(Debug, Serialize)]
 struct Report {
     kills: u32,

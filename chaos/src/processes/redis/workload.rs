@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::connection::Connection;
 
-/// The key that all operations of [`Kind::SharedScript`] increment.
+/// The key that all operations of [`RedisOperationKind::SharedScript`] increment.
 pub(super) const SHARED_KEY: &str = "shared";
 
 const TRANSFER_SCRIPT: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])";
@@ -24,20 +24,21 @@ const SHARED_COUNTER_SCRIPT: &str =
 /// The range of a client's pause between two operations, in milliseconds.
 const PAUSE_MS: Range<u64> = 0..300;
 
-/// The type of an operation.
+/// The Redis command, transaction or script that an operation sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Increment,
-    /// A `MULTI` transaction that moves 1 between two keys, which are usually in different shards.
+    /// A `MULTI` transaction that decrements one key and increments another. The keys are usually
+    /// in different shards.
     MultiTransfer,
-    /// A script that moves 1 between two keys, like `MultiTransfer`.
+    /// A Lua script that decrements one key and increments another, like `MultiTransfer`.
     ScriptTransfer,
-    /// A script that also increments [`SHARED_KEY`], and therefore conflicts with other operations
-    /// of this kind.
+    /// A Lua script that increments both its own key and [`SHARED_KEY`], and therefore conflicts
+    /// with other operations of this kind.
     SharedScript,
 }
 
-/// The effect that a reply guarantees.
+/// What an operation's reply says about whether the operation took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Outcome {
@@ -46,11 +47,11 @@ pub(super) enum Outcome {
     NoEffect,
     /// The reply was `UNKNOWN`, or the connection was lost.
     Unknown,
-    /// An error that this workload must never cause.
+    /// Any other reply, such as an error that this workload must never cause.
     Unexpected,
 }
 
-/// One operation that was sent.
+/// One operation that a Redis client sent, with its reply.
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
     pub(super) id: String,
@@ -65,7 +66,7 @@ impl Operation {
         format!("to/{}", self.id)
     }
 
-    /// Returns the key that the operation decrements, if it is a transfer.
+    /// Returns the key that the operation decrements, or `None` if it only increments.
     pub(super) fn source(&self) -> Option<String> {
         let is_transfer = matches!(self.kind, Kind::MultiTransfer | Kind::ScriptTransfer);
         is_transfer.then(|| format!("from/{}", self.id))

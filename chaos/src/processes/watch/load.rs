@@ -12,7 +12,7 @@ const KEYS_PER_WRITER: usize = 8;
 /// The pause after a failed write, because the shard may have no leader.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 
-/// The progress counters that all writers share.
+/// The counts of remaining and acknowledged writes, which all writers share.
 #[derive(Debug)]
 pub(super) struct Progress {
     /// The number of writes that have not been started yet.
@@ -21,14 +21,15 @@ pub(super) struct Progress {
     acknowledged: AtomicU64,
 }
 
-/// One key of a writer, with the last number that was acknowledged for it.
+/// One key to which a writer writes the numbers 1, 2, …, with the last number that was
+/// acknowledged.
 struct KeyProgress {
     key: String,
     acknowledged: u64,
 }
 
-/// The final result of one key: its name, its last acknowledged number, and whether the next number
-/// may also have been written.
+/// The final state of a key to which the numbers 1, 2, … were written: its name, its last
+/// acknowledged number, and whether the next number may also have been written.
 pub(super) type KeyResult = (String, u64, bool);
 
 impl Progress {
@@ -44,8 +45,9 @@ impl Progress {
     }
 }
 
-/// Writes until no writes remain, and returns the final result of every key that this writer used.
-/// A key is abandoned after a write with an unknown outcome.
+/// Writes consecutive numbers to this writer's keys until the experiment's total number of writes
+/// is reached, and returns the final state of every key that it used. A key is abandoned after a
+/// write with an unknown outcome.
 pub(super) async fn run_writer(
     name: String,
     client: Client,

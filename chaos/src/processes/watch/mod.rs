@@ -68,8 +68,8 @@ pub struct WatchArgs {
     node_bin: Option<PathBuf>,
 }
 
-/// Runs the experiment. The exit code is 0 if the watcher received the exact sequence, 1 if it did
-/// not, and 2 if the experiment could not be run.
+/// Runs the watch experiment. The exit code is 0 if the watcher received every change exactly once
+/// and in order, 1 if it did not, and 2 if the experiment could not be run.
 pub fn main(args: &WatchArgs) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -250,12 +250,12 @@ struct Watcher {
     client: Client,
     watch: Watch,
     sequence: SequenceChecker,
-    /// Receives the final result of every key after all writers have finished.
+    /// Receives each key's last acknowledged value, after all writers have finished.
     key_results: watch::Receiver<Option<Vec<KeyResult>>>,
     /// The watch is dropped and resumed each time this many changes have been received.
     drop_every: u64,
     drops: u64,
-    /// The name of the node that served the last batch.
+    /// The name of the node that served the last batch of watch events.
     served_by: String,
     node_switches: u64,
 }

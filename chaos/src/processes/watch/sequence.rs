@@ -8,12 +8,12 @@
 
 use std::collections::BTreeMap;
 
-/// The numbers that were written and received for one key.
+/// How far the writer and the watcher have got in one key's sequence of values 1, 2, ….
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct KeyState {
-    /// The last number that the watcher received.
+    /// The last value of the key that the watcher received.
     seen: u64,
-    /// The last number that was acknowledged.
+    /// The last value of the key whose write was acknowledged.
     acknowledged: u64,
     /// Whether the number after `acknowledged` may have been written.
     unknown: bool,
@@ -42,7 +42,8 @@ impl SequenceChecker {
         Ok(())
     }
 
-    /// Records the final result of a key that its writer no longer writes.
+    /// Records how a key ended after its writer stopped writing it: the last `acknowledged` value,
+    /// and whether a write of the next value had an `unknown` outcome.
     pub(super) fn record_key_result(&mut self, key: &str, acknowledged: u64, unknown: bool) {
         let state = self.keys.entry(key.to_owned()).or_default();
         state.acknowledged = acknowledged;

@@ -26,7 +26,8 @@ fn read(key: u64, value: impl Into<Option<u64>>) -> MicroOp {
     MicroOp::ReadRegister { key, value }
 }
 
-/// A placeholder for a process that runs no other transaction.
+/// A placeholder process number. `check_history` replaces it with a number that no other
+/// transaction has.
 const OWN_PROCESS: u64 = u64::MAX;
 
 /// Returns an acknowledged transaction that runs in its own process during `interval`.
@@ -50,7 +51,8 @@ fn with_process(process: u64, txn: Txn) -> Txn {
     Txn { process, ..txn }
 }
 
-/// Assigns a distinct process to each placeholder and returns the findings for the history.
+/// Returns the anomalies in `txns`, after giving each transaction whose process is `OWN_PROCESS` a
+/// distinct process number.
 fn check_history(txns: &[Txn]) -> Vec<Finding> {
     let numbered = (1000..).zip(txns).map(|(number, txn)| match txn.process {
         OWN_PROCESS => with_process(number, txn.clone()),

@@ -12,7 +12,8 @@ use super::*;
 use crate::serializability::find_anomalies;
 use crate::sim::rng::{Draw, RngStreams};
 
-/// The model store, with lists and with registers under separate keys.
+/// An in-memory reference store that executes transactions one at a time. It keeps lists and
+/// registers under separate keys.
 #[derive(Default)]
 struct Store {
     lists: BTreeMap<u64, Vec<u64>>,
@@ -34,7 +35,7 @@ impl Store {
     }
 }
 
-/// The type of the keys in a generated history.
+/// Whether the keys of a generated history hold append-only lists or single-value registers.
 #[derive(Clone, Copy, PartialEq)]
 enum KeyType {
     Lists,

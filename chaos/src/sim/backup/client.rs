@@ -9,8 +9,9 @@
 //! each shard   BackupRequest: complete     the shard discards the earlier deletion records
 //! ```
 //!
-//! If a view is lost, the shards that were read completely from it become the base for incremental
-//! reads from the next view. They are never part of the resulting backup themselves.
+//! If the view (the snapshot being read) is lost, the shards that were read completely from it
+//! become the base for incremental reads from the next view. They are never part of the resulting
+//! backup themselves.
 //!
 //! This module does no I/O and has no clock; `world::backups` sends its requests.
 
@@ -34,10 +35,12 @@ use crate::sim::rng::{Draw, MS, SEC};
 /// Maximum number of attempts for one request.
 const ATTEMPTS_MAX: u32 = 6;
 
-/// Maximum number of views that a backup opens before it is abandoned.
+/// Maximum number of views (point-in-time snapshots) that one backup opens and loses before it is
+/// abandoned.
 const VIEWS_MAX: u32 = 4;
 
-/// Fraction of backups that read so slowly that their view needs keep-alive requests.
+/// Fraction of backups that read so slowly that they must send keep-alive requests to keep their
+/// snapshot open.
 const SLOW_SHARE: f64 = 0.15;
 
 /// One request in the sequence that makes a backup.
@@ -72,13 +75,15 @@ pub struct BackupClient {
     steps: VecDeque<Step>,
     /// Number of failed attempts of the first request in `steps`.
     failures: u32,
-    /// Number of views that the current backup has lost.
+    /// Number of views (point-in-time snapshots) that became unreadable during the current backup.
     views_lost: u32,
     view: Option<OpenView>,
     opened_ns: (u64, u64),
-    /// The most recent contents of each shard, from any view. Incremental reads start from these.
+    /// The most recently read contents of each shard, from this or an earlier snapshot. Incremental
+    /// reads start from these.
     base_shards: BTreeMap<ShardId, Arc<ShardBackup>>,
-    /// The shards that have been read completely from the current view.
+    /// The shards that have been read completely from the current view (the snapshot that is being
+    /// backed up).
     view_shards: BTreeMap<ShardId, Arc<ShardBackup>>,
     /// The changes received so far for the shard that is being read.
     changes: Vec<ChangedKey>,
@@ -121,7 +126,7 @@ impl BackupClient {
     /// Starts a backup in one of `zones`.
     ///
     /// The client usually stays in the zone of the previous backup, because another zone has
-    /// different logs and must be read in full.
+    /// different Raft logs and must be read in full.
     pub fn begin(&mut self, zones: &[usize]) {
         if !zones.contains(&self.zone) || self.rng.chance(0.15) {
             self.zone = self.rng.pick(zones).copied().unwrap_or(0);
@@ -260,8 +265,8 @@ impl BackupClient {
         }
     }
 
-    /// Returns the requests that read `shard`. A slow backup first sends a keep-alive read to every
-    /// shard, so that the view stays open.
+    /// Returns the requests that read `shard`. A backup that was chosen to be slow first sends a
+    /// keep-alive read to every shard, so that its snapshot stays open.
     fn read_steps(&self, shard: ShardId) -> Vec<Step> {
         let read = |shard, selection| Step::Read {
             shard,
@@ -356,8 +361,8 @@ mod tests {
     use meridian_core::api::backup::{LogPosition, RestoreProgress};
     use meridian_core::ids::NodeId;
 
-    /// Returns the response of nodes whose keyspace has had no writes since index 7, for a view at
-    /// `index`.
+    /// Returns a fake cluster's response to `request`, for a snapshot at log index `index` in which
+    /// no key has changed.
     fn respond(request: &Request, index: u64) -> Response {
         if let Request::ViewOpen { keyspace } = request {
             return Response::ViewOpened(OpenView {

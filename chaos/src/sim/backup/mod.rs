@@ -4,7 +4,8 @@
 //! `client` chooses the requests that make a backup, `restore` chooses those that restore it, and
 //! `checkers::backups` checks the results.
 //!
-//! Invariant: all shards of a completed backup were read from the same view.
+//! Invariant: all shards of a completed backup were read from the same view (point-in-time snapshot
+//! of the keyspace).
 
 pub mod client;
 pub mod restore;
@@ -21,7 +22,7 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 /// The backed-up contents of one shard.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShardBackup {
-    /// The shard's log position in the view that was read.
+    /// The shard's Raft log position in the snapshot that the backup read.
     pub position: LogPosition,
     /// The keys that have a live version, sorted.
     pub keys: Vec<(Bytes, SiblingSet)>,
@@ -32,11 +33,12 @@ pub struct ShardBackup {
 pub struct CompletedBackup {
     /// The keyspace that was backed up.
     pub keyspace: KeyspaceId,
-    /// The id of the view that the backup was read from.
+    /// The id of the view (point-in-time snapshot of the keyspace) that the backup was read from.
     pub view: u64,
     /// The zero-based index of the zone that served the backup.
     pub zone: usize,
-    /// The times at which the view was requested and at which the client received it.
+    /// The times at which the client requested the snapshot to back up, and at which it learned
+    /// that the snapshot was open.
     pub opened_ns: (u64, u64),
     /// The contents of each shard.
     pub shards: BTreeMap<ShardId, Arc<ShardBackup>>,
@@ -51,7 +53,8 @@ pub struct BackupCounts {
     pub full_reads: u64,
     /// Number of times that only the changes of a shard were read.
     pub incremental_reads: u64,
-    /// Number of views that were lost while a backup was reading them.
+    /// Number of views (point-in-time snapshots) that became unreadable while a backup was reading
+    /// them.
     pub views_lost: u64,
     /// Number of backups that were restored.
     pub restored: u64,

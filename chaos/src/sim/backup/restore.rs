@@ -35,7 +35,8 @@ const BATCH_VERSIONS_MAX: usize = 100;
 /// and time of its write.
 pub type VisibleVersion = (Content, Option<u64>, ZoneId, Hlc);
 
-/// The versions of one shard that were written in one zone. They are numbered from 1.
+/// The backed-up versions of one shard that were originally written in one zone, in the order in
+/// which a restore sends them. They are numbered from 1.
 #[derive(Clone, Debug)]
 struct Stream {
     shard: ShardId,
@@ -48,7 +49,7 @@ struct Stream {
 pub enum RestoreStep {
     /// Creates the keyspace to restore into.
     Begin,
-    /// Sends a zone the next batch of the stream with this index.
+    /// Sends a zone the next batch of backed-up versions from the `RestoreStream` with this index.
     Load(ZoneId, usize),
     /// Finishes the restore, which gives the keyspace its name.
     End,
@@ -72,7 +73,8 @@ pub struct RestoreClient {
     streams: Vec<Stream>,
     op_floor_ms: u64,
     keyspace: Option<KeyspaceId>,
-    /// The number of versions that each zone has received, by zone and stream index.
+    /// The number of backed-up versions that each zone has received, by zone and index into
+    /// `streams`.
     received: BTreeMap<(ZoneId, usize), u64>,
     is_finished: bool,
     /// The keys read back so far, by zone and shard.
@@ -95,7 +97,7 @@ fn visible_version(version: &Version<'_>) -> VisibleVersion {
 }
 
 /// Returns the versions to restore for `key`, each with the key to write it to. A map is replaced
-/// by the versions of its subkeys.
+/// by the versions of its subkeys (the internal keys that store its fields and its expiry time).
 fn versions_to_restore(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, VisibleVersion)> {
     let mut all = Vec::new();
     for version in set.versions() {
@@ -134,8 +136,9 @@ fn versions_to_restore(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, VisibleVers
     all
 }
 
-/// Splits a backup into streams. Each version becomes an effect that replaces nothing, under an
-/// incarnation of the zone that wrote the version.
+/// Groups the versions of a backup into one stream per shard and originating zone. Each version
+/// becomes a replicated write that replaces nothing. A stream numbers its writes under an
+/// incarnation (writer id) derived from its zone and `nonce`.
 fn split_into_streams(backup: &CompletedBackup, nonce: u64) -> Vec<Stream> {
     let mut streams: BTreeMap<(ShardId, ZoneId), Vec<Effect>> = BTreeMap::new();
     for (shard, contents) in &backup.shards {
@@ -167,7 +170,8 @@ impl RestoreClient {
     /// Creates a client that restores `backup` into a keyspace with the given replication and
     /// conflict policies.
     ///
-    /// The new keyspace has no record of op ids with a timestamp before `op_floor_ms`.
+    /// The new keyspace has no record of op ids (idempotency keys) with a timestamp before
+    /// `op_floor_ms`.
     pub fn new(
         backup: &CompletedBackup,
         policy: Policy,
@@ -237,8 +241,8 @@ impl RestoreClient {
         usize::try_from(received.unwrap_or(0)).unwrap_or(usize::MAX)
     }
 
-    /// Returns the zones to send the versions to: every zone of an `async` keyspace, or otherwise
-    /// one zone that can reach the keyspace's groups.
+    /// Returns the zones to send the backed-up versions to: every zone of an `async` keyspace, or
+    /// otherwise one zone that can reach the keyspace's Raft groups.
     fn zones_to_load(&self) -> BTreeSet<ZoneId> {
         let zones = self.policy.zones.iter().copied();
         match self.policy.mode {

@@ -1,5 +1,5 @@
-//! Generates the changes that happen during a run: keyspace alters, membership changes, disk
-//! replacements, and the clock faults of runs with expiring versions.
+//! Generates the changes that happen during a run: changes of the keyspace's replication policy,
+//! membership changes, disk replacements, and the clock faults of runs with TTLs.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +11,25 @@ use super::{FaultProfile, Occurrence, Options, Topology, WorkloadProfile};
 use crate::sim::nemesis::FaultKind;
 use crate::sim::rng::{Draw, MS, RngStreams, SEC};
 
-/// The fraction of seeds in which an operator alters the keyspace. Of the seeds with mirrors, it is
-/// also the fraction in which a mirror is promoted.
+/// The fraction of seeds in which an operator changes the keyspace's replication policy. Of the
+/// seeds with mirrors, it is also the fraction in which a mirror is promoted.
 const ALTER_SHARE: f64 = 0.3;
 /// The fraction of seeds in which nodes are added and removed.
 const MEMBER_CHANGE_SHARE: f64 = 0.25;
 /// The fraction of seeds in which disks are replaced one after the other.
 const DISK_REPLACEMENT_SHARE: f64 = 0.1;
-/// Of the seeds with expiring versions, the fraction in which wall clocks are wrong one after the
-/// other.
+/// Of the seeds that use TTLs, the fraction in which the nodes' wall clocks are set to a wrong
+/// time, one after the other.
 const WRONG_CLOCKS_SHARE: f64 = 0.6;
 /// The fraction of seeds in which a single-node zone loses its disk.
 const SOLE_DISK_LOSS_SHARE: f64 = 0.4;
-/// The fraction of seeds in which a stale disk is reinstalled.
+/// The fraction of seeds in which a node's disk is replaced and the old, now stale, disk is later
+/// reinstalled.
 const STALE_DISK_SHARE: f64 = 0.2;
 
-/// Enables the stale disk fault in some seeds. Other disk faults are then disabled, because the
-/// peers that must report the disk as stale must not be delayed by their own disks.
+/// In some seeds, enables the fault that reinstalls a node's old disk after it was replaced. Other
+/// disk faults are then disabled, because the peers that must report the disk as stale must not be
+/// delayed by their own disks.
 pub(super) fn draw_stale_disks(streams: RngStreams, keeps_disks: bool, faults: &mut FaultProfile) {
     let mut rng = streams.stream("scenario.old-disks", 0);
     if keeps_disks && rng.chance(STALE_DISK_SHARE) {
@@ -54,8 +56,8 @@ pub(super) fn draw_sole_disk_loss(
     (loses && is_single_node).then_some((node, at_ms * MS))
 }
 
-/// Decides whether versions expire, and adjusts the clock faults if they do. Returns how long the
-/// cluster may take to converge.
+/// Decides whether some keys are written with a TTL, and adjusts the clock faults if they are.
+/// Returns how long the cluster may take to converge.
 pub(super) fn draw_expiry(
     streams: RngStreams,
     changes_members: bool,
@@ -109,15 +111,16 @@ pub(super) fn draw_absent(topology: Topology, rng: &mut SmallRng) -> BTreeSet<us
     absent.collect()
 }
 
-/// Decides whether all disks are replaced, and returns the polling interval if so. This happens
-/// only in topologies where no node has the only copy of any data.
+/// Decides whether all disks are replaced one after the other. If so, returns the interval at which
+/// the operator checks whether the next replacement is safe. This happens only in topologies where
+/// no node has the only copy of any data.
 pub(super) fn draw_disk_poll_ns(rng: &mut SmallRng, topology: Topology) -> Option<u64> {
     let replaces = rng.chance(DISK_REPLACEMENT_SHARE) && FaultKind::Wipe.applies_to(topology);
     replaces.then_some(200 * MS)
 }
 
-/// Generates the policy of a `snapshot` keyspace. The home is the first zone, and the interval is
-/// short so that a run includes many cuts.
+/// Generates the policy of a `snapshot` keyspace. The home is the first zone, and the interval
+/// between snapshots is short so that a run includes many of them.
 pub(super) fn draw_snapshot_policy(rng: &mut SmallRng) -> Policy {
     Policy {
         mode: Mode::Snapshot,
@@ -127,9 +130,9 @@ pub(super) fn draw_snapshot_policy(rng: &mut SmallRng) -> Policy {
     }
 }
 
-/// Generates the policy of a `sync` keyspace. Some policies wait for all zones, and some of those
-/// degrade when a zone is lost. Some policies have a home zone. In some runs, this also enables the
-/// loss of all disks of a zone.
+/// Generates the policy of a `sync` keyspace. Some policies make writes wait for all zones, and
+/// some of those relax that requirement when a zone is lost. Some policies have a home zone. In
+/// some runs, this also enables the loss of all disks of a zone.
 pub(super) fn draw_sync_policy(
     rng: &mut SmallRng,
     topology: Topology,
@@ -155,7 +158,8 @@ pub(super) fn draw_sync_policy(
     }
 }
 
-/// Returns the number of alters in a run: one to three, or none.
+/// Returns how many times an operator changes the replication policy or promotes a mirror in a run:
+/// one to three, or never.
 pub(super) fn draw_alters(occurrence: Occurrence, rng: &mut SmallRng) -> u32 {
     let (by_seed, count) = (rng.chance(ALTER_SHARE), rng.between(1, 4));
     u32::try_from(count).map_or(0, |count| {

@@ -23,8 +23,8 @@ pub(super) fn zone_delays_ns(topology: Topology) -> Vec<Vec<u64>> {
     (0..zones).map(row).collect()
 }
 
-/// In some seeds, enables clock jumps of several days, and in some, skips of idle hours. Returns
-/// whether hours are also skipped at the end of the run.
+/// Enables clock jumps of several days in some seeds, and in some the fault that advances all
+/// clocks by idle hours. Returns whether hours are also skipped at the end of the run.
 pub(super) fn draw_time_faults(rng: &mut SmallRng, faults: &mut FaultProfile) -> bool {
     let (has_long_jumps, skips_hours, weight) =
         (rng.chance(0.4), rng.chance(0.2), rng.between(1, 4));

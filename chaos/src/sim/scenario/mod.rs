@@ -43,10 +43,11 @@ const MIXED_VERSIONS_SHARE: f64 = 0.3;
 const WIPE_STREAM: u64 = 28;
 /// The fraction of seeds in which clients have caches.
 const CACHES_SHARE: f64 = 0.2;
-/// The fraction of seeds in which value files are corrupted.
+/// The fraction of seeds in which value log files (which store large values) are corrupted.
 const CORRUPTION_SHARE: f64 = 0.3;
-/// The minimum size of the effect history for watchers in a run with caches. Without any history,
-/// almost every invalidation would make a cache discard all of its entries.
+/// The minimum bytes of recent writes that each shard retains for watchers, in a run with client
+/// caches. Without any such history, almost every invalidation would make a cache discard all of
+/// its entries.
 const CACHE_WATCH_BYTES_MIN: u64 = 4 << 10;
 /// The fraction of seeds in which a client takes backups.
 const BACKUPS_SHARE: f64 = 0.5;
@@ -70,7 +71,7 @@ pub struct Scenario {
     pub seed: u64,
     /// The size of the cluster.
     pub topology: Topology,
-    /// The number of cores per node.
+    /// The number of cores (state machines that each run a share of the replicas) per node.
     pub cores: u32,
     /// The number of shards of the default keyspace.
     pub shards: u16,
@@ -86,13 +87,13 @@ pub struct Scenario {
     pub workload: WorkloadProfile,
     /// The enabled faults and their frequency.
     pub faults: FaultProfile,
-    /// The resource limits of the cores.
+    /// The resource limits of every node, such as the maximum size of a Raft log.
     pub bounds: Bounds,
-    /// The bugs that are injected into every core.
+    /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.
     pub injected_bugs: InjectedBugs,
     /// The initial replication policy of the keyspace.
     pub policy: Policy,
-    /// The number of times that an operator requests a new policy.
+    /// The number of times that an operator requests a new replication policy for the keyspace.
     pub alters: u32,
     /// The number of times that an operator promotes a mirror.
     pub promotions: u32,
@@ -107,26 +108,30 @@ pub struct Scenario {
     /// If set, the only node of a zone loses its disk. The values are the index of the node and the
     /// time.
     pub sole_disk_loss: Option<(usize, u64)>,
-    /// If set, a zone is permanently lost and then retired.
+    /// If set, a zone is permanently lost, and an operator then retires it (removes it from the
+    /// cluster).
     pub retirement: Option<ZoneRetirement>,
     /// The zero-based indexes of the machines that are not initially members of the cluster.
     pub absent: BTreeSet<usize>,
     /// If set, a client takes backups, and the newest one is restored at the end. The value is the
     /// maximum pause between two backups, in nanoseconds.
     pub backup_pause_ns: Option<u64>,
-    /// Whether one client in each zone caches its reads until it receives an invalidation.
+    /// Whether each zone has clients, one per shard, that cache their reads until they receive an
+    /// invalidation.
     pub has_caches: bool,
-    /// Whether bytes in value files are flipped, on one node at a time.
+    /// Whether bytes in value log files (which store large values) are flipped, on one node at a
+    /// time.
     pub has_corruption: bool,
     /// Whether one node stays partitioned from other zones at the end, until the cluster has
     /// converged despite the partition.
     pub ends_partitioned: bool,
-    /// Whether several hours are skipped after the cluster has converged, followed by another round
-    /// of writes.
+    /// Whether all clocks jump ahead by several idle hours after the cluster has converged,
+    /// followed by another round of writes.
     pub skips_hours_at_end: bool,
     /// The one-way delay between each pair of zones, in nanoseconds, by zero-based zone index.
     pub delays_ns: Vec<Vec<u64>>,
-    /// Scripted faults, in addition to those that the nemesis generates.
+    /// Faults that occur at fixed times. It is empty unless a fault-injection experiment specifies
+    /// them.
     pub script: Script,
 }
 

@@ -16,40 +16,43 @@ pub struct Options {
     pub topology: Option<Topology>,
     /// The replication mode of the keyspace.
     pub mode: Mode,
-    /// Whether the keyspace is altered during the run.
+    /// Whether the keyspace's replication policy is changed during the run.
     pub alters: Occurrence,
     /// Whether nodes are added and removed during the run.
     pub members: Occurrence,
     /// Whether a client takes backups during the run, and the newest one is restored at the end.
     pub backups: Occurrence,
-    /// Whether a zone is permanently lost during the run and then retired.
+    /// Whether a zone is permanently lost during the run and then retired (removed from the
+    /// cluster).
     pub retires: Occurrence,
-    /// Whether one client in each zone caches its reads until it receives an invalidation.
+    /// Whether each zone has clients, one per shard, that cache their reads until they receive an
+    /// invalidation.
     pub caches: Occurrence,
-    /// Whether bytes in value files are flipped during the run.
+    /// Whether bytes in value log files (which store large values) are flipped during the run.
     pub corruption: Occurrence,
-    /// The bugs that are injected into every core.
+    /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.
     pub injected_bugs: InjectedBugs,
 }
 
 /// Whether an optional part of a scenario occurs in a run: always, never, or as the seed decides.
 ///
-/// The optional parts are alters (including promotions, if the keyspace has mirrors), membership
-/// changes, backups, the permanent loss of a zone, client caches, and the corruption of value
-/// files.
+/// The optional parts are changes of the replication policy (including promotions, if the keyspace
+/// has mirrors), membership changes, backups, the permanent loss of a zone, client caches, and the
+/// corruption of value log files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Occurrence {
-    /// The seed decides.
+    /// The seed decides whether this part of the scenario occurs.
     #[default]
     BySeed,
-    /// It occurs in every run.
+    /// This part of the scenario occurs in every run.
     Always,
-    /// It occurs in no run.
+    /// This part of the scenario occurs in no run.
     Never,
 }
 
 impl Occurrence {
-    /// Returns whether the optional part occurs, given the seed's decision.
+    /// Returns whether the part of the scenario that this value controls occurs, given the seed's
+    /// random choice `by_seed`.
     pub const fn resolve(self, by_seed: bool) -> bool {
         match self {
             Self::BySeed => by_seed,

@@ -36,7 +36,7 @@ pub struct DiskProfile {
     pub sync_ns_max: u64,
     /// The probability that a synced write stalls.
     pub stall_rate: f64,
-    /// The maximum duration of a stall.
+    /// The maximum extra delay of a synced write that stalls.
     pub stall_ns_max: u64,
 }
 
@@ -55,7 +55,8 @@ pub struct WorkloadProfile {
     pub hot_keys: usize,
     /// The number of rarely accessed keys.
     pub cold_keys: usize,
-    /// The number of registers in each zone.
+    /// The number of registers (keys that are only read and overwritten with unique values) in each
+    /// zone.
     pub register_keys: usize,
     /// The number of keys whose versions may expire. It is 0 in most runs.
     pub ttl_keys: usize,
@@ -65,23 +66,25 @@ pub struct WorkloadProfile {
     pub txn_clients_per_zone: usize,
     /// The mean pause between two transactions of a transaction client.
     pub txn_think_ns: u64,
-    /// The operation mix that an experiment specifies. If `None`, clients use the simulator's
-    /// default mix.
+    /// The mix of reads and writes, if a fault-injection experiment specifies one. If `None`,
+    /// clients use the simulator's default mix.
     pub mix: Option<OperationMix>,
 }
 
-/// The mix of client operations that an experiment specifies.
+/// The mix of client operations that a fault-injection experiment specifies in place of the
+/// simulator's default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OperationMix {
     /// The percentage of key-value operations that are writes.
     pub writes_percent: u64,
-    /// The read level of ordinary reads.
+    /// The consistency level of the clients' ordinary reads.
     pub read_level: ReadLevel,
-    /// Whether transaction clients run only the bank workload.
+    /// Whether transaction clients run only the bank workload: transfers between accounts, and
+    /// reads of all balances.
     pub is_bank: bool,
 }
 
-/// The faults that the nemesis may inject, and their frequency.
+/// The faults that a run may inject at random, and their frequency.
 #[derive(Clone, Copy, Debug)]
 pub struct FaultProfile {
     /// The mean time between two faults.
@@ -96,7 +99,8 @@ pub struct FaultProfile {
     pub drift_ppm_max: u64,
     /// The maximum size of one wall clock jump, in milliseconds.
     pub jump_ms_max: u64,
-    /// The probability that a node crashes when it reaches a stage of a transaction.
+    /// The probability that a node crashes when it reaches a crash point, such as a stage of
+    /// two-phase commit.
     pub stage_crash_rate: f64,
 }
 
@@ -110,7 +114,8 @@ impl FaultProfile {
         }
     }
 
-    /// Returns whether the nemesis may inject faults of this kind.
+    /// Returns whether faults of this kind may be injected at random, that is, whether its weight
+    /// is not 0.
     pub fn is_enabled(&self, kind: FaultKind) -> bool {
         let mut weights = self.weights.iter().zip(FaultKind::ALL);
         weights.any(|(weight, candidate)| candidate == kind && *weight > 0)

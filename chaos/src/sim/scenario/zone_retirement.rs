@@ -1,4 +1,5 @@
-//! The part of a scenario in which a zone is permanently lost and an operator retires it.
+//! The part of a scenario in which a zone is permanently lost and an operator retires it (removes
+//! it from the cluster).
 
 use meridian_core::catalog::Mode;
 use rand::rngs::SmallRng;
@@ -6,7 +7,7 @@ use rand::rngs::SmallRng;
 use super::{Options, Topology};
 use crate::sim::rng::{Draw, MS};
 
-/// The fraction of seeds in which a zone is lost and retired.
+/// The fraction of seeds in which a zone is lost and then permanently removed from the cluster.
 const RETIREMENT_SHARE: f64 = 0.15;
 
 /// Specifies which zone is lost, when, and how.
@@ -20,7 +21,7 @@ pub struct ZoneRetirement {
     pub failure: ZoneFailure,
 }
 
-/// The way in which a zone fails before it is retired.
+/// The way in which a zone fails before an operator permanently removes it from the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ZoneFailure {
     /// The zone loses power.

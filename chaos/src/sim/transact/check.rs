@@ -1,8 +1,11 @@
 //! Checks the results of simulated transactions against strict serializability.
 //!
 //! Transactions on lists and registers are passed to the dependency cycle checker. The other
-//! workloads each have a known state that no reader may ever observe: bank accounts (a wrong
-//! total), pairs (write skew), claimed groups (phantoms) and fork groups (long forks).
+//! workloads each have a known state that no reader may ever observe:
+//! * bank accounts: a wrong total;
+//! * pairs of balances: a negative sum (write skew);
+//! * key groups that may hold only one key: several keys (phantoms);
+//! * groups of write-once keys: two readers that see the writes in opposite orders (long forks).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +24,11 @@ use crate::sim::violation::{CheckerResult, Violation};
 #[derive(Clone, Debug)]
 pub struct TxnRecord {
     /// The zero-based index of the zone whose keys the transaction used. This is the client's zone,
-    /// or one zone shared by all clients if the scenario is globally consistent.
+    /// or one zone shared by all clients if all zones form one linearizable store.
     pub key_zone: usize,
     /// The zero-based index of the zone in which the transaction ran.
     pub client_zone: usize,
-    /// The process id of the client.
+    /// The logical process id under which the client appears in the transaction history.
     pub process: u64,
     /// The time at which the transaction started.
     pub invoke_ns: u64,
@@ -33,22 +36,23 @@ pub struct TxnRecord {
     pub complete_ns: Option<u64>,
     /// The outcome of the transaction.
     pub status: Status,
-    /// The program that the transaction ran.
+    /// The operations that the transaction was to perform.
     pub program: Program,
-    /// The results of its reads.
+    /// The results of the transaction's reads.
     pub reads: Vec<TxnRead>,
-    /// Whether all comparisons held.
+    /// Whether all conditions (comparisons) of the transaction held.
     pub succeeded: bool,
     /// Whether the commit was a retry of an attempt that had already taken effect. The results of
     /// reads inside the commit request are then unknown.
     pub repeated: bool,
     /// The oldest keyspace in which the transaction may have taken effect, and the newest keyspace
-    /// that it was sent to.
+    /// that it was sent to. They can differ because a change of the replication policy replaces the
+    /// keyspace with a new one.
     pub keyspaces: (KeyspaceId, KeyspaceId),
 }
 
-/// Returns the number of a list's key in a history. Lists have even numbers, and registers have odd
-/// numbers.
+/// Returns the number that identifies list `key` to the serializability checker. Lists have even
+/// numbers, and registers have odd numbers.
 const fn list_number(key: u64) -> u64 {
     key * 2
 }
@@ -126,8 +130,8 @@ impl TxnRecord {
         }
     }
 
-    /// Converts the record to a transaction of a history. Returns `None` if it has no operations on
-    /// lists or registers.
+    /// Converts the record to the form that the serializability checker takes. Returns `None` if it
+    /// has no operations on lists or registers.
     pub fn to_txn(&self) -> Option<Txn> {
         let ops = self.ops();
         (!ops.is_empty()).then_some(Txn {
@@ -144,12 +148,12 @@ impl TxnRecord {
     }
 }
 
-/// Checks the transactions of a run. `records` contains the transactions of all zones, in the order
-/// in which they started.
+/// Checks the transactions of a run for strict serializability. `records` contains the transactions
+/// of all zones.
 ///
-/// If a mirror was promoted, only the transactions on the earlier keyspaces are checked. The
-/// promoted keyspace starts from a cut, and later receives the writes that the cut was missing as
-/// siblings of its own writes.
+/// If a mirror was promoted to be the home zone, only the transactions on the keyspaces from before
+/// that failover are checked. The promoted keyspace starts from a snapshot, and later receives the
+/// writes that the snapshot was missing as siblings of its own writes.
 ///
 /// The same happens to the writes of a zone that has lost its only disk, until it has recovered all
 /// data from the other zones. Those zones are listed in `wiped_zones` and are skipped.
@@ -185,8 +189,9 @@ pub fn check_transactions(
     Ok(())
 }
 
-/// Returns the transaction as it applies to the keyspaces before `first_promoted`, the first
-/// keyspace that was created from a mirror.
+/// Returns the transaction as it applies to the keyspaces from before the first failover, or `None`
+/// if it does not involve them. `first_promoted` is the keyspace which that failover created from a
+/// mirror.
 ///
 /// A transaction that read from a later keyspace and was then sent to an earlier one may have taken
 /// effect in the earlier one. It is returned with an unknown outcome and without reads.
@@ -249,8 +254,9 @@ fn check_bank(records: &[&TxnRecord]) -> CheckerResult {
     serializability::findings_to_result(bank::check_reads(&opening, &reads))
 }
 
-/// Returns the reads of both sides of a pair. Every transaction that read both sides must have
-/// observed a state that existed, even if the transaction then had no effect.
+/// Returns the reads of both balances of an account pair in the write-skew workload. Every
+/// transaction that read both must have observed a state that existed, even if the transaction then
+/// had no effect.
 fn pair_reads(records: &[&TxnRecord]) -> Vec<write_skew::PairRead> {
     let read = |record: &&TxnRecord| {
         let (Program::Withdraw { pair, .. } | Program::ReadPair(pair, _)) = record.program else {
@@ -267,7 +273,8 @@ fn pair_reads(records: &[&TxnRecord]) -> Vec<write_skew::PairRead> {
     records.iter().filter_map(read).collect()
 }
 
-/// Checks that each group is claimed under at most one name at a time.
+/// Checks for phantoms: a transaction inserts a key into a key group only if the group is empty, so
+/// no scan may find more than one key in a group.
 fn check_claims(records: &[&TxnRecord]) -> CheckerResult {
     for record in records {
         let (Program::Claim { group, .. } | Program::ScanGroup(group)) = record.program else {

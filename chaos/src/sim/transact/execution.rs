@@ -49,7 +49,8 @@ pub struct TxnRead {
 }
 
 impl TxnRead {
-    /// Creates the result of a read that returned no stamp.
+    /// Creates the result of a read that returned no stamp (the log index of the key's last change,
+    /// which is used to validate the read at commit).
     pub(crate) fn unstamped(key: Bytes, set: SiblingSet) -> Self {
         Self {
             key,
@@ -77,11 +78,12 @@ enum Phase {
 /// The state of one transaction in progress.
 #[derive(Clone, Debug)]
 pub struct TxnExecution {
-    /// The program that the transaction runs.
+    /// The operations that the transaction is to perform.
     pub program: Program,
-    /// The results of its reads, in order.
+    /// The results of the transaction's reads, in order.
     pub reads: Vec<TxnRead>,
-    /// Whether all comparisons held. This is known once the transaction has finished.
+    /// Whether all conditions (comparisons) of the transaction held. This is known once the
+    /// transaction has finished.
     pub succeeded: bool,
     /// Whether the commit was a retry of an attempt that had already taken effect. The results of
     /// reads inside the commit request are then unknown.
@@ -91,7 +93,8 @@ pub struct TxnExecution {
     validations: VecDeque<(ShardId, Vec<Compare>)>,
     phase: Phase,
     request: Option<Request>,
-    /// The view that the transaction reads from. It must be closed at the end.
+    /// The view (read-only snapshot) that the transaction reads from, if any. It must be closed at
+    /// the end.
     pub view: Option<OpenView>,
     shards: u16,
     key_zone: usize,
@@ -100,10 +103,12 @@ pub struct TxnExecution {
     /// The keyspace that the last request was sent to.
     sent_to: Option<KeyspaceId>,
     newest: Option<KeyspaceId>,
-    /// The oldest keyspace that a request was sent to without a definite outcome, not counting the
-    /// last attempt.
+    /// The oldest keyspace in which an attempt before the last one may have taken effect. A retry
+    /// can reach another keyspace, because a change of the replication policy replaces the keyspace
+    /// with a new one.
     oldest_in_doubt: Option<KeyspaceId>,
-    /// The logs of the keyspace `sent_to`, according to the node that received the request.
+    /// The ids of the shards' Raft logs in the keyspace `sent_to`, according to the node that
+    /// received the request.
     logs: ShardLogs,
     /// The time after which no new attempt is started.
     pub give_up_at: u64,
@@ -246,15 +251,16 @@ impl TxnExecution {
         self.sent_to.filter(|_| self.may_have_effect)
     }
 
-    /// Returns the keyspace in which the transaction's op id may have committed. A read-only
-    /// transaction has no effect, but it also commits.
+    /// Returns the keyspace that the last request was sent to, if the transaction may have
+    /// committed there. A read-only transaction has no effect, but it also commits.
     pub fn may_have_committed_at(&self) -> Option<KeyspaceId> {
         let is_committing_read = self.phase == Phase::Committing && self.program.is_read_only();
         self.sent_to
             .filter(|_| self.may_have_effect || is_committing_read)
     }
 
-    /// Records that a request is about to be sent to `keyspace`, whose shards have the given logs.
+    /// Records that a request is about to be sent to `keyspace`, whose shards have the Raft logs
+    /// identified by `logs`.
     pub fn record_target(&mut self, keyspace: KeyspaceId, logs: ShardLogs) {
         self.oldest_in_doubt = self
             .oldest_in_doubt
@@ -267,7 +273,8 @@ impl TxnExecution {
     }
 
     /// Returns the oldest keyspace in which the transaction may have taken effect, and the newest
-    /// keyspace that it was sent to.
+    /// keyspace that it was sent to. They can differ because a change of the replication policy
+    /// replaces the keyspace with a new one.
     pub fn keyspaces(&self) -> (KeyspaceId, KeyspaceId) {
         let oldest = self.oldest_in_doubt.into_iter().chain(self.sent_to).min();
         (oldest.unwrap_or_default(), self.newest.unwrap_or_default())
@@ -291,8 +298,8 @@ impl TxnExecution {
         }
     }
 
-    /// Returns whether the current request may be sent again after a timeout. A view may have been
-    /// opened although the response was lost. In that case the client simply requests a new view.
+    /// Returns whether the current request may be sent again after a timeout. If it opened a view
+    /// (read-only snapshot) and only the response was lost, the client simply requests a new view.
     fn can_retry(&self) -> bool {
         match self.phase {
             Phase::Opening | Phase::Reading | Phase::Validating => true,
@@ -558,8 +565,9 @@ impl TxnExecution {
         Some((self.compares(), writes, Vec::new()))
     }
 
-    /// Returns the keys of the actions in the branch that was executed, in the order of their
-    /// results.
+    /// Returns the keys of the actions that the commit executed, in the order of their results.
+    /// These are the `then` actions if the transaction's conditions held, and the `otherwise`
+    /// actions if not.
     fn result_keys(&self) -> Vec<Bytes> {
         let Some((_, then, otherwise)) = self.commit_branches() else {
             return Vec::new();

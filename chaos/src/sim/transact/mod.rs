@@ -3,8 +3,9 @@
 //!
 //! * `program` defines the operations of each transaction.
 //! * `execution` turns a program into a sequence of requests.
-//! * `stamps` handles the stamps with which a transaction validates its reads.
-//! * `check` verifies the results.
+//! * `read_stamps` handles the stamps (log indexes of each key's last change) with which a
+//!   transaction validates its reads.
+//! * `anomaly_checks` verifies the results.
 //!
 //! `world::txn_clients` sends the requests and receives the responses. The checkers for transaction
 //! histories are in `serializability`.
@@ -32,7 +33,7 @@ pub struct TxnClient {
     /// The zero-based index of the client's zone.
     pub zone: usize,
     /// The zone whose keys the client uses. This is its own zone, or one zone shared by all clients
-    /// if the scenario is globally consistent.
+    /// if all zones form one linearizable store.
     pub key_zone: usize,
     /// The client's own random number generator.
     pub rng: SmallRng,
@@ -44,8 +45,8 @@ pub struct TxnClient {
     pub sent: u32,
     /// The number of the request whose response is awaited, or 0 while the client pauses.
     pub awaited: u32,
-    /// The client's process id in the history. It changes after each transaction with an unknown
-    /// outcome.
+    /// The logical process id under which the client appears in the transaction history. As in
+    /// Jepsen, it changes after each transaction with an unknown outcome.
     pub process: u64,
     values_written: u64,
     last_seen: u64,
@@ -108,8 +109,8 @@ impl TxnClient {
         ));
     }
 
-    /// Remembers the last register value that a transaction read. The next `Swap` uses it as its
-    /// expected value.
+    /// Remembers the last register value that a transaction read. The client's next
+    /// compare-and-swap uses it as its expected value.
     pub fn remember_register(&mut self, txn: &TxnExecution) {
         let seen = txn
             .reads

@@ -1,4 +1,5 @@
-//! The programs that simulated transactions run, and the keys that they use.
+//! The programs (sequences of reads and writes) that simulated transactions run, and the keys that
+//! they use.
 //!
 //! Each key belongs to the zone whose clients write it, because strict serializability is
 //! guaranteed within a zone. Most workloads use only a few keys, so that transactions conflict. The
@@ -11,10 +12,11 @@ use rand::rngs::SmallRng;
 
 use crate::sim::rng::{Draw, SEC};
 
-/// The number of accounts in each zone's bank.
+/// The number of accounts per zone in the bank-transfer workload.
 pub const ACCOUNTS: u64 = 6;
 
-/// The balance of an account, and of each side of a pair, before its first write.
+/// The balance of a bank account, and of each of the two balances in a write-skew pair, before its
+/// first write.
 pub const OPENING_BALANCE: i64 = 100;
 
 const LISTS: u64 = 5;
@@ -23,14 +25,14 @@ const PAIRS: u64 = 3;
 const GROUPS: u64 = 3;
 const FORK_KEYS: u64 = 3;
 
-/// The interval after which the list and pair workloads switch to new keys. The fork workload
-/// switches four times as often.
+/// The interval after which the list-append and write-skew workloads switch to new keys. The
+/// long-fork workload switches four times as often.
 const KEY_ROTATION_NS: u64 = 12 * SEC;
 
 /// One read or write of a list or register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The number of the key.
+    /// The number of the list or register that is accessed.
     pub key: u64,
     /// The value to append or write, or `None` for a read.
     pub write: Option<u64>,
@@ -41,10 +43,10 @@ pub struct Step {
 pub enum ReadMode {
     /// The keys are read one after the other, and validated when the transaction commits.
     Interactive,
-    /// The keys are read from a view.
+    /// The keys are read from a view (a read-only snapshot of the keyspace).
     View,
-    /// The keys are read inside a one-shot transaction, or by a plain operation if there is only
-    /// one step.
+    /// The keys are read inside a one-shot transaction (one that is sent as a single request), or
+    /// by a plain operation if there is only one step.
     OneShot,
 }
 
@@ -62,7 +64,7 @@ pub enum Program {
         key: u64,
         /// The value that the register is expected to hold.
         expected: u64,
-        /// The second register.
+        /// The second register, which is written or read together with the compared one.
         other: u64,
         /// The values to write to the first and the second register.
         writes: [u64; 2],
@@ -76,39 +78,41 @@ pub enum Program {
         /// The amount to transfer.
         amount: i64,
     },
-    /// Reads all accounts.
+    /// Reads all bank accounts, so that their total can be checked.
     Audit(ReadMode),
     /// Withdraws from one side of a pair of balances, if the sum of both sides covers the amount.
     /// This tests for write skew.
     Withdraw {
-        /// The number of the pair.
+        /// The number that identifies the pair of balances.
         pair: u64,
-        /// The side to withdraw from: 0 or 1.
+        /// Which of the pair's two balances to withdraw from: 0 or 1.
         side: u64,
         /// The amount to withdraw.
         amount: i64,
     },
-    /// Reads both sides of a pair.
+    /// Reads both balances of a pair that `Withdraw` updates, to detect write skew.
     ReadPair(u64, ReadMode),
-    /// Scans a group of keys, and claims the group by inserting a key if it is empty. Otherwise it
-    /// may release the group. This tests for phantoms.
+    /// Scans a group of keys with a common prefix, and claims the group by inserting a key if it is
+    /// empty. Otherwise it may release the group by deleting that key. This tests for phantoms.
     Claim {
-        /// The number of the group.
+        /// The number that identifies the group of keys to scan.
         group: u64,
-        /// The name under which the group is claimed.
+        /// A unique number that names the key to insert if the group is empty.
         name: u64,
     },
-    /// Scans a claimable group from a view.
+    /// Scans, from a read-only snapshot, a group of keys that `Claim` inserts into. At most one key
+    /// may exist.
     ScanGroup(u64),
-    /// Writes one key of a fork group, whose keys other transactions read together. This tests for
-    /// long forks.
+    /// Writes one key of a group of keys that other transactions read together. This tests for long
+    /// forks, in which two readers see independent writes in opposite orders.
     ForkWrite {
-        /// The number of the group.
+        /// The number that identifies the group of keys that are read together.
         group: u64,
         /// The number of the key within the group.
         key: u64,
     },
-    /// Reads all keys of a fork group. These keys are written once.
+    /// Reads all keys of a group that `ForkWrite` writes, to detect the long-fork anomaly. These
+    /// keys are written once.
     ForkRead(u64, ReadMode),
 }
 
@@ -128,7 +132,8 @@ impl Program {
         }
     }
 
-    /// Generates a random program of the bank workload: a transfer or an audit.
+    /// Generates a random transaction of the bank workload: a transfer between two accounts, or a
+    /// read of all accounts.
     pub fn draw_bank(rng: &mut SmallRng) -> Self {
         if rng.chance(0.7) {
             Self::draw_transfer(rng)
@@ -195,8 +200,8 @@ impl Program {
         }
     }
 
-    /// Returns programs that read all lists, registers and accounts that exist at `now`, from one
-    /// view.
+    /// Returns read-only transactions that together read all lists, registers and accounts that
+    /// exist at `now`, from one snapshot.
     pub fn read_everything(now: u64) -> [Self; 3] {
         let read = |key| Step { key, write: None };
         let lists = (now / KEY_ROTATION_NS + 1) * LISTS;
@@ -298,7 +303,8 @@ fn draw_read_mode(rng: &mut SmallRng, view_share: f64) -> ReadMode {
     }
 }
 
-/// Turns all writes in `steps` into reads if the program uses a view, because views are read-only.
+/// Turns all writes in `steps` into reads if the transaction reads from a view, which is a
+/// read-only snapshot.
 fn drop_view_writes(mode: ReadMode, mut steps: Vec<Step>) -> Vec<Step> {
     if mode == ReadMode::View {
         for step in &mut steps {
@@ -333,32 +339,34 @@ fn to_signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// Returns the key of a list.
+/// Returns the key of a list in the list-append workload.
 pub fn list_key(zone: usize, number: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/l/{number:04}"))
 }
 
-/// Returns the key of a register.
+/// Returns the key of a register in the transactional read/write workload.
 pub fn register_key(zone: usize, number: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/r/{number:02}"))
 }
 
-/// Returns the key of an account.
+/// Returns the key of an account in the bank-transfer workload.
 pub fn account_key(zone: usize, number: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/a/{number:02}"))
 }
 
-/// Returns the key of one side of a pair.
+/// Returns the key of one of the two balances of a pair in the write-skew workload.
 pub fn pair_key(zone: usize, pair: u64, side: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/w/{pair:04}/{side}"))
 }
 
-/// Returns the common prefix of the keys of a claimable group.
+/// Returns the common prefix of a group of keys in the phantom workload, where at most one key of
+/// each group may exist.
 pub fn group_prefix(zone: usize, group: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/p/{group}/"))
 }
 
-/// Returns one key of a fork group.
+/// Returns one key of a group of keys that the long-fork workload writes separately and reads
+/// together.
 pub fn fork_key(zone: usize, group: u64, key: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/f/{group:04}/{key}"))
 }

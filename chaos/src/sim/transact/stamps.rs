@@ -1,9 +1,10 @@
-//! Masks and unmasks the stamps with which transactions validate their reads.
+//! Masks and unmasks the stamps with which transactions validate their reads. The stamp of a key is
+//! the index of its last change in one Raft log.
 //!
-//! A stamp is an index in one Raft log. A real node masks a stamp with the identity of that log
-//! before it sends the stamp to a client, so that the stamp is valid only in that log
-//! (`node/src/convert/transactions/stamps.rs`). The simulator uses this module in place of that
-//! part of the node. The logs are those that the receiving node knew when the request arrived.
+//! A real node masks (XORs) a stamp with the identity of that log before it sends the stamp to a
+//! client, so that the stamp is valid only in that log (`node/src/convert/transactions/stamps.rs`).
+//! The simulator uses this module in place of that part of the node. The logs are those that the
+//! receiving node knew when the request arrived.
 //!
 //! The `execution` module decides which stamps are compared.
 
@@ -29,7 +30,8 @@ pub(super) struct ValidSpan {
 pub struct ShardLogs(Vec<Incarnation>);
 
 impl ShardLogs {
-    /// Looks up the logs in a node's catalog.
+    /// Looks up, in a node's cluster metadata, the id of the Raft log that serves each shard of
+    /// `keyspace` in `zone`.
     pub fn from_catalog(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -> Self {
         let shards = catalog.keyspaces.get(&keyspace).map_or(0, |one| one.shards);
         let log = |shard| {
@@ -44,26 +46,29 @@ impl ShardLogs {
         log.unwrap_or(Incarnation::from_raw(0))
     }
 
-    /// Masks the stamp of a key. Masking is its own inverse, so this also unmasks a stamp that a
-    /// client sends back.
+    /// XORs a key's stamp (the log index of its last change) with the id of the shard's Raft log,
+    /// so that it is valid only in that log. This is its own inverse, so it also unmasks a stamp
+    /// that a client sends back.
     pub(super) fn mask_key(&self, shard: ShardId, stamp: Stamp) -> Stamp {
         stamp.map(|index| index ^ self.log_of(shard).raw())
     }
 
-    /// Masks or unmasks the stamp of a key range.
+    /// XORs a key range's stamp (the token that validates a scan at commit) with the id of the
+    /// shard's Raft log. This both masks and unmasks it.
     pub(super) fn mask_range(&self, shard: ShardId, stamp: u128) -> u128 {
         stamp ^ u128::from(self.log_of(shard).raw())
     }
 
     /// Returns the range of log indexes during which a key had the value that was read, or `None`
-    /// for a key without a record.
+    /// if nothing is stored for the key.
     pub(super) fn span(&self, shard: ShardId, stamp: Stamp, through: u64) -> Option<ValidSpan> {
         let log = self.log_of(shard);
         let from = stamp.filter(|from| *from <= through)?;
         Some(ValidSpan { log, from, through })
     }
 
-    /// Unmasks all stamps in a client's request, which gives the form that a core expects.
+    /// Restores the raw read stamps (tokens that validate a transaction's reads) in a client's
+    /// request, by undoing their XOR with the Raft log ids.
     pub fn unmask(&self, request: &mut Request) {
         if let Request::Transact(transaction) = request {
             self.unmask_all(&mut transaction.compare);
@@ -97,8 +102,8 @@ impl ShardLogs {
     }
 }
 
-/// Returns whether all reads were current at one point in time: all spans belong to one log and
-/// have an index in common.
+/// Returns whether all reads were current at one point in time: the index ranges in `spans` all
+/// belong to one Raft log and have an index in common.
 pub(super) fn spans_overlap(spans: &[Option<ValidSpan>]) -> bool {
     let Some(spans) = spans.iter().copied().collect::<Option<Vec<_>>>() else {
         return false;

@@ -1,5 +1,5 @@
-//! Encodes and decodes the values of transactional keys, and computes the writes of a program from
-//! the results of its reads.
+//! Encodes and decodes the values that the transaction workloads store, and computes the writes of
+//! a transaction from the results of its reads.
 
 use bytes::Bytes;
 use meridian_causal::{Content, SiblingSet};
@@ -9,7 +9,7 @@ use meridian_core::api::write::WriteIntent;
 use super::execution::{TxnRead, write_action};
 use super::program::{self, OPENING_BALANCE, Program};
 
-/// Encodes a number as a value.
+/// Encodes a number as a stored value, in decimal text.
 pub fn encode_number(value: u64) -> Bytes {
     Bytes::from(value.to_string())
 }
@@ -37,7 +37,8 @@ pub fn decode_list(set: &SiblingSet) -> Vec<u64> {
         .collect()
 }
 
-/// Decodes the balance of an account or of one side of a pair.
+/// Decodes the balance of a bank account or of one half of a write-skew pair. A missing key has the
+/// opening balance.
 pub fn decode_balance(set: &SiblingSet) -> i64 {
     value_text(set)
         .and_then(|text| text.parse().ok())
@@ -51,8 +52,8 @@ fn find_read<'f>(reads: &'f [TxnRead], key: &Bytes) -> Option<&'f SiblingSet> {
         .map(|read| &read.set)
 }
 
-/// Returns the writes of an interactive program, given its reads. Returns `None` if there is
-/// nothing to write.
+/// Returns the writes that an interactive transaction commits, given the results of its reads.
+/// Returns `None` if there is nothing to write.
 pub fn build_writes(program: &Program, zone: usize, reads: &[TxnRead]) -> Option<Vec<Action>> {
     let writes = match program {
         Program::Lists(_, steps) => steps

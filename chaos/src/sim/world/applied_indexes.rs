@@ -1,7 +1,7 @@
-//! Reads the applied log index of every replica.
+//! Reads the applied Raft log index of every replica.
 //!
-//! The liveness check uses these to detect responses that are out of date because more entries have
-//! been applied since.
+//! The convergence check at the end of a run uses these to detect that its status responses are out
+//! of date, because more entries have been applied since.
 
 use meridian_core::ids::ShardId;
 use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};

@@ -21,12 +21,12 @@ use crate::sim::transact::program::Program;
 /// No backup starts before this time, so that the cluster can bootstrap first.
 const EARLIEST_START_NS: u64 = 4 * SEC;
 
-/// The request timeout. Opening a view across all zones takes four one-way intercontinental trips,
-/// and more if it has to be restarted.
+/// The timeout of a backup request. Opening a snapshot across all zones takes four one-way
+/// intercontinental trips, and more if it has to be restarted.
 const TIMEOUT_NS: u64 = 2 * SEC;
 
-/// The first of the process ids under which backups appear in the transaction history, as readers
-/// of all keys.
+/// The first of the logical process ids that backups use in the transaction history. A backup is
+/// checked there as read-only transactions that read all keys.
 const FIRST_PROCESS: u64 = 900;
 
 /// The backup client and its progress in this run.
@@ -35,15 +35,15 @@ pub(super) struct BackupState {
     pub(super) client: BackupClient,
     /// The most recent completed backup.
     pub(super) latest: Option<CompletedBackup>,
-    /// Whether the current backup started after all faults were healed. The next field records that
-    /// such a backup has completed.
+    /// Whether the current backup started after all faults were healed. `is_final_done` records
+    /// that such a backup has completed.
     is_final: bool,
     is_final_done: bool,
 }
 
 impl BackupState {
-    /// Creates the state for a run without backups so far. `config` is the number of shards and the
-    /// maximum pause between two backups, in nanoseconds.
+    /// Creates the backup state for a keyspace of `shards` shards, before the first backup.
+    /// `pause_ns` is the maximum pause between two backups.
     pub(super) fn new(shards: u16, pause_ns: u64, streams: RngStreams) -> Self {
         Self {
             client: BackupClient::new(shards, pause_ns, streams.stream("backups", 0)),
@@ -95,8 +95,8 @@ impl World {
         self.queue.after(TIMEOUT_NS, Event::Timeout { id });
     }
 
-    /// Returns the zones whose nodes can open views. For a keyspace with mirrors, that is only the
-    /// home zone.
+    /// Returns the zones whose nodes can open a view (point-in-time snapshot) to back up. For a
+    /// keyspace with mirrors, that is only the home zone.
     fn zones_with_views(&self) -> Vec<usize> {
         let zones = self.keyspace_zones().into_iter();
         zones.filter(|zone| !self.is_mirror_zone(*zone)).collect()
@@ -125,7 +125,7 @@ impl World {
     }
 
     /// Records the backup in the transaction history, as transactions that read all transactional
-    /// keys from the backup's view.
+    /// keys from the backup's snapshot.
     fn record_backup_reads(&mut self, backup: &CompletedBackup) {
         let zone = if self.scenario.is_globally_consistent() {
             0
@@ -155,7 +155,8 @@ impl World {
         }
     }
 
-    /// Describes the pending requests if the final backup has not finished yet.
+    /// Describes the backup client's remaining requests, unless the backup that must follow the
+    /// healing of all faults has finished.
     pub(super) fn pending_backup(&self) -> Option<String> {
         let backups = self.backups.as_ref()?;
         let is_done = backups.is_final_done && backups.client.is_idle();

@@ -39,7 +39,7 @@ struct CacheClient {
     scans_next: bool,
     sent: u64,
     pending: Option<u64>,
-    /// The latest time on any node's clock when the pending request was sent.
+    /// The greatest wall-clock reading on any node at the moment when the pending request was sent.
     sent_ms: u64,
     checker: CacheChecker,
 }
@@ -94,7 +94,7 @@ impl CacheClient {
     }
 
     /// Passes a read result to the cache checker. Returns the number of changed keys that had to be
-    /// invalidated, or an error that names a key that was not.
+    /// invalidated, or an error that names a changed key whose invalidation is missing.
     fn on_read(&mut self, read: ReadResult, latest_ms: u64) -> Result<u64, String> {
         self.scans_next = !self.scans_next;
         if let ReadResult::Invalidation(invalidation) = read {
@@ -143,7 +143,8 @@ impl World {
         self.queue.after(TIMEOUT_NS + MS, Event::Timeout { id });
     }
 
-    /// Returns the latest time that any node would now use to hide expired versions.
+    /// Returns the greatest current wall-clock time on any node that knows the cluster's agreed
+    /// time. Reads may hide values whose TTL ends by then.
     fn latest_clock_ms(&self) -> u64 {
         let synced = self.nodes.iter().filter(|node| node.clock.is_certain());
         let times = synced.map(|node| node.clock.now(self.queue.now()).wall_ms);

@@ -282,7 +282,7 @@ impl World {
 }
 
 /// Replaces a read in another zone with a local linearizable read. Used when only one zone accepts
-/// writes, so a session has no other zone to move to.
+/// writes, so a client has no other zone to move to.
 fn as_local_read(action: Action) -> Action {
     match action {
         Action::Visit { key, .. } => Action::Get {

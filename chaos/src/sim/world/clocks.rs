@@ -1,4 +1,5 @@
-//! The exchange of clock reports between nodes, and the skipping of idle hours.
+//! Simulates the exchange of clock readings by which nodes agree on the time, and advances all
+//! clocks over idle hours that are not simulated.
 
 use super::World;
 use super::event::Event;
@@ -8,8 +9,8 @@ use crate::sim::rng::SEC;
 const HOUR_MS: u64 = 3_600_000;
 
 impl World {
-    /// Recomputes a node's cluster time and sends its clock report to every other node. Runs once
-    /// per second on each node.
+    /// Recomputes a node's estimate of the cluster's agreed time, and sends its clock readings to
+    /// every other node. Runs once per second on each node.
     pub(super) fn send_clock_reports(&mut self, node: usize, boot: u64) {
         if self.live_cores(node, boot).is_none() {
             return;
@@ -28,8 +29,9 @@ impl World {
         }
     }
 
-    /// Delivers a clock report. A report that was sent before an hour was skipped is dropped,
-    /// because no real message is delayed that long.
+    /// Delivers one node's clock readings to another. If the simulator has advanced all clocks by
+    /// an hour since they were sent, they are dropped, because no real message is delayed that
+    /// long.
     pub(super) fn on_clock_report(
         &mut self,
         from: usize,
@@ -47,7 +49,8 @@ impl World {
         }
     }
 
-    /// Corrects all wall clocks if some node has no majority that agrees on the time.
+    /// Resets all wall clocks to the true time, if any node cannot find a majority of clocks that
+    /// agree.
     pub(super) fn repair_clocks(&mut self) {
         let now = self.queue.now();
         if self.nodes.iter().all(|machine| machine.clock.is_certain()) {

@@ -1,4 +1,5 @@
-//! Flips bytes in the value files of one node at a time, and restores the files some seconds later.
+//! Flips bytes in the value log files (which store large values) of one node at a time, and
+//! restores the files some seconds later.
 //!
 //! The checkers need no exemption for this: a damaged replica must apply the same writes as the
 //! others and return no wrong value. A restored file makes every surviving value readable again, so
@@ -25,7 +26,7 @@ use crate::sim::violation::{CheckerResult, Violation};
 /// Maximum number of records whose values one fault damages.
 const RECORDS_MAX: u64 = 16;
 
-/// The state of the corruption fault.
+/// The state of the fault that flips bytes in the stored values of one node at a time.
 #[derive(Debug)]
 pub(super) struct Corruption {
     rng: SmallRng,
@@ -35,7 +36,7 @@ pub(super) struct Corruption {
     current: Option<usize>,
     /// The nodes whose files have been damaged at any time in the run.
     affected: BTreeSet<usize>,
-    /// The nodes whose engine lists damaged records.
+    /// The nodes whose storage engine has detected damaged records and currently reports them.
     reporting: BTreeSet<usize>,
 }
 
@@ -64,8 +65,8 @@ impl Corruption {
 }
 
 impl World {
-    /// Starts or ends a fault if one is due, and polls a node's engine for damage as `kv-node`
-    /// does.
+    /// Injects or undoes the corruption of stored values if that is due, and polls a node's storage
+    /// engine for damage as `kv-node` does.
     pub(super) fn tick_corruption(&mut self, node: usize) -> CheckerResult {
         if !self.scenario.has_corruption {
             return Ok(());
@@ -94,7 +95,8 @@ impl World {
         Ok(())
     }
 
-    /// Ends the current fault. Returns false if there is none.
+    /// Undoes the corruption that is currently injected into a node's value log files. Returns
+    /// false if there is none.
     pub(super) fn restore_value_files(&mut self) -> bool {
         let Some(node) = self.corruption.current.take() else {
             return false;
@@ -109,7 +111,7 @@ impl World {
         true
     }
 
-    /// Returns whether the value files of `node` are currently damaged.
+    /// Returns whether corruption is currently injected into the value log files of `node`.
     pub(super) fn has_damaged_files(&self, node: usize) -> bool {
         self.corruption.current == Some(node)
     }
@@ -144,12 +146,13 @@ impl World {
 /// The records of one node that a fault may damage.
 #[derive(Debug, Default)]
 struct Targets {
-    /// The stored keys of mirrored versions, and of versions in groups with several voters.
+    /// The storage keys of the records that may be damaged: the values in mirrors, and in Raft
+    /// groups with several voters.
     records: Vec<Vec<u8>>,
-    /// The values that must not be damaged, because they belong to groups with a single voter.
+    /// The values that must not be damaged, because they belong to Raft groups with a single voter.
     ///
-    /// Equal values are stored once, so a target record may share one of these values, as the old
-    /// and the new groups of an alter do.
+    /// Equal values are stored once, so a target record may share one of these values. This happens
+    /// between the old and the new groups during a change of the replication policy.
     spared: BTreeSet<ValueLocation>,
 }
 

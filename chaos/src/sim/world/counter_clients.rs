@@ -31,20 +31,20 @@ use crate::sim::rng::{Draw, MS, RngStreams, SEC};
 /// Number of counter clients in each zone.
 const CLIENTS_PER_ZONE: usize = 2;
 
-/// Number of distinct counters of each kind. It is small, so that zones update the same keys
-/// concurrently.
+/// Number of distinct counters with a TTL, and of those without one. It is small, so that zones
+/// update the same keys concurrently.
 const KEYS: usize = 3;
 
 /// Maximum pause between two operations of a client.
 const PAUSE_NS_MAX: u64 = 600 * MS;
 
-/// Fraction of runs with rate-limiter clients. The next constants are the fraction of runs with map
-/// clients, and the range of the rate limiter's window.
+/// Fraction of runs with rate-limiter clients. `MAPS_SHARE` is the fraction of runs with map
+/// clients, and `WINDOW_MS` is the range of the rate limiter's window.
 const LIMITER_SHARE: f64 = 0.25;
 const MAPS_SHARE: f64 = 0.5;
 const WINDOW_MS: (u64, u64) = (1_000, 4_000);
 
-/// The timeout of one attempt. The next constant limits how long an operation is retried.
+/// The timeout of one attempt. `RETRY_LIMIT_NS` limits how long an operation is retried.
 const TIMEOUT_NS: u64 = SEC;
 const RETRY_LIMIT_NS: u64 = 8 * SEC;
 
@@ -62,7 +62,8 @@ struct CounterClient {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LimiterStep {
     Increment,
-    /// Sets the counter's TTL, because the increment returned 1 or its result is unknown.
+    /// Sets the TTL of the rate limiter's counter, because the client's last increment returned 1
+    /// (so it started a new window) or its result is unknown.
     SetTtl,
 }
 
@@ -82,12 +83,12 @@ struct PendingWrite {
 pub(super) struct CounterClients {
     rng: SmallRng,
     clients: Vec<CounterClient>,
-    /// The conflict policy that was requested last. The next field records whether last-writer-wins
-    /// was ever requested.
+    /// The conflict policy (keep siblings, or last-writer-wins) that was last requested for the
+    /// keyspace. `used_lww` records whether last-writer-wins was ever requested.
     conflicts: ConflictPolicy,
     used_lww: bool,
-    /// How long LWW losers are retained: longer than the run, a few seconds, or only briefly. The
-    /// value is fixed for the run.
+    /// How long the keyspace retains values that lose a conflict under last-writer-wins: longer
+    /// than the run, a few seconds, or only briefly. The value is fixed for the run.
     keep_ms: u64,
 }
 
@@ -126,7 +127,8 @@ impl CounterClients {
         self.used_lww
     }
 
-    /// Returns whether any client has an operation in progress or still has to set a TTL.
+    /// Returns whether any client has an operation in progress or still has to set the TTL of the
+    /// rate limiter's counter.
     pub(super) fn is_busy(&self) -> bool {
         let is_busy = |entry: &CounterClient| entry.pending.is_some() || entry.must_set_ttl();
         self.clients.iter().any(is_busy)
@@ -214,8 +216,8 @@ fn to_checker_op(write: &Write) -> CounterUpdate {
 }
 
 impl World {
-    /// Schedules the first operation of each client. Experiments define their own workload, so they
-    /// have no counter clients.
+    /// Schedules the first operation of each counter client. Scripted fault-injection experiments
+    /// define their own workload, so they have no counter clients.
     pub(super) fn schedule_counter_clients(&mut self) {
         if !self.scenario.script.is_empty() || self.scenario.workload.mix.is_some() {
             return;
@@ -232,7 +234,7 @@ impl World {
     }
 
     /// Starts the next operation of client `index`, or retries its current one. An index past the
-    /// last client toggles the conflict policy instead.
+    /// last client instead switches the keyspace between keeping siblings and last-writer-wins.
     pub(super) fn wake_counter_client(&mut self, index: usize) {
         let now = self.queue.now();
         self.move_stranded_client(index);

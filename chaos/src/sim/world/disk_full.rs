@@ -1,5 +1,5 @@
-//! The disk-full fault, and the propagation of a node's condition to its own cores and to its
-//! peers.
+//! The disk-full fault, and the propagation of a node's condition (healthy, short of disk space, or
+//! damaged) within the node and to its peers.
 
 use meridian_core::Input;
 use meridian_core::api::node_condition::NodeCondition;
@@ -24,8 +24,8 @@ impl World {
         self.notify_condition(node, node, self.advertised_condition(node))
     }
 
-    /// Reports the condition of a newly started node to its cores, which initially assume that the
-    /// disk has free space.
+    /// Tells the cores of a newly started node if its disk is short of space or damaged. They
+    /// initially assume that it is healthy.
     pub(super) fn report_initial_condition(&mut self, node: usize) -> CheckerResult {
         match self.advertised_condition(node) {
             NodeCondition::Healthy => Ok(()),
@@ -36,8 +36,8 @@ impl World {
         }
     }
 
-    /// Updates the condition that node `to` has recorded for node `from`. Every message carries the
-    /// condition of its sender.
+    /// Updates what node `to` knows about the condition (disk space and damage) of node `from`.
+    /// Every message carries the condition of its sender.
     pub(super) fn receive_condition(&mut self, from: usize, to: usize) -> CheckerResult {
         let condition = self.advertised_condition(from);
         let Some(machine) = self.nodes.get_mut(to).filter(|_| from != to) else {
@@ -54,8 +54,8 @@ impl World {
         self.notify_condition(to, from, condition)
     }
 
-    /// Notifies all cores of machine `to` of the condition of `node`, which may be the same
-    /// machine.
+    /// Notifies all cores of machine `to` of the condition (disk space and damage) of `node`, which
+    /// may be the same machine.
     pub(super) fn notify_condition(
         &mut self,
         to: usize,
@@ -72,8 +72,8 @@ impl World {
         })
     }
 
-    /// Returns the condition that `node` reports. A shortage of disk space takes precedence over
-    /// corruption.
+    /// Returns the condition that `node` reports to its peers: healthy, short of disk space, or
+    /// damaged. A shortage of disk space takes precedence over damage.
     pub(super) fn advertised_condition(&self, node: usize) -> NodeCondition {
         let disk = self.disk_condition(node);
         if disk == NodeCondition::Healthy && self.corruption.is_reported_by(node) {

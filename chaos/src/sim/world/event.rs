@@ -13,11 +13,13 @@ use crate::sim::operator::OperatorAction;
 /// An event that is scheduled for a point in simulated time.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A node's periodic timer fires, which ticks all of its cores.
+    /// A node's periodic timer fires, which sends a tick to each of its cores (the state machines
+    /// that run its replicas).
     Tick {
         /// The index of the node.
         node: usize,
-        /// The node's boot number. The event is ignored if the node has restarted since.
+        /// How many times the node had started when the event was scheduled. The event is ignored
+        /// if the node has restarted since.
         boot: u64,
     },
     /// A message from a peer arrives at a node.
@@ -42,27 +44,31 @@ pub(super) enum Event {
     WriteDone {
         /// The index of the node.
         node: usize,
-        /// The node's boot number. The event is ignored if the node has restarted since.
+        /// How many times the node had started when the event was scheduled. The event is ignored
+        /// if the node has restarted since.
         boot: u64,
         /// The index of the core.
         core: usize,
     },
-    /// The timer of an idle core fires, so the core runs a turn without any input.
+    /// The timer of an idle core fires, so the core runs one iteration of its event loop without
+    /// any input.
     WakeCore {
         /// The index of the node.
         node: usize,
-        /// The node's boot number. The event is ignored if the node has restarted since.
+        /// How many times the node had started when the event was scheduled. The event is ignored
+        /// if the node has restarted since.
         boot: u64,
         /// The index of the core.
         core: usize,
     },
-    /// A read that a core has released is served from the storage engine.
+    /// A read is executed against the storage engine, after a core has cleared it to be served.
     ServeRead {
         /// The index of the node.
         node: usize,
-        /// The node's boot number. The event is ignored if the node has restarted since.
+        /// How many times the node had started when the event was scheduled. The event is ignored
+        /// if the node has restarted since.
         boot: u64,
-        /// The index of the core that released the read, and the read.
+        /// The index of the core that cleared the read to be served, and the read.
         read: Box<(usize, ReleasedRead)>,
     },
     /// A response reaches a client.
@@ -113,7 +119,8 @@ pub(super) enum Event {
         /// The number of earlier attempts.
         attempt: u32,
     },
-    /// A node is restarted with the other release: it is upgraded or downgraded.
+    /// A node is restarted to upgrade it to the current software release, or to downgrade it to the
+    /// previous one.
     SwitchRelease {
         /// The index of the node.
         node: usize,
@@ -122,7 +129,8 @@ pub(super) enum Event {
     SendClocks {
         /// The index of the node.
         node: usize,
-        /// The node's boot number. The event is ignored if the node has restarted since.
+        /// How many times the node had started when the event was scheduled. The event is ignored
+        /// if the node has restarted since.
         boot: u64,
     },
     /// A node receives the clock report of a peer.
@@ -131,20 +139,22 @@ pub(super) enum Event {
         from: usize,
         /// The index of the receiving node.
         to: usize,
-        /// The report, and the number of milliseconds that had been skipped when it was sent.
+        /// The sender's clock readings, and the total milliseconds of idle time that the simulator
+        /// had skipped when they were sent.
         report: (ClockMessage, u64),
     },
-    /// A step in the loss and retirement of a zone is due.
+    /// A step is due in the scenario in which a zone is lost and then permanently removed from the
+    /// cluster.
     Retire(RetireStep),
     /// All clocks skip an hour in which nothing happens.
     SkipHour,
-    /// The nemesis injects its next fault.
+    /// The nemesis (fault injector) injects its next random fault.
     Nemesis,
     /// The scripted fault with this index is due.
     Scripted(usize),
     /// A scheduled step of an earlier fault is due, usually its end.
     Fault(FaultStep),
-    /// The safety phase ends: load stops and all faults are healed.
+    /// The phase of load and faults ends: load stops and all faults are healed.
     Heal,
     /// The simulator checks whether the cluster has converged.
     PollLiveness,

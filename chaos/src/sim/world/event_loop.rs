@@ -1,4 +1,5 @@
-//! The event loop: dispatches each event to its handler and drives the cores.
+//! The simulator's event loop: dispatches each event to its handler and drives the cores (the state
+//! machines inside the nodes).
 
 use meridian_core::Input;
 use meridian_core::api::address;
@@ -16,7 +17,7 @@ use crate::sim::violation::{CheckerResult, Violation};
 
 impl World {
     /// Starts every machine, and schedules the first events of the clients, the operator and the
-    /// nemesis.
+    /// fault injector.
     pub(super) fn begin(&mut self) -> CheckerResult {
         self.schedule_upgrades();
         for node in 0..self.nodes.len() {
@@ -181,7 +182,8 @@ impl World {
         Ok(())
     }
 
-    /// Returns the number of cores of `node` if it is up and has not restarted since `boot`.
+    /// Returns the number of cores of `node` if it is up and its start count still equals `boot`,
+    /// that is, if it has not restarted.
     pub(super) fn live_cores(&self, node: usize, boot: u64) -> Option<usize> {
         self.nodes
             .get(node)
@@ -258,8 +260,8 @@ impl World {
         }
     }
 
-    /// Schedules the action that a core has requested. Returns whether the core should be driven
-    /// again immediately.
+    /// Schedules what a core needs next: a timer, the completion of its disk write, or a restart of
+    /// its node. Returns whether the core should be driven again immediately.
     fn schedule_next(&mut self, node: usize, core: usize, next: NextCoreStep) -> bool {
         match next {
             NextCoreStep::Continue => true,

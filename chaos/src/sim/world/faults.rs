@@ -1,4 +1,4 @@
-//! Applies the faults that the nemesis chooses, and ends them again.
+//! Applies the faults that the nemesis (fault injector) chooses, and ends them again.
 
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::catalog::Mode;
@@ -12,8 +12,8 @@ use crate::sim::node::SimNode;
 use crate::sim::rng::MS;
 use crate::sim::violation::CheckerResult;
 
-/// The time that is simulated for each skipped hour. It is long enough for nodes to read their
-/// clocks and notice what has expired.
+/// The simulated time between two one-hour clock advances of a `SkipHours` fault. It is long enough
+/// for nodes to read their clocks and notice what has expired.
 const SIMULATED_NS_PER_HOUR: u64 = 400 * MS;
 
 /// A scheduled step of a fault. Most steps end the fault.
@@ -21,7 +21,7 @@ const SIMULATED_NS_PER_HOUR: u64 = 400 * MS;
 pub(super) enum FaultStep {
     /// Reconnects these links.
     Reconnect(Vec<(usize, usize)>),
-    /// Stops disturbing the messages on these links.
+    /// Stops dropping and duplicating messages on these links.
     Stabilize(Vec<(usize, usize)>),
     /// Removes the added delay from these links.
     EndDelay(Vec<(usize, usize)>),
@@ -29,7 +29,7 @@ pub(super) enum FaultStep {
     Restart {
         /// The index of the node.
         node: usize,
-        /// The node's boot number when it crashed.
+        /// How many times the node had started when it crashed.
         boot: u64,
     },
     /// Returns this node's disk to normal speed.
@@ -43,7 +43,8 @@ pub(super) enum FaultStep {
     LoseOnlyDisk {
         /// The index of the node.
         node: usize,
-        /// The deadline. It is `None` in the first step, before clients are blocked from the node.
+        /// The time by which other zones must have the node's data, or else the fault is abandoned.
+        /// It is `None` in the first step, before clients are blocked from the node.
         deadline: Option<u64>,
     },
     /// Installs the original or the newest disk in a node whose disk was replaced.
@@ -245,9 +246,10 @@ impl World {
 
     /// Returns whether the data survives the loss of all disks in the zone of `node`.
     ///
-    /// This requires that every write is stored in two zones, and that the zone is not the home
-    /// zone to which the keyspace is being moved. The newest catalog is enough to decide this,
-    /// because no client writes to the successor keyspace until some node has a newer one.
+    /// This requires that every write is stored in two zones, and that no policy change in progress
+    /// makes this zone the home of a `snapshot` keyspace. The newest cluster metadata is enough to
+    /// decide this, because no client writes to the keyspace which that change creates until some
+    /// node has newer metadata.
     fn can_lose_zone_disks(&self, node: Option<usize>) -> bool {
         let keyspaces = self.observer.lineage();
         let zone = node
@@ -326,8 +328,8 @@ impl World {
         Ok(())
     }
 
-    /// Ends the safety phase: heals the network, returns all disks to normal and starts all
-    /// machines.
+    /// Ends the phase of load and faults: heals the network, returns all disks to normal and starts
+    /// all machines.
     pub(super) fn heal(&mut self) -> CheckerResult {
         self.is_healing = true;
         self.liveness.started_at = self.queue.now();

@@ -1,4 +1,5 @@
-//! Reads the final state of a run directly from the storage engines, bypassing the cores.
+//! Reads the final state of a run directly from the storage engines, bypassing the nodes' request
+//! handling.
 //!
 //! `liveness` decides when the cluster has converged, and `checkers` validates the state.
 
@@ -44,7 +45,8 @@ impl World {
         Ok(state)
     }
 
-    /// Returns the writes that `node` lists as recovered from a deposed home zone.
+    /// Returns the writes that `node` lists as recovered after a forced failover: those that the
+    /// old home zone had not yet replicated to the promoted mirror.
     fn recovered_writes(&self, node: usize) -> Result<RecoveredWrites, Box<Violation>> {
         let mut recovered = RecoveredWrites::new();
         for shard in (0..self.scenario.shards).map(ShardId) {
@@ -89,8 +91,8 @@ impl World {
         Ok(state)
     }
 
-    /// Checks that the key count that a shard has maintained through all faults equals the number
-    /// of keys `found` by reading the entire shard.
+    /// Checks that a shard's incrementally maintained key count equals the number of keys `found`
+    /// by reading the entire shard.
     fn check_key_count(&self, node: usize, shard: ShardId, found: u64) -> CheckerResult {
         let kind = CountKind::Keys(ConflictPolicy::Siblings);
         let counted = self.query_engine(node, &Query::Count { shard, kind })?;

@@ -1,25 +1,25 @@
-//! The liveness phase, which polls the cluster until it has converged. `final_state` then reads the
-//! data for the checkers.
+//! The liveness phase at the end of a run, which polls the healed cluster until it has converged.
+//! `final_state` then reads the data for the checkers.
 //!
 //! The cluster has converged when all of these hold:
 //! * No client has a request in progress.
-//! * No alter is in progress, the writes of deposed home zones have been recovered, and every node
-//!   has the same catalog.
-//! * The cores of every node run the expected groups. Each group has a leader, has applied all
-//!   committed entries, has no anti-entropy round in progress, and has an empty outbox.
-//! * Every leader reports that every other zone has all of its effects.
+//! * No change of the replication policy is in progress, the writes of home zones that a forced
+//!   failover replaced have been recovered, and every node has the same catalog (cluster metadata).
+//! * Every node runs the expected Raft groups. Each group has a leader, has applied all committed
+//!   entries, has no anti-entropy round in progress, and has no writes queued for other zones.
+//! * Every leader reports that every other zone has all of its writes.
 //! * Every zone has accepted one more write and served one more linearizable read for every shard.
 //! * No version is still due to expire.
 //! * No entry was applied since the status requests were sent.
-//! * Every log has been raised to the newest feature level.
+//! * Every Raft log has been raised to the newest feature level (cluster version).
 //! * One more backup has completed, in runs that make backups.
 //!
 //! Failure to converge within the time limit is a liveness violation.
 //!
 //! Some runs converge twice, the first time with one node still partitioned (`partial_partition`).
-//! Some runs then skip hours, of which only a moment each is simulated, until every op id has
-//! expired. Every zone must then accept writes to every shard again: however wrong the clocks were
-//! during the run, no op id floor may be above the current timestamps.
+//! Some runs then skip hours, of which only a moment each is simulated, until every op id
+//! (idempotency key) has expired. Every zone must then accept writes to every shard again: however
+//! wrong the clocks were during the run, no shard may treat current op id timestamps as too old.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -52,12 +52,12 @@ use crate::sim::violation::{CheckerResult, Violation};
 /// The interval between two convergence checks.
 pub(super) const POLL_NS: u64 = 400 * MS;
 
-/// How long an alter may take to finish by itself after a zone's disks were lost, before the
-/// operator cancels it.
+/// How long a change of the replication policy may take to finish by itself after a zone's disks
+/// were lost, before the operator cancels it.
 const ALTER_TIMEOUT_NS: u64 = 20 * SEC;
 
-/// After this time without convergence, a simulated operator corrects the clocks, which may be
-/// preventing versions from expiring.
+/// After this time without convergence, a simulated operator corrects the wall clocks, because
+/// wrong clocks may keep values with a TTL from expiring.
 const CLOCK_REPAIR_NS: u64 = 20 * SEC;
 
 /// A request that the simulator sends to check convergence. It is stored so that the response can
@@ -101,18 +101,21 @@ impl std::fmt::Display for Probe {
 /// A zero-based zone index and a shard number.
 type ZoneShard = (usize, u16);
 
-/// The stages of the liveness phase, which starts when all faults are healed.
+/// The stages of the liveness phase, which starts when all faults are healed and waits for the
+/// cluster to converge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
     Converging,
-    /// Hours are skipped until every op id has expired.
+    /// All clocks are advanced an hour at a time until every stored op id (idempotency key) has
+    /// expired.
     ExpiringOpIds,
-    /// Every zone must accept writes once more.
+    /// Every zone must accept writes once more, after all op ids (idempotency keys) have expired.
     FinalWrites,
 }
 
-/// The state of the liveness phase.
+/// The state of the liveness phase, in which the simulator waits for the cluster to converge after
+/// all faults are healed.
 #[derive(Debug, Default)]
 pub(super) struct LivenessState {
     pub(super) started_at: u64,
@@ -122,14 +125,17 @@ pub(super) struct LivenessState {
     probes: BTreeMap<u64, Probe>,
     sent: u64,
     phase: Phase,
-    /// The history index of the final test write for each zone and shard, filled in by the first
-    /// poll. A write that is retried for so long that its op id expires is replaced by a new one.
+    /// For each zone and shard, the index in the operation history of the write that tests whether
+    /// it accepts writes again. The first convergence check creates these. A write that is retried
+    /// for so long that its op id (idempotency key) expires is replaced by a new one.
     test_writes: BTreeMap<ZoneShard, usize>,
-    /// The number of test writes created so far.
+    /// The number of writes created so far to test that the healed cluster accepts writes.
     test_write_count: u64,
-    /// The applied indexes of all replicas when the last probes were sent.
+    /// The applied Raft log indexes of all replicas when the last requests to check convergence
+    /// were sent.
     applied: Vec<Option<u64>>,
-    /// The links that stay cut until the cluster has converged despite them.
+    /// The links of a partial partition that stay blocked after all other faults are healed. The
+    /// cluster must converge despite them.
     pub(super) cut_links: Vec<(usize, usize)>,
 }
 
@@ -140,7 +146,7 @@ impl LivenessState {
         (WORLD_CLIENT << 32) | self.sent
     }
 
-    /// Returns whether any group has reported op ids that have not expired yet.
+    /// Returns whether any Raft group has reported that it still stores op ids (idempotency keys).
     fn has_op_ids(&self) -> bool {
         self.responses.values().any(|response| match response {
             Ok(Response::Groups(found)) => found.iter().any(|group| group.op_ids > 0),
@@ -211,8 +217,8 @@ impl World {
         }
     }
 
-    /// Describes why the cluster has not converged, based on the responses to the last probes.
-    /// Returns `None` if it has converged.
+    /// Describes why the cluster has not converged, based on the responses to the last round of
+    /// status and test requests. Returns `None` if it has converged.
     fn check_convergence(&mut self) -> Option<String> {
         if let Some(reason) = self.pending_client() {
             return Some(reason);
@@ -298,8 +304,9 @@ impl World {
         None
     }
 
-    /// Describes an alter that is still in progress, or a node that does not know its outcome yet.
-    /// Once the faults are healed, a started alter must finish by itself.
+    /// Describes a change of the replication policy that is still in progress, or a node that does
+    /// not know its outcome yet. Once the faults are healed, a started change must finish by
+    /// itself.
     fn pending_alter(&mut self) -> Option<String> {
         if let Some(alter) = self.observer.lineage().current_alter().cloned() {
             self.cancel_stuck_alter();
@@ -328,11 +335,11 @@ impl World {
         ))
     }
 
-    /// Cancels an alter that can never finish because of lost disks.
+    /// Cancels a change of the replication policy that can never finish because of lost disks.
     ///
-    /// If all disks of a multi-node zone were lost, the successor keyspace has lost its groups in
-    /// that zone. If a single node lost its disk during a promotion, its shards of the promoted
-    /// mirror are lost.
+    /// If all disks of a multi-node zone were lost, the keyspace that the change creates has lost
+    /// its Raft groups in that zone. If a single node lost its disk during the promotion of a
+    /// mirror, its shards of that mirror are lost.
     fn cancel_stuck_alter(&mut self) {
         let per_zone = usize::from(self.scenario.topology.nodes_per_zone);
         let under_way = self.observer.lineage().current_alter();
@@ -388,8 +395,8 @@ impl World {
         }
     }
 
-    /// Describes a node that stores a version that has not expired yet or whose expiry has not been
-    /// logged, if there is one.
+    /// Describes a node that still stores a value with a TTL, because the value has not expired yet
+    /// or its expiry is not yet in the Raft log. Returns `None` if there is no such node.
     fn pending_expiry(&self) -> Option<String> {
         let keyspace = self.observer.lineage().serving();
         let shards = 0..self.scenario.shards;
@@ -470,7 +477,8 @@ impl World {
         None
     }
 
-    /// Returns the history index of the test write that was sent with request id `id`.
+    /// Returns the index in the operation history of request `id`, if it is one of the writes that
+    /// test whether the healed cluster accepts writes.
     pub(super) fn test_write_index(&self, id: u64) -> Option<usize> {
         match self.liveness.probes.get(&id)? {
             Probe::Write { operation, .. } => Some(*operation),
@@ -478,7 +486,8 @@ impl World {
         }
     }
 
-    /// Sends a new round of probes to every core, and for every shard in every zone.
+    /// Sends a new round of requests to check convergence: a Raft status request to every core, and
+    /// a lag query, a read and a write for every shard in every zone.
     fn send_probes(&mut self) -> CheckerResult {
         self.liveness.probes.clear();
         self.liveness.responses.clear();
@@ -533,8 +542,8 @@ impl World {
         self.send_probe(Probe::Read { zone, shard }, node, core, read)
     }
 
-    /// Sends the final test write for a zone and shard, unless it was already acknowledged. The
-    /// write is recorded in the history like any other operation.
+    /// Sends the write that tests whether a shard accepts writes in a zone after healing, unless it
+    /// was already acknowledged. The write is recorded in the history like any other operation.
     fn send_test_write(&mut self, target: ZoneShard) -> CheckerResult {
         let next = self.history.operations.len();
         let number = *self.liveness.test_writes.entry(target).or_insert(next);
@@ -660,11 +669,11 @@ impl World {
             .collect()
     }
 
-    /// Returns the node that stores `shard` on behalf of `node`.
+    /// Returns the node from which to read the copy of `shard` in the zone of `node`.
     ///
     /// This is normally `node` itself. If a zone has one replica of each shard, the shards are
-    /// assigned round-robin to the zone's nodes. In runs with membership changes, the catalog
-    /// determines the node.
+    /// assigned round-robin to the zone's nodes. In runs with membership changes, the cluster
+    /// metadata determines the node.
     pub(super) fn replica_node(&self, node: usize, shard: ShardId) -> usize {
         let topology = self.scenario.topology;
         if self.scenario.changes_members {
@@ -678,8 +687,8 @@ impl World {
         nodes.start + offset
     }
 
-    /// Returns `node` if it stores `shard` according to the newest catalog, or else another node of
-    /// its zone that does.
+    /// Returns `node` if it stores `shard` according to the newest cluster metadata, or else
+    /// another node of its zone that does.
     fn replica_node_in_catalog(&self, node: usize, shard: ShardId) -> Option<usize> {
         let topology = self.scenario.topology;
         let zone = topology.zone_of(node);

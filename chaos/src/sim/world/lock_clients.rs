@@ -30,7 +30,7 @@ const CLIENTS_PER_ZONE: usize = 3;
 /// Number of distinct lock names. It is small, so that clients contend.
 const NAMES: usize = 2;
 
-/// The timeout of one request. The next constant limits how long a client tries to acquire a lock.
+/// The timeout of one request. `ACQUIRE_LIMIT_NS` limits how long a client tries to acquire a lock.
 const TIMEOUT_NS: u64 = SEC;
 const ACQUIRE_LIMIT_NS: u64 = 5 * SEC;
 
@@ -69,7 +69,8 @@ struct LockClient {
 pub(super) struct LockClients {
     rng: SmallRng,
     clients: Vec<LockClient>,
-    /// The number of promotions that are at least an hour old.
+    /// The number of mirror promotions (forced failovers) that happened at least an hour ago. A
+    /// promotion protects the locks of the old home zone only for that long.
     old_promotions: usize,
 }
 
@@ -101,8 +102,8 @@ impl LockClients {
         self.clients.iter().any(is_acquiring)
     }
 
-    /// Records that an hour was skipped: every held lock has expired, and the response to any
-    /// request in flight arrives too late.
+    /// Records that the simulator advanced all clocks by an hour: every held lock has expired, and
+    /// the response to any request in flight arrives too late.
     pub(super) fn on_hour_skipped(&mut self, now: u64, keyspaces: &Lineage) {
         self.old_promotions = keyspaces.era(keyspaces.serving());
         for client in &mut self.clients {
@@ -136,8 +137,8 @@ impl LockClients {
     }
 }
 
-/// A sentinel for the send time of a request that was sent before an hour was skipped. No request
-/// is really sent at time 0.
+/// A sentinel for the send time of a request that was in flight when the simulator advanced all
+/// clocks by an hour. No request is really sent at time 0.
 const BEFORE_SKIPPED_HOUR: u64 = 0;
 
 /// Returns the time at which a client considers its lease lost: 90% of the TTL after it sent the
@@ -150,8 +151,8 @@ const fn lease_deadline(sent_at: u64, ttl_ns: u64) -> u64 {
 }
 
 impl World {
-    /// Schedules the first operation of each client. Experiments define their own workload, so they
-    /// have no lock clients.
+    /// Schedules the first operation of each lock client. Scripted fault-injection experiments
+    /// define their own workload, so they have no lock clients.
     pub(super) fn schedule_lock_clients(&mut self) {
         if !self.scenario.script.is_empty() || self.scenario.workload.mix.is_some() {
             return;
@@ -252,8 +253,9 @@ impl World {
         self.queue.after(TIMEOUT_NS + MS, Event::Timeout { id });
     }
 
-    /// Records which lock request `id` refers to, given the keyspace and zone that it was routed
-    /// to. Returns `false` if the request is not from a lock client.
+    /// Records the identity of the lock that the request with id `id` refers to, which depends on
+    /// the keyspace and zone that it was routed to. Returns `false` if the request is not from a
+    /// lock client.
     pub(super) fn record_lock_target(&mut self, id: u64, keyspace: &Keyspace, zone: usize) -> bool {
         let is_lock_request = id >> 32 == LOCKS;
         let index = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);

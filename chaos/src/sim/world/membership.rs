@@ -5,8 +5,8 @@
 //! (`node_index`). A removed machine can rejoin at the same index, as a new node with an empty
 //! disk.
 //!
-//! Machines follow the newest catalog on any node: a machine is started when its node appears in
-//! that catalog, and shut down when its node is removed.
+//! Machines follow the newest catalog (cluster metadata) on any node: a machine is started when its
+//! node appears in that catalog, and shut down when its node is removed.
 
 use std::sync::Arc;
 
@@ -55,8 +55,8 @@ impl World {
         machine.map_or_else(|| node_id(node), |machine| machine.id)
     }
 
-    /// Records that `node` has adopted `catalog`: updates the peers of its clock, and the newest
-    /// known catalog.
+    /// Records that `node` has adopted the cluster metadata in `catalog`. Updates the set of nodes
+    /// that it compares clocks with, and the newest catalog that the simulator knows.
     pub(super) fn track_catalog(&mut self, node: usize, catalog: &Arc<Catalog>) -> CheckerResult {
         if !self.scenario.changes_members {
             return Ok(());
@@ -71,8 +71,9 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether the membership can survive the loss of `zone`: no group is being
-    /// reconfigured, and a majority of the control group is in other zones.
+    /// Returns whether the cluster can survive the loss of `zone` despite membership changes: no
+    /// Raft group is being reconfigured, and a majority of the group that stores the cluster
+    /// metadata is in other zones.
     pub(super) fn can_members_lose_zone(&self, zone: ZoneId) -> bool {
         let voters = &self.latest_catalog.control_voters;
         let is_in_other_zone = |voter: &&ReplicaId| {
@@ -85,8 +86,8 @@ impl World {
                 && 2 * surviving > voters.len()
     }
 
-    /// Returns whether the membership can survive the loss of the disk of `node`: other nodes have
-    /// all of its data and are not about to give it up.
+    /// Returns whether the cluster can survive the loss of the disk of `node` despite membership
+    /// changes: other nodes have all of its data, and no replica is being moved.
     pub(super) fn can_members_lose_disk(&self, node: usize) -> bool {
         let (newest, id) = (&self.latest_catalog, self.node_id_of(node));
         let is_local = |voter: &&ReplicaId| voter.node() == id;
@@ -102,7 +103,8 @@ impl World {
                 && 2 * local_voters < newest.control_voters.len()
     }
 
-    /// Starts and shuts down machines so that they match the newest catalog.
+    /// Starts and shuts down machines so that they match the list of nodes in the newest cluster
+    /// metadata.
     pub(super) fn sync_machines(&mut self) {
         if self.synced_revision == self.latest_catalog.revision {
             return;
@@ -134,7 +136,7 @@ impl World {
     }
 
     /// Shuts down a machine permanently and wipes its disk, after its node was removed from the
-    /// catalog.
+    /// cluster.
     pub(super) fn remove_machine(&mut self, node: usize) {
         self.absent.insert(node);
         self.crash(node, 0);
@@ -188,7 +190,7 @@ impl World {
         }
     }
 
-    /// Describes a group or mirror that has not reached its target members, or a node that has too
+    /// Describes a Raft group or mirror that is still moving to other nodes, or a node that has too
     /// many or too few replicas. Returns `None` if rebalancing is complete.
     pub(super) fn pending_rebalance(&self) -> Option<String> {
         if !self.scenario.changes_members {

@@ -1,5 +1,5 @@
-//! Checks that after a mirror has moved to other nodes, their disks contain the generation that the
-//! zone currently serves.
+//! Checks that after a read-only mirror has moved to other nodes, their disks contain the snapshot
+//! that the zone currently serves.
 //!
 //! Without this guarantee, losing the home zone at that moment would leave no mirror to promote.
 
@@ -15,8 +15,8 @@ use crate::sim::node::node_index;
 use crate::sim::violation::{CheckerResult, Violation};
 
 impl World {
-    /// Checks each mirror that `catalog` assigns to other nodes than before. `catalog` must be
-    /// newer than all catalogs seen so far.
+    /// Checks that each mirror that `catalog` assigns to new nodes has its current snapshot on
+    /// those nodes. `catalog` must be newer than all cluster metadata seen so far.
     pub(super) fn check_moved_mirrors(&self, catalog: &Catalog) -> CheckerResult {
         for (key, mirror) in &catalog.members.mirrors {
             let before = self.latest_catalog.members.mirrors.get(key);

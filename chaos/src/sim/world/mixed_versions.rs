@@ -1,9 +1,9 @@
 //! Rolling upgrades: some nodes start with the previous release, are upgraded one at a time during
 //! the run, and are occasionally downgraded again.
 //!
-//! An old node supports only the first feature level, and treats data of a later level as
-//! corruption. A node is downgraded only while another node is still old. After that, the cluster
-//! may raise its feature level, which cannot be undone.
+//! An old node supports only the first feature level (version of the stored formats and messages),
+//! and treats data of a later level as corruption. A node is downgraded only while another node is
+//! still old. After that, the cluster may raise its feature level, which cannot be undone.
 
 use meridian_core::Input;
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
@@ -40,8 +40,8 @@ impl World {
         }
     }
 
-    /// Restarts `node` with the other release: upgrades an old node, or temporarily downgrades a
-    /// new one.
+    /// Restarts `node` to upgrade it if it runs the previous release, or to downgrade it
+    /// temporarily if it runs the current one.
     pub(super) fn switch_release(&mut self, node: usize) {
         if self.is_healing {
             return;
@@ -87,7 +87,7 @@ impl World {
     }
 
     /// Simulates the connection of a newly started node to its peers: both ends of each link
-    /// announce their feature level.
+    /// announce the feature level (format version) that they support.
     pub(super) fn connect_peers(&mut self, node: usize) -> CheckerResult {
         for other in 0..self.nodes.len() {
             let is_up = self.nodes.get(other).is_some_and(SimNode::is_up);
@@ -121,8 +121,8 @@ impl World {
         }
     }
 
-    /// Describes a node or group that has not reached the newest feature level, if there is one.
-    /// Called after all nodes have been upgraded.
+    /// Describes a node or Raft group that has not reached the newest feature level (cluster
+    /// version), if there is one. Called after all nodes have been upgraded.
     pub(super) fn pending_upgrade(&self) -> Option<String> {
         let machines = self.nodes.iter().enumerate();
         for (node, machine) in machines.filter(|(node, _)| self.is_member(*node)) {

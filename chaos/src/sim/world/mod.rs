@@ -92,10 +92,11 @@ pub struct Stats {
     pub faults: BTreeMap<FaultKind, u64>,
     /// Number of transactions, by outcome.
     pub transactions: BTreeMap<&'static str, u64>,
-    /// For each read level, the number of reads that succeeded and the number that did not.
+    /// For each read consistency level, the number of reads with a session token that succeeded and
+    /// the number that did not.
     pub levels: BTreeMap<&'static str, (u64, u64)>,
-    /// For each stage of multi-shard transactions and of views, how often it was reached and how
-    /// often a node was crashed there.
+    /// For each crash point (a stage of two-phase commit, of opening a snapshot or of updating a
+    /// mirror), how often it was reached and how often a node was crashed there.
     pub stages: BTreeMap<Stage, (u64, u64)>,
     /// Number of write batches lost in crashes.
     pub batches_lost: u64,
@@ -103,9 +104,10 @@ pub struct Stats {
     pub anti_entropy_rounds: u64,
     /// Number of Raft snapshots installed.
     pub snapshots: u64,
-    /// Number of responses from mirrors that were checked.
+    /// Number of responses from read-only mirrors that the checkers verified.
     pub mirror_reads: u64,
-    /// Number of mirror generations from which responses were checked, counted once per zone.
+    /// Number of distinct mirror snapshots (generations) from which responses were checked, counted
+    /// once per zone.
     pub generations: u64,
     /// The outcomes of the keyspace's alters (changes of its replication policy).
     pub alters: AlterCounts,
@@ -113,7 +115,8 @@ pub struct Stats {
     pub backups: BackupCounts,
     /// Number of locks that clients acquired.
     pub locks: u64,
-    /// Number of keys that a cache found changed, and that an invalidation therefore had to list.
+    /// Number of cached keys whose value was found to have changed, and that an invalidation
+    /// message therefore had to list.
     pub keys_invalidated: u64,
     /// Number of requests rejected with `DISK_FULL`.
     pub disk_full_errors: u64,
@@ -121,9 +124,10 @@ pub struct Stats {
     pub values_damaged: u64,
     /// Number of reads and log entries that failed on a corrupted value.
     pub damage_found: u64,
-    /// Number of times that a replica became the leader of its group.
+    /// Number of times that a replica became the leader of its Raft group.
     pub leaders: u64,
-    /// The simulated duration of the run in nanoseconds, including the liveness phase.
+    /// The simulated duration of the run in nanoseconds, including the time to converge after the
+    /// faults were healed.
     pub simulated_ns: u64,
     /// The time that the cluster took to converge, in nanoseconds.
     pub settled_ns: u64,
@@ -141,8 +145,8 @@ pub struct World {
     records: Vec<TxnRecord>,
     stage_rng: rand::rngs::SmallRng,
     keys: WorkloadKeys,
-    /// The catalog used to map keys to shards. It contains only the keyspace `default`, as
-    /// configured by the scenario.
+    /// A stand-in for the cluster metadata, used to map keys to shards. It contains only the
+    /// keyspace `default`, as configured by the scenario.
     catalog: Catalog,
     nemesis: Nemesis,
     observer: Observer,
@@ -154,20 +158,22 @@ pub struct World {
     is_healing: bool,
     /// Machines that are not currently members of the cluster.
     absent: BTreeSet<usize>,
-    /// Machines that have lost power permanently. The next field has those that will soon learn
-    /// that they were removed from the cluster.
+    /// Machines that have lost power permanently. `pending_removal` lists the machines that will
+    /// soon learn that they were removed from the cluster.
     powered_off: BTreeSet<usize>,
     pending_removal: BTreeSet<usize>,
-    /// The total of the hours that were skipped instead of simulated, in milliseconds.
+    /// The total time by which all clocks were advanced to skip idle hours instead of simulating
+    /// them, in milliseconds.
     skipped_ms: u64,
-    /// The newest catalog on any node, tracked in runs with membership changes. The next field is
-    /// the catalog revision for which machines were last started and stopped.
+    /// The newest catalog (cluster metadata) on any node, tracked in runs with membership changes.
+    /// `synced_revision` is the catalog revision for which machines were last started and stopped.
     latest_catalog: Arc<Catalog>,
     synced_revision: u64,
     /// The nodes that lost their disks.
     wiped: Vec<usize>,
     stale_disks: stale_disks::StaleDisks,
-    /// The time until which some wall clock may be wrong.
+    /// The time at which the current `WrongClocks` fault ends. Until then, some wall clock may be
+    /// wrong.
     clocks_wrong_until: u64,
     /// Holds a violation that was found in a response, until the event loop returns it.
     deferred_check: CheckerResult,
@@ -183,11 +189,13 @@ pub struct World {
     restore: Option<restore::RestoreState>,
     /// The paused nodes, each with the time at which it resumes.
     paused: BTreeMap<usize, u64>,
-    /// The time at which each effect reached each zone. Recorded only in scripted runs.
+    /// The time at which each replicated write reached each zone. Recorded only in runs with
+    /// scripted faults.
     arrivals: Option<EffectArrivals>,
 }
 
-/// Returns a catalog whose only purpose is to provide the scenario's number of shards.
+/// Returns stand-in cluster metadata whose only purpose is to provide the scenario's number of
+/// shards.
 fn sharding_catalog(scenario: &Scenario) -> Catalog {
     let keyspace = Keyspace::new(
         KeyspaceId::DEFAULT,
@@ -210,18 +218,20 @@ pub struct RunResult {
     pub history: History,
     /// The transactions of the run, in the order in which they ended.
     pub records: Vec<TxnRecord>,
-    /// The first keyspace that was created by promoting a mirror, if any.
+    /// The first keyspace that was created by promoting a mirror to be the home zone, if any.
     pub promoted: Option<KeyspaceId>,
     /// The guarantee that was violated, if any.
     pub violation: Option<Box<Violation>>,
     /// The trace of the run. The caller must flush it.
     pub trace: Trace,
-    /// The time at which each effect reached each zone. Recorded only in scripted runs.
+    /// The time at which each replicated write reached each zone. Recorded only in runs with
+    /// scripted faults.
     pub arrivals: Option<EffectArrivals>,
 }
 
 impl World {
-    /// Creates the world for `scenario`, in its state before the first event.
+    /// Creates the simulated cluster, network and clients for `scenario`, in their state before the
+    /// first event.
     pub fn new(scenario: Scenario, trace: Trace) -> Self {
         let streams = RngStreams::new(scenario.seed);
         let topology = scenario.topology;

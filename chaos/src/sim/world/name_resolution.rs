@@ -1,12 +1,13 @@
-//! Translates a client's request into the form that a core expects, as the server does in a real
-//! node.
+//! Translates a client's request into the form that a core (a node's state machine) expects, as the
+//! server does in a real node.
 //!
 //! Simulated requests use [`KeyspaceId::DEFAULT`] to mean "the keyspace named `default`", just as
 //! real clients use the name. The node that receives a request:
-//! * replaces the name with the id of the keyspace that has this name in the node's own catalog;
-//! * removes the mask from the stamps that a transaction compares;
+//! * replaces the name with the id of the keyspace that has this name in the node's own cluster
+//!   metadata;
+//! * unmasks the stamps with which a transaction validates its reads (`transact::read_stamps`);
 //! * forwards the request to the home zone if a mirror cannot serve it;
-//! * raises the write level of some writes to an `async` keyspace to two zones;
+//! * makes some writes to an `async` keyspace wait until two zones have them;
 //! * converts a TTL into an expiry time.
 
 use std::sync::Arc;
@@ -23,14 +24,15 @@ use crate::sim::keys::RATE_LIMIT_KEY;
 use crate::sim::node::zone_id;
 use crate::sim::transact::stamps::ShardLogs;
 
-/// One in this many requests is sent to the keyspace of a deposed home zone, if there is one.
+/// After a forced failover, one in this many requests to the old home zone is routed to the
+/// replaced keyspace, to simulate outdated routing.
 const STALE_ROUTE_EVERY: u64 = 8;
 
 /// The name of the keyspace that a run uses.
 pub(super) const KEYSPACE_NAME: &str = "default";
 
 impl World {
-    /// Returns the catalog of `node`, or `None` if the node is down.
+    /// Returns the catalog (cluster metadata) that `node` has, or `None` if the node is down.
     pub(super) fn catalog_of(&self, node: usize) -> Option<Arc<Catalog>> {
         self.nodes.get(node)?.catalog()
     }
@@ -114,8 +116,8 @@ impl World {
         Some(wall_ms + ttl_ms.filter(|_| all_synced)?)
     }
 
-    /// Records which keyspace the attempt `id` was routed to. Returns `false` if the attempt must
-    /// not be sent to that keyspace.
+    /// Records which keyspace the request with id `id` was routed to. Returns `false` if the
+    /// request must not be sent to that keyspace.
     fn record_target(&mut self, id: u64, keyspace: KeyspaceId, logs: ShardLogs) -> bool {
         if let Some(txn_request) = split_txn_id(id) {
             return self.record_txn_target(txn_request, keyspace, logs);
@@ -136,17 +138,17 @@ impl World {
     }
 }
 
-/// Returns the keyspace of a deposed home zone for some of the requests to that zone. This
-/// simulates forwarding by a node with an outdated catalog, in which that keyspace still has the
-/// name.
+/// Returns the keyspace that a forced failover replaced, for some of the requests to its old home
+/// zone. This simulates forwarding by a node with outdated cluster metadata, in which that keyspace
+/// still has the name.
 fn stale_route(catalog: &Catalog, id: u64, zone: ZoneId) -> Option<&Keyspace> {
     let mut deposed = catalog.keyspaces.values();
     let deposed = deposed.find(|entry| entry.is_deposed() && entry.policy.home == Some(zone));
     deposed.filter(|_| id.is_multiple_of(STALE_ROUTE_EVERY))
 }
 
-/// Raises the write level of some writes to an `async` keyspace to two zones. The choice depends
-/// only on the op id, so that retries use the same level.
+/// Makes some writes to an `async` keyspace wait until two zones have them. The choice depends only
+/// on the op id (idempotency key), so that retries make the same choice.
 fn with_write_level(keyspace: &Keyspace, request: Request) -> Request {
     let policy = &keyspace.policy;
     if let Request::Write(write) = request {

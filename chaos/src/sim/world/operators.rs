@@ -1,8 +1,8 @@
-//! Connects the simulated operator to the cluster. It sends requests to alter the keyspace, promote
-//! a mirror or cancel such a change, and retries them on random nodes.
+//! Connects the simulated operator to the cluster. It sends requests to change the keyspace's
+//! replication policy, promote a mirror or cancel such a change, and retries them on random nodes.
 //!
-//! Responses may be lost, so the outcome of an alter is determined from the catalogs instead
-//! (`keyspace_history`).
+//! Responses may be lost, so the outcome of a change is determined from the nodes' cluster metadata
+//! instead (`keyspace_history`).
 
 use meridian_core::api::request::{AlterRequest, KeyspaceAlter, Request, Response};
 use meridian_core::catalog::Policy;

@@ -1,5 +1,5 @@
-//! Routes the outputs of a core: messages to the network, responses to clients and observations to
-//! the checkers.
+//! Routes the outputs of a core (a node's state machine): messages to the network, responses to
+//! clients, and reports of internal events (observations) to the checkers.
 
 use meridian_causal::ZoneId;
 use meridian_core::api::address;
@@ -174,8 +174,8 @@ impl World {
         );
     }
 
-    /// Schedules a read that the core has released to be served slightly later, as another server
-    /// thread would do.
+    /// Schedules a read to be executed slightly after the core has cleared it to be served, as
+    /// another server thread would do.
     fn schedule_read(&mut self, node: usize, core: usize, read: ReleasedRead) {
         let boot = self.nodes.get(node).map_or(0, |machine| machine.boot);
         let delay_ns = if self.rng.chance(0.8) {
@@ -193,7 +193,8 @@ impl World {
         );
     }
 
-    /// Passes the observations of `node` to the checkers, the statistics and the trace.
+    /// Passes the observations (internal events, such as an applied log entry) that `node` reported
+    /// to the checkers, the statistics and the trace.
     pub(super) fn record_observations(
         &mut self,
         node: usize,
@@ -280,7 +281,8 @@ impl World {
         Ok(())
     }
 
-    /// Passes a new catalog from core 0 to the checkers and to the other cores of the node.
+    /// Passes new cluster metadata from a node's first core, which maintains it, to the checkers
+    /// and to the node's other cores.
     fn publish_catalog(
         &mut self,
         node: usize,

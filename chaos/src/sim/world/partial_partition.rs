@@ -1,11 +1,11 @@
-//! A partial network partition that some runs keep during the liveness phase.
+//! A partial network partition that some runs keep while they wait for the cluster to converge.
 //!
 //! All other faults are healed, but one node loses its links to all other zones or to one of them,
 //! in one direction or in both. The other nodes of its zone are healthy, so the cluster must
 //! converge as usual: every acknowledged write reaches every zone, whichever node is the leader.
 //!
-//! Sometimes a node in a second zone is partitioned too. Neither side of a replication pair can
-//! then report which of its nodes the other side can reach.
+//! Sometimes a node in a second zone is partitioned too. Neither of the two zones can then report
+//! which of its nodes the other zone can reach.
 
 use meridian_core::catalog::feature_level::FeatureLevel;
 use rand::rngs::SmallRng;
@@ -15,7 +15,8 @@ use crate::sim::network::Network;
 use crate::sim::node::SimNode;
 use crate::sim::rng::{Draw, RngStreams};
 
-/// Fraction of partitions that separate the node from only one zone.
+/// Fraction of partial partitions that separate a node from only one other zone instead of all of
+/// them.
 const ONE_ZONE_SHARE: f64 = 0.3;
 /// Fraction of runs in which two nodes are partitioned.
 const TWO_NODES_SHARE: f64 = 0.25;
@@ -55,11 +56,12 @@ impl World {
         }
     }
 
-    /// Returns whether the control group is guaranteed a quorum despite the partition.
+    /// Returns whether the control group (the Raft group that stores the cluster metadata) is
+    /// guaranteed a quorum while a node is partitioned.
     ///
-    /// Relays require feature level 10 (`docs/internals/membership.md`). Below that level a
-    /// partitioned voter is unavailable, and so is a voter that has lost its disk and awaits
-    /// admission.
+    /// Relaying messages through other nodes requires feature level (cluster version) 10
+    /// (`docs/internals/membership.md`). Below that level a partitioned voter is unavailable, and
+    /// so is a voter that has lost its disk and waits to be readmitted.
     fn can_keep_control_quorum(&self) -> bool {
         let is_admitted = |node| {
             self.catalog_of(node)
@@ -70,9 +72,10 @@ impl World {
     }
 
     /// Returns whether `node` is a member or is joining, and knows another member in its own zone
-    /// that can relay for it.
+    /// that can relay its messages to other zones.
     ///
-    /// There is no guarantee for other nodes (`docs/internals/membership.md`).
+    /// Other nodes are not guaranteed to stay reachable in a partial partition
+    /// (`docs/internals/membership.md`).
     fn has_relay(&self, node: usize) -> bool {
         let catalog = |node| self.catalog_of(node).filter(|found| found.revision > 0);
         let knows = |other: usize| match catalog(node) {

@@ -18,7 +18,8 @@ pub(super) const CACHES: u64 = 0xfff9;
 /// Sender id of the first transaction client.
 const FIRST_TXN_CLIENT: u64 = 0x4000;
 
-/// Returns the request id for an attempt of a key-value client.
+/// Returns the request id for attempt number `attempt` of the simulated key-value client with index
+/// `client`.
 pub(super) fn attempt_id(client: usize, attempt: u32) -> u64 {
     (u64::try_from(client).unwrap_or(WORLD_CLIENT) << 32) | u64::from(attempt)
 }

@@ -24,8 +24,8 @@ use crate::sim::violation::{CheckerResult, Violation};
 /// The interval between two checks of the restore's progress.
 const POLL_NS: u64 = 100 * MS;
 
-/// The timeout of one request. Committing an entry in the control group takes four one-way trips
-/// between zones.
+/// The timeout of one restore request. It must allow for a Raft commit of a change to the cluster's
+/// metadata, which takes four one-way trips between zones.
 const TIMEOUT_NS: u64 = 500 * MS;
 
 /// The state of a restore in progress.

@@ -31,8 +31,8 @@ impl World {
         }
     }
 
-    /// Returns the operator request of script entry `index`, or `None` if that entry is not an
-    /// operator request.
+    /// Returns the request to alter a keyspace that is at position `index` of the scenario's fault
+    /// script, or `None` if that position holds a fault.
     pub(super) fn scripted_request(&self, index: usize) -> Option<AlterRequest> {
         match self.scenario.script.get(index) {
             Some((_, ScriptedFault::Request(request))) => Some(request.clone()),

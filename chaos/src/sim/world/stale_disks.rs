@@ -30,10 +30,12 @@ use crate::sim::violation::{CheckerResult, Violation};
 /// writes can replicate to the other zones.
 const DRAIN_NS: u64 = 1_500 * MS;
 
-/// How long a starting node is expected to wait for reports from its peers.
+/// How long a starting node is expected to wait for its peers to report whether its disk has been
+/// replaced.
 const STARTUP_WAIT_NS: u64 = 1_400 * MS;
 
-/// A node that was started with a disk that the catalog no longer lists for it.
+/// The start of a node from a stale disk: one that, according to the cluster's metadata, has been
+/// replaced by a newer disk.
 #[derive(Debug)]
 struct StaleStart {
     at: u64,
@@ -135,7 +137,8 @@ impl World {
         }
     }
 
-    /// Records which peers know that the disk with which `node` has just started is stale.
+    /// Records which peers know that `node` has just started from a stale disk (one that was
+    /// replaced by a newer disk).
     pub(super) fn find_informed_peers(&mut self, node: usize) {
         self.stale_disks.stale_starts.remove(&node);
         let Some(identity) = self.nodes.get(node).and_then(read_identity) else {
@@ -156,8 +159,9 @@ impl World {
         }
     }
 
-    /// Discards the informed peers that become unreachable during the startup wait of `node`,
-    /// because their report may not have arrived.
+    /// Removes unreachable peers from the set of peers that are expected to tell `node` that its
+    /// disk is stale, because their report may not have arrived. Does nothing once `node` has been
+    /// up for longer than `STARTUP_WAIT_NS`.
     pub(super) fn prune_informed_peers(&mut self, node: usize) {
         let now = self.queue.now();
         let Some(start) = self.stale_disks.stale_starts.get_mut(&node) else {

@@ -71,11 +71,13 @@ impl World {
         self.queue.after(timeout_ns, Event::Timeout { id });
     }
 
-    /// Records which keyspace a request was routed to.
+    /// Records which keyspace a transaction's request was routed to. This can change between
+    /// attempts, because altering a keyspace can move its name to a new keyspace.
     ///
     /// Returns `false` if the request must not be sent there. This happens when an earlier attempt
-    /// has an unknown outcome and the name moved to another keyspace during a rolling upgrade,
-    /// while the previous release's rule against retrying across an alter still applies.
+    /// has an unknown outcome and the name moved during a rolling upgrade. The previous release
+    /// does not pass transactions' op ids (idempotency keys) on to the new keyspace, so it forbids
+    /// such a retry.
     pub(super) fn record_txn_target(
         &mut self,
         (index, sent): (usize, u32),
@@ -166,7 +168,8 @@ impl World {
         self.queue.after(pause, Event::WakeTxn { client: index });
     }
 
-    /// Sends a request to close a view, without waiting for the response.
+    /// Sends a request to close a transaction's view (read snapshot), without waiting for the
+    /// response.
     fn close_view(&mut self, index: usize, request: Request) {
         let topology = self.scenario.topology;
         let Some(client) = self.txn_clients.get_mut(index) else {

@@ -26,8 +26,8 @@ const fn crash_weight(stage: Stage) -> f64 {
 }
 
 impl World {
-    /// Counts the stages that a step has reached, and randomly decides whether the node crashes at
-    /// one of them.
+    /// Randomly decides whether `node` crashes at one of the transaction stages (such as prepared
+    /// or decided) that its outputs `out` report. Also counts those stages in the run's statistics.
     pub(super) fn should_crash_at_stage(&mut self, node: usize, out: &Outputs) -> bool {
         let stages = out
             .observations
@@ -62,7 +62,8 @@ impl World {
         false
     }
 
-    /// Crashes `node` for a random time. The outputs of its current step are never sent.
+    /// Crashes `node` in the middle of a transaction, and restarts it after a random time. The
+    /// messages and responses that it has just produced are never sent.
     pub(super) fn crash_at_stage(&mut self, node: usize) {
         let down_ns = self.stage_rng.between(50 * MS, 4_000 * MS);
         self.crash(node, down_ns);

@@ -21,16 +21,16 @@ use crate::sim::nemesis::FaultKind;
 use crate::sim::node::SimNode;
 use crate::sim::rng::MS;
 
-/// How long responses to clients are dropped, in the first step of the fault.
+/// How long a zone's responses to clients are dropped before its only disk is wiped.
 const DROP_RESPONSES_NS: u64 = 300 * MS;
 
-/// Maximum time for which client requests to the zone are dropped. The next constant is the
-/// interval between two checks of the disks.
+/// Maximum time for which client requests to a zone are dropped while waiting for other zones to
+/// receive its data, so that its only disk can be wiped. The disks are checked every `POLL_NS`.
 const DROP_REQUESTS_NS: u64 = 2_500 * MS;
 const POLL_NS: u64 = 100 * MS;
 
 impl World {
-    /// Schedules the fault, if the scenario has it.
+    /// Schedules the loss of a zone's only disk, if the scenario includes that fault.
     pub(super) fn schedule_zone_disk_loss(&mut self) {
         if let Some((node, at)) = self.scenario.sole_disk_loss {
             let step = FaultStep::LoseOnlyDisk {
@@ -41,8 +41,10 @@ impl World {
         }
     }
 
-    /// Advances the fault: wipes the disk if other zones have all of its data, or else schedules
-    /// another check until `deadline`.
+    /// Wipes `node`'s disk, the only one in its zone, if other zones have all of its data.
+    /// Otherwise, schedules another check until `deadline`.
+    ///
+    /// The first call has no `deadline`, and only starts to drop the node's responses to clients.
     pub(super) fn lose_only_disk(&mut self, node: usize, deadline: Option<u64>) {
         let now = self.queue.now();
         if self.is_healing || deadline.is_some_and(|deadline| now >= deadline) {

@@ -28,16 +28,20 @@ use crate::sim::scenario::ZoneFailure;
 pub(super) enum RetireStep {
     /// The zone loses power or is partitioned.
     LoseZone,
-    /// The operator requests the retirement. This repeats until the zone has been removed.
+    /// The operator requests that the lost zone be retired (removed from the cluster permanently).
+    /// This repeats until the zone has been removed.
     Request,
-    /// This machine of the zone learns that it was removed, and shuts down.
+    /// The machine with this index, which is in the lost zone, learns that it was removed from the
+    /// cluster, and shuts down.
     ShutDown(usize),
 }
 
-/// Maximum time until the operator decides that the zone is permanently lost.
+/// Maximum time from a zone's failure until the simulated operator decides that the zone is
+/// permanently lost.
 const DECISION_NS_MAX: u64 = 6 * SEC;
 
-/// Maximum time until a machine learns that it was removed.
+/// Maximum time for which a machine in a retired zone keeps running before it learns that it was
+/// removed from the cluster.
 const SHUTDOWN_NS_MAX: u64 = 10 * SEC;
 
 impl World {
@@ -125,7 +129,7 @@ impl World {
         self.latest_catalog.revision > 0 && !self.latest_catalog.zones.contains_key(&zone_id(zone))
     }
 
-    /// Returns whether `node` is in the zone that the scenario loses.
+    /// Returns whether `node` is in the zone that fails permanently in this scenario.
     pub(super) fn is_in_lost_zone(&self, node: usize) -> bool {
         let zone = self.scenario.topology.zone_of(node);
         self.scenario
@@ -133,8 +137,11 @@ impl World {
             .is_some_and(|plan| plan.zone == zone)
     }
 
-    /// Returns whether a machine that was removed from the catalog learns of its removal only
-    /// later, as the machines of the lost zone do. If so, schedules its shutdown once.
+    /// Delays the shutdown of `node`, which was removed from the cluster, if it is in the zone that
+    /// fails permanently in this scenario. Returns whether the shutdown is delayed.
+    ///
+    /// This simulates a machine that is cut off and learns of its removal late. Only the first call
+    /// for a node schedules its shutdown.
     pub(super) fn defer_removal(&mut self, node: usize) -> bool {
         let is_lost = self.is_in_lost_zone(node);
         if is_lost && self.pending_removal.insert(node) {
@@ -156,8 +163,8 @@ impl World {
             }
     }
 
-    /// Describes why the retirement of the lost zone is not complete yet, or returns `None` if it
-    /// is.
+    /// Describes why the permanently lost zone has not been fully removed from the cluster yet.
+    /// Returns `None` if it has been, or if the scenario loses no zone.
     pub(super) fn pending_retirement(&self) -> Option<String> {
         let plan = self.scenario.retirement?;
         let states = &self.latest_catalog.zone_states.retiring;
@@ -177,7 +184,8 @@ impl World {
         })
     }
 
-    /// Returns the history to check, in which the guarantees of the lost zone are withdrawn.
+    /// Returns the operation history for the checkers, adjusted so that nothing is guaranteed to
+    /// the clients of a permanently lost zone.
     ///
     /// Two kinds of operation by that zone's clients get an unknown outcome: acknowledged writes,
     /// and operations that had not returned before the loss. The latter are served by other zones,

@@ -1,16 +1,20 @@
-//! Limits the number of method calls from a layer of the core to a higher layer.
+//! Limits the number of method calls from a layer (top-level module) of `meridian-core` to a higher
+//! layer.
 //!
-//! Many layers add `impl` blocks to `Core` and `NodeContext`. A method in such a block can call a method that another layer defines
-//! without importing anything, so the import check in `layers.rs` does not see the dependency.
+//! Many layers add `impl` blocks to `Core` and `NodeContext`. A method in such a block can call a
+//! method that another layer defines without importing anything, so the import check in `layers.rs`
+//! does not see the dependency.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::layers::{Source, core_sources};
 
-/// The current number of calls to methods that a higher layer defines. Never raise it; lower it when you remove such a call.
+/// The current number of calls from a layer (top-level module) of `meridian-core` to methods that a
+/// higher layer defines. Never raise it; lower it when you remove such a call.
 const UPWARD_CALLS_MAX: usize = 22;
 
-/// The prefixes that start a call, each with the type of its receiver. `None` means the type of the enclosing `impl` block.
+/// The source text that can precede a method name in a call, such as `self.`, each with the type of
+/// the call's receiver. `None` means the type of the enclosing `impl` block.
 const RECEIVERS: &[(&str, Option<&str>)] = &[
     ("self.", None),
     ("self.node.", Some("NodeContext")),
@@ -22,13 +26,15 @@ const RECEIVERS: &[(&str, Option<&str>)] = &[
     ("group.", Some("Group")),
 ];
 
-/// Method names that standard library types also have. A variable named `group` may have such a type.
+/// Method names that standard library types also have. Calls to them on a variable are not counted,
+/// because the variable's type is only guessed from its name: `group` may be a standard collection
+/// instead of a `Group`.
 const STD_METHODS: &[&str] = &[
     "collect", "contains", "drain", "extend", "get", "insert", "is_empty", "iter", "len", "next",
     "push", "read", "remove", "retain", "send", "take", "write",
 ];
 
-/// A logical line of code.
+/// A line of source code, joined with the following lines that continue its method chain.
 struct Line {
     number: usize,
     /// The type of the enclosing `impl` block.
@@ -67,7 +73,8 @@ fn leading_identifier(text: &str) -> &str {
     text.get(..end.unwrap_or(text.len())).unwrap()
 }
 
-/// Maps a method name to its definitions, as pairs of type and layer.
+/// Maps a method name to its definitions. Each is a pair of the type that has the method and the
+/// layer (top-level module) that defines it.
 type Methods = BTreeMap<String, BTreeSet<(String, String)>>;
 
 fn index_methods(sources: &[Source]) -> Methods {
@@ -89,7 +96,8 @@ fn index_methods(sources: &[Source]) -> Methods {
 struct Call<'a> {
     owner: &'a str,
     name: &'a str,
-    /// Whether `owner` was guessed from the name of a variable or field, and so may be wrong.
+    /// Whether the receiver's type, `owner`, was guessed from the name of a variable or field, and
+    /// so may be wrong.
     is_variable: bool,
 }
 
@@ -112,13 +120,15 @@ fn called_methods<'a>(code: &'a str, receiver: &'a str) -> impl Iterator<Item = 
         let call = call.strip_prefix(receiver)?;
         let name = leading_identifier(call);
         let starts_word = !before.ends_with(|c: char| c.is_alphanumeric() || c == '_');
-        // A path counts even without parentheses, as in `map(Group::term)`. After a dot, a name without them is a field.
+        // A path counts even without parentheses, as in `map(Group::term)`. After a dot, a name
+        // without them is a field.
         let is_method = receiver.ends_with(':') || call.strip_prefix(name)?.starts_with(['(', ':']);
         (starts_word && is_method).then_some(name)
     })
 }
 
-/// Returns the layer that defines the called method, if it is unambiguously a method of `Core`, `Group` or `NodeContext`.
+/// Returns the layer (top-level module) that defines the called method, if it is unambiguously a
+/// method of `Core`, `Group` or `NodeContext`.
 fn defining_layer<'a>(methods: &'a Methods, call: &Call<'_>) -> Option<&'a str> {
     let definitions = methods.get(call.name)?;
     let mut candidates = definitions.iter().filter(|(owner, _)| owner == call.owner);
@@ -129,7 +139,8 @@ fn defining_layer<'a>(methods: &'a Methods, call: &Call<'_>) -> Option<&'a str> 
     (is_known && (is_unique || !call.is_variable)).then_some(layer)
 }
 
-/// Lists the calls to methods that a higher layer defines.
+/// Lists the calls in `sources` to methods that are defined in a higher layer (top-level module)
+/// than the caller.
 fn upward_calls(sources: &[Source]) -> Vec<String> {
     let methods = index_methods(sources);
     let mut found = Vec::new();
@@ -166,7 +177,8 @@ fn number_of_calls_to_higher_layers_does_not_grow() {
     );
 }
 
-/// Returns the upward calls in a sample core, in which `layer` defines a method of `Core` that contains `body`.
+/// Builds a small mock crate in which the module `layer` defines a method of `Core` that contains
+/// `body`, and returns the calls that it makes to higher layers.
 fn sample_calls(layer: &str, body: &str) -> Vec<String> {
     let impl_block = |owner: &str, body: &str| format!("impl {owner} {{\n    fn {body}\n}}\n");
     let caller = format!("own(&self) {{\n        {body}\n    }}");

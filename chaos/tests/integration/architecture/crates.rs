@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{dependencies, manifest};
 
-/// The directory of each crate, with the workspace crates that it may depend on. Dev-dependencies are not restricted.
+/// The directory of each crate, with the workspace crates that it may depend on. Dev-dependencies
+/// are not restricted.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("node/causal", &[]),
     ("node/storage", &[]),

@@ -1,6 +1,7 @@
 //! Limits the size of the import cycles between the files of each crate.
 //!
-//! A file depends on the file that defines a name, not on files that re-export it. Method calls are not tracked.
+//! A file depends on the file that defines a name, not on files that re-export it. Method calls are
+//! not tracked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,7 +10,8 @@ use super::layers::Source;
 use super::names::{Files, Path, parse_path};
 use super::{collect_rust_files, root};
 
-/// The number of files in the largest cycle of each crate, where 1 means no cycle. Never raise a limit; lower it when a cycle shrinks.
+/// The number of files in the largest import cycle of each crate, where 1 means no cycle. Never
+/// raise a limit; lower it when a cycle shrinks.
 const CYCLE_FILES_MAX: &[(&str, usize)] = &[
     ("cli/backup", 1),
     ("chaos", 4),

@@ -1,10 +1,13 @@
-//! Checks that the core's per-replica types have `impl` blocks only in their own modules.
+//! Checks that the types of `meridian-core` that hold a replica's state have `impl` blocks only in
+//! their own modules.
 //!
-//! Without this rule, any module can add methods to `Group` or `Replica`, and the type grows to cover the whole crate.
+//! Without this rule, any module can add methods to `Group` or `Replica`, and the type grows to
+//! cover the whole crate.
 
 use super::layers::{Source, core_sources};
 
-/// Each type, and the only top-level module of the core that may have `impl` blocks for it.
+/// The types whose `impl` blocks are restricted, each with the only top-level module of
+/// `meridian-core` that may contain them.
 const OWNERS: &[(&str, &str)] = &[
     ("Group", "consensus"),
     ("Proposer", "consensus"),

@@ -1,10 +1,12 @@
-//! Checks that each layer of the core imports only from lower layers. A layer is a top-level module of `node/core/src`.
+//! Checks that each layer of `meridian-core` imports only from lower layers. A layer is a top-level
+//! module of `node/core/src`.
 
 use std::fs;
 
 use super::{collect_rust_files, root};
 
-/// The layers of the core, lowest first. A layer may import only from those that are listed before it.
+/// The layers (top-level modules) of `meridian-core`, lowest first. A layer may import only from
+/// those that are listed before it.
 const LAYERS: &[&str] = &[
     "ids",
     "time",
@@ -36,7 +38,8 @@ const LAYERS: &[&str] = &[
     "lib",
 ];
 
-/// Types that any layer may import, because many layers add their own `impl` blocks to them.
+/// Types that any layer (top-level module) of `meridian-core` may import, because many layers add
+/// their own `impl` blocks to them.
 const SHARED_TYPES: &[&str] = &["crate::core::Core", "crate::node_context::NodeContext"];
 
 /// A source file, reduced to its production code.
@@ -60,7 +63,8 @@ impl Source {
         }
     }
 
-    /// Returns whether this file's layer is lower than `layer`.
+    /// Returns whether this file's top-level module comes before `layer` in `LAYERS`, and so must
+    /// not depend on it.
     pub(crate) fn is_below(&self, layer: &str) -> bool {
         let position = |name: &str| LAYERS.iter().position(|layer| *layer == name);
         position(layer) > position(&self.layer)
@@ -80,7 +84,7 @@ fn without_tests<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     kept.collect()
 }
 
-/// Reads all files of the core, except test files.
+/// Reads all source files of `meridian-core`, except test files.
 pub(crate) fn core_sources() -> Vec<Source> {
     let directory = root().join("node/core/src");
     let mut files = Vec::new();
@@ -94,7 +98,8 @@ pub(crate) fn core_sources() -> Vec<Source> {
         .collect()
 }
 
-/// Returns the paths that a file imports from higher layers.
+/// Returns the paths that a file imports from higher layers: top-level modules that come after its
+/// own in `LAYERS`.
 fn upward_imports(source: &Source) -> Vec<String> {
     let paths = source.code.match_indices("crate::").filter_map(|(at, _)| {
         let path = source.code.get(at..)?.chars();

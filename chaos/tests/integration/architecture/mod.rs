@@ -1,5 +1,5 @@
-//! Checks the architecture: dependencies between crates and between the core's layers, import cycles, and the APIs that pure crates
-//! must not use.
+//! Checks the architecture: dependencies between crates and between the layers of `meridian-core`,
+//! import cycles, and that the pure (deterministic, I/O-free) crates use no forbidden APIs.
 //!
 //! The checks scan the source text without a compiler, so they rely on rustfmt's formatting.
 

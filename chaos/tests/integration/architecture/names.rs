@@ -1,4 +1,5 @@
-//! Approximate name resolution for `cycles.rs`: finds the file that defines each name that another file uses.
+//! Approximate name resolution for the import cycle check: finds the file that defines each name
+//! that another file uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +27,7 @@ pub(crate) struct File {
     defined: BTreeSet<String>,
     /// The private `use` declarations, as pairs of local name and path.
     imports: Vec<(String, Path)>,
-    /// The public `use` declarations, in the same form.
+    /// The public `use` declarations, as pairs of exported name and path.
     exports: Vec<(String, Path)>,
     /// The qualified paths that occur outside `use` declarations.
     paths: Vec<Path>,
@@ -109,7 +110,7 @@ impl File {
     }
 }
 
-/// The files of a crate, keyed by module path.
+/// The names that each file of a crate defines, imports and re-exports, keyed by module path.
 pub(crate) struct Files(pub(crate) BTreeMap<Path, File>);
 
 impl Files {
@@ -123,7 +124,8 @@ impl Files {
         Self(files.collect())
     }
 
-    /// Converts a path that is used in `module` to a path from the crate root. Returns `None` for a path outside the crate.
+    /// Converts a path that is used in `module` to a path from the crate root. Returns `None` for a
+    /// path outside the crate.
     fn to_absolute(&self, module: &[String], path: &[String]) -> Option<Path> {
         let (first, rest) = path.split_first()?;
         match first.as_str() {
@@ -144,7 +146,8 @@ impl Files {
         }
     }
 
-    /// Returns the module that defines the item at `path`, following re-exports. Returns `None` if the item is itself a module.
+    /// Returns the module that defines the item at `path`, following re-exports. Returns `None` if
+    /// the item is itself a module.
     fn defining_module(&self, path: &[String]) -> Option<Path> {
         let is_module = self.0.contains_key(path);
         let mut parts = (0..path.len()).rev().map(|depth| path.split_at(depth));
@@ -163,7 +166,8 @@ impl Files {
         follow_reexport().or_else(|| (!is_module).then(|| module.to_vec()))
     }
 
-    /// Returns the other modules that define the names that a file uses. Paths that start with `ignored` are skipped.
+    /// Returns the other modules that define the names that a file uses. Paths that start with
+    /// `ignored` are skipped.
     pub(crate) fn used_modules(
         &self,
         module: &Path,

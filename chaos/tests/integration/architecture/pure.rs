@@ -1,4 +1,5 @@
-//! Checks that the pure crates use no I/O and no source of nondeterminism.
+//! Checks that the crates that must be pure, listed in `PURE_CRATES`, use no I/O and no source of
+//! nondeterminism.
 
 use std::fs;
 
@@ -7,7 +8,8 @@ use super::{collect_rust_files, dependencies, root};
 /// The crates that must not use clocks, threads, sockets, an async runtime or unseeded randomness.
 const PURE_CRATES: &[&str] = &["node/core", "node/causal", "cli/backup"];
 
-/// Words that must not occur in the code of a pure crate.
+/// Identifiers that indicate I/O or nondeterminism, and so must not occur in the code of the crates
+/// in `PURE_CRATES`.
 const FORBIDDEN_WORDS: &[&str] = &[
     "tokio",
     "Instant",
@@ -27,7 +29,8 @@ const FORBIDDEN_WORDS: &[&str] = &[
     ".await",
 ];
 
-/// Crates that a pure crate must not depend on.
+/// Crates that bring I/O or nondeterminism, and so must not be dependencies of the crates in
+/// `PURE_CRATES`.
 const FORBIDDEN_CRATES: &[&str] = &[
     "tokio",
     "tonic",
@@ -39,7 +42,7 @@ const FORBIDDEN_CRATES: &[&str] = &[
     "chrono",
 ];
 
-/// Lists the lines that contain a forbidden word outside a comment.
+/// Lists the lines of `text` that contain one of `FORBIDDEN_WORDS` outside a comment.
 fn violations(file: &str, text: &str) -> Vec<String> {
     let code = text
         .lines()

@@ -1,4 +1,5 @@
-//! Runs short versions of the measuring experiments against real `kv-node` processes.
+//! Runs short versions of the `kv-chaos` experiments that measure behavior such as replication lag,
+//! against real `kv-node` processes.
 //!
 //! The tests check that each experiment runs, makes the expected observations, and finds no
 //! violated guarantee. They do not check performance targets, because an unoptimized build on a

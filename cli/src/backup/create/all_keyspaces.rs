@@ -55,8 +55,8 @@ pub(super) async fn copy(
     Ok(result)
 }
 
-/// Checks that all objects of `keyspaces` still exist, because another program may delete files
-/// from the destination.
+/// Checks that all backup data files of `keyspaces` still exist, because another program may delete
+/// files from the destination.
 async fn check_objects_exist(
     ctx: &BackupContext<'_>,
     keyspaces: &[Keyspace],

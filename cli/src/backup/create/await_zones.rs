@@ -1,4 +1,4 @@
-//! Waits for replication before the cut of an `async` keyspace is taken.
+//! Waits for replication between zones before an `async` keyspace is backed up.
 //!
 //! Each zone of such a keyspace accepts writes independently. The zone from which the backup is
 //! read must first receive all writes that the other zones have.
@@ -10,7 +10,7 @@ use meridian_client::{Client, Error, ReadLevel, ReadOptions, ScanQuery, SessionT
 
 use crate::settings::Settings;
 
-/// How long to wait for the zone that is being read to receive another zone's writes.
+/// How long to wait for the zone from which a backup is read to receive another zone's writes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A zone whose latest writes may be missing from the backup, and the reason.
@@ -52,8 +52,8 @@ async fn wait_for_zone(
     }
 }
 
-/// Scans the first key of every shard, and returns the resulting session token. The token covers
-/// all writes that the shards had received.
+/// Returns a session token that covers all writes that the keyspace's shards in the client's zone
+/// have received. The token is obtained by scanning the first key of every shard.
 async fn fetch_session_token(
     client: &Client,
     level: ReadLevel,

@@ -1,7 +1,8 @@
-//! Starts a backup: selects the bases that it builds on, and claims its id.
+//! Starts a backup: selects its bases (the earlier backups that it builds on incrementally), and
+//! claims its id.
 //!
-//! The base of a keyspace is the newest backup of that keyspace, provided that all objects which it
-//! lists still exist.
+//! The base of a keyspace is the newest backup of that keyspace, provided that all data files which
+//! it lists still exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +16,14 @@ use crate::backup::known_destinations;
 use crate::exit::Failure;
 use crate::human;
 
-/// Maximum number of ids to try. There is one id per second, and machines on the same schedule
-/// start their backups at the same time.
+/// Maximum number of consecutive backup ids to try when looking for a free one. An id is a
+/// timestamp in seconds, and machines on the same schedule start their backups at the same time.
 const IDS_MAX: u32 = 60;
 
-/// A backup that has claimed its id and selected its bases.
+/// A backup that has claimed its id and selected the earlier backups that it builds on.
 pub(super) struct StartedBackup {
     pub(super) id: Id,
-    /// The content of the backup's running marker.
+    /// The content of the file that marks the backup as in progress (`running.json`).
     marker: Bytes,
     /// Whether the destination contained no backups before this one.
     pub(super) is_first: bool,
@@ -35,7 +36,7 @@ pub(super) struct BackupSpec<'a> {
     pub(super) cluster: &'a str,
     /// The keyspaces that may be backed up incrementally.
     pub(super) incremental: &'a [wire::Keyspace],
-    /// The current cluster time.
+    /// The current time according to the cluster, in Unix milliseconds.
     pub(super) now_ms: u64,
     /// The time of the latest backup that this machine has recorded for the destination.
     pub(super) last_backup_ms: Option<u64>,
@@ -48,12 +49,13 @@ impl BackupSpec<'_> {
     }
 }
 
-/// The base of each keyspace, by keyspace name: the time of its cut, the backup that contains it,
-/// and its shards.
+/// The earlier backup that each keyspace's incremental backup builds on, by keyspace name: the time
+/// of its snapshot, its id, and its shards.
 type Bases = BTreeMap<String, (u64, Id, Vec<Shard>)>;
 
 impl StartedBackup {
-    /// Selects the bases, and claims an id by writing a running marker that lists them.
+    /// Starts a backup: selects the earlier backups to build on, and claims an id by writing an
+    /// in-progress marker (`running.json`) that lists them.
     pub(super) async fn start(dest: &Dest, spec: &BackupSpec<'_>) -> Result<Self, Failure> {
         let listing = dest.list().await?;
         let (mut bases, is_first) = find_bases(dest, &listing, spec).await?;
@@ -77,14 +79,15 @@ impl StartedBackup {
         })
     }
 
-    /// Writes the running marker again. Fails if the destination no longer accepts writes.
+    /// Writes the backup's in-progress marker (`running.json`) again. Fails if the destination no
+    /// longer accepts writes.
     pub(super) async fn rewrite_marker(&self, dest: &Dest) -> Result<(), Failure> {
         dest.put(&paths::running(self.id), self.marker.clone())
             .await
     }
 
-    /// Returns the base shards of `keyspace`, indexed by shard number. The list is empty if there
-    /// is no base.
+    /// Returns the shards of the earlier backup that the backup of `keyspace` builds on, indexed by
+    /// shard number. The list is empty if there is no such backup.
     pub(super) fn base_shards(&self, keyspace: &str) -> Vec<Option<Shard>> {
         let base = self.bases.get(keyspace);
         let shards = base.map_or(&[][..], |(_, _, shards)| shards);
@@ -92,8 +95,8 @@ impl StartedBackup {
     }
 }
 
-/// Returns the bases that are available in the destination, and whether the destination has no
-/// backups at all.
+/// Returns the earlier backups in the destination that an incremental backup can build on, and
+/// whether the destination has no backups at all.
 async fn find_bases(
     dest: &Dest,
     listing: &Listing,
@@ -130,7 +133,8 @@ async fn find_bases(
     Ok((bases, newest_ms.is_none() && !any_unreadable))
 }
 
-/// Returns the error for an incremental backup whose base may be the unreadable backup `id`.
+/// Returns the error for an incremental backup that may need to build on backup `id`, whose
+/// manifest is unreadable.
 fn unreadable_base_error(dest: &Dest, id: Id, failure: &Failure) -> Failure {
     let (location, reason) = (dest.name(), human::failure_reason(failure));
     Failure::other(format!(
@@ -139,10 +143,11 @@ fn unreadable_base_error(dest: &Dest, id: Id, failure: &Failure) -> Failure {
     ))
 }
 
-/// Adds the keyspaces of `manifest` to `bases`, except those that already have a newer base.
+/// Records the backup in `manifest` as the base (the backup to build on) of each of its keyspaces,
+/// except those that already have a newer base in `bases`.
 ///
-/// If an object of a keyspace is missing, the keyspace is added without shards, which forces a full
-/// backup. Older backups are not used instead, because they would be missing even more.
+/// If a data file of a keyspace is missing, the keyspace is added without shards, which forces a
+/// full backup. Older backups are not used instead, because they would be missing even more.
 fn add_bases(bases: &mut Bases, manifest: Manifest, listing: &Listing) {
     for keyspace in manifest.keyspaces {
         let cut_ms = keyspace.cut_time_ms;
@@ -160,8 +165,8 @@ fn add_bases(bases: &mut Bases, manifest: Manifest, listing: &Listing) {
     }
 }
 
-/// Returns whether every object that `keyspace` needs is listed in the destination with the
-/// expected length.
+/// Returns whether every data file that the backup of `keyspace` needs is listed in the destination
+/// with the expected length.
 pub(super) fn has_all_objects(keyspace: &Keyspace, listed: &Listing) -> bool {
     let mut objects = keyspace.objects();
     objects.all(|object| {
@@ -170,7 +175,8 @@ pub(super) fn has_all_objects(keyspace: &Keyspace, listed: &Listing) -> bool {
     })
 }
 
-/// Claims the first free id from `id` onwards by writing `marker` as its running marker.
+/// Claims the first free backup id from `id` onwards, by writing `marker` to the `running.json`
+/// file of that id.
 async fn claim_id(dest: &Dest, mut id: Id, marker: &Bytes) -> Result<Id, Failure> {
     for _ in 0..IDS_MAX {
         let is_free = dest.find(&paths::manifest(id)).await?.is_none();

@@ -1,9 +1,10 @@
-//! Copies a cut: all shards of a keyspace at one point in time.
+//! Copies a cut (a snapshot of all shards of a keyspace at one point in time) to a backup
+//! destination.
 //!
-//! Invariant: all shards of a cut come from the same view. If a view is lost, the shards that were
-//! completely copied from it serve as bases for the next attempt, but are never part of the next
-//! cut as they are. Otherwise, one shard could contain a write while another is missing the write
-//! that caused it.
+//! Invariant: all shards of a cut come from the same view, a read snapshot that the nodes hold
+//! open. If a view is lost, the next attempt builds incrementally on the shards that were
+//! completely copied from it, but never uses them as they are. Otherwise, one shard could contain a
+//! write while another is missing the write that caused it.
 
 use futures::{StreamExt as _, stream};
 use indicatif::ProgressBar;
@@ -19,8 +20,8 @@ use crate::backup::reader::ShardReader;
 use crate::backup::view_reader::ViewReader;
 use crate::exit::Failure;
 
-/// Maximum number of views to open for one cut. A view is lost when any node that holds a part of
-/// it fails.
+/// Maximum number of views (read snapshots) to open for the backup of one keyspace. A view is lost
+/// when any node that holds a part of it fails.
 const VIEWS_MAX: u32 = 10;
 
 pub(super) struct CutCopier<'a> {
@@ -29,7 +30,8 @@ pub(super) struct CutCopier<'a> {
     pub(super) client: &'a Client,
     pub(super) keyspace: &'a wire::Keyspace,
     pub(super) id: Id,
-    /// Whether to compare the digests of the cut with those of the stored backup (`--check`).
+    /// Whether to read each stored shard back and compare its checksum with that of the data on the
+    /// nodes (`--check`).
     pub(super) check: bool,
 }
 
@@ -39,8 +41,8 @@ pub(super) struct Cut {
 }
 
 impl CutCopier<'_> {
-    /// Takes a cut of the keyspace and copies it. `bases` contains the copy of each shard from an
-    /// earlier cut, if there is one.
+    /// Takes a point-in-time snapshot of the keyspace and copies it to the backup destination.
+    /// `bases` contains an earlier backup of each shard to build on, if there is one.
     pub(super) async fn run(&self, mut bases: Vec<Option<Shard>>) -> Result<Cut, Failure> {
         let shards = usize::try_from(self.keyspace.shards).unwrap_or(usize::MAX);
         bases.resize(shards, None);
@@ -107,8 +109,8 @@ impl CutCopier<'_> {
             .await
     }
 
-    /// Reads a stored shard back, and compares its digest with the digest that the nodes compute
-    /// for the same view.
+    /// Reads a shard back from the backup destination, and compares its checksum with the one that
+    /// the nodes compute for the same snapshot.
     async fn check_shard(
         &self,
         copier: &ShardCopier<'_>,

@@ -1,4 +1,5 @@
-//! Writes one layer of a shard to a backup destination, as a sequence of objects.
+//! Writes one layer of a shard's backup (a full copy or incremental changes) to a backup
+//! destination, as a sequence of data files.
 
 use indicatif::ProgressBar;
 use meridian_backup::{EncodedObject, EntryStats, Layer, Object, ObjectEncoder};
@@ -10,7 +11,7 @@ use crate::exit::Failure;
 pub(super) struct LayerWriter<'a> {
     dest: &'a Dest,
     bar: &'a ProgressBar,
-    /// The path prefix of the layer's objects. Each object's number is appended to it.
+    /// The path prefix of the data files that are written. Each file's number is appended to it.
     path_prefix: String,
     encoder: ObjectEncoder,
     objects: Vec<Object>,
@@ -29,7 +30,7 @@ impl<'a> LayerWriter<'a> {
         }
     }
 
-    /// Appends `entries`, which must be in key order, and stores each object that becomes full.
+    /// Appends `entries`, which must be in key order, and stores each data file that becomes full.
     pub(super) async fn add(&mut self, entries: Vec<BackupEntry>) -> Result<(), Failure> {
         for entry in &entries {
             self.stats.add(entry);
@@ -41,8 +42,8 @@ impl<'a> LayerWriter<'a> {
         Ok(())
     }
 
-    /// Stores the last object. Returns the layer, or `None` if it is empty, and the statistics of
-    /// its entries.
+    /// Stores the last data file. Returns the manifest's description of the layer that was written,
+    /// or `None` if it is empty, and the statistics of its entries.
     pub(super) async fn finish(mut self) -> Result<(Option<Layer>, EntryStats), Failure> {
         if let Some(last) = std::mem::take(&mut self.encoder).finish()? {
             self.store(last).await?;

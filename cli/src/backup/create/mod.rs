@@ -94,7 +94,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> Outcome {
     Ok(CommandStatus::Success)
 }
 
-/// Writes the manifest, which makes the backup valid, and deletes the running marker.
+/// Completes a backup: writes its manifest, which makes it valid, and deletes its in-progress
+/// marker (`running.json`).
 async fn commit(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(), Failure> {
     let bytes = manifest.to_bytes().into();
     if let Err(failure) = dest.put(&paths::manifest(manifest.id), bytes).await {

@@ -46,7 +46,7 @@ pub(super) fn print(
     Ok(())
 }
 
-/// The report for one keyspace.
+/// A summary of one keyspace's backup, as printed by `kv backup create`.
 struct KeyspaceReport<'a> {
     keyspace: &'a Keyspace,
     /// The number of non-empty shards that build on an earlier backup. `full` counts the other

@@ -1,5 +1,5 @@
-//! Copies one shard of a cut, either in full or as the changes since a cut that the destination
-//! already contains.
+//! Copies one shard from a keyspace's snapshot to a backup destination, either in full or as the
+//! changes since an earlier copy.
 
 use std::collections::BTreeSet;
 
@@ -14,13 +14,14 @@ use super::layer::LayerWriter;
 use crate::backup::view_reader::ViewReader;
 use crate::exit::Failure;
 
-/// Limit on the total size of a shard's deleted keys. Above it, the shard is copied in full. Nodes
-/// track less than this amount.
+/// Limit on the total size of the deleted keys in an incremental backup of a shard. Above it, the
+/// shard is copied in full. The nodes' own limit on the deleted keys that they track is lower.
 const DELETED_BYTES_MAX: usize = 64 << 20;
 
 /// The reason why a shard could not be copied.
 pub(super) enum CopyError {
-    /// The view was lost, so the caller must open a new one.
+    /// The nodes lost the view (read snapshot) that was being copied, so the caller must open a new
+    /// one.
     ViewLost,
     Failed(Failure),
 }
@@ -40,19 +41,19 @@ impl From<Error> for CopyError {
     }
 }
 
-/// Copies shards from an open view of a keyspace to a backup destination.
+/// Copies shards from an open view (read snapshot) of a keyspace to a backup destination.
 pub(super) struct ShardCopier<'a> {
     pub(super) dest: &'a Dest,
     pub(super) bar: &'a ProgressBar,
     pub(super) reader: ViewReader<'a>,
     pub(super) id: Id,
-    /// The number of views that were opened for this cut before the current one.
+    /// The number of earlier attempts to copy this keyspace, each of which lost its read snapshot.
     pub(super) attempt: u32,
 }
 
 impl ShardCopier<'_> {
-    /// Copies a shard. If there is a `base`, only the changes since the base are read, unless the
-    /// nodes cannot determine them.
+    /// Copies a shard to the backup destination. If there is a `base` (an earlier backup of the
+    /// shard), only the changes since then are read, unless the nodes cannot determine them.
     pub(super) async fn copy(&self, shard: u32, base: Option<&Shard>) -> Result<Shard, CopyError> {
         // An incremental copy adds up to two layers: one of deleted keys and one of changed keys.
         let base = base.filter(|base| base.layers.len() + 2 <= LAYERS_MAX);

@@ -7,11 +7,12 @@
 
 use crate::exit::Failure;
 
-/// The environment variable that selects the style.
+/// The environment variable that selects between virtual-hosted (`BUCKET.HOST/KEY`) and path-style
+/// (`HOST/BUCKET/KEY`) S3 requests.
 pub(super) const VIRTUAL_HOSTED: &str = "AWS_VIRTUAL_HOSTED_STYLE_REQUEST";
 
-/// Service hosts that accept only virtual-hosted requests. A trailing `*` in a label matches the
-/// rest of that label.
+/// Host patterns of the S3 services that accept only virtual-hosted requests (`BUCKET.HOST/KEY`). A
+/// trailing `*` in a DNS label matches the rest of that label.
 const VIRTUAL_HOSTED_ONLY: &[&str] = &[
     "*.aliyuncs.com",
     "s3.*.aliyuncs.com",
@@ -19,7 +20,8 @@ const VIRTUAL_HOSTED_ONLY: &[&str] = &[
     "cos*.*.tencentcos.cn",
 ];
 
-/// Service hosts that accept both styles.
+/// Host patterns of the S3 services that accept both virtual-hosted (`BUCKET.HOST/KEY`) and
+/// path-style (`HOST/BUCKET/KEY`) requests.
 const BOTH_STYLES: &[&str] = &[
     "s3*.amazonaws.com",
     "s3*.*.amazonaws.com",
@@ -43,8 +45,9 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Resolves the endpoint `url`, which is the value of the environment variable `name`.
-    /// `setting` is the value of [`VIRTUAL_HOSTED`].
+    /// Determines the URL and addressing style for requests to `bucket` at the S3 service `url`,
+    /// which is the value of the environment variable `name`. `setting` is the value of
+    /// [`VIRTUAL_HOSTED`], and overrides the inferred style.
     pub(super) fn resolve(
         bucket: &str,
         name: &str,
@@ -113,7 +116,8 @@ fn matches_any(patterns: &[&str], host: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Returns the URL of a bucket without its scheme. Nothing is sent.
+    /// Returns the URL that requests to `bucket` at `host` would use, without its scheme. No
+    /// request is sent.
     fn bucket_url(bucket: &str, host: &str, setting: Option<bool>) -> String {
         let url = format!("https://{host}/");
         let endpoint = Endpoint::resolve(bucket, "AWS_ENDPOINT_URL", &url, setting).unwrap();

@@ -28,7 +28,7 @@ const IGNORED_CREDENTIAL_VARS: &[&str] = &[
     "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
 ];
 
-/// Two clients for the same bucket: one without and one with checksums.
+/// Two S3 clients for the same bucket: one that sends no checksum with uploads, and one that does.
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
     pub(super) store: Arc<dyn ObjectStore>,

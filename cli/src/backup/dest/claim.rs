@@ -1,5 +1,6 @@
-//! Claims a backup id exclusively. This is needed because machines on the same schedule start their
-//! backups at the same time.
+//! Reserves a backup id in a backup destination, so that only one writer uses it. This is needed
+//! because ids are timestamps, and machines on the same schedule start their backups at the same
+//! time.
 
 use std::io::ErrorKind;
 use std::path::Path as FilePath;
@@ -12,8 +13,8 @@ use super::Dest;
 use super::transport::is_conditional_put_unsupported;
 use crate::exit::Failure;
 
-/// Time after which every competing writer that also found the path free is assumed to have written
-/// its file.
+/// How long to wait after writing the file that claims a backup id before reading it back. By then,
+/// every competing writer that also found the path free is assumed to have written its file.
 const READ_BACK_DELAY: Duration = Duration::from_secs(1);
 
 impl Dest {

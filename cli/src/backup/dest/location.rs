@@ -7,7 +7,7 @@ use crate::exit::Failure;
 const ACCEPTED_FORMS: &str =
     "a backup destination is a directory path, file:DIRECTORY or s3://BUCKET/PREFIX";
 
-/// The location of a backup destination.
+/// Where backups are stored: a local directory, or a prefix in an S3 bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Location {
     Directory(PathBuf),

@@ -1,7 +1,8 @@
 //! Access to a backup destination, which is a directory or an S3 bucket.
 //!
 //! Invariants:
-//! * A location without the format marker is never written to, unless it is empty.
+//! * A location without the file `meridian-backup`, which marks it as a backup destination, is
+//!   never written to, unless it is empty.
 //! * A put is atomic and durable: the file is either complete and on disk, or not written at all.
 
 mod addressing;
@@ -37,8 +38,9 @@ use crate::exit::Failure;
 /// Maximum number of concurrent deletes.
 const DELETE_CONCURRENCY: usize = 16;
 
-/// Maximum number of attempts for a request that fails only after the object store's own retry
-/// timeout has passed. On a slow link, a single attempt takes minutes.
+/// Maximum number of attempts for a request that takes longer to fail than the object store
+/// client's retry timeout, so that the client does not retry it. On a slow link, a single attempt
+/// takes minutes.
 const SLOW_ATTEMPTS_MAX: u32 = 4;
 
 /// Limits on the retries of a request to a bucket that is unresponsive or overloaded.
@@ -61,7 +63,8 @@ impl Default for RetryPolicy {
 #[derive(Clone, Debug)]
 pub(crate) struct Dest {
     store: Arc<dyn ObjectStore>,
-    /// A store for the same location that sends a checksum with every put.
+    /// A second object store client for the same location, which sends a checksum with every put.
+    /// It is used if the service requires checksums.
     checksum_store: Arc<dyn ObjectStore>,
     needs_checksums: Arc<AtomicBool>,
     retry: RetryPolicy,
@@ -158,8 +161,8 @@ impl Dest {
         Ok(())
     }
 
-    /// Runs `request`, and repeats it if it fails after the retry timeout has passed. The object
-    /// store does not retry such a request itself.
+    /// Runs `request`, and repeats it if it takes longer to fail than the object store client's
+    /// retry timeout. That client does not retry such a request itself.
     async fn retry_slow<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

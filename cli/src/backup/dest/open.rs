@@ -133,8 +133,8 @@ impl Dest {
         })
     }
 
-    /// Returns whether the location has the format marker of a backup destination. Fails if the
-    /// format version is not supported.
+    /// Returns whether the location has the marker file that identifies a backup destination and
+    /// states its format version. Fails if that version is not supported.
     pub(super) async fn has_format_marker(&self) -> Result<bool, Failure> {
         let Some(marker) = self.find(paths::FORMAT_MARKER).await? else {
             return Ok(false);
@@ -149,8 +149,8 @@ impl Dest {
         )))
     }
 
-    /// Returns the name of a file in the location that was not created by the system, if there is
-    /// one.
+    /// Returns the name of any file in the backup destination that the operating system did not
+    /// create, or `None` if the destination counts as empty.
     async fn find_user_file(&self) -> Result<Option<String>, Failure> {
         if let Some(dir) = &self.dir {
             for entry in std::fs::read_dir(dir)? {

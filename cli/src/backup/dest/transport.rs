@@ -34,7 +34,7 @@ const BYTES_PER_SEC_MIN: u64 = 4 << 10;
 #[error("the S3 service does not support conditional PUT requests")]
 pub(super) struct ConditionalPutUnsupported;
 
-/// The error for a peer that stopped in the middle of a transfer.
+/// The error for an S3 request that stopped transferring data before it was complete.
 #[derive(Clone, Copy, Debug, Error)]
 #[error("the S3 request timed out: no data was transferred for {} s", IDLE_TIMEOUT.as_secs())]
 struct TransferStalled;

@@ -1,8 +1,9 @@
-//! Selects the versions of a backup to restore, and adjusts their expiry times and origin zones.
+//! Selects which versions of each key in a backup are restored, and adjusts their expiry times and
+//! origin zones (the zones in which they were written).
 //!
 //! Invariant: under last-writer-wins, the winning version is the same as before the backup. If the
-//! winner has expired, it is restored as a tombstone, because reads would otherwise return an LWW
-//! loser.
+//! winner has expired, it is restored as a tombstone, because reads would otherwise return an older
+//! version that lost to it.
 
 use std::collections::BTreeMap;
 
@@ -27,15 +28,16 @@ pub(in crate::backup) enum TtlPolicy {
 pub(super) enum ConflictMode {
     Siblings,
     Newest,
-    /// Last-writer-wins, but only after the keyspace is published, because nodes of an earlier
-    /// release cannot enable it during a restore. LWW losers would be visible until then, so they
-    /// are not restored.
+    /// Last-writer-wins, but enabled only after the restored keyspace starts serving requests,
+    /// because nodes of an earlier release cannot enable it during a restore. The versions that
+    /// lose under last-writer-wins would be visible until then, so they are not restored.
     NewestDeferred,
 }
 
 impl ConflictMode {
-    /// Derives the mode from the policy that was `requested` and the one with which the cluster
-    /// `created` the keyspace.
+    /// Determines how the restored keyspace handles conflicts, by comparing the replication policy
+    /// that the restore `requested` with the one with which the cluster actually `created` the
+    /// keyspace.
     pub(super) fn from_policies(requested: &Policy, created: &Policy) -> Self {
         match (&*requested.conflicts, &*created.conflicts) {
             ("newest", "newest") => Self::Newest,
@@ -45,12 +47,12 @@ impl ConflictMode {
     }
 }
 
-/// Counts of the versions that the filter skipped or changed.
+/// Counts of the versions in a backup that a restore skipped or changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::backup) struct FilterStats {
     /// Versions that were skipped because they have expired.
     pub(in crate::backup) expired: u64,
-    /// LWW losers that were skipped.
+    /// Versions that were skipped because a newer version of their key wins under last-writer-wins.
     pub(in crate::backup) losers: u64,
     /// Versions written in zones that the cluster does not have, by zone.
     pub(in crate::backup) unknown_zones: BTreeMap<String, u64>,
@@ -72,9 +74,10 @@ pub(super) struct VersionFilter {
     pub(super) now_ms: u64,
     pub(super) ttl_policy: TtlPolicy,
     pub(super) conflicts: ConflictMode,
-    /// The zones of the cluster.
+    /// The zones of the cluster that is being restored into.
     pub(super) zones: Vec<String>,
-    /// The origin zone that is assigned to versions from zones that the cluster does not have.
+    /// The zone to record as a version's origin if the zone that wrote it does not exist in the
+    /// cluster that is being restored into.
     pub(super) fallback_zone: String,
 }
 
@@ -126,7 +129,8 @@ impl VersionFilter {
     /// Applies the TTL policy to `version` as of `now_ms`. Returns `None` if the version is
     /// skipped.
     ///
-    /// `is_winner` indicates that this is the LWW winner, the only version that reads return.
+    /// `is_winner` indicates that this is the newest version under last-writer-wins, and thus the
+    /// only one that reads return.
     fn apply_ttl(
         &self,
         mut version: BackupVersion,
@@ -163,10 +167,11 @@ impl VersionFilter {
     }
 }
 
-/// Sorts `versions` oldest first, and gives each a distinct timestamp.
+/// Sorts `versions` oldest first, and gives each a distinct timestamp, so that last-writer-wins
+/// picks the same version after the restore.
 ///
-/// The source cluster broke ties by its own zone names, so the winner of a tie could otherwise
-/// change.
+/// The cluster that was backed up broke timestamp ties by its own zone names, so the winner of a
+/// tie could otherwise change.
 fn sort_and_break_ties(versions: &mut [BackupVersion]) {
     let timestamp = |version: &BackupVersion| (version.written_at_ms, version.written_at_order);
     versions.sort_by_key(timestamp);

@@ -1,4 +1,5 @@
-//! Preserves the grants on a keyspace that a restored keyspace replaces.
+//! Preserves the permissions (grants) that roles have on an existing keyspace when a restore
+//! replaces it with a keyspace of the same name.
 //!
 //! A grant refers to the keyspace itself and not to its name, so it is lost when the keyspace is
 //! deleted.
@@ -10,7 +11,7 @@ use super::target_cluster::TargetCluster;
 use crate::app::App;
 use crate::human;
 
-/// The grants of all roles on one keyspace.
+/// The permissions that all roles have been granted on one keyspace.
 pub(super) struct Grants {
     keyspace: String,
     by_role: Vec<(String, wire::Grant)>,
@@ -48,8 +49,8 @@ impl Grants {
         })
     }
 
-    /// Recreates the grants on the keyspace that now has the name. Reports each grant that could
-    /// not be recreated, and returns whether all succeeded.
+    /// Grants the permissions of the replaced keyspace again, on the restored keyspace of the same
+    /// name. Reports each grant that could not be recreated, and returns whether all succeeded.
     pub(super) async fn reapply(self, app: &mut App<'_>, target: &TargetCluster) -> bool {
         let mut lost = Vec::new();
         for (role, grant) in &self.by_role {
@@ -76,7 +77,8 @@ impl Grants {
         lost.is_empty()
     }
 
-    /// Reports all grants as lost together with the replaced keyspace.
+    /// Tells the user that every grant was lost when the restore deleted the keyspace that it
+    /// replaces, and prints the commands that recreate them.
     pub(super) fn report_all_lost(&self, app: &mut App<'_>) {
         let lost = self.by_role.iter();
         let lost: Vec<String> = lost

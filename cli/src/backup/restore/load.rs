@@ -20,17 +20,19 @@ use crate::backup::reader::{ShardReader, digest_mismatch};
 use crate::backup::{SHARD_CONCURRENCY, cluster};
 use crate::exit::Failure;
 
-/// A keyspace that is completely loaded, but not yet published under its name.
+/// A restored keyspace that has received all its data, but is still hidden from clients.
 pub(in crate::backup) struct LoadedKeyspace<'a> {
     pub(in crate::backup) from: &'a Keyspace,
     pub(in crate::backup) name: String,
     pub(in crate::backup) keyspace: u64,
-    /// The policy change to apply after the keyspace is published, if any.
+    /// The change to the replication policy that must wait until the restored keyspace is available
+    /// to clients, if any. It enables last-writer-wins, which earlier releases cannot do during a
+    /// restore.
     pub(in crate::backup) deferred_policy: Option<wire::Policy>,
     pub(in crate::backup) stats: LoadStats,
 }
 
-/// Counts and digests of the data that was loaded.
+/// Counts and digests of the data that a restore loaded into a keyspace.
 #[derive(Clone, Debug, Default)]
 pub(in crate::backup) struct LoadStats {
     /// The counts and the digest of the entries as stored in the backup.
@@ -55,7 +57,7 @@ impl LoadStats {
     }
 }
 
-/// Creates and loads a hidden keyspace for each of `plans`.
+/// Creates a keyspace for each of `plans`, hidden from clients, and loads its data from the backup.
 ///
 /// The id of each keyspace is appended to `started` as soon as it is created, so that the caller
 /// can clean up after an error or cancellation.
@@ -97,8 +99,9 @@ pub(in crate::backup) async fn load<'a>(
     Ok(loaded)
 }
 
-/// Returns the digest of the versions that a read of `key` returns. Expiry times are excluded,
-/// because the comparison does not get them from reads.
+/// Returns the digest of the versions that a read of `key` returns, for checking a restored
+/// keyspace against its backup. Expiry times are excluded, because that check does not get them
+/// from its reads.
 pub(in crate::backup) fn visible_digest(key: &[u8], versions: &[wire::BackupVersion]) -> Digest {
     if versions.is_empty() {
         return Digest::default();
@@ -110,7 +113,8 @@ pub(in crate::backup) fn visible_digest(key: &[u8], versions: &[wire::BackupVers
     Digest::for_key(key, &without_ttl.collect::<Vec<_>>())
 }
 
-/// Returns the zones to send the versions to, and the filter that selects the versions.
+/// Prepares to load a newly created keyspace. Returns the zones that must receive the backup's
+/// data, and the filter that selects the versions to restore.
 async fn prepare_load(
     target_cluster: &TargetCluster,
     created: wire::RestoreBeginResponse,

@@ -80,10 +80,11 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> Outcome {
     Ok(CommandStatus::Success)
 }
 
-/// Publishes the loaded keyspaces under their names. Keyspaces that were published stay available
-/// even if a later one fails.
+/// Publishes the restored keyspaces, that is, makes them available to clients under their names.
+/// Keyspaces that were published stay available even if a later one fails.
 ///
-/// Returns whether all grants on the replaced keyspaces were preserved.
+/// A restored keyspace may replace an empty keyspace of the same name. Returns whether all
+/// permissions that roles had on the replaced keyspaces were preserved.
 async fn publish_all(
     app: &mut App<'_>,
     target: &TargetCluster,

@@ -19,7 +19,8 @@ pub(in crate::backup) struct RestorePlan<'a> {
     pub(in crate::backup) from: &'a Keyspace,
     pub(in crate::backup) name: String,
     pub(in crate::backup) policy: wire::Policy,
-    /// Unreachable zones that were left out of the policy. The user can add them later.
+    /// The zones that were left out of the restored keyspace's replication policy because they are
+    /// unreachable. The user can add them later.
     pub(in crate::backup) excluded_zones: Vec<String>,
 }
 

@@ -60,8 +60,8 @@ pub(super) fn print(
     Ok(())
 }
 
-/// Reports the unreachable zones that were left out, with the command that adds them later. Returns
-/// whether there were any.
+/// Warns about the zones that a restored keyspace is not replicated to because they were
+/// unreachable, and prints the command that adds them later. Returns whether there were any.
 pub(super) fn warn_excluded_zones(app: &mut App<'_>, plans: &[RestorePlan<'_>]) -> bool {
     let affected = plans.iter().filter(|plan| !plan.excluded_zones.is_empty());
     let mut any_excluded = false;

@@ -13,8 +13,9 @@ use crate::backup::nodes::ZoneNodes;
 use crate::exit::Failure;
 use crate::human;
 
-/// Maximum unacknowledged bytes per origin zone. This is enough to keep a group busy over an
-/// intercontinental link.
+/// Maximum number of unacknowledged bytes in each of a shard's send buffers. There is one buffer
+/// for each zone in which versions were originally written. This size is enough to keep a shard's
+/// Raft group busy over an intercontinental link.
 const WINDOW_BYTES: usize = 4 << 20;
 
 /// Versions are resent if no acknowledgment has arrived for this long.
@@ -26,13 +27,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The restore fails if a zone acknowledges nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The hidden keyspace into which versions are loaded.
+/// The keyspace into which a restore loads its data, and the zones that must receive that data. The
+/// keyspace is hidden from clients until the restore completes.
 pub(super) struct LoadTarget {
     pub(super) keyspace: u64,
     /// The zones that must each be sent all versions.
     pub(super) zones: Vec<ZoneNodes>,
     pub(super) nonce: u64,
-    /// The op id floor: the restored keyspace has no record of operations from before this time.
+    /// The time before which the restored keyspace has no record of op ids (the ids that
+    /// deduplicate retried writes). Retries of older writes fail with `OUTCOME_UNKNOWN`.
     pub(super) op_floor_ms: u64,
 }
 
@@ -73,13 +76,13 @@ impl<'a> ZoneSender<'a> {
         }
     }
 
-    /// Returns whether any stream has enough unsent versions to fill a batch.
+    /// Returns whether any of the send buffers has enough unsent versions to fill a batch.
     pub(super) fn has_full_batch(&self) -> bool {
         self.streams.values().any(VersionStream::has_full_batch)
     }
 
-    /// Sends a batch from each stream that can fill one, and waits for acknowledgments if a stream
-    /// exceeds `WINDOW_BYTES`.
+    /// Sends a batch from each send buffer that can fill one, and waits for acknowledgments if a
+    /// buffer holds more than `WINDOW_BYTES`.
     pub(super) async fn send(&mut self) -> Result<(), Failure> {
         let mut streams = std::mem::take(&mut self.streams);
         for (zone, stream) in &mut streams {
@@ -94,7 +97,8 @@ impl<'a> ZoneSender<'a> {
         Ok(())
     }
 
-    /// Waits until the zone has acknowledged all versions and the op id floor.
+    /// Waits until the zone has acknowledged all versions, and has stored `op_floor_ms`, the time
+    /// before which the restored keyspace cannot deduplicate retried writes.
     pub(super) async fn finish(&mut self) -> Result<(), Failure> {
         let mut streams = std::mem::take(&mut self.streams);
         // Ensure that there is at least one stream, because a shard without keys also needs the op
@@ -107,7 +111,8 @@ impl<'a> ZoneSender<'a> {
     }
 
     /// Sends and resends the versions of `stream` until at most `bytes_max` bytes are
-    /// unacknowledged. If `bytes_max` is 0, also waits for the op id floor to be acknowledged.
+    /// unacknowledged. If `bytes_max` is 0, also waits until the shard has stored `op_floor_ms`,
+    /// the time before which it cannot deduplicate retried writes.
     async fn drain_to(
         &mut self,
         zone: &str,

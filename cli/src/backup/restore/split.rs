@@ -5,8 +5,8 @@ use bytes::Bytes;
 use meridian_client::proto::admin::v1::backup_version::Part;
 use meridian_client::proto::admin::v1::{BackupVersion, RestoreVersion};
 
-/// Returns the messages that restore `version`: one for a plain value, or for a map its expiry
-/// time, if any, and each field.
+/// Converts a backed-up version into the messages that restore it. A plain value needs one message.
+/// A map needs one for its expiry time, if it has one, and one for each field.
 ///
 /// A map's expiry gets the write time of the map's newest field, so that it applies to all fields.
 pub(super) fn restore_versions(key: &Bytes, version: &BackupVersion) -> Vec<RestoreVersion> {

@@ -13,7 +13,8 @@ const VERSION_OVERHEAD_BYTES: usize = 64;
 /// Target size of one batch in bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// A queue of numbered versions that have not been acknowledged yet.
+/// A queue of the versions that a restore must send to one shard, numbered in sequence. Each stays
+/// queued until the shard acknowledges it.
 #[derive(Debug)]
 pub(super) struct VersionStream {
     versions: VecDeque<RestoreVersion>,

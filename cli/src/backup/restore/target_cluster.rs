@@ -70,7 +70,8 @@ impl TargetCluster {
         unreachable
     }
 
-    /// Creates the hidden keyspace for `plan`, and waits until the nodes have learned of it.
+    /// Creates the keyspace that `plan` restores into, which is hidden from clients while it is
+    /// loaded, and waits until the nodes have learned of it.
     pub(super) async fn begin_restore(
         &self,
         plan: &RestorePlan<'_>,
@@ -122,8 +123,8 @@ impl TargetCluster {
         }
     }
 
-    /// Publishes a loaded keyspace under its name, after which it serves requests. Then applies its
-    /// deferred policy, if any.
+    /// Makes a fully restored keyspace available to clients under its name. Then applies the
+    /// replication policy change that could not be made during the restore, if there is one.
     pub(in crate::backup) async fn publish(
         &self,
         loaded: &LoadedKeyspace<'_>,
@@ -146,7 +147,8 @@ impl TargetCluster {
             .map(|_altered| ())
     }
 
-    /// Aborts the restore of the hidden keyspace with id `keyspace`, and drops its data.
+    /// Aborts the unfinished restore into the keyspace with id `keyspace`, and drops the data
+    /// loaded so far.
     pub(in crate::backup) async fn abort_restore(&self, app: &mut App<'_>, keyspace: u64) {
         if let Err(error) = self.send_restore_end(keyspace, true).await {
             app.out.hint(&format!(
@@ -162,7 +164,8 @@ impl TargetCluster {
         self.nodes.call_any(0, call).await.map(|_ended| ())
     }
 
-    /// Deletes the published keyspace called `name`, if it exists.
+    /// Deletes the keyspace that clients know as `name`, if it exists. A keyspace that is still
+    /// being restored under that name is not affected.
     pub(in crate::backup) async fn delete_keyspace(&self, name: &str) -> Result<(), Error> {
         let call = |node: NodeAdmin| {
             let name = name.to_owned();

@@ -18,7 +18,8 @@ use crate::exit::Failure;
 /// one.
 pub(super) const NODES_FOR_THREE_REPLICAS: usize = 3;
 
-/// A keyspace in a zone that accepts its writes and stores only one replica of each shard.
+/// A keyspace and a zone that accepts its writes but stores only one replica of each of its shards,
+/// so that one lost disk can lose unreplicated writes.
 #[derive(Debug, PartialEq, Eq)]
 struct SingleReplica {
     zone: String,
@@ -175,8 +176,8 @@ fn timeout_error(pending: &[&SingleReplica], wait: Duration) -> Failure {
     ))
 }
 
-/// Returns a note that new writes in the single-replica zones are still at risk, or `None` if there
-/// are no such zones.
+/// Returns a note that replacing a disk can still lose new writes in the zones that keep one
+/// replica per shard, or `None` if there are no such zones.
 fn new_writes_note(keyspaces: &[SingleReplica]) -> Option<String> {
     let mut zones: Vec<&str> = keyspaces.iter().map(|item| item.zone.as_str()).collect();
     zones.sort_unstable();

@@ -20,18 +20,21 @@ use crate::human;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Number of consecutive polls that must find no remaining work. The first poll may have reached a
-/// node that has not received the change yet.
+/// Number of consecutive polls that must find no replica left to move or repair before a wait ends.
+/// The first poll may have reached a node that has not yet learned of the drain or other membership
+/// change.
 const SETTLED_POLLS: u32 = 3;
 
 /// Maximum time to wait for leadership transfers. A group whose leadership has not moved by then
 /// has no other replica that can lead.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a wait may make no progress before the reasons are printed.
+/// How long a wait for replicas may make no progress before `kv` prints what it is still waiting
+/// for.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
-/// The result of one poll: the number of replicas or nodes that are not ready, and the reasons.
+/// What a drain or `kv node settle` is still waiting for: the number of replicas or nodes that are
+/// not ready, and a description of each problem.
 type Remaining = (u32, Vec<String>);
 
 pub(super) async fn request_drain(
@@ -111,8 +114,8 @@ pub(super) async fn settle(
     wait_for(app, admin, wait, remaining).await
 }
 
-/// Prepares a node for a restart. Waits until the other replicas of its shards are complete, then
-/// has the node transfer the leadership of every group that another node can lead.
+/// Prepares a node for a restart. Waits until the other replicas of its shards have all their data,
+/// then has the node transfer the leadership of every Raft group that another node can lead.
 async fn prepare_restart(app: &mut App<'_>, admin: &Admin, name: &str, wait: Duration) -> Outcome {
     let node = admin.nodes().into_iter().find(|node| node.node == name);
     let node = node.ok_or_else(|| {

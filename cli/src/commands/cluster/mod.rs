@@ -1,9 +1,9 @@
 //! Commands for cluster administration.
 //!
 //! * `node` adds, lists and removes nodes and zones. It uses `drain` and `await_replication` to
-//!   wait until a node or disk can safely be taken away, and `retire` to remove a lost zone.
+//!   wait until a node or disk can safely be taken away, and `retire_zone` to remove a lost zone.
 //! * `upgrade` completes a rolling upgrade.
-//! * `fault` injects network faults between zones.
+//! * `network_faults` injects network faults between zones.
 //! * `console` prints a login link for the web console.
 
 mod await_replication;

@@ -55,8 +55,8 @@ pub(in crate::commands) async fn run(
     report(app, admin, &name, state).await
 }
 
-/// Waits until the zone has been removed from the majority's catalog. The zone's own nodes never
-/// receive that change.
+/// Waits until the zone being retired has been removed from the cluster metadata, as the majority
+/// of the nodes sees it. The zone's own nodes never receive that change.
 async fn await_removal(
     app: &mut App<'_>,
     admin: &Admin,
@@ -91,8 +91,9 @@ fn find_zone(topology: &wire::TopologyResponse, name: &str) -> Option<wire::Zone
     zones.find(|zone| zone.name == name).cloned()
 }
 
-/// Describes the current stage of a zone's retirement and the zones that have not completed that
-/// stage. Returns `None` if the zone is not being retired.
+/// Describes the current stage of a zone's retirement (its permanent removal from the cluster), and
+/// which of the remaining zones have not completed that stage. Returns `None` if the zone is not
+/// being retired.
 pub(in crate::commands) fn progress_line(zone: &wire::Zone) -> Option<String> {
     let retiring = zone.retiring.as_ref()?;
     let step = match retiring.stage.as_str() {

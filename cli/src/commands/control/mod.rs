@@ -1,8 +1,8 @@
-//! Reads and changes the catalog through the majority of the control group, regardless of which
-//! node `kv` contacted first.
+//! Reads and changes the catalog (the cluster metadata) through the majority of the control group,
+//! the Raft group that stores it, regardless of which node `kv` contacted first.
 //!
-//! `survey` finds the nodes that are in the majority, and `topology` reads the cluster topology
-//! from them.
+//! `catalog_survey` finds the nodes that are in the majority, and `topology` reads the cluster
+//! topology from them.
 
 pub(super) mod survey;
 pub(crate) mod topology;
@@ -20,23 +20,26 @@ use topology::fetch_topology_with;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long the control group may be without a leader before its quorum is considered lost. This is
-/// long enough for an election.
+/// How long the control group (the Raft group that stores the cluster metadata) may be without a
+/// leader before its quorum is considered lost. This is long enough for an election.
 const ELECTION_WAIT: Duration = Duration::from_secs(4);
 
-/// How long to wait for a change to reach a node that is connected to the leader.
+/// How long to wait for a change to the cluster metadata to reach a node that is connected to the
+/// leader of the metadata's Raft group.
 const PROPAGATION_WAIT: Duration = Duration::from_secs(10);
 
-/// How long to wait for a change to reach a node that is not connected to the leader. Such a node
-/// may still receive the change through a relay.
+/// How long to wait for a change to the cluster metadata to reach a node that is not connected to
+/// the leader of the metadata's Raft group. Another node may still relay the change to it.
 const RELAY_WAIT: Duration = Duration::from_millis(500);
 
-/// Whether a change may be sent again after an attempt with an unknown outcome.
+/// Whether a request to change the cluster metadata may be sent again after an attempt with an
+/// unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resend {
-    /// The change is idempotent.
+    /// The request may be resent, because it is idempotent.
     Safe,
-    /// A second attempt would be rejected if the first one took effect.
+    /// The request must not be resent, because a second attempt would be rejected if the first one
+    /// took effect.
     Never,
 }
 
@@ -49,11 +52,12 @@ fn is_transient(error: &Error) -> bool {
     error.is_retryable() || error.reason() == reason::UNIMPLEMENTED
 }
 
-/// Returns an admin client whose node list matches the majority's catalog.
+/// Returns an admin client whose node list matches the newest cluster metadata that any responding
+/// node has.
 ///
 /// The default client uses the node list of its first endpoint. If that node lags, for example
-/// because its zone was retired, a command that waits for all nodes would wait for removed nodes
-/// and miss added ones.
+/// because its zone was removed from the cluster, a command that waits for all nodes would wait for
+/// removed nodes and miss added ones.
 pub(super) async fn connect(app: &mut App<'_>) -> Result<Admin, Failure> {
     let admin = app.client().await?.admin();
     let survey = Survey::take(&admin).await;
@@ -82,7 +86,7 @@ pub(super) async fn connect(app: &mut App<'_>) -> Result<Admin, Failure> {
     Ok(app.clients.client(&settings).await?.admin())
 }
 
-/// Sends a read request to the node with the newest catalog.
+/// Sends a read request to the node with the newest cluster metadata.
 pub(super) async fn read<T, F>(admin: &Admin, call: impl Fn(NodeAdmin) -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
@@ -90,8 +94,8 @@ where
     read_with_survey(&Survey::take(admin).await, admin, call).await
 }
 
-/// Sends a read request to the node that has the newest catalog according to `survey`. After a
-/// transient failure, tries the node with the next newest catalog.
+/// Sends a read request to the node that has the newest cluster metadata according to `survey`.
+/// After a transient failure, tries the node with the next newest metadata.
 pub(super) async fn read_with_survey<T, F>(
     survey: &Survey,
     admin: &Admin,
@@ -114,11 +118,13 @@ where
     }
 }
 
-/// The failed attempts of one change.
+/// Tracks the failed attempts to send one change to the cluster metadata, to decide whether to
+/// resend it and which error to report.
 #[derive(Debug)]
 struct Attempts {
     resend: Resend,
-    /// The first error after which the change may have taken effect.
+    /// The error of the first attempt with an unknown outcome, that is, one that may have taken
+    /// effect.
     uncertain: Option<Error>,
 }
 
@@ -139,8 +145,8 @@ impl Attempts {
     }
 }
 
-/// Sends a catalog change to a node that can reach the leader of the control group. After a
-/// transient failure, tries the next such node.
+/// Sends a change to the cluster metadata to a node that can reach the leader of the control group
+/// (the Raft group that stores the metadata). After a transient failure, tries the next such node.
 pub(super) async fn change<T, F>(
     admin: &Admin,
     resend: Resend,
@@ -190,8 +196,8 @@ where
     }
 }
 
-/// Surveys the nodes repeatedly, and returns the first survey that finds a quorum or that ends
-/// after `deadline`.
+/// Polls the status of all nodes until the Raft group that stores the cluster metadata has a
+/// quorum, or `deadline` has passed. Returns the result of the last poll.
 async fn await_quorum(admin: &Admin, deadline: Instant) -> Survey {
     loop {
         let survey = Survey::take(admin).await;
@@ -202,21 +208,23 @@ async fn await_quorum(admin: &Admin, deadline: Instant) -> Survey {
     }
 }
 
-/// Tracks the catalog revision and the quorum while a command waits for the cluster to finish a
-/// change.
+/// Polls the nodes while a command waits for the cluster to finish a change. Tracks the newest
+/// revision of the catalog (the cluster metadata), and whether the Raft group that stores it has a
+/// quorum.
 #[derive(Debug, Default)]
 pub(super) struct CatalogPoller {
-    /// The highest revision seen so far.
+    /// The highest revision of the cluster metadata that any poll has found so far.
     revision: Option<u64>,
     quorum_lost_at: Option<Instant>,
-    /// The message that explains the lost quorum. Set once the quorum has been missing for longer
-    /// than an election takes.
+    /// The message that tells the user that the Raft group that stores the cluster metadata has
+    /// lost its quorum. Set once the quorum has been missing for longer than an election takes.
     missing_quorum: Option<String>,
 }
 
 impl CatalogPoller {
-    /// Takes a survey, and prints a note when the quorum is first found to be lost. Returns `None`
-    /// if all responding nodes have a catalog older than one that an earlier poll found.
+    /// Queries the status of all nodes once, and prints a note when the cluster metadata's Raft
+    /// group is first found to have lost its quorum. Returns `None` if all responding nodes have
+    /// older metadata than an earlier poll found.
     pub(super) async fn poll(&mut self, app: &mut App<'_>, admin: &Admin) -> Option<Survey> {
         let survey = Survey::take(admin).await;
         let missing = survey.missing_quorum();
@@ -232,8 +240,8 @@ impl CatalogPoller {
         (!is_stale).then_some(survey)
     }
 
-    /// Returns the error for a wait that has timed out. The error also explains a lost quorum, if
-    /// there is one.
+    /// Returns the error for a wait that has timed out. If the Raft group that stores the cluster
+    /// metadata has lost its quorum, the error explains that too.
     pub(super) fn timed_out(&self, message: String) -> Failure {
         Failure::other(match &self.missing_quorum {
             Some(missing) => format!("{message}\n{missing}"),
@@ -242,7 +250,7 @@ impl CatalogPoller {
     }
 }
 
-/// The cluster members that are not known to have applied a committed change.
+/// The nodes that are not known to have applied a committed change to the cluster metadata.
 #[derive(Debug, Default)]
 pub(super) struct LaggingNodes {
     behind: Vec<String>,
@@ -250,7 +258,7 @@ pub(super) struct LaggingNodes {
 }
 
 impl LaggingNodes {
-    /// Adds both lists to a command's JSON result.
+    /// Adds the lists of lagging nodes and of unresponsive nodes to a command's JSON result.
     pub(super) fn add_to(&self, result: &mut Value) {
         result["lagging_nodes"] = self.behind.clone().into();
         result["unresponsive_nodes"] = self.unresponsive.clone().into();
@@ -273,8 +281,8 @@ impl LaggingNodes {
     }
 }
 
-/// Waits until the nodes have the majority's catalog, so that the next command can be sent to any
-/// of them. Reports and returns the nodes that do not catch up in time.
+/// Waits until all nodes have the newest cluster metadata, so that the next command can be sent to
+/// any of them. Reports and returns the nodes that do not catch up in time.
 pub(super) async fn await_propagation(app: &mut App<'_>, admin: &Admin) -> LaggingNodes {
     let started = Instant::now();
     let mut survey = Survey::take(admin).await;

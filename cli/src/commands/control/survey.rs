@@ -1,5 +1,5 @@
-//! Surveys all nodes to find the catalog revision of each, and which of them can reach the leader
-//! of the control group.
+//! Asks every node which revision of the catalog (the cluster metadata) it has, and whether it can
+//! reach the leader of the control group, the Raft group that stores the catalog.
 //!
 //! `kv` may reach nodes that are partitioned from the majority, so no single node's catalog can be
 //! assumed to be current. A node applies only committed entries, so the highest revision is the
@@ -12,19 +12,24 @@ use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use tokio::time::{Instant, timeout_at};
 
-/// How long to wait for the remaining nodes once a quorum has been found. A frozen node must not
-/// delay every command by the full request timeout.
+/// How long to wait for the remaining nodes' status once the responses so far show that the cluster
+/// metadata's Raft group has a quorum. A frozen node must not delay every command by the full
+/// request timeout.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The part of a node's status that concerns the catalog.
+/// The part of a node's status that concerns the catalog (the cluster metadata) and the Raft group
+/// that stores it.
 #[derive(Clone, Debug, Default)]
 pub(in crate::commands) struct NodeState {
-    /// The node's catalog revision, or `None` if the node's release does not report it.
+    /// The revision of the node's copy of the cluster metadata, or `None` if the node's release
+    /// does not report it.
     revision: Option<u64>,
-    /// The leader of the control group, according to this node.
+    /// The leader of the control group (the Raft group that stores the cluster metadata), according
+    /// to this node.
     leader: Option<String>,
     is_leader_unreachable: bool,
-    /// The cluster's feature level, according to this node's catalog.
+    /// The cluster's feature level (the cluster-wide version that enables new features), according
+    /// to this node.
     feature_level: u32,
 }
 
@@ -41,8 +46,8 @@ impl NodeState {
     }
 }
 
-/// The name of every known node, with its state if it responded. Nodes in the client's zone come
-/// first.
+/// The result of asking every known node about its copy of the catalog (the cluster metadata): each
+/// node's name, with its state if it responded. Nodes in the client's zone come first.
 #[derive(Clone, Debug, Default)]
 pub(in crate::commands) struct Survey {
     nodes: Vec<(String, Option<NodeState>)>,
@@ -93,8 +98,9 @@ impl Survey {
         nodes.filter_map(|(name, state)| Some((name.as_str(), state.as_ref()?)))
     }
 
-    /// Returns whether a node can reach the leader. A learner keeps reporting a leader that has
-    /// stepped down, so the leader's own state is checked too.
+    /// Returns whether a node can reach the leader of the Raft group that stores the cluster
+    /// metadata. A Raft learner keeps reporting a leader that has stepped down, so the leader's own
+    /// state is checked too.
     fn is_connected(&self, state: &NodeState) -> bool {
         let Some(leader) = state.leader.as_deref() else {
             return false;
@@ -104,7 +110,8 @@ impl Survey {
             && leader_state.is_none_or(|(_, leader_state)| leader_state.leader == state.leader)
     }
 
-    /// Returns the nodes that can reach the leader of the control group.
+    /// Returns the nodes that can reach the leader of the control group (the Raft group that stores
+    /// the cluster metadata).
     pub(in crate::commands) fn connected(&self) -> impl Iterator<Item = &str> {
         let connected = self
             .responses()
@@ -112,16 +119,18 @@ impl Survey {
         connected.map(|(name, _)| name)
     }
 
-    /// Returns whether the control group has a leader. This indicates a quorum, because a leader
-    /// steps down within an election timeout of losing its quorum.
+    /// Returns whether the control group (the Raft group that stores the cluster metadata) has a
+    /// leader. This indicates a quorum, because a leader steps down within an election timeout of
+    /// losing its quorum.
     pub(in crate::commands) fn has_quorum(&self) -> bool {
         self.connected().next().is_some()
     }
 
-    /// Returns the node to send a change to first.
+    /// Returns the node to which a change to the cluster metadata is sent first: one that can reach
+    /// the leader of the metadata's Raft group, if there is one.
     ///
-    /// Without a quorum, a node that has no leader is preferred. Such a node rejects the change,
-    /// whereas forwarding it to an unreachable leader would leave the outcome unknown.
+    /// Without a quorum, a node that knows of no leader is preferred. Such a node rejects the
+    /// change, whereas forwarding it to an unreachable leader would leave the outcome unknown.
     pub(super) fn first_choice(&self) -> Option<&str> {
         let leaderless = || {
             let best = self
@@ -132,7 +141,7 @@ impl Survey {
         self.connected().next().or_else(leaderless)
     }
 
-    /// Returns the responding nodes, those with the newest catalog first.
+    /// Returns the responding nodes, those with the newest cluster metadata first.
     pub(super) fn newest_first(&self) -> Vec<&str> {
         let mut nodes: Vec<_> = self.responses().collect();
         nodes.sort_by_key(|(_, state)| {
@@ -141,18 +150,19 @@ impl Survey {
         nodes.into_iter().map(|(name, _)| name).collect()
     }
 
-    /// Returns the highest catalog revision of any node.
+    /// Returns the highest revision of the cluster metadata that any node reports.
     pub(in crate::commands) fn revision(&self) -> Option<u64> {
         let revisions = self.responses().filter_map(|(_, state)| state.revision);
         revisions.max()
     }
 
-    /// Returns the highest feature level that any node reports for the cluster.
+    /// Returns the highest feature level (the cluster-wide version that enables new features) that
+    /// any node reports.
     pub(in crate::commands) fn feature_level(&self) -> Option<u32> {
         self.responses().map(|(_, state)| state.feature_level).max()
     }
 
-    /// Returns the responding nodes whose catalog is older than `revision`.
+    /// Returns the responding nodes whose cluster metadata is older than `revision`.
     pub(in crate::commands) fn behind(&self, revision: u64) -> impl Iterator<Item = &str> {
         let is_behind = move |state: &NodeState| state.revision.is_some_and(|own| own < revision);
         let behind = self.responses().filter(move |(_, state)| is_behind(state));
@@ -165,8 +175,8 @@ impl Survey {
         unresponsive.map(|(name, _)| name.as_str())
     }
 
-    /// Returns an explanation for the operator if some nodes responded but none of them can reach a
-    /// leader.
+    /// Returns a message for the operator that the Raft group that stores the cluster metadata has
+    /// no quorum, if some nodes responded but none of them can reach its leader.
     pub(in crate::commands) fn missing_quorum(&self) -> Option<String> {
         let responded: Vec<&str> = self.responses().map(|(name, _)| name).collect();
         if responded.is_empty() || self.has_quorum() {
@@ -190,8 +200,8 @@ impl Survey {
 mod tests {
     use super::*;
 
-    /// Builds the state of a node that has catalog `revision`, follows `leader` and has lost
-    /// contact with the peers in `unreachable`.
+    /// Builds the state of a node that has `revision` of the cluster metadata, follows `leader` and
+    /// has lost contact with the peers in `unreachable`.
     fn state(revision: u64, leader: &str, unreachable: &[&str]) -> NodeState {
         let peer = |name: &&str| wire::PeerStatus {
             node: (*name).to_owned(),

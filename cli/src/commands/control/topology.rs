@@ -1,4 +1,5 @@
-//! Fetches the cluster topology from the node with the newest catalog.
+//! Fetches the cluster topology (its zones, nodes and keyspaces) from the node with the newest
+//! cluster metadata.
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error, NodeAdmin};

@@ -84,10 +84,10 @@ impl DeleteStats {
         Ok(())
     }
 
-    /// Prints the counts and returns the command's outcome.
+    /// Prints the numbers of deleted and failed keys, and returns the command's outcome.
     ///
-    /// A scan error is returned as a failure without effect only if no delete was attempted.
-    /// Otherwise it is a partial failure.
+    /// If the scan for keys failed before any delete was attempted, returns that error, since
+    /// nothing was changed. A later scan error makes the command a partial failure.
     fn report(&self, out: &mut Out, scan_result: Result<(), Error>) -> Outcome {
         let (deleted, failed) = (self.deleted, self.failed);
         let is_complete = scan_result.is_ok();

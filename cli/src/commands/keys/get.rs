@@ -1,8 +1,8 @@
 //! `kv get`: reads one key.
 //!
-//! On a terminal, the output contains the key's values and their origin. In a script, standard
-//! output contains exactly one value or nothing. Any explanation is written to standard error, and
-//! the exit code distinguishes the cases.
+//! On a terminal, the output contains the key's values and where each was written. In a script,
+//! standard output contains exactly one value, or nothing if the key is absent or in conflict. The
+//! reason is then written to standard error, and the exit code distinguishes the cases.
 
 use std::io;
 

@@ -1,8 +1,8 @@
 //! `kv resolve`: replaces exactly the siblings that were read, with the output of a merge command
 //! or with one chosen sibling.
 //!
-//! A sibling that arrives between the read and the write survives, because the write's context does
-//! not cover it.
+//! A sibling that arrives between the read and the write survives, because the write carries the
+//! causal context of the read, which does not cover it.
 
 use std::io;
 use std::process::Stdio;
@@ -31,7 +31,7 @@ const FAILURES_PRINTED_MAX: u64 = 20;
 enum Strategy {
     /// Merge the siblings with a shell command.
     Merge { command: String, timeout: Duration },
-    /// Keep the sibling with this dot.
+    /// Keep the sibling with this dot (the unique id of the write that created it).
     Choose { dot: String },
 }
 
@@ -179,7 +179,7 @@ fn longest_ttl(entry: &Entry) -> Option<Duration> {
     ttls?.into_iter().max()
 }
 
-/// Returns the index of the sibling with this dot.
+/// Returns the index of the sibling with this dot (the unique id of the write that created it).
 fn find_sibling(siblings: Iter<'_, Sibling>, dot: &str) -> Result<usize, Failure> {
     let chosen = siblings.clone().position(|candidate| {
         candidate.dot == dot || candidate.dots.iter().any(|other| other == dot)

@@ -20,7 +20,8 @@ use crate::{human, json};
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Prints changes until the `--limit` is reached, a termination signal arrives, or standard output
-/// is closed. In every case, finishes by printing the revision from which the watch can resume.
+/// is closed. In every case, finishes by printing the revision (the position in the stream of
+/// changes) from which the watch can resume.
 pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> Outcome {
     let mut signals = Signals::listen()?;
     let query = build_query(&args)?;
@@ -48,7 +49,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> Outcome {
     outcome
 }
 
-/// Prints the revision from which the watch can resume.
+/// Prints the revision (the position in the stream of changes) from which a later `kv watch --from`
+/// can resume.
 fn print_resume_point(out: &mut Out, revision: &Revision) {
     if out.json {
         out.note(&json!({"revision": revision.to_string()}).to_string());
@@ -63,9 +65,10 @@ fn print_resume_point(out: &mut Out, revision: &Revision) {
 
 struct WatchPrinter {
     watch: Watch,
-    /// Number of changes that may still be printed.
+    /// Number of changes that may still be printed before `--limit` is reached.
     remaining: u64,
-    /// The revision to resume from. It covers exactly the changes that have been printed.
+    /// The position in the stream of changes from which a later watch can resume. It covers exactly
+    /// the changes that have been printed.
     revision: Revision,
     has_started: bool,
     /// Whether the zone is unavailable and a note about the interruption has been printed.

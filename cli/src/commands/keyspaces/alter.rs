@@ -56,8 +56,9 @@ pub(in crate::commands) async fn run(
     Ok(CommandStatus::Success)
 }
 
-/// Prints the keyspace after an alter. The JSON object also contains the warnings and the lagging
-/// nodes, which text mode prints as separate notes.
+/// Prints the keyspace after a change of its replication policy. The JSON object also contains the
+/// warnings and the nodes that have not applied the change yet, which text mode prints as separate
+/// notes.
 pub(in crate::commands) fn show(
     app: &mut App<'_>,
     keyspace: &wire::Keyspace,
@@ -80,7 +81,8 @@ pub(super) async fn fetch_policy(admin: &Admin, name: &str) -> Result<wire::Poli
     Ok(keyspace.policy.unwrap_or_default())
 }
 
-/// Fetches a keyspace from the node that has the newest catalog according to `survey`.
+/// Fetches a keyspace's settings and state from the node that has the newest cluster metadata
+/// according to `survey`.
 pub(super) async fn fetch_keyspace(
     survey: &Survey,
     admin: &Admin,
@@ -93,8 +95,8 @@ pub(super) async fn fetch_keyspace(
     Ok(response.await?.keyspace.unwrap_or_default())
 }
 
-/// Submits an alter. Returns the state of the keyspace after the control group has accepted the
-/// request.
+/// Submits a change of a keyspace's replication policy. Returns the state of the keyspace once the
+/// cluster has accepted the request, at which point the change may still be in progress.
 pub(super) async fn submit(
     admin: &Admin,
     request: wire::KeyspaceAlterRequest,
@@ -118,8 +120,8 @@ pub(super) async fn submit(
     Ok(newest.unwrap_or(keyspace))
 }
 
-/// Waits for an accepted alter to complete, if `wait` is given, and then for the keyspace's state
-/// to propagate to the nodes.
+/// Waits for an accepted change of a keyspace's replication policy to complete, if `wait` is given,
+/// and then for the nodes to learn the keyspace's new state.
 pub(in crate::commands) async fn finish(
     app: &mut App<'_>,
     admin: &Admin,
@@ -135,12 +137,13 @@ pub(in crate::commands) async fn finish(
     Ok((keyspace, control::await_propagation(app, admin).await))
 }
 
-/// Number of polls that must find no alter in progress before the alter is considered abandoned.
-/// Nodes of the oldest release report no catalog revision, so a poll may read from a node that has
-/// not applied the alter yet.
+/// Number of polls that must find a requested policy change neither complete nor in progress before
+/// it is considered abandoned. Nodes of the oldest release do not report the revision of their
+/// cluster metadata, so a poll may read from a node that has not applied the request yet.
 const ABANDONED_POLLS: u32 = 3;
 
-/// Waits until the keyspace has reached the alter's target epoch in the majority's catalog.
+/// Waits until a change of a keyspace's replication policy is complete, that is, until the newest
+/// cluster metadata has the policy version (epoch) that the change produces.
 async fn await_completion(
     app: &mut App<'_>,
     admin: &Admin,
@@ -213,8 +216,9 @@ fn target_epoch(keyspace: &wire::Keyspace) -> u64 {
     to.map_or_else(|| current_epoch(keyspace), |to| to.epoch)
 }
 
-/// Returns the alter's progress: the number of groups that have completed a stage, summed over all
-/// stages.
+/// Returns the progress of a policy change that moves a keyspace to new Raft groups: the number of
+/// groups that have completed a stage, summed over the three stages (initial copy, stopping writes,
+/// final copy).
 fn completed_steps(keyspace: &wire::Keyspace) -> u64 {
     let altering = keyspace.altering.as_ref();
     altering.map_or(0, |state| {

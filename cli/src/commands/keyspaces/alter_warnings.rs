@@ -35,12 +35,13 @@ pub(super) fn weakened_guarantees(before: &Policy, after: &Policy) -> Vec<String
     lines.into_iter().flatten().collect()
 }
 
-/// The lowest feature level at which an alter transfers leases and transaction op ids to the new
-/// groups.
+/// The lowest feature level (cluster version) at which a policy change that moves a keyspace to new
+/// Raft groups also transfers its leases and the ids that deduplicate retried transactions.
 const HANDOVER_LEVEL: u32 = 11;
 
-/// Returns the warning for an alter that moves a keyspace to new groups, if the cluster's feature
-/// level is below `HANDOVER_LEVEL`.
+/// Returns a warning that moving a keyspace to new Raft groups discards its record of held locks
+/// and committed transactions, if the cluster's feature level (cluster version) is too low to
+/// transfer that record.
 pub(super) fn handover_warning(level: Option<u32>) -> Option<String> {
     let level = level.filter(|level| *level < HANDOVER_LEVEL)?;
     Some(format!(

@@ -1,8 +1,8 @@
 //! `kv keyspace`, which creates, shows, lists, unlocks and deletes keyspaces, and `kv failover`.
 //!
 //! `alter` changes a keyspace's replication policy, and `alter_warnings` lists the guarantees that
-//! such a change weakens. `mirror` and `promote` implement the commands for the mirrors of
-//! `snapshot` keyspaces.
+//! such a change weakens. `mirror` and `promote_mirror` implement the commands for the mirrors
+//! (read-only copies) of `snapshot` keyspaces.
 
 mod alter;
 mod alter_warnings;
@@ -88,7 +88,9 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
     Ok(CommandStatus::Success)
 }
 
-/// Lets a keyspace grant locks again, even though a zone has lost its record of the lock holders.
+/// Runs `kv keyspace unlock`, which lets a keyspace grant locks again immediately. A zone that
+/// loses its disks no longer knows who holds locks, so the keyspace otherwise grants none until
+/// those locks must have expired.
 async fn unlock(
     app: &mut App<'_>,
     admin: &Admin,
@@ -131,8 +133,8 @@ async fn unlock(
     Ok(CommandStatus::Success)
 }
 
-/// Adds advice to specify `--zone` to the error that occurs when several zones have suspended locks
-/// and the request names none.
+/// Adds advice to specify `--zone` to an error of `kv keyspace unlock`. The error occurs if several
+/// zones have stopped granting locks after a disk loss and the request names none of them.
 fn add_zone_advice(failure: Failure, request: &wire::KeyspaceUnlockRequest) -> Failure {
     let Failure::Client(error) = failure else {
         return failure;
@@ -189,7 +191,8 @@ pub(super) fn show(app: &mut App<'_>, keyspaces: &[wire::Keyspace]) -> std::io::
     ))
 }
 
-/// Moves a keyspace's home zone by submitting an alter that changes nothing else.
+/// Runs `kv failover`, which moves a keyspace's home zone. It is a `kv keyspace alter` that changes
+/// nothing else.
 pub(crate) async fn failover(
     app: &mut App<'_>,
     name: String,
@@ -212,8 +215,8 @@ pub(crate) async fn failover(
     Box::pin(alter::run(app, &admin, args)).await
 }
 
-/// Formats the keyspace's policy, except for its mode, as the equivalent command-line flags.
-/// Appends the progress of an ongoing alter.
+/// Formats the keyspace's replication policy, except for its mode, as the equivalent command-line
+/// flags. If a policy change is in progress, appends its progress.
 fn format_options(keyspace: &wire::Keyspace) -> String {
     let policy = keyspace.policy.clone().unwrap_or_default();
     let duration = human::duration;
@@ -252,8 +255,8 @@ fn format_options(keyspace: &wire::Keyspace) -> String {
     parts.join(" ")
 }
 
-/// Waits until every responding node has the keyspace in its catalog, so that the next command can
-/// be sent to any of them.
+/// Waits until every responding node knows of the keyspace, so that the next command can be sent to
+/// any of them.
 pub(crate) async fn await_keyspace(app: &mut App<'_>, admin: &Admin, name: &str) {
     let deadline = Instant::now() + app.settings.timeout;
     while Instant::now() < deadline {

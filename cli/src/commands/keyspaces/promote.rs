@@ -1,8 +1,9 @@
 //! `kv promote` and `kv divergence`: failover of a `snapshot` keyspace whose home zone is
 //! unavailable.
 //!
-//! `kv promote` makes a mirror the home zone without the cooperation of the old home zone.
-//! `kv divergence` reports the writes that the mirror was missing.
+//! `kv promote` makes a mirror (a zone with a read-only copy) the home zone, without the
+//! cooperation of the old home zone. `kv divergence` reports the writes that the mirror was
+//! missing.
 
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
@@ -15,8 +16,8 @@ use crate::commands::{confirm, control};
 use crate::exit::{CommandStatus, Outcome};
 use crate::{human, json};
 
-/// Promotes a mirror, then prints the keyspace and a summary of the writes that the mirror was
-/// missing.
+/// Makes a mirror (a zone with a read-only copy) the home zone of a `snapshot` keyspace. Then
+/// prints the keyspace and a summary of the writes that the mirror was missing.
 pub(in crate::commands) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> Outcome {
     let admin = app.client().await?.admin();
     if let Some(zone) = args
@@ -50,8 +51,8 @@ pub(in crate::commands) async fn promote(app: &mut App<'_>, args: PromoteArgs) -
     Ok(CommandStatus::Success)
 }
 
-/// Reports the writes that a promoted mirror was missing, and lists those that have since been
-/// recovered from the old home zone.
+/// Runs `kv divergence`: reports the writes that a mirror was missing when it became the home zone,
+/// and lists those that have since been recovered from the old home zone.
 pub(in crate::commands) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outcome {
     let admin = app.client().await?.admin();
     if args.give_up {
@@ -101,7 +102,8 @@ pub(in crate::commands) async fn divergence(app: &mut App<'_>, args: DivergenceA
     Ok(CommandStatus::Success)
 }
 
-/// Prints up to `limit` recovered writes of one shard, fetching them page by page.
+/// Prints up to `limit` of one shard's writes that were recovered from the old home zone after a
+/// failover, fetching them page by page.
 async fn list_recovered(
     app: &mut App<'_>,
     admin: &Admin,

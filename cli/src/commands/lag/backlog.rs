@@ -9,25 +9,31 @@ use std::time::Duration;
 
 use meridian_client::proto::admin::v1 as wire;
 
-/// How long after the start of the wait the oldest unreplicated write must have been made. The
-/// write's reported age may be too low if an earlier leader's clock was ahead. Clocks that differ
-/// by more than this margin raise an alert.
+/// Safety margin for clock skew in `kv lag --wait`. Earlier writes count as replicated only if the
+/// oldest unreplicated write was made at least this long after the wait started.
+///
+/// That write's reported age may be too low if an earlier leader's clock was ahead. Clocks that
+/// differ by more than this margin raise an alert.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
 /// Identifies a replication stream by its sending zone, receiving zone and keyspace.
 type Stream = (String, String, String);
 
-/// The progress of each replication stream.
+/// Tracks which replication streams have delivered all writes that were acknowledged before
+/// `kv lag --wait` started.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The streams that have delivered all writes from before the wait.
+    /// The replication streams that have delivered all writes that were acknowledged before
+    /// `kv lag --wait` started.
     complete: BTreeSet<Stream>,
     /// The number of unreplicated entries that each stream had at the previous poll.
     entries: BTreeMap<Stream, u64>,
 }
 
 impl Backlog {
-    /// Records a row that was requested `waited` after the wait started.
+    /// Records the lag that one replication stream reported, and marks the stream complete if it
+    /// has caught up. `waited` is the time from the start of `kv lag --wait` until the lag was
+    /// requested.
     pub(super) fn observe(&mut self, row: &wire::LagRow, waited: Duration) {
         // Entries that have been dropped from the outbox have neither a size nor an age.
         let has_age = row.untold_shards == 0 && row.bytes > 0;
@@ -41,8 +47,8 @@ impl Backlog {
         }
     }
 
-    /// Returns whether the receiving zone of this row has all writes that were acknowledged before
-    /// the wait started.
+    /// Returns whether the receiving zone of the replication stream in `row` has all writes that
+    /// were acknowledged before `kv lag --wait` started.
     pub(super) fn is_complete(&self, row: &wire::LagRow) -> bool {
         self.complete.contains(&stream_key(row))
     }
@@ -65,7 +71,8 @@ mod tests {
         }
     }
 
-    /// Returns whether the wait is over after each row. The rows are one second apart.
+    /// Feeds three lag reports, one second apart, to a tracker. Returns for each whether
+    /// `kv lag --wait` would end after it.
     fn completion(rows: [wire::LagRow; 3]) -> [bool; 3] {
         let (mut backlog, mut waited) = (Backlog::default(), Duration::ZERO);
         rows.map(|row| {

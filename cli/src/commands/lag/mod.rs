@@ -110,8 +110,9 @@ fn query_errors(reports: &[ZoneReport<wire::LagRow>]) -> Vec<ZoneQueryError<'_>>
     uncovered.filter_map(ZoneReport::error).collect()
 }
 
-/// Formats the lag, entries and bytes of a row. If the receiving zone has not reported its position
-/// to the current leader of some shard, only an upper bound on the entries is printed.
+/// Formats the lag, the number of unreplicated entries and their bytes as table cells. If the
+/// receiving zone has not yet reported its replication progress to the current leader of some
+/// shard, only an upper bound on the entries is printed.
 fn backlog_cells(row: &wire::LagRow) -> [String; 3] {
     let (lag, entries) = (format!("{} ms", row.lag_ms), row.entries.to_string());
     if row.untold_shards == 0 {

@@ -85,10 +85,10 @@ async fn acquire_or_cancel(
     Err(signal)
 }
 
-/// Cancels a pending acquisition.
+/// Cancels a request for a lease that is still in progress.
 ///
-/// The lease may have just been granted. Repeating the request with the same op id returns that
-/// lease, which can then be released.
+/// The lease may have just been granted. Repeating the request with the same op id (idempotency
+/// key) returns that lease, which can then be released.
 async fn cancel_acquire(app: &mut App<'_>, args: &LockArgs, op_id: OpId) {
     let cancel = async {
         let client = app.client().await?;
@@ -130,8 +130,8 @@ async fn acquire(app: &mut App<'_>, args: &LockArgs, op_id: OpId) -> Result<Leas
 /// Maximum time to spend releasing the lease after a signal has interrupted the acquisition.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum time to wait for the topology, which determines whether the lock also excludes other
-/// zones.
+/// Maximum time to wait for the cluster topology. `kv lock` needs it only to warn if the lock is
+/// exclusive within one zone and not across zones.
 const TOPOLOGY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns whether a lease in this keyspace is exclusive only within one zone. Returns `false` if

@@ -1,8 +1,9 @@
 //! `kv status` and `kv health`: query every node and report the state of the cluster.
 //!
-//! The submodules produce the parts of the report: `summary` the first lines, `partitions` lost
-//! contact and replication backlogs, `replica_health` missing replicas, `problems` the faults of
-//! disks, shards and clocks, and `tls` and `loopback_names` the configuration warnings.
+//! The submodules produce the parts of the report: `summary` the first lines, `network_partitions`
+//! lost contact and replication backlogs, `replica_health` missing replicas, `node_problems` the
+//! faults of disks, shards and clocks, and `tls_warnings` and `loopback_warnings` the configuration
+//! warnings.
 
 mod loopback_names;
 mod partitions;
@@ -52,8 +53,8 @@ pub(crate) async fn run(app: &mut App<'_>) -> Outcome {
     Ok(CommandStatus::Success)
 }
 
-/// Returns whether some nodes have an older catalog than others. In that case the first endpoint's
-/// node list may be stale.
+/// Returns whether some nodes have older cluster metadata than others. In that case the node list
+/// that `kv` obtained from its first endpoint may be stale.
 fn revisions_differ<'a>(statuses: impl Iterator<Item = &'a wire::StatusResponse>) -> bool {
     let mut revisions = statuses.filter_map(|status| Some(status.copies.as_ref()?.revision));
     let first = revisions.next();
@@ -101,7 +102,8 @@ fn check_replicas(nodes: &[NodeResponse]) -> ReplicaHealth {
     )
 }
 
-/// Returns the cluster's feature level, which is the highest level that any node reports.
+/// Returns the cluster's feature level (the cluster-wide version that enables new features), which
+/// is the highest level that any node reports.
 fn feature_level(nodes: &[NodeResponse]) -> Option<u32> {
     let responses = nodes.iter().flat_map(|(_, response)| response);
     responses.map(|status| status.level).max()
@@ -385,8 +387,9 @@ fn status_of<H, E>(
 
 const SERVING: &str = "serving";
 
-/// The reason printed for a node that is serving although its store is damaged. The exit code stays
-/// 0, because it gates restarts and a repair may require a restart.
+/// The explanation that `kv health` prints for a node that is serving although its store is
+/// damaged. The exit code stays 0, because operators check it before a restart, and a repair may
+/// require a restart.
 const DAMAGED: &str = "the node has damaged values on disk, and its log lists the affected keys";
 
 /// Returns a node's health and, if the node is not serving, the reason.

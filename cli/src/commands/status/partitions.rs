@@ -170,8 +170,8 @@ fn broken_node_links<'a>(
     links
 }
 
-/// Groups the broken links for display. First collects the peers that each observer cannot reach,
-/// then merges the observers that cannot reach the same peers.
+/// Groups the broken network links for display. First collects the peers that each node or zone
+/// cannot reach, then merges the nodes or zones that cannot reach the same peers.
 fn group_links<'a>(links: &[BrokenLink<'a>]) -> Vec<LostContact<'a>> {
     let is_same_time = |group: u64, ms: u64| group.abs_diff(ms) <= MERGE_WINDOW_MS;
     let mut by_observer: Vec<LostContact<'a>> = Vec::new();
@@ -257,7 +257,7 @@ pub(super) fn unreachable_json(status: &wire::StatusResponse) -> Vec<Value> {
         .collect()
 }
 
-/// Returns, as JSON, the replication backlog from a node's groups to each other zone.
+/// Returns, as JSON, the replication backlog from a node's shards to each other zone.
 pub(super) fn backlog_json(status: &wire::StatusResponse) -> Vec<Value> {
     let backlogs = status.waiting.iter().map(|backlog| {
         json!({

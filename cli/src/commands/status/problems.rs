@@ -42,8 +42,8 @@ pub(super) fn disk_loss_json(status: &wire::StatusResponse) -> Vec<Value> {
     lost.collect()
 }
 
-/// Returns, as JSON, the keyspaces that currently grant no locks, each with the time at which it
-/// resumes granting them.
+/// Returns, as JSON, the keyspaces that grant no locks because a disk loss erased their record of
+/// lock holders, each with the time at which it resumes granting them.
 pub(super) fn lock_waits_json(status: &wire::StatusResponse) -> Vec<Value> {
     let waits = status.keyspaces.iter().filter_map(|keyspace| {
         let until_ms = keyspace.locks_from_ms;

@@ -111,8 +111,8 @@ impl ReplicaHealth {
         self.problem_count() == 0
     }
 
-    /// Returns the number of outstanding problems: missing replicas, leaderless groups, and nodes
-    /// that are unresponsive, have not joined or have an outdated catalog.
+    /// Returns the number of outstanding problems: missing replicas, Raft groups without a leader,
+    /// and nodes that are unresponsive, have not joined or have outdated cluster metadata.
     pub(in crate::commands) fn problem_count(&self) -> u32 {
         let nodes = self.unresponsive.len() + self.not_joined.len() + self.outdated.len();
         let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
@@ -122,14 +122,14 @@ impl ReplicaHealth {
             .saturating_add(nodes)
     }
 
-    /// Returns the number of shards for which no disk may be replaced yet, even though they have
-    /// all their replicas.
+    /// Returns the number of shards that have all their replicas but would not survive the loss of
+    /// one more disk. No disk may be replaced while there are any.
     pub(in crate::commands) const fn fragile(&self) -> u32 {
         self.fragile
     }
 
-    /// Returns a warning about the fragile shards that includes the remedy, or `None` if no shard
-    /// is fragile.
+    /// Returns a warning, with the remedy, about the shards that would not survive the loss of one
+    /// more disk, or `None` if there are none.
     pub(in crate::commands) fn fragility_warning(&self) -> Option<String> {
         let count = self.fragile;
         (count > 0).then(|| {
@@ -190,7 +190,7 @@ impl ReplicaHealth {
     }
 
     /// Describes the problems that the responding nodes report: missing replicas, leaderless shards
-    /// and outdated catalogs.
+    /// and outdated cluster metadata.
     pub(super) fn missing_lines(&self) -> Vec<String> {
         let outdated = self.outdated.iter();
         let outdated = outdated
@@ -229,7 +229,8 @@ impl ReplicaHealth {
     }
 }
 
-/// Returns the nodes that `status` reports both as missing replicas and as unreachable.
+/// Returns the nodes that, according to one node's `status`, lack some of their replicas and are
+/// also unreachable.
 fn unreachable_nodes(status: &wire::StatusResponse) -> impl Iterator<Item = String> {
     let missing = status.copies.iter().flat_map(|copies| &copies.missing);
     let is_unreachable = |node: &str| {

@@ -3,7 +3,8 @@
 
 use meridian_health_summary::{Finding, HealthSummary};
 
-/// Maximum number of findings in the summary. The lines below the node table list all problems.
+/// Maximum number of problems that the summary at the top of `kv status` shows. The lines below the
+/// node table list all problems.
 const FINDINGS_MAX: usize = 5;
 
 pub(super) fn format_summary(summary: &HealthSummary) -> String {

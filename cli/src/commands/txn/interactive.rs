@@ -13,7 +13,8 @@ use crate::shell::Source;
 
 const PROMPT: &str = "txn> ";
 
-/// The transaction or read-only view in which the steps run.
+/// The transaction in which interactively entered operations run: a read-write transaction, or a
+/// read-only snapshot (a view).
 enum Target {
     Txn(Txn),
     View(View),
@@ -87,8 +88,9 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs) -> Outcome {
     }
 }
 
-/// Prints an error and continues if the input is a terminal, so that a typing mistake does not lose
-/// the transaction. Returns the error if it ended the transaction or the input is not a terminal.
+/// Handles the failure of one interactively entered operation. At a terminal, prints the error and
+/// continues, so that a typing mistake does not lose the transaction. Returns the error if it ended
+/// the transaction or the input is not a terminal.
 fn handle_step_error(
     app: &mut App<'_>,
     failure: Failure,

@@ -1,4 +1,5 @@
-//! Parses a one-shot transaction from a JSON object and sends it as a single request.
+//! Parses a one-shot transaction (comparisons, and the operations to run if they hold or fail) from
+//! a JSON object, and sends it as a single request.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

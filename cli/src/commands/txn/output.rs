@@ -9,7 +9,7 @@ use super::execute::StepResult;
 use crate::out::Out;
 use crate::{human, json};
 
-/// Prints the result of one step.
+/// Prints the result of one operation of a transaction script.
 pub(super) fn print_step(out: &mut Out, result: &StepResult) -> io::Result<()> {
     match result {
         StepResult::Key(versions) if out.json => out.object(&json::versions(versions)),
@@ -67,7 +67,8 @@ pub(super) fn print_aborted(out: &mut Out) -> io::Result<()> {
     }
 }
 
-/// Prints the outcome of a one-shot transaction.
+/// Prints the outcome of a transaction that was given as JSON and sent as a single request: whether
+/// its `then` or `else` branch ran, and the result of each operation.
 pub(super) fn print_outcome(out: &mut Out, outcome: &TransactionOutcome) -> io::Result<()> {
     if out.json {
         let mut object = outcome_json(outcome);

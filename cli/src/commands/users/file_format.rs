@@ -22,7 +22,7 @@ pub(super) struct UsersFile {
     pub(super) users: Vec<User>,
 }
 
-/// A role and its grants.
+/// A role and the permissions granted to it, as stored in a file of `kv user export`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Role {
     pub(super) name: String,

@@ -17,8 +17,8 @@ use crate::exit::{CommandStatus, Failure, Outcome};
 use crate::{human, password};
 use output::{describe_grants, grant_json, print_change};
 
-/// Sends a change of users or roles to the control group. The response lists the nodes that have
-/// not confirmed the change.
+/// Sends a change of users or roles to the Raft group that stores the cluster metadata. The
+/// response lists the nodes that have not confirmed the change.
 macro_rules! change {
     ($admin:expr, $call:ident, $request:ident) => {{
         use $crate::commands::control::{Resend, change};
@@ -31,8 +31,8 @@ macro_rules! change {
 }
 use change;
 
-/// The message for a change whose result cannot be described, because the queried node has not
-/// applied the change yet.
+/// The message that is printed after a user or role change if the new state cannot be shown,
+/// because the node that `kv` queried has not applied the change yet.
 const CHANGED: &str = "was updated";
 
 async fn fetch_users(admin: &Admin) -> Result<wire::UserListResponse, Error> {
@@ -159,9 +159,12 @@ fn print_user_change(
     print_change(app, "user", name, line, response)
 }
 
-/// Prints the `--life` value that new certificates need, if certificates for this user name have
-/// been revoked, for example those of an earlier user with the same name. A certificate is valid
-/// only if it carries the user's current revocation number.
+/// If certificates for this user name have been revoked, prints the `--life` option with which new
+/// ones must be issued. The revoked certificates may be those of an earlier user with the same
+/// name.
+///
+/// `--life` is the user's revocation number, which increases with each revocation. A certificate is
+/// valid only if it carries the current number.
 fn print_revocation_hint(app: &mut App<'_>, name: &str, response: &wire::AccessResponse) {
     if response.life > 0 {
         let life = response.life;

@@ -70,8 +70,8 @@ fn describe_role(listed: &wire::UserListResponse, role: &str) -> String {
     )
 }
 
-/// Returns the role name and the grant to add or revoke. The scope must be explicit: an omitted
-/// scope never means the entire cluster.
+/// Returns the role name and the permissions to grant or revoke. The arguments must name a keyspace
+/// or say `--all`: omitting both never means the entire cluster.
 fn parse_grant(app: &App<'_>, args: GrantArgs) -> Result<(String, Option<wire::Grant>), Failure> {
     let GrantArgs {
         role,

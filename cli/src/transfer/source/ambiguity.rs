@@ -5,7 +5,7 @@ use std::fmt;
 /// One command-line option and its value, as separate arguments.
 pub(super) type CliOption = Vec<String>;
 
-/// A set of options that together may resolve an ambiguity.
+/// A set of command-line options with which a rejected import file might parse.
 pub(super) type Suggestion = Vec<CliOption>;
 
 /// Describes why the input cannot be parsed, and suggests options that may fix that.
@@ -26,13 +26,15 @@ impl Ambiguity {
         }
     }
 
-    /// Adds an alternative suggestion that consists of `option`.
+    /// Adds a new suggestion for parsing the rejected file, which consists of the command-line
+    /// option `option`.
     pub(super) fn or(mut self, option: &[&str]) -> Self {
         self.suggestions.push(Vec::new());
         self.and(option)
     }
 
-    /// Adds `option` to the most recent suggestion.
+    /// Adds the command-line option `option` to the suggestion that was added last, so that the
+    /// options are tried together.
     pub(super) fn and(mut self, option: &[&str]) -> Self {
         let suggestion = self
             .suggestions
@@ -42,7 +44,8 @@ impl Ambiguity {
         self
     }
 
-    /// Adds one suggestion for each of the `values` of `option`.
+    /// Adds one suggestion for parsing the rejected file for each of the `values` of the
+    /// command-line option `option`.
     pub(super) fn or_each(self, option: &str, values: &[&str]) -> Self {
         let add_suggestion = |ambiguity: Self, value: &&str| ambiguity.or(&[option, value]);
         values.iter().fold(self, add_suggestion)
@@ -70,8 +73,8 @@ impl Ambiguity {
     }
 }
 
-/// Sorts `names` so that those with one of the suffixes in `endings` come first, in the order of
-/// `endings`.
+/// Ranks the field `names` of an import file as candidates for the key or the value. Names with one
+/// of the suffixes in `endings` come first, in the order of `endings`.
 ///
 /// The suffix `name` indicates a key only if another name ends with `value`. Otherwise that field
 /// is more likely to be the value.

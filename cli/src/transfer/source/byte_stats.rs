@@ -29,9 +29,10 @@ pub(super) struct ByteStats {
     pub(super) has_multibyte: bool,
     pub(super) has_nul: bool,
     pub(super) has_cr: bool,
-    /// Whether the file ends with the `END_OF_EXPORT` marker.
+    /// Whether the file ends with `END_OF_EXPORT`, the byte that identifies a TSV file as written
+    /// by `kv export`.
     pub(super) has_export_marker: bool,
-    /// Whether the pass reached the end of the input. False if only the beginning of a stream was
+    /// Whether the statistics cover the entire input. False if only the beginning of a stream was
     /// available.
     pub(super) is_complete: bool,
 }
@@ -61,7 +62,8 @@ struct ByteScanner {
     lines: LineCounter,
     /// Trailing bytes of the previous chunk that may be the start of a multi-byte character.
     pending: Vec<u8>,
-    /// The last four bytes read, for detecting the end marker.
+    /// The last four bytes read, for detecting the `END_OF_EXPORT` byte that `kv export` may append
+    /// to a TSV file.
     tail: Vec<u8>,
 }
 

@@ -30,10 +30,10 @@ impl FieldContent<'_> {
     }
 
     /// Returns whether the content is null in any of the spellings that JSON and database exports
-    /// use.
+    /// use, such as `null`, `\N` or `nil`.
     ///
-    /// Use this only for metadata fields, because a record's value may legitimately be any of these
-    /// strings.
+    /// Use this only for metadata fields, such as an expiry time, because a record's value may
+    /// legitimately be any of these strings.
     pub(super) fn is_null(&self) -> bool {
         let nulls = [
             "null",

@@ -24,7 +24,8 @@ use crate::args::{ImportFormat, ParseArgs};
 pub(in crate::transfer) enum DetectedFormat {
     Json(Json),
     Table(Table),
-    /// A TSV file that ends with the `END_OF_EXPORT` marker of `kv export`.
+    /// A TSV file that ends with `END_OF_EXPORT`, the byte that identifies it as written by
+    /// `kv export`.
     Export,
     Turns,
 }

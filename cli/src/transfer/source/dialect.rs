@@ -1,23 +1,25 @@
-//! Recognizes the exports of other key-value stores by their field names, and assigns a role to
-//! each known field.
+//! Recognizes which program wrote an import file (etcd, Consul, a Redis dump tool or `kv` itself)
+//! by its field names, and determines the meaning of each known field.
 
 use crate::args::Base64Fields;
 
-/// The program that wrote a JSON record.
+/// The program that wrote a record of an import file, which determines what the record's fields
+/// mean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// `kv export`, or an unrecognized program.
+    /// The record was written by `kv export`, or by an unrecognized program.
     Plain,
-    /// A map written by `kv export`. Recognized only in JSON: in a table, `fields` is an ordinary
-    /// column name.
+    /// The record is a map value written by `kv export`, which has `fields` instead of `value`.
+    /// Recognized only in JSON: in CSV or TSV, `fields` is an ordinary column name.
     Map,
-    /// `kv watch --json`.
+    /// The record is a change that `kv watch --json` printed.
     Watch,
-    /// `etcdctl get -w json`.
+    /// The record was written by `etcdctl get -w json`.
     Etcd,
-    /// `consul kv export`, or a response of Consul's HTTP API.
+    /// The record was written by `consul kv export`, or is part of a response of Consul's HTTP API.
     Consul,
-    /// A tool that dumps Redis keys as JSON. Such tools write the `type` of each key.
+    /// The record was written by a tool that dumps Redis keys as JSON. Such tools write the `type`
+    /// of each key.
     Redis,
 }
 
@@ -42,15 +44,15 @@ pub(super) enum Role {
     Deleted,
     /// The Redis data type of the value.
     Type,
-    /// Metadata that cannot be imported. The field is ignored if it is 0, and is an error
-    /// otherwise.
+    /// A field with metadata that cannot be imported, such as an etcd lease or Consul flags. It is
+    /// ignored if it is 0, and is an error otherwise.
     Zero,
     /// A field that is irrelevant to the key and the value, and is ignored.
     Nothing,
 }
 
-/// The roles of the fields that `kv export` writes, and of other unambiguous field names. The names
-/// are in lower case, without `_`.
+/// The meanings of the fields that `kv export` writes, and of other unambiguous field names. The
+/// names are in lower case, without `_`.
 const COMMON_FIELDS: [(&str, Role); 23] = [
     ("key", Role::Key),
     ("keybase64", Role::KeyBase64),
@@ -77,8 +79,8 @@ const COMMON_FIELDS: [(&str, Role); 23] = [
     ("expired", Role::Deleted),
 ];
 
-/// Returns the role that a field with this name has in every dialect. Ignores case, `_`, `-` and
-/// spaces.
+/// Returns the meaning that a field with this name has whichever program wrote the file. Ignores
+/// case, `_`, `-` and spaces.
 pub(super) fn common_role(name: &str) -> Option<Role> {
     let mut normalized = name.trim().to_ascii_lowercase();
     normalized.retain(|ch| !"_- ".contains(ch));
@@ -87,7 +89,7 @@ pub(super) fn common_role(name: &str) -> Option<Role> {
 }
 
 impl Dialect {
-    /// Detects the dialect from the names of a record's fields.
+    /// Detects which program wrote a record from the names of its fields.
     pub(super) fn detect<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
         let has = |expected: &str| names.clone().any(|name| name == expected);
         let only = |expected: &[&str]| names.clone().all(|name| expected.contains(&name));
@@ -106,7 +108,8 @@ impl Dialect {
         }
     }
 
-    /// Detects the dialect of a JSON object. Unlike `detect`, also recognizes exported maps.
+    /// Detects which program wrote a JSON object. Unlike `detect`, also recognizes the map values
+    /// that `kv export` writes.
     pub(super) fn detect_object<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
         let has = |expected: [&str; 2]| names.clone().any(|name| expected.contains(&name));
         let is_map = has(["key", "key_base64"]) && has(["fields", "fields_base64"]);
@@ -120,7 +123,8 @@ impl Dialect {
         Self::detect(names)
     }
 
-    /// Returns the role of a field that is specific to this dialect.
+    /// Returns the meaning of a field that only this exporting program writes, or `None` if `name`
+    /// is not such a field.
     pub(super) fn specific_role(self, name: &str) -> Option<Role> {
         Some(match (self, name) {
             (Self::Etcd, "create_revision" | "mod_revision" | "version") => Role::Nothing,
@@ -156,7 +160,7 @@ impl Dialect {
         }
     }
 
-    /// Returns whether this dialect omits the value field when the value is empty.
+    /// Returns whether this exporting program omits the value field when the value is empty.
     pub(super) const fn omits_empty(self) -> bool {
         matches!(self, Self::Etcd | Self::Consul)
     }

@@ -13,15 +13,15 @@ pub(super) enum TextEncoding {
     Utf8,
     /// No decoding: keys and values may contain arbitrary bytes.
     Bytes,
-    /// Like `Bytes`, but a leading byte order mark is also kept as data. Used for TSV files that
-    /// end with the `END_OF_EXPORT` marker.
+    /// Like `Bytes`, but a leading byte order mark is also kept as data. Used for TSV files from
+    /// `kv export` that end with its end marker (`END_OF_EXPORT`).
     Export,
     Encoded(&'static Encoding),
 }
 
 impl TextEncoding {
-    /// Determines the encoding of a file. `requested` is the value of `--encoding`. An error names
-    /// the option that resolves the problem.
+    /// Determines the encoding of an import file. `requested` is the value of `--encoding`. On
+    /// failure, the error tells the user which command-line option to pass or omit.
     pub(super) fn detect(
         stats: &ByteStats,
         requested: Option<InputEncoding>,

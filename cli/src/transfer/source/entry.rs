@@ -13,10 +13,11 @@ pub(super) const RECORD_BYTES_MAX: usize = 8 << 20;
 /// One record of an import file, or the error from parsing it.
 #[derive(Debug)]
 pub(in crate::transfer) struct Entry {
-    /// The line on which the record starts or, in a JSON document, its ordinal number. It increases
-    /// with each entry.
+    /// The number of the line on which the record starts or, in a JSON document, the record's
+    /// ordinal number. It increases with each entry.
     pub(in crate::transfer) number: u64,
-    /// The parsed record, or `Ok(None)` if the options exclude it.
+    /// The parsed record, or `Ok(None)` if the import options skip it, as `--nulls skip` does for a
+    /// null value.
     pub(in crate::transfer) record: Result<Option<Record>, ParseError>,
 }
 
@@ -36,5 +37,6 @@ impl ParseError {
     }
 }
 
-/// A callback that receives entries until it returns `Break`.
+/// A callback to which a parser passes each parsed record or parse error. Parsing stops when it
+/// returns `Break`.
 pub(super) type Sink<'a> = dyn FnMut(Entry) -> ControlFlow<()> + 'a;

@@ -13,8 +13,8 @@ pub(super) enum BackslashUsage {
     Ambiguous,
     /// At least one backslash does not start a valid escape sequence, so all of them are literal.
     Literal,
-    /// A field is `\N`, which databases write for null. Other backslashes in such a file may be
-    /// escapes.
+    /// A field is exactly `\N`, which database exports write for null. Other backslashes in such a
+    /// file may start escape sequences.
     Null,
 }
 

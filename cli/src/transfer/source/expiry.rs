@@ -1,5 +1,5 @@
-//! Parses expiry times and TTLs in the notations that import files use. An ambiguous value is an
-//! error that names the option which resolves it.
+//! Parses expiry times and TTLs in the notations that import files use. An ambiguous value causes
+//! an error that tells the user which command-line option to add.
 
 use std::time::SystemTime;
 
@@ -20,8 +20,9 @@ const TIMESTAMP_MAX_MS: u64 = 253_402_300_799_999;
 const UNIX_SECONDS: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;
 const UNIX_MILLIS: std::ops::Range<u64> = 1_000_000_000_000..10_000_000_000_000;
 
-/// A TTL that, read as a Unix timestamp, is within this distance of the current time is assumed to
-/// be a timestamp. A real TTL of 47 to 67 years is implausible.
+/// Ten years, in milliseconds. If a TTL, read as a Unix timestamp, is this close to the current
+/// time, it is assumed to be a timestamp and not a duration. A real TTL of 47 to 67 years is
+/// implausible.
 const NEAR_NOW_MS: u64 = 10 * 365 * 24 * 3_600_000;
 
 /// Parses an absolute expiry time into milliseconds since the Unix epoch. Returns `None` if the
@@ -87,8 +88,9 @@ pub(super) fn parse_unix_ms(name: &str, content: &FieldContent<'_>) -> ExpiryRes
         .map_err(|_malformed| invalid_expiry_error(name, &message()))
 }
 
-/// Parses a TTL, and returns the expiry time relative to the current time. `unit` is the unit that
-/// the field implies or that `--ttl-unit` specifies, if any.
+/// Parses a TTL, and returns the time at which it expires if counted from now, in milliseconds
+/// since the Unix epoch. `unit` is the unit that the field implies or that `--ttl-unit` specifies,
+/// if any.
 pub(super) fn parse_ttl(
     name: &str,
     content: &FieldContent<'_>,

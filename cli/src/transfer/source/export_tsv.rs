@@ -17,7 +17,8 @@ use super::lines::Lines;
 use super::magic_bytes::describe_unsupported_text;
 use crate::transfer::records::Record;
 
-/// Parses a file that ends with the `END_OF_EXPORT` marker, and passes its records to `sink`.
+/// Parses a TSV file from `kv export` that ends with its end marker (`END_OF_EXPORT`), and passes
+/// the records to `sink`.
 pub(super) fn read(mut lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
     let mut line = Vec::new();
     while lines.read(&mut line)?.is_some() {
@@ -45,8 +46,8 @@ fn parse_record(row: &[u8]) -> Result<Record, String> {
     Record::new(unescape(key, true)?.into(), unescape(value, true)?.into())
 }
 
-/// Inspects the records of a TSV export to determine whether an import could misinterpret the file
-/// without the `END_OF_EXPORT` marker.
+/// Inspects the records of a TSV export to determine whether an import could misinterpret the file.
+/// If so, the export must append the `END_OF_EXPORT` marker, which identifies the format.
 #[derive(Debug, Default)]
 pub(in crate::transfer) struct AmbiguityDetector {
     header: HeaderDetector,
@@ -58,8 +59,9 @@ pub(in crate::transfer) struct AmbiguityDetector {
 }
 
 impl AmbiguityDetector {
-    /// Creates a detector. If `is_resumed` is true, the earlier records are unknown, so the file is
-    /// assumed to be ambiguous.
+    /// Creates a detector for one export. `is_resumed` means that the export continues an
+    /// interrupted one. The records already in the file are then unknown, so the file is assumed to
+    /// be ambiguous.
     pub(in crate::transfer) fn new(is_resumed: bool) -> Self {
         Self {
             has_ambiguous_record: is_resumed,
@@ -86,8 +88,8 @@ impl AmbiguityDetector {
     }
 }
 
-/// Returns whether `field` is read literally under every format and option that an import could
-/// detect.
+/// Returns whether an import would store the exported key or value `field` unchanged, whichever
+/// format and parse options it detects.
 fn is_unambiguous(field: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(field) else {
         return false;

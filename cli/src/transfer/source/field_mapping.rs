@@ -59,8 +59,8 @@ impl Rules {
         options
     }
 
-    /// Returns the subset of the rules that applies to a member of a JSON object whose name is the
-    /// record's key.
+    /// Returns the subset of these rules that applies to records written as `"KEY": VALUE` members
+    /// of a JSON object.
     pub(super) fn for_member(&self) -> Self {
         Self {
             json_values: self.json_values,
@@ -74,7 +74,8 @@ impl Rules {
         self.key.is_some() || self.value.is_some()
     }
 
-    /// Returns the role of the field `name`, or `None` if the field is unknown.
+    /// Returns what the field `name` means in a record (its key, value, expiry time and so on), or
+    /// `None` if the field is unknown.
     pub(super) fn role(&self, name: &str, dialect: Dialect) -> Option<Role> {
         let is_selected = |selected: &Option<String>| {
             let selected = selected.as_deref();
@@ -102,8 +103,11 @@ impl Rules {
         }
     }
 
-    /// Returns whether records that the field `marker` marks as deleted are skipped. Ignoring any
-    /// standard deletion marker, as with `--ignore deleted`, has this effect for all markers.
+    /// Returns whether the import skips records that are flagged as deleted by the field named
+    /// `marker`.
+    ///
+    /// That is the case with `--drop-marked` for this field. Ignoring any standard deletion field,
+    /// as with `--ignore deleted`, has the same effect for all deletion fields.
     pub(super) fn skips_marked(&self, marker: &str) -> bool {
         let is_match = |given: &String| given.eq_ignore_ascii_case(marker.trim());
         let is_marker = |name: &String| common_role(name) == Some(Role::Deleted);

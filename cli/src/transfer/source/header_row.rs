@@ -1,8 +1,8 @@
-//! Heuristics for whether the first row of a table is a header. In most cases a match is not
-//! conclusive, and only makes the file ambiguous.
+//! Heuristics for whether the first row of a table is a header. Most of them are not conclusive: if
+//! the row only looks like a header, the import asks the user to decide with `--header`.
 
-/// Common column names. Both fields of a row must match, because a row such as `host`, `db1` may
-/// well be a record.
+/// Common column names, used to recognize a header row. Both fields of a row must be in this list,
+/// because a row such as `host`, `db1` may well be a record.
 const COLUMN_NAMES: &str = "\
     account,address,amount,capital,category,city,code,color,colour,comment,count,country,currency,customer,date,\
     department,description,domain,email,e-mail,field,file,first name,group,host,hostname,id,ip,item,key,kind,label,\
@@ -10,7 +10,7 @@ const COLUMN_NAMES: &str = "\
     region,role,size,sku,state,status,street,surname,text,time,timestamp,title,token,total,type,uid,unit,url,user,user id,\
     username,uuid,k,v,value,version,zip,zone";
 
-/// Common last words of compound column names.
+/// Words that often end a compound column name, such as the `at` in `created_at`.
 const COLUMN_NAME_SUFFIXES: &str = "at,body,content,data,hash,json,message,option,param,parameter,payload,rows,setting,slug,tag,val,variable";
 
 /// Detects a header by comparing the first row of a table with the following rows.
@@ -26,7 +26,7 @@ pub(in crate::transfer) struct HeaderDetector {
     /// or end with common column names.
     sql_like: (bool, bool),
     /// The number of rows after the first and, for each column, whether all of those rows contain
-    /// structured data that cannot be a column name.
+    /// data that cannot be a column name, such as URLs, dates or JSON.
     structured: (u64, [bool; 2]),
 }
 

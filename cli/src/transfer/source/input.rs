@@ -25,7 +25,8 @@ const PIPE_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) enum Input {
     File(PathBuf),
-    /// A pipe or a device. `rest` is `None` if the entire stream is buffered.
+    /// A pipe or a device. `buffered` holds the bytes received so far, and `rest` reads the
+    /// remainder, or is `None` if the entire stream is buffered.
     Stream {
         buffered: Bytes,
         rest: Option<Mutex<Option<ChunkReader>>>,
@@ -108,8 +109,8 @@ impl Input {
     }
 }
 
-/// A reader that signals the end of a stream's buffered prefix, which is neither the end of the
-/// stream nor a failure.
+/// A reader that always fails with `WouldBlock`. It is appended to the buffered part of a stream,
+/// so that a parser can tell the end of the buffer from the end of the stream and from a failure.
 struct EndOfBuffer;
 
 impl Read for EndOfBuffer {

@@ -46,8 +46,8 @@ impl<R: BufRead> Lines<R> {
         Ok(())
     }
 
-    /// Appends the next line to `into`, and returns its terminator. The terminator is empty if the
-    /// last line has none. Returns `None` if there are no more lines.
+    /// Appends the next line to `into`, and returns its line ending (LF, CR or CRLF), which is
+    /// empty if the last line has none. Returns `None` if there are no more lines.
     pub(super) fn read(&mut self, into: &mut Vec<u8>) -> io::Result<Option<&'static [u8]>> {
         if self.last_line.is_some_and(|last| self.number >= last) {
             return Ok(None);

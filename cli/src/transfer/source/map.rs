@@ -1,4 +1,5 @@
-//! Converts a JSON object in an import file into the fields of a map value.
+//! Converts a JSON object in an import file into a map value, which has named fields like a Redis
+//! hash.
 
 use std::collections::BTreeMap;
 

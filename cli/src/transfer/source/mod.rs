@@ -78,11 +78,12 @@ pub(super) struct Source {
     input: RewindableInput,
 }
 
-/// An import file that was rejected, with the information that is needed to propose other options.
+/// An import file that could not be parsed, with the error and the information that is needed to
+/// propose other parse options.
 pub(super) struct RejectedSource {
     pub(super) failure: Failure,
-    /// The input, and the suggested options with which it might be parsed. `None` if there is no
-    /// input to retry.
+    /// The file's content, and the alternative parse options to try on it. `None` if there is no
+    /// content to retry with, for example because the file could not be opened.
     suggestions: Option<(Arc<Input>, Vec<ambiguity::Suggestion>)>,
 }
 
@@ -148,7 +149,8 @@ impl Source {
         options.join(" ")
     }
 
-    /// Starts the parser thread, and returns the receiver of its entries.
+    /// Starts a thread that parses the import file, and returns the receiver of its entries, each a
+    /// record or a parse error.
     pub(super) fn entries(self) -> Result<Entries, Failure> {
         let (sender, entries) = mpsc::channel(READ_AHEAD_RECORDS);
         let read = Arc::<AtomicU64>::default();
@@ -169,7 +171,8 @@ impl Source {
     }
 }
 
-/// Receives entries from the parser thread.
+/// Receives the entries of an import file, each a record or a parse error, from the thread that
+/// parses it.
 pub(super) struct Entries {
     entries: mpsc::Receiver<io::Result<Entry>>,
     read: Arc<AtomicU64>,

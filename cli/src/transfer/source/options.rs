@@ -33,7 +33,8 @@ impl SourceOptions {
 #[derive(Debug)]
 pub(super) enum SourceError {
     Io(io::Error),
-    /// The file's type or format is ambiguous or unsupported. An option may resolve the problem.
+    /// The file's type or format is ambiguous or unsupported. The error may suggest command-line
+    /// options with which the file can be imported.
     Ambiguous(Ambiguity),
     /// A record cannot be parsed.
     Malformed(Ambiguity),

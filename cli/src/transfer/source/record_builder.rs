@@ -1,7 +1,8 @@
-//! Builds a record from its fields, independently of the file format.
+//! Builds a record to import (key, value and expiry time) from the fields of a table row or JSON
+//! object, independently of the file format.
 //!
 //! Invariant: a field that cannot be interpreted is never ignored silently. It causes an error that
-//! names the option for ignoring it.
+//! names the command-line option for ignoring it.
 
 use std::borrow::Cow;
 
@@ -53,7 +54,8 @@ impl<'a> RecordBuilder<'a> {
         self.value.is_some() || self.dialect.omits_empty() || self.deletion_marker.is_some()
     }
 
-    /// Adds the field `name`, interpreting its content according to `role`.
+    /// Adds the field `name` to the record. `role` says whether its content is the key, the value,
+    /// the expiry time or other metadata.
     pub(super) fn add(
         &mut self,
         role: Role,
@@ -100,7 +102,8 @@ impl<'a> RecordBuilder<'a> {
         }
     }
 
-    /// Builds the record. Returns `None` if the options exclude it.
+    /// Builds the record. Returns `None` if the import options skip it, because it is marked as
+    /// deleted or has a null value.
     pub(super) fn build(self) -> Result<Option<Record>, Ambiguity> {
         if let Some(name) = &self.deletion_marker {
             if self.rules.skips_marked(name) {
@@ -142,15 +145,15 @@ impl<'a> RecordBuilder<'a> {
         }))
     }
 
-    /// Returns whether the value is imported as a map: the record is an exported map or a Redis
-    /// hash, and `--json-values` was not given.
+    /// Returns whether the value is imported as a map with separate fields. This is the case if the
+    /// record is a map from `kv export` or a Redis hash, and `--json-values` was not given.
     fn is_map(&self) -> bool {
         let is_declared =
             self.dialect == Dialect::Map || self.redis_type.as_deref() == Some("hash");
         is_declared && !self.rules.json_values
     }
 
-    /// Returns whether the key, and whether the value, is in base64.
+    /// Returns two flags: whether the key is base64-encoded, and whether the value is.
     fn base64_flags(&self) -> (bool, bool) {
         match self.rules.base64.unwrap_or(self.dialect.base64_fields()) {
             Base64Fields::None => (false, false),

@@ -27,8 +27,11 @@ pub(super) struct RewindableInput {
     sample: Vec<u8>,
 }
 
-/// Opens the raw input at `path`. If a stream pauses, the import starts early provided that a full
-/// line has arrived, and that either `--format` was given or the first line is a JSON record.
+/// Opens the file or stream at `path` for import, without decoding it.
+///
+/// A stream is normally buffered until it ends. If it pauses, the import starts early provided that
+/// a full line has arrived, and that either `--format` was given or the first line is a JSON
+/// record.
 pub(super) fn open_input(path: &Path, options: &SourceOptions) -> Result<Arc<Input>, SourceError> {
     let rules = Rules::from_args(&options.reading);
     let has_format = options.reading.format.is_some();
@@ -75,13 +78,15 @@ impl RewindableInput {
         Ok(())
     }
 
-    /// Skips one more leading line, and refreshes the sample.
+    /// Skips one more line at the start of the input, and rereads the text sample that format
+    /// detection uses.
     pub(super) fn skip_line(&mut self) -> io::Result<()> {
         self.skip += 1;
         self.refresh_sample()
     }
 
-    /// Returns the beginning of the decoded text, up to `SAMPLE_BYTES`.
+    /// Returns the first `SAMPLE_BYTES` of the decoded text, or all of it if it is shorter, for
+    /// format detection.
     pub(super) fn sample(&self) -> &[u8] {
         &self.sample
     }
@@ -92,8 +97,8 @@ impl RewindableInput {
         self.stats.is_complete
     }
 
-    /// Returns whether the input ends with the marker that `kv export` appends to an otherwise
-    /// ambiguous TSV file.
+    /// Returns whether the input ends with the form feed that `kv export` appends to a TSV file
+    /// whose format could otherwise be misdetected.
     pub(super) const fn has_export_marker(&self) -> bool {
         self.stats.has_export_marker
     }

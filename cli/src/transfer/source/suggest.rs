@@ -1,10 +1,12 @@
-//! Searches for options with which a rejected file can be imported.
+//! Searches for command-line options with which a rejected file can be imported, so that they can
+//! be proposed to the user.
 //!
-//! The search tries each suggestion of the error. If that attempt fails too, it also tries the
-//! suggestions of the new error, and so on until the file is parsed.
+//! The error that rejected the file suggests options that might help. The search parses the file
+//! with each suggestion. If that fails too, it also tries the suggestions of the new error, and so
+//! on until the file is parsed.
 //!
-//! Invariant: every proposal has been validated to the end of the input with exactly the options
-//! that it lists. Its command therefore stores the records that its preview displays.
+//! Invariant: the whole input has been validated with exactly the options of each proposal. Running
+//! the proposed command therefore stores the records that were previewed for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,18 +16,20 @@ use super::ambiguity::Suggestion;
 use super::input::Input;
 use super::options::SourceOptions;
 
-/// Maximum number of proposals. More would be too many for a user to compare.
+/// Maximum number of alternative option sets that are proposed for a rejected file. More would be
+/// too many for a user to compare.
 const PROPOSALS_MAX: usize = 3;
 
-/// Bounds on the number of attempts. Each attempt reads the file several times, so large files get
-/// fewer attempts, and a rejection takes only seconds.
+/// Bounds on the number of option sets with which the search tries to parse a rejected file. Each
+/// attempt reads the file several times, so large files get fewer attempts, and the search takes
+/// only seconds.
 const ATTEMPTS: std::ops::RangeInclusive<u64> = 4..=60;
 const SEARCH_BYTES_MAX: u64 = 256 << 20;
 
 /// A set of options with which a rejected file can be imported, and the result of parsing the file
 /// with them.
 pub(in crate::transfer) struct Proposal {
-    /// The arguments to add to those that the user gave.
+    /// The command-line arguments that the user must add to import the file in this way.
     pub(in crate::transfer) options: Vec<String>,
     pub(in crate::transfer) source: Source,
 }
@@ -70,11 +74,14 @@ fn is_distinct(source: &Source, found: &[Proposal]) -> bool {
     source.findings.records > 0 && !found.iter().any(is_same)
 }
 
-/// The option sets that the search has not tried yet.
+/// The sets of command-line options with which the rejected file is still to be parsed, most
+/// promising first.
 #[derive(Default)]
 struct SearchQueue {
-    /// The queue, ordered first by the number of more likely suggestions that were skipped to reach
-    /// an entry, and then by insertion order.
+    /// The untried option sets, keyed by rank and then by insertion order.
+    ///
+    /// Each error lists its suggested options from most to least likely. The rank of a set is the
+    /// total number of more likely suggestions that were passed over to reach it.
     by_rank: BTreeMap<(usize, usize), (Vec<String>, SourceOptions)>,
     seen: BTreeSet<Vec<String>>,
 }
@@ -99,8 +106,8 @@ impl SearchQueue {
     }
 }
 
-/// Extends `base_args` with those options of `suggestion` that are not set yet. Returns `None` if
-/// all of them are already set.
+/// Appends the command-line options that an error suggested to `base_args`, except those that are
+/// already set. Returns `None` if all of them are already set.
 fn apply_suggestion(
     base_args: &[String],
     suggestion: Suggestion,

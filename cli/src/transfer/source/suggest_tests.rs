@@ -1,4 +1,5 @@
-//! Tests of the options that are proposed for files as databases and other tools write them.
+//! Tests of the command-line options that `kv import` proposes when it rejects a file exported by a
+//! database or another tool.
 
 use clap::Parser;
 
@@ -32,9 +33,11 @@ fn format_records(source: &Source) -> String {
     pairs.join(" ")
 }
 
-/// Returns the records that importing `content` would store or, if the file is rejected, the
-/// proposals. Checks that reopening the file with each proposal's options gives the records in its
-/// preview.
+/// Returns the records that importing `content` with the options in `given` would store. If the
+/// file is rejected, returns the alternative options that would accept it, each with a preview of
+/// its records.
+///
+/// Asserts that reopening the file with each alternative gives the previewed records.
 async fn preview_or_propose(content: &[u8], given: &str) -> Result<String, Vec<String>> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), content).unwrap();

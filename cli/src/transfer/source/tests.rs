@@ -1,8 +1,8 @@
 use super::*;
 use crate::args::{ImportFormat, InputEncoding, TtlUnit};
 
-/// Parses a file with this content. Returns `key=value` for each record, and `!` followed by the
-/// position for each malformed record.
+/// Parses an import file with this content. Returns `key=value` for each record, and `!` followed
+/// by the line or record number for each malformed record.
 async fn read(content: &[u8], options: SourceOptions) -> Result<Vec<String>, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), content).unwrap();

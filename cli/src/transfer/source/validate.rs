@@ -12,7 +12,8 @@ use super::options::{SourceError, SourceOptions};
 use super::rewindable::RewindableInput;
 use crate::transfer::records::Record;
 
-/// Maximum number of records that are kept for the preview.
+/// Maximum number of records that validation keeps, so that the user can preview what an import
+/// would store.
 const PREVIEW_RECORDS_MAX: usize = 10;
 
 /// The result of the validation pass: statistics and a sample of the records that an import would
@@ -29,12 +30,12 @@ pub(in crate::transfer) struct Findings {
     /// The number of records that repeat the key of an earlier record. The import keeps the last
     /// value of each key.
     pub(in crate::transfer) duplicates: u64,
-    /// The number of records that the options exclude: those with a null value or marked as
-    /// deleted.
+    /// The number of records that the import options skip because they have a null value or are
+    /// marked as deleted.
     pub(in crate::transfer) excluded: u64,
     /// The number of records that cannot be parsed.
     pub(in crate::transfer) malformed: u64,
-    /// A hash of all records. Two ways to parse a file have the same digest if they store the same
+    /// A hash of all records, used to recognize different parse options that would import the same
     /// data.
     pub(super) digest: u64,
     has_value: bool,
@@ -125,10 +126,10 @@ impl Findings {
     }
 }
 
-/// Returns the digest `previous` extended with `record`.
+/// Adds `record` to the running hash `previous` of a file's records, and returns the new hash.
 ///
 /// The expiry time is truncated to the hour, because a TTL is relative to the current time and so
-/// gives a slightly different expiry time in each pass.
+/// gives a slightly different expiry time whenever the file is parsed.
 fn extend_digest(previous: u64, record: &Record) -> u64 {
     let mut hasher = DefaultHasher::new();
     let hour = record.expires_at_ms.map(|ms| ms / 3_600_000);

@@ -60,7 +60,8 @@ async fn wrong_credentials_are_rejected_and_leave_the_backups_intact() {
     assert!(stderr.contains("AWS_ACCESS_KEY_ID"), "{stderr}");
 }
 
-/// Backblaze B2, Alibaba OSS and older versions of Ceph reject conditional puts in this way.
+/// Backups must work on S3 servers that reject conditional puts (`If-None-Match`) with
+/// `NotImplemented`, as Backblaze B2, Alibaba OSS and older versions of Ceph do.
 #[tokio::test]
 async fn backups_work_without_conditional_puts() {
     let fixture = Fixture::with_put_filter(|headers| {
@@ -76,7 +77,8 @@ async fn backups_work_without_conditional_puts() {
     assert_eq!(fixture.restored("new"), ["a=2"]);
 }
 
-/// Buckets with Object Lock require a checksum in this way.
+/// Backups must work in buckets with S3 Object Lock, which reject any put that has no checksum
+/// header.
 #[tokio::test]
 async fn puts_include_a_checksum_if_the_bucket_requires_one() {
     let fixture = Fixture::with_put_filter(|headers| {

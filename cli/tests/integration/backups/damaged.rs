@@ -1,4 +1,5 @@
-//! Tests that an unreadable file does not prevent the use of the other backups in a destination.
+//! Tests that an unreadable file in a backup directory does not prevent the use of the other
+//! backups in it.
 
 use super::{Fixture, stderr_text};
 

@@ -56,8 +56,11 @@ async fn destination_whose_backups_disappeared_is_treated_as_unmounted() {
     fixture.kv(0, "backup create b").await;
 }
 
-/// A backup was once written to the mount point while the share was not mounted, before the share
-/// was known to contain backups. The disk under the mount point therefore has a backup too.
+/// `kv backup create` must notice that a network share is not mounted, even if the local directory
+/// under the mount point contains an older backup.
+///
+/// That happens if a backup was once written there while the share was not mounted, before `kv`
+/// knew that the share contains backups.
 #[tokio::test]
 async fn older_backup_under_the_mount_point_does_not_hide_an_unmounted_share() {
     let fixture = Fixture::new().await;

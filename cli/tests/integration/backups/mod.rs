@@ -53,7 +53,7 @@ impl Fixture {
         pairs.collect()
     }
 
-    /// Returns the files in the destination `b` whose paths contain `pattern`.
+    /// Returns the files in the tests' backup directory, `b`, whose paths contain `pattern`.
     fn files(&self, pattern: &str) -> Vec<PathBuf> {
         let mut found = Vec::new();
         collect_files(&self.dir.path().join("b"), &mut found);

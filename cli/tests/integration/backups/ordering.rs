@@ -1,5 +1,5 @@
-//! Tests that backups are ordered by cluster time, regardless of the clock from which their ids
-//! were derived.
+//! Tests that backups are ordered by the cluster's time, and not by their ids, which are timestamps
+//! that may come from a wrong clock.
 
 use super::{Fixture, json};
 

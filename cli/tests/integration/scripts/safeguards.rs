@@ -1,4 +1,5 @@
-//! Tests of script commands whose variables are unset or empty, and of scripts that fail partway.
+//! Tests that `kv` behaves safely when a script passes it an unset or empty variable, or when a
+//! script fails partway.
 
 use super::{CommandOutput, Fixture};
 

@@ -1,6 +1,7 @@
 //! The backup and restore RPCs of the mock node.
 //!
-//! Every change of a key is logged, and a log position is the number of changes before it.
+//! To support incremental backups, the mock logs every change of a key. The log position that it
+//! reports to a backup is the number of changes so far.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,12 +20,13 @@ pub(crate) const SHARDS: u32 = 2;
 pub(crate) struct BackupState {
     /// The keys that were written or deleted, in order.
     pub(crate) changes: Vec<Vec<u8>>,
-    /// The number of upcoming requests for entries that fail with `VIEW_LOST`. Requests for shard 0
-    /// are not affected.
+    /// The number of upcoming backup reads that fail with `VIEW_LOST`, as if the node had lost the
+    /// snapshot being backed up. Reads of shard 0 are not affected.
     pub(crate) views_lost: usize,
-    /// The number of upcoming restore batches to drop.
+    /// The number of upcoming `RestoreWrite` requests whose data the mock discards, as if it were
+    /// lost in transit.
     pub(crate) writes_lost: usize,
-    /// The number of entries that were returned to backups.
+    /// The number of keys that the mock has sent in response to backup reads.
     pub(crate) entries_sent: usize,
     /// A keyspace that appears in the topology, but is deleted before it can be read.
     pub(crate) deleted: Option<&'static str>,
@@ -45,7 +47,8 @@ type Versions = BTreeMap<Vec<u8>, Vec<admin::BackupVersion>>;
 struct PendingRestore {
     name: String,
     versions: Versions,
-    /// The last sequence number received, by shard and origin zone.
+    /// The sequence number of the last version that the restore has received, for each shard and
+    /// each zone in which versions were originally written.
     received: BTreeMap<(u32, String), u64>,
 }
 

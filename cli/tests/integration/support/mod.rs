@@ -32,7 +32,7 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 #[derive(Default)]
 pub(crate) struct NodeState {
     pub(crate) keys: BTreeMap<Vec<u8>, Vec<kv::Sibling>>,
-    /// Puts of this key fail with `NO_QUORUM`.
+    /// A key for which every put fails with `NO_QUORUM`.
     pub(crate) failing_key: Vec<u8>,
     /// Simulated writes of other clients, as keys and values. The next one is applied before each
     /// transaction.
@@ -191,8 +191,8 @@ impl NodeState {
         }
     }
 
-    /// Executes a put. In this mock, a context is the number of oldest siblings to replace. A put
-    /// without a context replaces all siblings.
+    /// Executes a put. In this mock, the put's causal context is just a count of how many of the
+    /// oldest siblings to replace. A put without a context replaces all siblings.
     fn put(&mut self, put: kv::Put) -> kv::outcome::Outcome {
         if put.key == self.failing_key || put.key == "malformed" {
             return kv::outcome::Outcome::Error(put_error(&put.key));

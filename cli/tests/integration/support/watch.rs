@@ -1,4 +1,5 @@
-//! The watch RPC of the mock node. A revision is the number of changes before it.
+//! The watch RPC of the mock node. In this mock, a revision (the token from which a watch resumes)
+//! is the number of changes so far.
 
 use std::iter::zip;
 
@@ -9,8 +10,8 @@ use meridian_client::proto::kv::v1::kv_server::Kv;
 use super::{MockNode, NodeState};
 
 impl NodeState {
-    /// Returns a stream that yields all changes after revision `from` in one message, and then
-    /// stays open without further messages.
+    /// Returns a watch stream that yields all changes after the position `from` in one message, and
+    /// then stays open without further messages.
     pub(super) fn changes_after(&self, from: &[u8]) -> <MockNode as Kv>::WatchStream {
         let from = from
             .first()

@@ -39,29 +39,32 @@ pub(super) struct CacheStore {
     slots: LruCache<Bytes, Slot>,
     bytes_max: usize,
     max_age: Duration,
-    /// The time before which invalidations have been received for all acknowledged writes. `None`
-    /// while polling fails.
+    /// The time up to which the cache is known to be current: it has processed the invalidations
+    /// for all writes acknowledged before then. `None` while polling for changed keys fails.
     synced_until: Option<Instant>,
     stats: CacheStats,
 }
 
 struct Slot {
-    /// An id that distinguishes this slot from a later slot for the same key.
+    /// A unique id of this cache slot. It lets a response detect that its key was invalidated, and
+    /// the slot recreated, while the read was in flight.
     id: u64,
     bytes: usize,
-    /// The cached entry and the time its read was sent, or `None` while the first read is in
-    /// flight.
+    /// The cached entry and the time when the read that fetched it was sent, or `None` while the
+    /// first read of the key is in flight.
     read: Option<(Arc<Entry>, Instant)>,
 }
 
-/// Identifies the slot that an in-flight read has reserved.
+/// Identifies the cache slot that a read reserved before it was sent. The response is cached only
+/// if no invalidation has removed that slot in the meantime.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reservation {
     slot_id: u64,
     sent_at: Instant,
 }
 
-/// A cache hit.
+/// A cached entry that a lookup found, with the time since it was read and the bound on its
+/// staleness.
 pub(super) struct CacheHit {
     entry: Arc<Entry>,
     since_read: Duration,
@@ -101,8 +104,8 @@ impl CacheStore {
         })
     }
 
-    /// Records a miss and reserves a slot for the result. `key` is `None` if the key must not be
-    /// cached.
+    /// Counts a cache miss, and reserves a cache slot for the response of the read that follows.
+    /// `key` is `None` if the key must not be cached.
     pub(super) fn reserve(&mut self, key: Option<&Bytes>, sent_at: Instant) -> Option<Reservation> {
         self.stats.misses += 1;
         let key = key?;
@@ -141,7 +144,8 @@ impl CacheStore {
         }
     }
 
-    /// Evicts the keys that changed before `until`, or all keys if `keys` is `None`.
+    /// Evicts `keys`, or all keys if `keys` is `None`, and records that the cache now reflects all
+    /// changes made before `until`.
     pub(super) fn invalidate(&mut self, keys: Option<&[Bytes]>, until: Instant) {
         if let Some(keys) = keys {
             self.evict(keys);
@@ -152,7 +156,7 @@ impl CacheStore {
         self.synced_until = Some(until);
     }
 
-    /// Disables cache hits until the next poll succeeds.
+    /// Makes every lookup miss until the next successful poll for changed keys.
     pub(super) const fn suspend_hits(&mut self) {
         self.synced_until = None;
     }

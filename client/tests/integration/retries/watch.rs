@@ -1,4 +1,4 @@
-//! Tests that a watch resumes from its last revision on another node, and returns the errors that
+//! Tests that a watch resumes on another node where it left off, and returns the errors that
 //! reconnecting cannot fix.
 
 use std::collections::HashMap;

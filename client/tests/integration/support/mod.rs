@@ -226,7 +226,8 @@ fn serve(operation: &kv::Operation, node: Option<&str>) -> kv::outcome::Outcome 
     }
 }
 
-/// Returns the scan page that follows `token`. The canned scan has three pages of one key each.
+/// Returns the page of the mock node's fixed scan result that follows the page token `token`. The
+/// result has three pages of one key each.
 fn page_after(token: &[u8]) -> kv::ScanResponse {
     let (key, next): (&'static str, &'static str) = match token {
         b"" => ("k1", "1"),

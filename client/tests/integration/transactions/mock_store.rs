@@ -1,6 +1,7 @@
 //! An in-memory key-value store that models enough of a zone to test transactions against.
 //!
-//! The stamp of a key is the sequence number of the change that last wrote the key.
+//! Transactions detect conflicts by comparing version stamps. Here, the stamp of a key is the
+//! sequence number of the change that last wrote it.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ pub(crate) type OperationHook = Box<dyn FnMut(&kv::Operation, &mut MockStore) + 
 pub(crate) struct MockStore {
     keys: Keys,
     change_count: u64,
-    /// The snapshots of the open views, keyed by view token.
+    /// A copy of the keys for each open read-only snapshot (view), by the token that identifies it.
     views: BTreeMap<Bytes, Keys>,
     pub(crate) views_opened: usize,
     pub(crate) views_closed: usize,
@@ -81,8 +82,8 @@ impl MockStore {
         }
     }
 
-    /// Returns the snapshot of `view`, or the current keys if `view` is empty. Returns `None` if
-    /// the view is not open.
+    /// Returns the keys in the read-only snapshot whose token is `view`, or the current keys if
+    /// `view` is empty. Returns `None` if that snapshot is not open.
     fn keys_in_view(&self, view: &Bytes) -> Option<&Keys> {
         if view.is_empty() {
             Some(&self.keys)

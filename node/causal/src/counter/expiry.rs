@@ -6,12 +6,12 @@
 //! particular, a TTL that came with another zone's first increment does not apply to it.
 //!
 //! All live siblings of a key form one counter. An expired or deleted sibling belongs to the same
-//! counter if the live counter started before that sibling ended, or continues one of its actor
-//! totals. This happens when a partitioned zone increments a counter that has already expired
-//! elsewhere. A counter that started later is a new counter, and the old expiry times do not affect
-//! it.
+//! counter if the live counter started before that sibling ended, or continues one of its
+//! per-writer running totals. This happens when a partitioned zone increments a counter that has
+//! already expired elsewhere. A counter that started later is a new counter, and the old expiry
+//! times do not affect it.
 //!
-//! Counters written by an earlier release record neither their start time nor which actor set an
+//! Counters written by an earlier release record neither their start time nor which writer set an
 //! expiry. For them, the latest expiry time wins (see `resolve_write` and
 //! [`SiblingSet::overdue_counters`]).
 
@@ -21,35 +21,39 @@ use crate::resolve_write::is_non_integer;
 use crate::version::NEVER_MS;
 use crate::{CausalContext, Content, CounterState, Dot, Hlc, Sibling, SiblingSet};
 
-/// The properties of a write that are recorded in a counter's lifetime.
+/// The id and the times of a write, which are needed to update a counter's start time and expiry
+/// times.
 #[derive(Clone, Copy, Debug)]
 pub struct CounterWrite {
-    /// The write's dot.
+    /// The write's unique id.
     pub dot: Dot,
     /// The time of the write, in Unix milliseconds.
     pub at_ms: u64,
-    /// The time of the write according to the clock that orders writes. It is never earlier than
-    /// that of a write which this write has seen.
+    /// The time of the write according to the hybrid logical clock, in milliseconds. It is never
+    /// earlier than that of a write which this write has seen.
     pub written_ms: u64,
     /// The expiry time that the write sets, if any.
     pub expires_at_ms: Option<u64>,
 }
 
-/// A write that replaces counter siblings which have outlived their effective expiry with one
-/// sibling that carries this expiry.
+/// An internal write that makes counter siblings expire when they are *overdue*: still live
+/// although an expiry that was set in another zone has passed. It replaces them with one sibling
+/// that carries that expiry.
 #[derive(Clone, Debug)]
 pub struct OverdueCounter {
-    /// The merged state of the overdue siblings.
+    /// The merged counter state of the siblings that should have expired.
     pub content: Content,
-    /// A context that covers exactly the overdue siblings.
+    /// A causal context that covers exactly the siblings that should have expired.
     pub replaced: CausalContext,
-    /// The timestamp of the newest overdue sibling.
+    /// The timestamp of the newest of the siblings that should have expired.
     pub written_at: Hlc,
-    /// The effective expiry time of the overdue siblings.
+    /// The time at which the siblings should have expired, taking expiry times set in other zones
+    /// into account.
     pub expires_at_ms: u64,
 }
 
-/// Returns whether any of `siblings` records a counter lifetime.
+/// Returns whether any of `siblings` records a counter's start time or per-writer expiry times.
+/// Counters written by an earlier release do not.
 pub(crate) fn has_lifetimes<'a>(siblings: impl IntoIterator<Item = &'a Sibling>) -> bool {
     let mut states = siblings
         .into_iter()
@@ -107,8 +111,8 @@ fn own_expiries(sibling: &Sibling) -> ExpiryByActor {
     }
 }
 
-/// Returns the reset record of `sibling`, which includes the expiry times of the counters that it
-/// replaced.
+/// Returns the record that a value or tombstone keeps of the counters that it replaced, if any:
+/// their cancelled increments and their expiry times.
 fn reset_record(sibling: &Sibling) -> Option<&CounterState> {
     match &sibling.content {
         Content::ValueWithReset(_, record) | Content::TombstoneWithReset(record) => Some(record),
@@ -125,8 +129,9 @@ fn reset_record(sibling: &Sibling) -> Option<&CounterState> {
     }
 }
 
-/// Returns whether `counter` has an actor total that `other` also has or has reset, or that
-/// predates the same actor's total or reset point in `other`.
+/// Returns whether `counter` contains increments that belong to the counter in `other`. It does if,
+/// for some writer, its running total starts at the same write as the total that `other` has or has
+/// cancelled, or ends before that total starts.
 fn continues_totals(counter: &Sibling, other: &Sibling) -> bool {
     let (Some(counter), Some(other)) = (
         counter.content.counter_state(),
@@ -142,8 +147,9 @@ fn continues_totals(counter: &Sibling, other: &Sibling) -> bool {
     })
 }
 
-/// Returns whether `counter` and `other`, which ended at `ended_ms`, are the same counter. They are
-/// if `counter` started before that time or continues `other`.
+/// Returns whether the live sibling `counter` belongs to the same counter as `other`, which expired
+/// or was deleted at `ended_ms`. It does if it started before that time, or continues a writer's
+/// running total from `other`.
 fn is_same_counter(counter: &Sibling, other: &Sibling, ended_ms: Option<u64>) -> bool {
     ended_ms > Some(start_time_ms(counter)) || continues_totals(counter, other)
 }
@@ -212,7 +218,7 @@ pub(crate) fn is_extended<'a>(
 }
 
 impl SiblingSet {
-    /// Adds lifetime information to `resolved`, which is the result of
+    /// Records the counter's start time and expiry times in `resolved`, which is the result of
     /// [`SiblingSet::resolve_write`]. Returns the final content and its expiry time.
     pub fn resolve_lifetime(
         &self,
@@ -255,8 +261,8 @@ impl SiblingSet {
         }
     }
 
-    /// Returns the effective expiry time and the dot of each live counter sibling that other
-    /// siblings cause to expire before its own expiry time.
+    /// Finds the live counter siblings that must expire before their own expiry time, because of an
+    /// expiry recorded in another sibling. Returns that earlier time and the write id of each.
     pub(crate) fn overdue_by_lifetime(&self) -> Vec<(u64, Dot)> {
         let live = self.siblings().iter();
         let counters = live.filter(|sibling| matches!(sibling.content, Content::Counter(_)));
@@ -268,8 +274,9 @@ impl SiblingSet {
         expiries.collect()
     }
 
-    /// Merges the counter siblings `dots` into one write that carries their effective expiry time.
-    /// Returns `None` if that time is unknown.
+    /// Merges the counter siblings with the write ids `dots` into one write that carries the expiry
+    /// time that applies to them, taking all siblings into account. Returns `None` if that time is
+    /// unknown.
     pub fn merge_overdue(&self, dots: &[Dot]) -> Option<OverdueCounter> {
         let counters = self.siblings().iter();
         let counters = counters.filter(|sibling| dots.contains(&sibling.dot));
@@ -297,8 +304,8 @@ impl SiblingSet {
     }
 }
 
-/// Computes a counter's lifetime after a write. A plain increment keeps the existing expiry times,
-/// and any other write replaces them.
+/// Computes a counter's start time and expiry times after a write. A plain increment keeps the
+/// existing expiry times, and any other write replaces them.
 fn lifetime_after_write<'a>(
     requested: &Content,
     covered: impl Iterator<Item = &'a Sibling> + Clone,

@@ -1,4 +1,5 @@
-//! The lifetime of a counter: its start time, and the expiry times that actors have set.
+//! The lifetime of a counter: its start time, and the expiry times that its writers (actors) have
+//! set.
 //!
 //! Invariant: the lifetime state grows monotonically. It keeps the most recent expiry that each
 //! actor has set. An expiry that was replaced by a write which had seen it stays replaced. An
@@ -11,7 +12,7 @@ use crate::counter::read_next_actor;
 use crate::version::NEVER_MS;
 use crate::{Dot, Incarnation};
 
-/// The most recent expiry that one actor has set on a key.
+/// The most recent expiry that one writer (actor) has set on a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ActorExpiry {
     /// Sequence number of the write that set the expiry.
@@ -19,15 +20,17 @@ pub(crate) struct ActorExpiry {
     /// The expiry time in Unix milliseconds, or 0 if another write has replaced it.
     pub(crate) expires_at_ms: u64,
     /// The time at which the expiry was set. It is 0 if the expiry came with an increment that
-    /// found no existing value; such an expiry does not apply to a persistent integer.
+    /// found no existing value; such an expiry does not apply to an integer that was put without a
+    /// TTL.
     pub(crate) set_at_ms: u64,
 }
 
-/// The expiry times of a key, by the actor that set them.
+/// The expiry times of a counter, by the writer (actor) that set them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ExpiryByActor {
     pub(crate) entries: BTreeMap<Incarnation, ActorExpiry>,
-    /// The last time that a persistent integer was put, or 0 if none was.
+    /// The last time that the key was set to an integer without a TTL, or 0 if it never was.
+    /// Expiries that were set before this time do not apply.
     pub(crate) persisted_at_ms: u64,
 }
 
@@ -64,8 +67,8 @@ impl ExpiryByActor {
         self.persisted_at_ms = self.persisted_at_ms.max(other.persisted_at_ms);
     }
 
-    /// Replaces all expiry times with the one that the write `dot` sets. That write has seen every
-    /// persistent put recorded here, so it overrides them too.
+    /// Replaces all expiry times with the one that the write `dot` sets. That write has also seen
+    /// every put without a TTL that is recorded here, so its expiry overrides those too.
     pub(crate) fn replaced_by(
         mut self,
         dot: Dot,
@@ -80,8 +83,8 @@ impl ExpiryByActor {
         self
     }
 
-    /// Returns the latest expiry time that is in effect. If there is none, returns `NEVER_MS` for a
-    /// persistent integer and `None` otherwise.
+    /// Returns the latest expiry time that is in effect. If there is none, returns `NEVER_MS` if
+    /// the key was set to an integer without a TTL, and `None` otherwise.
     pub(crate) fn latest_ms(&self) -> Option<u64> {
         let unreplaced = self
             .entries
@@ -99,14 +102,15 @@ impl ExpiryByActor {
 /// The start time of a counter and the expiry times that were set on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct CounterLifetime {
-    /// The start time in Unix milliseconds. It is 0 (unknown) in counters written by an earlier
-    /// release, and in reset records.
+    /// The time at which the counter started, in Unix milliseconds. It is 0 (unknown) in counters
+    /// written by an earlier release, and in the record that a value or tombstone keeps of a
+    /// counter that it replaced.
     pub(crate) started_ms: u64,
     pub(crate) expiries: ExpiryByActor,
 }
 
-/// Minimum encoded size of an `ActorExpiry`: zone, nonce, sequence number, expiry time and the time
-/// at which it was set.
+/// Minimum encoded size of an `ActorExpiry`: the writer id (zone and random nonce), a sequence
+/// number, the expiry time and the time at which it was set.
 const ACTOR_EXPIRY_BYTES_MIN: usize = 10;
 
 impl CounterLifetime {

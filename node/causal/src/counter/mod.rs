@@ -1,9 +1,9 @@
 //! The counter CRDT: an integer that every zone can increment, with observed-reset semantics.
 //!
-//! For each key, each actor (a group's incarnation) maintains an *actor total*: the sum of its
-//! increments since the total started, and the sequence number of the latest one. That sequence
-//! number only grows, so of two states of an actor total the later one wins, and increments by
-//! different actors never conflict.
+//! For each key, each writer (*actor*, identified by the incarnation of a shard's Raft group)
+//! maintains an *actor total*: the sum of its increments since the total started, and the sequence
+//! number of the latest one. That sequence number only grows, so of two states of an actor total
+//! the later one wins, and increments by different actors never conflict.
 //!
 //! Setting or deleting a counter *resets* only the part of each actor total that the write has
 //! seen, so a concurrent increment still counts. A value or tombstone that replaces a counter
@@ -28,7 +28,7 @@ use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, se
 use crate::counter::lifetime::CounterLifetime;
 use crate::{Content, Dot, Hlc, Incarnation, Sibling};
 
-/// The running total of one actor's increments to a key.
+/// The running total of the increments that one writer (actor) has made to a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ActorTotal {
     /// Sequence number of the increment that started this total.
@@ -37,15 +37,18 @@ pub(crate) struct ActorTotal {
     pub(crate) last_seq: u64,
     /// The sum of the increments.
     pub(crate) total: i64,
-    /// The amount of the latest increment. When a group continues from an old copy of its store,
-    /// this is used to split the total at the point where the copy ended ([`crate::Renaming`]).
+    /// The amount of the latest increment. If a shard has run on an old copy of its store, its
+    /// later writes move to a new writer id, and this is used to divide the total between the two
+    /// ids ([`crate::ActorRenaming`]).
     pub(crate) last_delta: i64,
 }
 
-/// The prefix of an actor total that a reset has cancelled.
+/// The increments of one writer that were cancelled when the counter was set or deleted: those that
+/// the resetting write had seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ResetPoint {
-    /// The `first_seq` of the actor total that was reset.
+    /// Sequence number of the first cancelled increment, which is the one that started the writer's
+    /// running total.
     pub(crate) first_seq: u64,
     /// Sequence number of the last cancelled increment.
     pub(crate) last_seq: u64,
@@ -64,7 +67,9 @@ pub(crate) struct BaseValue {
     pub number: Option<i64>,
 }
 
-/// The state of a counter, or the reset record of a write that replaced counters.
+/// The state of a counter CRDT: a base value, each writer's total of increments, and the increments
+/// that were cancelled by setting or deleting the counter. A value or tombstone that replaced a
+/// counter uses this type to store only the cancelled increments (a *reset record*).
 ///
 /// Invariants:
 /// * `first_seq` ≤ `last_seq` in every actor total.
@@ -75,8 +80,8 @@ pub struct CounterState {
     pub(crate) base: Option<BaseValue>,
     pub(crate) totals: BTreeMap<Incarnation, ActorTotal>,
     pub(crate) resets: BTreeMap<Incarnation, ResetPoint>,
-    /// The counter's start time and expiry times. A reset record has only the expiry times of the
-    /// counters that it replaced.
+    /// The counter's start time and expiry times. In a value or tombstone that replaced counters,
+    /// it has only the expiry times of those counters.
     pub(crate) lifetime: CounterLifetime,
 }
 
@@ -205,8 +210,8 @@ impl CounterState {
         }
     }
 
-    /// Returns the reset points that cancel every actor total, joined with the existing reset
-    /// points.
+    /// Returns, for each writer, the reset point that cancels all of its increments known to this
+    /// state, including those that were already cancelled.
     fn full_resets(&self) -> BTreeMap<Incarnation, ResetPoint> {
         let mut all = Self {
             resets: self.resets.clone(),
@@ -275,8 +280,8 @@ impl CounterState {
         Some(self.normalized())
     }
 
-    /// Returns the reset record for a write that replaces this state, or `None` if there are no
-    /// increments or resets to record.
+    /// Returns the record of cancelled increments that a value or tombstone must carry if it
+    /// replaces this counter, or `None` if there are no increments or earlier resets to record.
     pub fn to_reset_record(&self) -> Option<Box<Self>> {
         let resets = self.full_resets();
         (!resets.is_empty()).then(|| {
@@ -292,8 +297,9 @@ impl CounterState {
         Bytes::from(self.number().to_string())
     }
 
-    /// Returns whether this state is a reset record: it has at least one reset point, and no base,
-    /// actor totals or start time.
+    /// Returns whether this state only records cancelled increments, as in a value or tombstone
+    /// that replaced a counter. It then has at least one reset point, and no base value, writer
+    /// totals or start time.
     pub(crate) fn is_reset_record(&self) -> bool {
         let is_counter =
             self.base.is_some() || !self.totals.is_empty() || self.lifetime.started_ms > 0;
@@ -406,14 +412,16 @@ impl CounterState {
 const NO_BASE: u8 = 0;
 const BASE_CLEARED: u8 = 1;
 const BASE: u8 = 2;
-/// Flag that is combined with the base's kind. If it is set, the lifetime is encoded after the
-/// reset points.
+/// Flag in the first byte of an encoded counter, which also tells whether there is a base value. If
+/// it is set, the counter's start and expiry times are encoded at the end.
 const HAS_LIFETIME: u8 = 1 << 2;
 
-/// Minimum encoded size of an actor total: zone, nonce, two sequence numbers and two amounts.
+/// Minimum encoded size of an `ActorTotal`: the writer id (zone and random nonce), two sequence
+/// numbers and two amounts.
 const ACTOR_TOTAL_BYTES_MIN: usize = 11;
 
-/// Minimum encoded size of a reset point: zone, nonce, two sequence numbers and one amount.
+/// Minimum encoded size of a `ResetPoint`: the writer id (zone and random nonce), two sequence
+/// numbers and one amount.
 const RESET_POINT_BYTES_MIN: usize = 10;
 
 pub(crate) fn read_next_actor(

@@ -1,13 +1,15 @@
-//! Assembles a map from the subkeys of a key, and applies the map's expiry.
+//! Assembles a map from the separate records (subkeys) that store its fields, and applies the map's
+//! expiry.
 //!
-//! A map's TTL is stored in its *expiry subkey*, whose versions expire. Among concurrent versions
-//! the latest expiry time wins, and a version that never expires counts as the latest. Once all
-//! versions have expired, they define a *cutoff*: every field that started before it has expired
-//! too.
+//! A map's TTL is stored in one more record, its *expiry subkey*, whose versions expire. Among
+//! concurrent versions the latest expiry time wins, and a version that never expires counts as the
+//! latest. Once all versions have expired, they define a *cutoff*: every field that started before
+//! it has expired too.
 //!
 //! Expired fields are hidden from reads but remain stored. Without this, a partitioned zone would
-//! delete a session that another zone is extending. A field that was written after the cutoff, by a
-//! zone that had not received the expiry, belongs to a new map and stays visible.
+//! delete a map, such as a login session, whose TTL another zone is extending. A field that was
+//! written after the cutoff, by a zone that had not received the expiry, belongs to a new map and
+//! stays visible.
 
 use std::sync::Arc;
 
@@ -18,8 +20,8 @@ use crate::version::{SiblingDedup, Version};
 use crate::{CausalContext, Content, Dot, Sibling, SiblingSet, SubkeyKind, VersionVector};
 
 impl SiblingSet {
-    /// For an expiry subkey, returns the cutoff in Unix milliseconds: fields that started before it
-    /// have expired. Returns 0 if the map has not expired.
+    /// For the record that stores a map's TTL, returns the cutoff in Unix milliseconds: fields
+    /// written before it have expired with the map. Returns 0 if the map has not expired.
     pub fn expiry_cutoff_ms(&self) -> u64 {
         if self.has_live() {
             return 0;
@@ -34,24 +36,24 @@ impl SiblingSet {
             .unwrap_or(0)
     }
 
-    /// For an expiry subkey that has not yet expired, returns the cutoff that will apply once it
-    /// does.
+    /// For the record that stores the TTL of a map that has not yet expired, returns the future
+    /// cutoff: fields written before that time will expire with the map.
     pub fn pending_cutoff_ms(&self) -> Option<u64> {
         let live = self.siblings().iter().filter(|sibling| sibling.is_live());
         let times: Option<Vec<u64>> = live.map(Sibling::field_cutoff_ms).collect();
         times?.into_iter().max()
     }
 
-    /// For an expiry subkey, returns the time at which the map will expire, if it has a pending
-    /// expiry.
+    /// For the record that stores a map's TTL, returns the time at which the map will expire, if it
+    /// has a pending expiry.
     fn pending_expiry_ms(&self) -> Option<u64> {
         let live = self.siblings().iter().filter(|sibling| sibling.is_live());
         let times: Option<Vec<u64>> = live.map(|sibling| sibling.expires_at_ms).collect();
         times?.into_iter().max()
     }
 
-    /// For a field subkey, returns the newest live version, unless that version started before
-    /// `cutoff_ms`.
+    /// For the record that stores one map field, returns the newest live version, unless that
+    /// version started before `cutoff_ms` and has therefore expired with the map.
     pub fn field_version(&self, cutoff_ms: u64) -> Option<Version<'_>> {
         let live = self.versions_by(SiblingDedup::Value).into_iter();
         let lww_order = |version: &Version<'_>| {
@@ -70,7 +72,8 @@ impl SiblingSet {
             .find_map(|sibling| sibling.content.map())
     }
 
-    /// Returns whether `context` covers every sibling and, if there is a map, all of its subkeys.
+    /// Returns whether `context` covers every sibling and, if one of them is a map, every write to
+    /// that map's fields and expiry.
     pub fn is_covered_by(&self, context: &CausalContext) -> bool {
         let covers_map = self
             .map()
@@ -82,7 +85,8 @@ impl SiblingSet {
                 .all(|sibling| context.covers(sibling.dot))
     }
 
-    /// Returns the set with its context extended to cover all subkeys of its map, if it has one.
+    /// Returns the set with its causal context extended to cover every write to the fields and
+    /// expiry of its map, if it has one.
     #[must_use]
     pub fn with_map_context(self) -> Self {
         let Some(mut context) = self.map().map(Map::context) else {
@@ -186,19 +190,20 @@ impl SiblingSet {
 }
 
 impl Sibling {
-    /// Returns the cutoff that this version of an expiry subkey defines. The cutoff also covers
-    /// every field that the write had seen, even one written by a clock that is far ahead.
+    /// For one version of the record that stores a map's TTL, returns the cutoff: fields written
+    /// before that time expire with the map. The cutoff also covers every field that this write had
+    /// seen, even one written by a clock that is far ahead.
     fn field_cutoff_ms(&self) -> Option<u64> {
         let seen_ms = self.written_at.wall_ms().saturating_add(1);
         Some(self.expires_at_ms?.max(seen_ms))
     }
 }
 
-/// Returns the time at which a field version started, which for a counter is the time of its first
-/// increment.
+/// Returns the time that decides whether a field version expires with its map: the time of the
+/// write or, for a counter, of its first increment.
 ///
-/// Without this rule, a zone that has not received the expiry would keep the counter alive by
-/// incrementing it, and a rate limit would never reset.
+/// Without this rule for counters, a zone that has not received the expiry would keep the counter
+/// alive by incrementing it, and a rate limit would never reset.
 fn start_time_ms(version: &Version<'_>) -> u64 {
     let live = version
         .siblings()
@@ -212,7 +217,8 @@ fn start_time_ms(version: &Version<'_>) -> u64 {
     live.map(start_ms).max().unwrap_or(0)
 }
 
-/// Builds a map from the subkeys of one key, which must be added in key order.
+/// Builds a map from the separate records (subkeys) that store its expiry and its fields. They must
+/// be added in key order.
 #[derive(Debug, Default)]
 pub struct MapBuilder {
     versions: Vec<Field>,
@@ -222,7 +228,7 @@ pub struct MapBuilder {
 }
 
 impl MapBuilder {
-    /// Adds the next subkey.
+    /// Adds the map's next stored record, which holds either its expiry or one field.
     pub fn add_subkey(&mut self, kind: SubkeyKind<'_>, set: &SiblingSet) {
         for sibling in set.siblings() {
             self.seen

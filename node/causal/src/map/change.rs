@@ -1,5 +1,5 @@
-//! The map updates that a client can request. The group turns an update into one effect for each
-//! subkey that it changes.
+//! The map updates that a client can request. The shard turns an update into one replicated write
+//! for each field that it changes, and one for a change of the map's expiry.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,8 @@ impl MapChange {
         fields.find_map(|(name, change)| matches!(change, FieldChange::Add(_)).then_some(name))
     }
 
-    /// Returns whether the update applies only under a condition on the zone's current state.
+    /// Returns whether the update is conditional, because it sets some field only if that field is
+    /// absent.
     pub fn is_conditional(&self) -> bool {
         let mut changes = self.fields.iter();
         changes.any(|(_, change)| matches!(change, FieldChange::PutIfAbsent(_)))

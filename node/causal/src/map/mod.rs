@@ -1,8 +1,9 @@
-//! Maps: keys whose fields are stored as [subkeys](crate::Subkey), which all zones can write.
+//! Maps: keys whose fields are stored as separate records ([subkeys](crate::Subkey)), which all
+//! zones can write.
 //!
-//! If a field is written concurrently, reads return the newest write, and the LWW loser is kept
-//! until the field is written again. Increments of a field are summed, as in any counter. A write
-//! wins over a delete that had not seen it.
+//! If a field is written concurrently, reads return the newest write, and the older one (the
+//! last-writer-wins *loser*) is kept until the field is written again. Increments of a field are
+//! summed, as in any counter. A write wins over a delete that had not seen it.
 //!
 //! A [`Map`] exists only in read results. It is assembled from the subkeys on each read, appears as
 //! one version among the key's siblings, and is never stored.
@@ -25,8 +26,8 @@ pub use change::{FieldChange, MapChange};
 use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
 use crate::{CausalContext, Dot, Hlc, VersionVector};
 
-/// Minimum encoded size of a field: name, value, incarnation, sequence number, timestamp and
-/// counter flag.
+/// Minimum encoded size of a field: name, value, writer id, sequence number, timestamp and counter
+/// flag.
 const FIELD_BYTES_MIN: usize = 19;
 
 /// One version of one map field.
@@ -36,7 +37,7 @@ pub struct Field {
     pub name: Bytes,
     /// The timestamp of the version's latest write.
     pub written_at: Hlc,
-    /// The dot of that write.
+    /// The unique id of the latest write of this field version.
     pub dot: Dot,
     /// The field's value. For a counter, this is the sum as decimal text.
     pub value: Bytes,
@@ -44,18 +45,19 @@ pub struct Field {
     pub is_counter: bool,
 }
 
-/// A map as readers see it, assembled from the subkeys of a key.
+/// A map as readers see it, assembled from the separately stored fields of a key.
 ///
 /// Invariants:
 /// * There is at least one field, unless the map was [stripped of its fields](Map::without_fields).
 /// * `fields` is sorted by name, and each name occurs once.
-/// * `losers` is sorted, and each loser belongs to a field in `fields`.
+/// * `losers`, the versions hidden by a newer concurrent write, is sorted, and each belongs to a
+///   field in `fields`.
 #[derive(Clone, Debug)]
 pub struct Map {
     fields: Vec<Field>,
     losers: Vec<Field>,
-    /// The latest write of each actor in any subkey, including deletes. Map equality ignores this
-    /// field, because zones drop tombstones at different times.
+    /// The latest write of each writer to any of the map's fields or its expiry, including deletes.
+    /// Map equality ignores this field, because zones drop tombstones at different times.
     seen: VersionVector,
     text: Bytes,
 }
@@ -78,8 +80,8 @@ impl Map {
         })
     }
 
-    /// Returns a map with the same context but no fields and no text, for scans that return only
-    /// keys.
+    /// Returns a map with the same causal context but no fields and no JSON text, for scans that
+    /// return only keys.
     #[must_use]
     pub fn without_fields(&self) -> Self {
         Self::empty(self.seen.clone())
@@ -99,8 +101,8 @@ impl Map {
         &self.fields
     }
 
-    /// Returns the LWW losers: field versions that are concurrent with the visible version, but
-    /// older.
+    /// Returns the field versions that last-writer-wins hides: those that are concurrent with the
+    /// visible version, but older.
     pub fn losers(&self) -> &[Field] {
         &self.losers
     }
@@ -110,7 +112,8 @@ impl Map {
         &self.text
     }
 
-    /// Returns a context that covers every sibling of every subkey.
+    /// Returns a causal context that covers every stored version of the map's fields and of its
+    /// expiry.
     pub fn context(&self) -> CausalContext {
         CausalContext::from_vector(self.seen.clone())
     }
@@ -121,7 +124,8 @@ impl Map {
         self.versions().map(bytes).sum()
     }
 
-    /// Returns all field versions: first the visible ones, then the LWW losers.
+    /// Returns all field versions: first the visible ones, then those hidden by a newer concurrent
+    /// write.
     pub fn versions(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().chain(&self.losers)
     }

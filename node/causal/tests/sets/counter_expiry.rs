@@ -12,7 +12,8 @@ use meridian_causal::{
 };
 use proptest::prelude::*;
 
-/// All early writes happen before this time, and none of their expiry times is earlier.
+/// The earliest time at which a counter can expire in the tests that use `early_actions`. All of
+/// those actions happen before it.
 const FIRST_EXPIRY_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +25,8 @@ enum Action {
     SetTtl(usize, Option<u64>),
     /// A rate limiter counts a request. If the increment returns 1, the client sets the TTL later.
     CountRequest(usize),
-    /// The first client whose increment returned 1 sets the TTL.
+    /// The rate limiter client that has waited longest since its increment returned 1 sets the
+    /// counter's TTL, which starts the rate limit window.
     StartWindow,
     Delete(usize),
     Reset(usize),
@@ -47,13 +49,14 @@ struct Zone {
 struct World {
     zones: Vec<Zone>,
     effects: BTreeMap<Dot, (Sibling, CausalContext)>,
-    /// The dots that each write had seen.
+    /// For each write, the ids (dots) of the writes that it had seen.
     seen: BTreeMap<Dot, BTreeSet<Dot>>,
     /// The expiry time set by each write, and whether the write replaced the expiry times that it
     /// had seen.
     expiries: BTreeMap<Dot, (u64, bool)>,
     added: i64,
-    /// The zones in which an increment returned 1 and the client has not yet set the TTL.
+    /// The zones in which a rate limiter client has created the counter (its increment returned 1)
+    /// but has not yet set the TTL.
     pending_windows: Vec<usize>,
     window_ms: u64,
     now_ms: u64,
@@ -114,7 +117,7 @@ impl World {
         Some(dot)
     }
 
-    /// Applies a local write in `zone` and records its effect.
+    /// Applies a local write in `zone`, and records it for later replication to the other zones.
     fn apply_local(
         &mut self,
         zone: usize,

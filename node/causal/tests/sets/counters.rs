@@ -1,8 +1,8 @@
 //! Model test of a counter in three zones that increment, set and delete it, replicate in order and
 //! run anti-entropy. Nothing expires. A zone may continue from an old copy of its store.
 //!
-//! The model uses plain sets of dots. The expected value is the newest value that was set, plus
-//! every increment that no reset had seen.
+//! The model tracks causality with plain sets of write ids (dots). The expected value is the newest
+//! value that was set, plus every increment that no set or delete had seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ enum Action {
     Deliver(usize, usize, usize),
     Join(usize, usize),
     /// The zone turns out to have run on an old copy of its store, so its writes since it last sent
-    /// data move to a new actor.
+    /// data move to a new writer id.
     Rollback(usize),
 }
 
@@ -32,10 +32,10 @@ struct Effect {
     replaced: CausalContext,
 }
 
-/// The model's record of a write.
+/// The reference model's record of an increment, or of a write that set or deleted the counter.
 #[derive(Clone)]
 struct Write {
-    /// The amount of an increment, or the value that a reset sets.
+    /// The amount of an increment, or the value that the counter was set to.
     by: i64,
     is_increment: bool,
     at: Hlc,
@@ -169,8 +169,8 @@ impl World {
         self.copies[from] = self.zones[from].clone();
     }
 
-    /// Reassigns the writes that the zone made since it last sent data to a new actor, as if it had
-    /// been running on an old copy of its store.
+    /// Reassigns the writes that the zone made since it last sent data to a new writer id, as if it
+    /// had been running on an old copy of its store.
     fn roll_back(&mut self, zone: usize) {
         let above = self.copies[zone].received.get(self.zones[zone].incarnation);
         let own = self.zones[zone].incarnation;
@@ -226,7 +226,7 @@ impl World {
         }
     }
 
-    /// Replicates until all zones converge. Effects that anti-entropy has already covered are never
+    /// Replicates until all zones converge. Writes that anti-entropy has already copied are never
     /// delivered individually.
     fn settle(&mut self) {
         for _ in 0..4 {

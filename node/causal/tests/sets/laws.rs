@@ -22,7 +22,7 @@ pub(crate) fn context(dots: impl IntoIterator<Item = Dot>) -> CausalContext {
     context
 }
 
-/// Returns the sibling with the given dot. As in a real store, the dot determines every field.
+/// Returns the sibling with the write id `dot`. As in a real store, the id determines every field.
 pub(crate) fn sibling(dot: Dot) -> Sibling {
     let n = dot.counter;
     Sibling {
@@ -53,8 +53,8 @@ pub(crate) fn any_context() -> impl Strategy<Value = CausalContext> {
     prop::collection::vec(any_dot(), 0..10).prop_map(context)
 }
 
-/// Generates a set with random seen dots. Some of them are siblings, and some of those have
-/// expired.
+/// Generates a sibling set that has seen random writes. Some of them are still siblings, and some
+/// of those have expired.
 pub(crate) fn any_set() -> impl Strategy<Value = SiblingSet> {
     (
         any_context(),

@@ -1,8 +1,8 @@
 //! Property tests of replication between zones.
 //!
-//! Zones make blind writes, writes with a context, explicit overwrites and deletes. They deliver
-//! effects in order per incarnation, also through relays and repeatedly. They run anti-entropy
-//! rounds, which may finish or be abandoned, and keep writing during them.
+//! Zones make blind writes, writes with a causal context, explicit overwrites and deletes. They
+//! deliver each writer's writes in order, also through other zones and repeatedly. They run
+//! anti-entropy rounds, which may finish or be abandoned, and keep writing during them.
 
 use std::collections::BTreeSet;
 

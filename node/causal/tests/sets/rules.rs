@@ -1,4 +1,5 @@
-//! One test for each counterexample that motivated a protocol rule.
+//! Tests of the numbered protocol rules in `docs/internals/invariants.md` that concern sibling
+//! sets. Each test replays a counterexample that motivated a rule.
 
 use bytes::Bytes;
 use meridian_causal::{

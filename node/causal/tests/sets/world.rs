@@ -1,6 +1,6 @@
 //! A simulation of zones that write and replicate, with a reference model. For every write, the
-//! model records the writes that its author had seen as plain sets of dots. It never relies on the
-//! contexts under test.
+//! model records the writes that its author had seen as plain sets of write ids (dots). It never
+//! relies on the causal contexts under test.
 //!
 //! The model keeps two histories. `seen` is transitively closed: a client that reads a key has seen
 //! every write of that key known to the zone. `returned` is strict: it contains only the siblings
@@ -40,8 +40,8 @@ struct Zone {
     incarnation: Incarnation,
     received: VersionVector,
     sets: BTreeMap<Key, SiblingSet>,
-    /// The writes of each key that were received or joined. This exceeds `received` after an
-    /// unfinished anti-entropy round.
+    /// The writes of each key that this zone has learned through anti-entropy. They exceed
+    /// `received` after an unfinished anti-entropy round.
     known: BTreeMap<Key, VersionVector>,
     anti_entropy: Option<AntiEntropy>,
 }
@@ -63,7 +63,8 @@ pub(crate) enum Mode {
     ClientContext,
 }
 
-/// The zone, key, client and mode of a simulated write.
+/// The parameters of a simulated write: its zone, key and client, and how it selects the siblings
+/// to replace.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Write {
     pub(crate) zone: usize,
@@ -74,8 +75,8 @@ pub(crate) struct Write {
 
 pub(crate) type IsDelete = bool;
 
-/// A delivery of up to `count` effects of one incarnation, starting with a repeat of the last
-/// `resend` effects that the receiver already has.
+/// A delivery of up to `count` writes of one writer from one zone to another. It starts by
+/// repeating the last `resend` writes that the receiver already has.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shipment {
     pub(crate) from: usize,
@@ -262,8 +263,8 @@ impl World {
             .collect()
     }
 
-    /// Computes the writes that a blind write replaces (rule 2), by brute force over the live
-    /// effects.
+    /// Computes the writes that a write without a causal context replaces (protocol rule 2), by
+    /// brute force over the writes that the model considers current.
     fn replaced_when_blind(&self, zone: usize, key: Key) -> Observed {
         let live = self.live(zone, key);
         let siblings: Vec<&Sibling> = self
@@ -363,8 +364,9 @@ impl World {
             .insert((client, key), (returned, observed));
     }
 
-    /// Delivers the effects of `shipment` that the sender has. Delivers nothing while the receiver
-    /// is in an anti-entropy round with a zone that is ahead of it for that incarnation.
+    /// Delivers the writes that `shipment` specifies, as far as the sending zone has them. Delivers
+    /// nothing while the receiver is in an anti-entropy round with a zone that has more of that
+    /// writer's writes than it does.
     fn deliver(&mut self, shipment: Shipment) {
         let Shipment {
             from,
@@ -451,7 +453,7 @@ impl World {
         }
     }
 
-    /// Abandons all anti-entropy rounds in progress, and delivers every effect to every zone.
+    /// Abandons all anti-entropy rounds in progress, and replicates every write to every zone.
     pub(crate) fn settle(&mut self) {
         self.zones
             .iter_mut()
@@ -507,8 +509,8 @@ impl World {
             .collect()
     }
 
-    /// Returns the writes of `key`, from all zones, that must survive: those not replaced by a
-    /// writer to which they had been returned.
+    /// Returns the writes of `key`, from all zones, that must survive: all except those that a
+    /// client had read or made itself, and then replaced.
     pub(crate) fn expected_survivors(&self, key: Key) -> Dots {
         let of_key = || {
             self.effects

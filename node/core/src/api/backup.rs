@@ -12,13 +12,15 @@ use crate::ids::{KeyspaceId, ShardId};
 /// A position in the Raft log of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
-    /// The incarnation of the group, which identifies the log.
+    /// Identifies the log by its group's incarnation, an id that changes when the group loses or
+    /// rolls back its data.
     pub log: Incarnation,
     /// The log index.
     pub index: u64,
 }
 
-/// A backup's query for the changes to one shard of a view since an earlier position.
+/// A backup's query for the changes to one shard since an earlier log position. It reads from a
+/// view (a point-in-time snapshot of the keyspace).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupQuery {
     /// The shard.
@@ -36,7 +38,7 @@ pub struct BackupQuery {
 pub enum BackupSelection {
     /// The keys that have changed, with their versions.
     Entries,
-    /// No data. The query only keeps the view open.
+    /// No data. The query only keeps the backup's snapshot of the keyspace open.
     KeepAlive,
     /// A digest of the shard's entire content.
     Digest,
@@ -47,7 +49,7 @@ pub enum BackupSelection {
 /// One page of the result of a `BackupQuery`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BackupPage {
-    /// The shard's log position in the view.
+    /// The shard's log position in the snapshot that the backup reads.
     pub position: LogPosition,
     /// Whether the result is the shard's entire content, because the changes since the requested
     /// position cannot be determined.
@@ -91,7 +93,7 @@ pub enum BackupRequest {
         shard: ShardId,
         /// The shard's log position in the backup.
         position: LogPosition,
-        /// The time of the backup's cut, in milliseconds since 1970.
+        /// The time of the snapshot from which the backup was made, in milliseconds since 1970.
         cut_ms: u64,
     },
     /// Creates the keyspace that a restore will fill, and deletes any remains of an earlier restore
@@ -116,28 +118,32 @@ pub struct RestoreBatch {
     pub keyspace: KeyspaceId,
     /// The shard.
     pub shard: ShardId,
-    /// The incarnation of the versions' dots. It identifies the zone in which they were written.
+    /// The writer id (incarnation) in the ids of the restored versions. It identifies the zone in
+    /// which they were written.
     pub incarnation: Incarnation,
-    /// The dot counter of the first version.
+    /// The sequence number in the write id (dot) of the first version.
     pub first: u64,
-    /// The versions, each as an effect that replaces no other version.
+    /// The versions to restore, each in the form of a replicated write that replaces no other
+    /// version.
     pub effects: Vec<Effect>,
-    /// The op id floor: the outcome of an operation with an earlier stamp is unknown to this shard.
+    /// The timestamp below which the restored shard remembers no op ids (idempotency keys). The
+    /// outcome of an operation with an earlier op id is unknown to this shard.
     pub op_floor_ms: u64,
 }
 
 /// The progress of a restore in one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreProgress {
-    /// The dot counter up to which the shard has received all versions. 0 in the response to a
-    /// request that writes no versions.
+    /// The write sequence number up to which the shard has received all restored versions. 0 in the
+    /// response to a request that writes no versions.
     pub through: u64,
-    /// The op id floor: the outcome of an operation with an earlier stamp is unknown.
+    /// The timestamp below which the shard remembers no op ids (idempotency keys). The outcome of
+    /// an operation with an earlier op id is unknown.
     pub op_floor_ms: u64,
 }
 
 impl BackupRequest {
-    /// Returns the feature level that this request requires.
+    /// Returns the lowest feature level (cluster-wide format version) that supports this request.
     pub(crate) fn required_level(&self) -> FeatureLevel {
         let is_subkey = |effect: &Effect| Subkey::parse(&effect.key).is_some();
         match self {

@@ -1,4 +1,5 @@
-//! Validation of map updates, and of keys that would collide with the subkeys of maps.
+//! Validation of map updates, and of user keys that would collide with subkeys (the internal keys
+//! that store the fields of maps).
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use meridian_causal::{Content, MapChange, SUBKEY_PREFIX};
 use crate::error::Error;
 use crate::limits::{FIELD_SIZE_BYTES_MAX, MAP_BYTES_MAX, MAP_FIELDS_MAX};
 
-/// Rejects a key that starts with the prefix reserved for subkeys.
+/// Rejects a key that starts with the prefix reserved for subkeys, the internal keys that store the
+/// fields of maps.
 pub fn check_unreserved(key: &[u8]) -> Result<(), Error> {
     if key.starts_with(SUBKEY_PREFIX) {
         let prefix = SUBKEY_PREFIX.escape_ascii();

@@ -1,5 +1,6 @@
-//! Messages of the handover: the transfer of transaction op ids and leases from the old groups of
-//! an altered keyspace to their successors. See "Handover" in `docs/internals/mode-changes.md`.
+//! Messages of the handover: when an alter replaces a keyspace with a successor, the old Raft
+//! groups transfer their leases and the op ids (idempotency keys) of their transactions to the new
+//! groups. See "Handover" in `docs/internals/mode-changes.md`.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, OpId};
@@ -9,61 +10,74 @@ use crate::api::lease::{LeaseRecord, LeaseRef};
 use crate::catalog::handover::LeaseTransfer;
 use crate::ids::GroupId;
 
-/// A successor group's request for the next page of one old group.
+/// A request for the next page of leases and transaction op ids. While a keyspace is altered, a new
+/// Raft group sends it to an old group that it replaces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoverRequest {
-    /// The old group.
+    /// The group of the old keyspace whose state is requested.
     pub source: GroupId,
-    /// The sealing round, or 0 while the successor is filling.
+    /// Identifies the current attempt to seal the old groups (to stop their writes), or is 0 while
+    /// the new groups are still catching up.
     pub round: u64,
-    /// How the successor adopts this group's leases.
+    /// How the requesting group takes over the leases of `source`.
     pub transfer: LeaseTransfer,
     /// Where the page starts.
     pub from: HandoverPosition,
 }
 
-/// A position in the state of an old group.
+/// A pagination cursor into the op ids and leases that a Raft group of an altered keyspace hands
+/// over to its replacement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoverPosition {
-    /// The incarnation whose log `operations` refers to. A group that was restored from an old disk
-    /// reuses log indexes, so a request with another incarnation starts from the beginning.
+    /// The incarnation of the old group, which identifies the log that `operations` refers to. A
+    /// group that was restored from an old disk reuses log indexes, so a request with another
+    /// incarnation starts from the beginning.
     pub incarnation: Option<Incarnation>,
-    /// The position in the op id records. Only the old group interprets it.
+    /// The cursor into the op id (idempotency key) records. Only the group that hands them over
+    /// interprets it.
     pub operations: Bytes,
-    /// The position in the lease records. `None` outside a sealing round.
+    /// The cursor into the lease records. `None` unless the old groups are being sealed, which
+    /// stops their writes.
     pub leases: Option<LeasePosition>,
 }
 
-/// A position in the lease records of a sealed group.
+/// A pagination cursor into the lease records of a Raft group that a keyspace alter has sealed
+/// (closed to writes).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeasePosition {
-    /// The leases from this stored key on remain, and then the attached keys.
+    /// The next page starts at the lease with this storage key. The keys that are attached to
+    /// leases follow after all leases.
     Leases(Bytes),
-    /// The attached keys from this stored key on remain.
+    /// All leases have been read. The next page starts at the lease-attached key with this storage
+    /// key.
     AttachedKeys(Bytes),
-    /// All op ids and lease records of the sealed group have been read.
+    /// All op ids and lease records of the group that is being replaced have been read.
     End,
 }
 
 impl LeasePosition {
-    /// The position at the start of a sealing round.
+    /// The cursor before the first lease record.
     pub const START: Self = Self::Leases(Bytes::new());
 }
 
-/// One page of an old group's state.
+/// One page of the transaction op ids and leases that a Raft group of an altered keyspace hands
+/// over to its replacement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoverPage {
     /// Where the next page starts.
     pub next: HandoverPosition,
-    /// Whether the old group has more op id records beyond `next`.
+    /// Whether the sending group has more op id (idempotency key) records beyond `next`.
     pub has_backlog: bool,
-    /// The old group's `ShardMeta::op_floor_ms`.
+    /// The timestamp below which the sending group no longer retains op ids
+    /// (`ShardMeta::op_floor_ms`).
     pub op_floor_ms: u64,
-    /// The old group's `ShardMeta::forgot_before_ms`.
+    /// The timestamp below which the sending group may have lost op ids, through a disk loss or a
+    /// rollback (`ShardMeta::ops_lost_before_ms`).
     pub forgot_before_ms: u64,
-    /// The old group's `ShardMeta::add_floor_ms`.
+    /// The timestamp below which a counter increment that is unknown to the sending group may have
+    /// taken effect in a former home zone (`ShardMeta::increment_floor_ms`).
     pub add_floor_ms: u64,
-    /// An upper bound of the fencing tokens that the old group has issued.
+    /// An upper bound of the lease fencing tokens that the sending group has issued.
     pub last_token: u64,
     /// Transaction op ids, 16 bytes each, with their encoded records.
     pub operations: Vec<(Bytes, Bytes)>,
@@ -84,15 +98,17 @@ pub struct AttachedKey {
     pub op_id: OpId,
 }
 
-/// The log operation by which a successor group adopts a page.
+/// The log operation by which a new Raft group of an altered keyspace stores one page of op ids and
+/// leases from a group that it replaces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdoptOp {
     /// The request that returned the page. The operation has no effect unless the request starts at
-    /// the stored position.
+    /// the cursor that the adopting group has stored.
     pub request: HandoverRequest,
-    /// All old groups of the shard. The first page of a round fixes them for that round.
+    /// All groups of the shard in the old keyspace. The list is fixed by the first page of each
+    /// attempt to seal them (to stop their writes).
     pub sources: Vec<GroupId>,
-    /// The page.
+    /// The op ids and leases to store.
     pub page: HandoverPage,
 }
 

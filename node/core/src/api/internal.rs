@@ -1,5 +1,5 @@
-//! Requests that cores send to each other for transactions, views, read levels, mirrors and alters,
-//! and their responses.
+//! Requests that cores send to each other, and their responses. They implement transactions,
+//! consistent snapshots (views), read levels, mirroring and keyspace alters.
 //!
 //! A request is routed to the responsible core on any node. Drivers never send these requests or
 //! see their responses. The `transactions` module describes which core sends which request, and
@@ -34,35 +34,38 @@ pub enum InternalRequest {
         /// The outcome of the attempt.
         verdict: TxnDecision,
     },
-    /// Queries the anchor shard for the outcome of a transaction.
+    /// Queries the outcome of a transaction from its anchor shard, which stores the decision to
+    /// commit or abort.
     QueryOutcome {
         /// The keyspace.
         keyspace: KeyspaceId,
-        /// The anchor shard.
+        /// The transaction's anchor shard, which stores the decision to commit or abort.
         shard: ShardId,
         /// The id of the transaction attempt.
         id: TransactionId,
     },
-    /// Pins a shard's current state for a view. The group holds back its responses from then on.
+    /// Retains (pins) a shard's current state as its part of a view, a consistent snapshot of all
+    /// shards. The group holds back its responses until the view is confirmed.
     ViewPin {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// The id of the view.
+        /// The id of the view (consistent snapshot) that is being opened.
         id: u64,
     },
-    /// Reports that all shards of a view are pinned, so the group may send the responses that it
-    /// held back. The leader responds once it has confirmed that no other replica led the group in
-    /// the meantime.
+    /// Reports that every shard has retained (pinned) its state for a consistent snapshot, so the
+    /// group may send the responses that it held back. The leader responds once it has confirmed
+    /// that no other replica led the group in the meantime.
     ViewConfirm {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// The id of the view.
+        /// The id of the view (consistent snapshot) that is being opened.
         id: u64,
-        /// For each shard, the node that pinned it and the log index at which it was pinned.
+        /// For each shard, the node that retains its state for the snapshot, and the log index of
+        /// that state.
         pins: Vec<(NodeId, u64)>,
     },
     /// Queries the leader of a shard in one zone for the writes that it has received, in order to
@@ -90,46 +93,50 @@ pub enum InternalRequest {
         /// The key.
         key: Bytes,
     },
-    /// Releases the state that a shard pinned for a view.
+    /// Releases the state that a shard retained for a view (a consistent snapshot of all shards).
     ViewDrop {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// The id of the view.
+        /// The id of the view (consistent snapshot) to release.
         id: u64,
     },
-    /// Reports the state of a mirror zone and requests the newest cut. Sent by the zone's mirror
-    /// coordinator to the leader of the first shard.
+    /// Reports the state of a mirror zone and requests the newest cut (consistent snapshot) of the
+    /// keyspace. Sent by the node that coordinates the zone's mirror to the leader of the first
+    /// shard.
     MirrorCut {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The requesting zone.
         zone: ZoneId,
-        /// The generation that the zone serves and the cut that it is receiving.
+        /// The snapshots that the mirror zone currently serves and is receiving.
         report: ZoneReport,
     },
-    /// Fetches a page of a cut from the node that pinned the shard for that cut.
+    /// Fetches a page of a snapshot for a mirror, from the node that retains the shard's state for
+    /// that snapshot.
     MirrorFetch(MirrorFetch),
-    /// Instructs the node that mirrors a shard to receive a generation. Sent by the zone's mirror
-    /// coordinator.
+    /// Instructs the node that mirrors a shard to copy a new snapshot from the home zone. Sent by
+    /// the node that coordinates the zone's mirror.
     MirrorReceive {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// The generation to receive, if any.
+        /// The snapshot to copy and the generation number to store it under, if there is one to
+        /// copy.
         order: Option<ReceiveOrder>,
-        /// The generation that the zone serves.
+        /// The number of the generation (snapshot copy) that the mirror zone serves.
         served_generation: u64,
     },
-    /// Queries the mirror coordinator for the generation that its zone serves. Sent within a mirror
-    /// zone.
+    /// Asks the node that coordinates a zone's mirror which generation (snapshot copy) the zone
+    /// serves. Sent within a mirror zone.
     MirrorPointer {
         /// The keyspace.
         keyspace: KeyspaceId,
     },
-    /// From a successor group to the leader of an old group, during an alter.
+    /// Requests a page of leases and transaction op ids. While a keyspace is altered, a new group
+    /// sends it to the leader of an old group that it replaces.
     Handover(HandoverRequest),
 }
 
@@ -140,23 +147,25 @@ pub struct MirrorFetch {
     pub keyspace: KeyspaceId,
     /// The shard.
     pub shard: ShardId,
-    /// The id of the cut's view.
+    /// The id of the home zone's snapshot to read from.
     pub view: u64,
     /// The requesting zone.
     pub zone: ZoneId,
-    /// The log (identified by its incarnation) and the log index of the generation that the zone
-    /// has, or `None` if it has none.
+    /// The log position of the snapshot that the mirror zone already has, or `None` if it has none.
+    /// It consists of the incarnation that identifies the log, and the log index.
     pub since: Option<(Incarnation, u64)>,
     /// The first key of the page.
     pub from: Bytes,
     /// Consecutive key ranges that start at `from`. Each is given by its end (exclusive; empty for
     /// the end of the shard) and the hash of the zone's data in it.
     ///
-    /// Used by a zone that has no generation yet, but has data of the predecessor keyspace.
+    /// Used by a zone that has no snapshot copy yet, but has data from before the keyspace was
+    /// altered.
     pub range_hashes: Vec<(Bytes, u128)>,
 }
 
-/// A request to prepare one shard's part of a transaction that has a different anchor shard.
+/// A two-phase commit request to prepare one shard's part of a transaction that another shard (the
+/// anchor shard) decides.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Prepare {
     /// The keyspace.
@@ -186,14 +195,15 @@ pub enum InternalResponse {
     Resolved,
     /// The outcome of the transaction, or `None` while it is undecided.
     Outcome(Option<TxnDecision>),
-    /// The shard is pinned for the view.
+    /// The shard has retained (pinned) its current state for the requested snapshot.
     ViewPinned {
-        /// The log index at which the shard was pinned.
+        /// The log index of the state that the shard retains for the snapshot.
         index: u64,
     },
-    /// The shard has had the same leader since it was pinned.
+    /// The shard has had the same leader since it retained its state for the snapshot.
     ViewConfirmed,
-    /// The state of a leader after it confirmed its leadership.
+    /// The replication progress of a shard's leader after it confirmed its leadership, from which
+    /// staleness is computed.
     Measured {
         /// The index of the last log entry that the leader has applied.
         index: u64,
@@ -205,9 +215,10 @@ pub enum InternalResponse {
     },
     /// A replica's state of the key.
     ZoneKeyState(Box<ZoneKeyState>),
-    /// The newest cut that the requesting zone does not serve yet.
+    /// The newest cut (consistent snapshot) that the requesting mirror zone does not serve yet.
     MirrorCut {
-        /// The cut and its age in milliseconds, or `None` if there is no such cut.
+        /// The snapshot that is offered to the mirror and its age in milliseconds, or `None` if
+        /// there is no newer one.
         offer: Option<(Cut, u64)>,
     },
     /// One page of the changes to a shard.
@@ -216,10 +227,10 @@ pub enum InternalResponse {
     MirrorWait,
     /// The progress of one shard's mirror.
     MirrorProgress(ShardMirrorReport),
-    /// The generation that the zone serves, and an upper bound of its age in milliseconds, if
-    /// known.
+    /// The generation (snapshot copy) that the mirror zone serves, and an upper bound of its age in
+    /// milliseconds, if known.
     MirrorPointer(Option<(MirrorPointer, Option<u64>)>),
-    /// A page of an old group's transaction op ids and leases.
+    /// A page of the transaction op ids and leases of a group that a keyspace alter replaces.
     HandoverPage(Box<HandoverPage>),
 }
 

@@ -8,14 +8,16 @@ use crate::ids::ShardId;
 /// A position in a shard's sequence of changes, up to which a reader has seen them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ChangePosition {
-    /// The lower half of the incarnation of the group that numbered the change. Under another
-    /// incarnation, the same numbers refer to different changes.
+    /// The lower half of the incarnation of the group that numbered the change. The incarnation is
+    /// an id that changes when the group loses or rolls back its data, after which the same numbers
+    /// refer to different changes.
     pub incarnation: u32,
     /// The sequence number of the last change that the reader has seen.
     pub change: u64,
 }
 
-/// A query for the keys of a shard that may have changed since a position.
+/// A client-side cache's query for the keys of a shard that may have changed since its previous
+/// query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invalidation {
     /// The shard.
@@ -26,10 +28,11 @@ pub struct Invalidation {
     pub after: Option<ChangePosition>,
 }
 
-/// The keys that a cache must invalidate, in response to an `Invalidation` query.
+/// The keys that a client-side cache must invalidate, in response to an `InvalidationQuery`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InvalidatedKeys {
-    /// The shard's current position.
+    /// The shard's current position in its sequence of changes, from which the next query
+    /// continues.
     pub through: ChangePosition,
     /// The keys that may have changed, sorted. `None` means that any key may have changed.
     pub keys: Option<Vec<Bytes>>,

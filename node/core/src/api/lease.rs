@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::api::write::Waiter;
 use crate::ids::KeyspaceId;
 
-/// The number of low bits of a fencing token that hold the counter. The group's epoch is above
-/// them.
+/// The number of low bits of a fencing token that hold the acquisition counter. The bits above hold
+/// the Raft group's epoch, which increases when the group is recreated.
 const COUNTER_BITS: u32 = 48;
 
 /// Identifies one acquisition of a lease.
@@ -44,8 +44,8 @@ pub struct LeaseAcquire {
     pub name: Bytes,
     /// The time after which the lease expires unless it is renewed.
     pub ttl_ms: u64,
-    /// Identifies the acquisition across retries, which all get the token of the first attempt that
-    /// was granted. The stamp of the op id is the attempt number.
+    /// The idempotency key of the acquisition. All retries get the fencing token of the first
+    /// attempt that was granted. The op id's timestamp field holds the attempt number.
     pub op_id: OpId,
     /// Whether to wait while another client holds the lease.
     pub wait: bool,
@@ -86,7 +86,8 @@ pub struct AcquireOp {
     pub name: Bytes,
     /// The time after which the lease expires unless it is renewed.
     pub ttl_ms: u64,
-    /// The prospective owner, identified by the id part of the op id.
+    /// The prospective owner, identified by the `id` field of the request's op id (idempotency
+    /// key).
     pub owner: u128,
     /// The request that waits for the outcome.
     pub waiter: Waiter,
@@ -103,7 +104,8 @@ pub enum LeaseOutcome {
     Ended,
     /// The lease could not be ended because it was not held.
     NotHeld,
-    /// The shard is sealed for an alter. Leases must be acquired in the successor keyspace.
+    /// The shard accepts no more writes, because an alter is replacing its keyspace. Leases must be
+    /// acquired in the successor keyspace.
     Moving,
 }
 
@@ -132,7 +134,8 @@ pub struct LeaseRecord {
     pub token: u64,
     /// The time after which the lease expires unless it is renewed.
     pub ttl_ms: u64,
-    /// The holder, identified by the id part of the acquisition's op id.
+    /// The holder, identified by the `id` field of the op id (idempotency key) with which it
+    /// acquired the lease.
     pub owner: u128,
     /// The time of the acquisition, by the group's clock. Used only for display.
     pub acquired: Hlc,

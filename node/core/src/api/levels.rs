@@ -1,5 +1,5 @@
-//! Types for read levels: the session that a read carries, and the freshness metadata that its
-//! result carries.
+//! Types for read consistency levels: the read-your-writes session that a read carries, and the
+//! freshness metadata that its result carries.
 
 use meridian_causal::{Dot, SiblingSet, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
@@ -8,13 +8,13 @@ use crate::api::mirror::MirrorStamp;
 use crate::api::request::ReadResult;
 use crate::ids::{GroupId, NodeId};
 
-/// The part of a client's session that concerns the shard being read.
+/// The part of a client's read-your-writes session that concerns the shard being read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     /// The writes that the session has read or made in this shard. At every read level, only a
     /// replica that has received all of them serves the read.
     pub after: VersionVector,
-    /// The action to take if the local replica is behind the session.
+    /// The action to take if the local replica has not received all writes in `after`.
     pub on_behind: OnBehind,
 }
 
@@ -47,7 +47,7 @@ pub struct AnnotatedRead {
     pub zones: Vec<ZoneId>,
     /// For [`ReadLevel::Zones`], the responding zones that store each sibling.
     pub sibling_zones: Vec<(Dot, Vec<ZoneId>)>,
-    /// For [`ReadLevel::Zones`], the generation that each responding mirror serves.
+    /// For [`ReadLevel::Zones`], the snapshot that each responding mirror serves.
     pub mirrors: Vec<(ZoneId, MirrorStamp)>,
 }
 
@@ -69,6 +69,6 @@ pub struct ZoneKeyState {
     pub set: SiblingSet,
     /// The writes that the zone had received.
     pub seen: VersionVector,
-    /// The generation that was read, if the zone is a mirror.
+    /// The snapshot from which the key was read, if the zone is a mirror.
     pub mirror: Option<MirrorStamp>,
 }

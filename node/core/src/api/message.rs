@@ -39,8 +39,8 @@ pub enum PeerMessage {
         /// The result of the request.
         result: Box<Result<Response, Error>>,
     },
-    /// A replication message between two groups of one shard: those of two zones, or those of a
-    /// keyspace and its successor.
+    /// A replication message between two Raft groups of one shard: those of two zones, or those of
+    /// an altered keyspace and the successor that replaces it.
     Replication {
         /// The shard.
         shard: ShardId,
@@ -63,7 +63,8 @@ pub enum PeerMessage {
         /// The message.
         body: RaftSnapshot,
     },
-    /// A message with which a node checks the identity of its store with its peers.
+    /// A message with which a node checks whether its store (data directory) is the one that its
+    /// peers know for it.
     Admission(Admission),
     /// A message between two nodes that cannot reach each other, relayed by a node that both can
     /// reach (see `membership::relay`). Requires
@@ -75,8 +76,8 @@ pub enum PeerMessage {
 /// `docs/internals/async-replication.md`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Replication {
-    /// From the receiver: reports the effects that it has and requests further ones. This message
-    /// opens the stream, acknowledges effects and rewinds the stream.
+    /// From the receiver: reports the replicated writes that it has and requests further ones. This
+    /// message opens the stream, acknowledges writes and rewinds the stream.
     Subscribe {
         /// The version vector of the receiving shard. It has no gaps and is durable.
         received: VersionVector,
@@ -85,42 +86,45 @@ pub enum Replication {
         /// The key is the group's incarnation, which also identifies the zone. The writes that a
         /// wiped group once had are therefore not attributed to the group that replaces it.
         known: BTreeMap<Incarnation, VersionVector>,
-        /// The incarnations whose effects the sender must relay in addition to its own.
+        /// The other writers, identified by their groups' incarnations, whose writes the sender
+        /// must relay in addition to its own.
         relay: Vec<Incarnation>,
-        /// Whether the sender must resume from `received`, because the effects that it sent beyond
+        /// Whether the sender must resume from `received`, because the writes that it sent beyond
         /// that did not arrive.
         rewind: bool,
-        /// The incarnation of the receiving group, which identifies its data. Acknowledgments from
-        /// another incarnation do not count.
+        /// The incarnation of the receiving group, an id that changes when the group loses or rolls
+        /// back its data. Acknowledgments from another incarnation do not count.
         incarnation: Incarnation,
         /// A time, in milliseconds since 1970, by which no live version in the receiving shard
         /// expires, given all writes in `received`. `None` if the receiver does not report it.
         no_expiry_by_ms: Option<u64>,
     },
-    /// From the sender: effects of `incarnation` with counters `first, first + 1, …`.
+    /// From the sender: consecutive committed writes (effects) that `incarnation` numbered
+    /// `first, first + 1, …`.
     Effects {
-        /// The incarnation that wrote the effects.
+        /// The id under which the originating group numbered these writes.
         incarnation: Incarnation,
-        /// The counter of the first effect.
+        /// The sequence number of the first write in `effects`.
         first: u64,
-        /// The effects.
+        /// The committed writes, in order.
         effects: Vec<Effect>,
         /// The writes that the sender's shard has received.
         received: VersionVector,
     },
-    /// From the sender: it no longer keeps the effects that the receiver is missing, so the
-    /// receiver must use anti-entropy.
+    /// From the sender: it no longer keeps the writes that the receiver is missing, so the receiver
+    /// must use anti-entropy.
     NeedsAntiEntropy,
-    /// From the receiver: requests that the sender open a view for an anti-entropy round.
+    /// From the receiver: requests that the sender open a snapshot of its shard for an anti-entropy
+    /// round.
     AntiEntropyOpen {
         /// The id of the anti-entropy round.
         session: u64,
     },
-    /// From the sender: the view is open.
+    /// From the sender: it has opened a snapshot of its shard for the anti-entropy round.
     AntiEntropyOpened {
         /// The id of the anti-entropy round.
         session: u64,
-        /// The version vector of the view.
+        /// The version vector of the sender's snapshot.
         snapshot: VersionVector,
     },
     /// From the receiver: requests the hashes of key ranges.
@@ -161,8 +165,8 @@ pub enum Replication {
         /// The keys and their encoded sibling sets.
         states: Vec<(Bytes, Bytes)>,
     },
-    /// From the receiver: requests the view's op id records for the effects that the receiver is
-    /// missing.
+    /// From the receiver: requests the op id (idempotency key) records in the sender's snapshot for
+    /// the writes that the receiver is missing.
     ///
     /// The key states do not contain all op ids, because a replaced version leaves no trace in
     /// them.
@@ -174,7 +178,8 @@ pub enum Replication {
         /// The writes that the receiver has.
         received: VersionVector,
     },
-    /// From the sender: one page of the view's op id records.
+    /// From the sender: one page of the op id (idempotency key) records in its anti-entropy
+    /// snapshot.
     AntiEntropyOpIds {
         /// The id of the anti-entropy round.
         session: u64,
@@ -182,21 +187,21 @@ pub enum Replication {
         from: Bytes,
         /// The cursor for the next page. Empty if this is the last page.
         next: Bytes,
-        /// The sender's op id floor. It has discarded the op ids with lower stamps.
+        /// The timestamp below which the sender has discarded op ids (idempotency keys).
         floor_ms: u64,
         /// The op ids and their recorded outcomes.
         operations: Vec<(Bytes, Bytes)>,
     },
-    /// From the sender: the round is unknown or no longer exists, so the receiver must start a new
-    /// one.
+    /// From the sender: the anti-entropy round is unknown or no longer exists, so the receiver must
+    /// start a new one.
     AntiEntropyLost {
         /// The id of the anti-entropy round.
         session: u64,
     },
 }
 
-/// The messages of a Raft snapshot transfer, in which the follower pulls pages from a view that its
-/// leader holds.
+/// The messages of a Raft snapshot transfer, in which the follower pulls pages from a storage
+/// snapshot that its leader holds open.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RaftSnapshot {
     /// From the follower: requests the page that follows the key `after`.
@@ -224,7 +229,7 @@ pub enum RaftSnapshot {
     },
 }
 
-/// The messages with which nodes exchange the identities of their stores.
+/// The messages with which nodes exchange the random identities of their stores (data directories).
 ///
 /// A node with an empty store learns from them whether it may bootstrap the cluster or was wiped,
 /// and the control group learns the store of every node. See `membership::bootstrap`.
@@ -246,29 +251,30 @@ pub enum Admission {
         /// contact. Empty below
         /// [`FeatureLevel::CONTACT_AGES`](crate::catalog::feature_level::FeatureLevel::CONTACT_AGES).
         contact_ages_ms: BTreeMap<NodeId, u64>,
-        /// The store's progress counter, which decreases only if the store is rolled back to an old
-        /// copy. 0 if not reported.
+        /// A counter that grows with the store's durable writes, and decreases only if the store is
+        /// rolled back to an old copy. 0 if not reported.
         progress: u64,
-        /// Distinguishes the runs of the sender's process.
+        /// An id that differs for each start of the sender's process.
         run: u64,
     },
     /// Responds to a `Hello` with the responder's records about the requesting node.
     HelloResponse {
-        /// The `store` from the `Hello`.
+        /// The store identity that the requesting node announced in its `Hello`.
         store: u128,
         /// The first store identity that the responder ever received from the requesting node.
         /// Equal to `store` if it had received none before.
         on_record: u128,
-        /// The requesting node's storage generation, if the responder's catalog has `store` on
-        /// record.
+        /// The requesting node's store generation (a number that increases when its disk is wiped),
+        /// if the responder's catalog has `store` on record.
         admitted: Option<StoreGeneration>,
-        /// The storage generation of a different store, if the responder's catalog has that one on
-        /// record instead. Nodes of release `b61ec86` and earlier do not report it.
+        /// If the responder's catalog has a different store on record for the requesting node, that
+        /// store's generation (a number that increases with each disk wipe). Nodes of release
+        /// `b61ec86` and earlier do not report it.
         replaced_by: Option<StoreGeneration>,
-        /// The `run` from the `Hello`.
+        /// The id of the requesting node's process start, copied from its `Hello`.
         run: u64,
-        /// The highest progress that the responder has received for this store from other runs of
-        /// the requesting node. 0 if not reported.
+        /// The highest `progress` counter that the responder has received in a `Hello` for this
+        /// store from other runs of the requesting node's process. 0 if not reported.
         earlier_progress: u64,
     },
 }

@@ -1,5 +1,6 @@
-//! Messages and status reports about the cuts of a `snapshot` keyspace and the generations that its
-//! mirrors store.
+//! Messages and status reports for mirroring a `snapshot` keyspace. The home zone takes *cuts*
+//! (consistent snapshots of all shards), and each mirror stores its copy of a cut as a numbered
+//! *generation*.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
@@ -10,86 +11,93 @@ use crate::ids::NodeId;
 /// A consistent snapshot of all shards of a keyspace at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
-    /// The id of the view that holds the cut.
+    /// The id of the view (the open read-only snapshot) from which this cut is read.
     pub view: u64,
-    /// The time at which the cut was started, by the wall clock of the node that took it. It
-    /// increases from one cut of a leader to the next.
+    /// The time at which this snapshot was started, by the wall clock of the node that took it. It
+    /// increases from one snapshot of a leader to the next.
     pub time_ms: u64,
-    /// For each shard, the node that holds the pinned state.
+    /// For each shard, the node that retains the shard's state for this snapshot.
     pub pins: Vec<NodeId>,
 }
 
-/// Identifies the generation from which a mirror served a read, and gives its age.
+/// Identifies the generation (numbered copy of a home zone snapshot) from which a mirror served a
+/// read, and gives its age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorStamp {
-    /// The number of the generation. Each zone numbers its own generations.
+    /// The number of the mirror's snapshot copy. Each zone numbers its own copies.
     pub generation: u64,
-    /// The id of the cut's view.
+    /// The id of the home zone's snapshot that the mirror copied.
     pub view: u64,
-    /// The time of the cut, by the wall clock of the home zone.
+    /// The time at which the snapshot was taken, by the wall clock of the home zone.
     pub cut_ms: u64,
-    /// An upper bound of the cut's age.
+    /// An upper bound of the age of the mirrored snapshot.
     pub age_ms: u64,
 }
 
-/// The state that a mirror zone reports when it requests a cut.
+/// The state that a mirror zone reports to the home zone when it polls for a new snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneReport {
-    /// The generation that the zone serves, or 0 if there is none.
+    /// The number of the generation (snapshot copy) that the zone serves, or 0 if there is none.
     pub generation: u64,
-    /// The time of that generation's cut, or 0 if there is none.
+    /// The time at which the home zone took the snapshot that the zone serves, or 0 if it serves
+    /// none.
     pub cut_ms: u64,
-    /// The total size of the messages that carried the pages of that generation.
+    /// The total size of the messages that transferred the snapshot that the zone serves.
     pub bytes: u64,
-    /// The number of keys that were transferred for that generation.
+    /// The number of keys that were transferred for the snapshot that the zone serves.
     pub keys: u64,
-    /// The view of the cut that the zone is receiving.
+    /// The id of the snapshot that the zone is currently copying from the home zone, if any.
     pub receiving: Option<u64>,
-    /// The bytes of that cut that the zone has received so far.
+    /// The bytes received so far of the snapshot that the zone is currently copying.
     pub received_bytes: u64,
-    /// A view that the zone's nodes could no longer read.
+    /// The id of a snapshot that the zone's nodes could no longer read from the home zone, if any.
     pub lost: Option<u64>,
 }
 
 /// A node's report on its mirror of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardMirrorReport {
-    /// The newest generation that is durable on the node, and the id of its view. 0 if there is
-    /// none.
+    /// The number of the newest generation (snapshot copy) that is durable on the node, and the id
+    /// of the snapshot that it copies. 0 if there is none.
     pub durable: (u64, u64),
-    /// The generation that the node is receiving, and the id of its view.
+    /// The number of the generation (snapshot copy) that the node is receiving, and the id of the
+    /// snapshot that it copies.
     pub receiving: Option<(u64, u64)>,
-    /// The bytes and keys received for the newer of these two generations.
+    /// The bytes and keys received for the newer of the snapshot copies in `durable` and
+    /// `receiving`.
     pub received: (u64, u64),
-    /// Whether the view that the node was last instructed to receive can no longer be read.
+    /// Whether the snapshot that the node was last instructed to copy can no longer be read.
     pub lost: bool,
 }
 
 impl ShardMirrorReport {
-    /// Returns the highest generation number on the node, whether durable or being received.
+    /// Returns the highest number of any generation (snapshot copy) on the node, whether durable or
+    /// being received.
     pub(crate) fn max_generation(&self) -> u64 {
         let receiving = self.receiving.map_or(0, |(generation, _)| generation);
         receiving.max(self.durable.0)
     }
 }
 
-/// An instruction to the nodes of a mirror zone to receive a cut as a new generation.
+/// An instruction to the nodes of a mirror zone to copy a snapshot of the home zone, and to store
+/// it as a new numbered generation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiveOrder {
-    /// The number of the new generation.
+    /// The generation number under which the mirror stores the new copy.
     pub generation: u64,
-    /// The cut.
+    /// The home zone's snapshot to copy.
     pub cut: Cut,
 }
 
 /// One page of the changes to a shard, sent to a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPage {
-    /// The incarnation of the source group, which identifies its log.
+    /// Identifies the Raft log of the home zone's group by the group's incarnation, an id that
+    /// changes when the group loses or rolls back its data.
     pub source: Incarnation,
-    /// The index of the cut in that log.
+    /// The index in the Raft log of the home zone's group at which the snapshot was taken.
     pub index: u64,
-    /// The writes that the shard had received at the cut.
+    /// The writes that the shard had received when the snapshot was taken.
     pub received: VersionVector,
     /// Whether the page contains all keys of the range, rather than only the changed ones.
     pub full: bool,
@@ -133,12 +141,13 @@ impl MirrorPage {
 /// An operator's or client's request about the mirrors of a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorRequest {
-    /// Returns the generation that the receiving node would serve now. Handled immediately and
-    /// never forwarded.
+    /// Returns the generation (snapshot copy) that the receiving node would serve now. Handled
+    /// immediately and never forwarded.
     CurrentGeneration,
     /// Returns the status of all mirrors, as known to the home zone.
     Status,
-    /// Takes a cut immediately, and responds when every mirror zone serves that cut or a later one.
+    /// Takes a snapshot in the home zone immediately, and responds when every mirror zone serves
+    /// that snapshot or a later one.
     CutNow,
 }
 
@@ -147,7 +156,7 @@ pub enum MirrorRequest {
 pub struct MirrorStatus {
     /// The zone that accepts writes.
     pub home: ZoneId,
-    /// The interval between two cuts, in milliseconds.
+    /// The interval at which the home zone takes snapshots for its mirrors, in milliseconds.
     pub interval_ms: u64,
     /// The status of each mirror zone.
     pub zones: Vec<ZoneMirror>,
@@ -158,27 +167,27 @@ pub struct MirrorStatus {
 pub struct ZoneMirror {
     /// The zone.
     pub zone: ZoneId,
-    /// The zone's latest report. Generation 0 means that the zone serves none, as far as the home
-    /// zone knows.
+    /// The zone's latest report. A `generation` of 0 means that the zone serves no snapshot, as far
+    /// as the home zone knows.
     pub report: ZoneReport,
-    /// The age of the cut that the zone serves, by the wall clock of the home zone.
+    /// The age of the snapshot that the zone serves, by the wall clock of the home zone.
     pub age_ms: Option<u64>,
     /// The time since the current leader last received a message from the zone, or `None` if it
     /// never has.
     pub since_contact_ms: Option<u64>,
 }
 
-/// The record of the generation that a mirror zone serves.
+/// The record of the generation (numbered copy of a home zone snapshot) that a mirror zone serves.
 ///
 /// Invariant: all shards of this generation are durable in the zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPointer {
-    /// The number of the generation in this zone.
+    /// The number that this zone has given to its copy of the snapshot.
     pub generation: u64,
-    /// The cut of which the generation is a copy.
+    /// The home zone's snapshot that was copied.
     pub cut: Cut,
-    /// The total size of the messages that were transferred for the generation.
+    /// The total size of the messages that were transferred to copy the snapshot.
     pub bytes: u64,
-    /// The number of keys that were transferred for the generation.
+    /// The number of keys that were transferred to copy the snapshot.
     pub keys: u64,
 }

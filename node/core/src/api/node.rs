@@ -45,10 +45,11 @@ pub enum NodeRequest {
         node: NodeId,
         /// The identity of the node's store.
         store: u128,
-        /// Whether the store starts a new generation, because the node was wiped.
+        /// Whether the node's disk was wiped, so that this store replaces an earlier one.
         wiped: bool,
-        /// The node's generation in the catalog at the time of the report. The report is outdated
-        /// once the catalog has a different one.
+        /// The node's store generation (a number that increases when its disk is wiped) in the
+        /// catalog when this request was created. The request is outdated once the catalog has a
+        /// different one.
         generation: StoreGeneration,
     },
     /// Adds a zone, initially without nodes.
@@ -76,7 +77,7 @@ pub enum NodeRequest {
 }
 
 impl NodeRequest {
-    /// Returns the feature level that this request requires.
+    /// Returns the lowest feature level (cluster-wide format version) that supports this request.
     pub(crate) const fn required_level(&self) -> FeatureLevel {
         match self {
             Self::ZoneRemove { .. } => FeatureLevel::ZONE_REMOVAL,

@@ -5,7 +5,7 @@ use crate::ids::{NodeId, RequestId};
 /// The sender of a request, to which the core delivers the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The driver, with its id for the request.
+    /// The driver (the server or simulator that runs this core), with its id for the request.
     Driver(RequestId),
     /// The node that forwarded the request, with that node's id for it.
     Peer(NodeId, RequestId),

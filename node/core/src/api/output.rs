@@ -1,4 +1,5 @@
-//! The inputs that a driver passes to a core, and the outputs that the core returns.
+//! The inputs that a driver (the server or the simulator) passes to a core, and the outputs that
+//! the core returns.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::catalog::users::Users;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId};
 
-/// An event that the driver passes to a core.
+/// An event that the driver (the server or the simulator) passes to a core.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Advances the core's timers. Sent every [`tick_ms`](crate::config::Timing::tick_ms).
@@ -34,25 +35,25 @@ pub enum Input {
     },
     /// A request from a client or an operator.
     Request {
-        /// The driver's id for the request.
+        /// The id that the server or simulator has assigned to the request.
         id: RequestId,
         /// The monotonic time after which the caller no longer needs the response.
         deadline_ns: u64,
         /// The request.
         request: Request,
     },
-    /// The driver could not serve a released read. The core responds to the read, with another
-    /// replica's result if possible.
+    /// The server or simulator failed to serve a read that the core had cleared for it. The core
+    /// responds to the read, with another replica's result if possible.
     ReadFailed {
         /// The read.
         read: Box<ReleasedRead>,
         /// The reason why the read failed.
         error: Error,
     },
-    /// The catalog of core 0, for the other cores of the node.
+    /// New cluster metadata, which core 0 maintains and passes to the other cores of the node.
     Catalog(Arc<Catalog>),
-    /// The condition of a node. Another node reports its own condition, and the driver determines
-    /// that of this node.
+    /// The health of a node, such as a full disk. Another node reports its own condition, and the
+    /// server or simulator determines that of this node.
     NodeCondition {
         /// The node.
         node: NodeId,
@@ -76,7 +77,8 @@ pub enum Input {
     },
 }
 
-/// The outputs of a core. The driver drains all of them after each turn.
+/// The outputs of a core. The driver (the server or the simulator) drains all of them after each
+/// event loop iteration.
 #[derive(Debug, Default)]
 pub struct Outputs {
     /// Messages to other nodes, in sending order for each node.
@@ -84,8 +86,8 @@ pub struct Outputs {
     /// Responses to requests. The response to a write appears only after the state that it
     /// acknowledges is durable (invariant 9).
     pub replies: Vec<(RequestId, Result<Response, Error>)>,
-    /// Reads that the driver may now serve with [`serve`](crate::reads::serve), from the engine's
-    /// current state or a later one.
+    /// Reads that the server or simulator may now serve with [`serve`](crate::reads::serve), from
+    /// the storage engine's current state or a later one.
     pub reads: Vec<ReleasedRead>,
     /// The new catalog, if it changed. For the other cores and the server.
     pub catalog: Option<Arc<Catalog>>,
@@ -103,7 +105,7 @@ pub struct Outputs {
     pub observations: Vec<Observation>,
     /// Events for the server to log.
     pub notices: Vec<Notice>,
-    /// The groups that have new changes for watchers once the turn's batch is written.
+    /// The groups that have new changes for watchers once the current storage batch is written.
     pub changed: Vec<GroupId>,
 }
 
@@ -114,8 +116,8 @@ impl Outputs {
         read.inspect_err(|error| self.report_read_error(error)).ok()
     }
 
-    /// Reports a failed read as a notice: either the stored bytes are corrupt, or the disk has
-    /// failed.
+    /// Reports a failed read for the server's log: either the stored bytes are corrupt, or the disk
+    /// has failed.
     pub(crate) fn report_read_error(&mut self, error: &Error) {
         let detail = error.to_string();
         self.notices.push(if *error == Error::Poisoned {
@@ -126,10 +128,11 @@ impl Outputs {
     }
 }
 
-/// A read that the core has cleared for the driver to serve, now or later.
+/// A read whose consistency requirement is met, so that the driver (the server or the simulator)
+/// may serve it from storage, now or later.
 #[derive(Clone, Debug)]
 pub struct ReleasedRead {
-    /// The driver's id for the request.
+    /// The id that the server or simulator has assigned to the request.
     pub id: RequestId,
     /// The keyspace.
     pub keyspace: KeyspaceId,
@@ -137,14 +140,15 @@ pub struct ReleasedRead {
     pub query: Query,
     /// The snapshot to read, if the read must not see a later state of the engine.
     pub pinned: Option<PinnedState>,
-    /// The group's applied index when it released the read. 0 for a read of a view.
+    /// The group's applied index when it cleared the read for serving. 0 for a read of a view (a
+    /// point-in-time snapshot).
     pub(crate) applied: u64,
     /// Versions that expire by this time are hidden, even if their expiry is not logged yet. With
     /// `None`, the stored state is returned as it is.
     pub(crate) expired_by_ms: Option<u64>,
     /// The metadata to add to the result, if the result must be a [`ReadResult::Annotated`].
     pub(crate) metadata: Option<ReadMetadata>,
-    /// The generation to read, for a read of a mirror.
+    /// The generation (snapshot copy) to read, for a read of a mirror.
     pub(crate) mirror: Option<MirrorStamp>,
     /// The level and the session of the request, if another replica can serve it.
     pub(crate) request: Option<(ReadLevel, Option<Box<Session>>)>,
@@ -167,11 +171,11 @@ impl std::fmt::Debug for PinnedState {
     }
 }
 
-/// The writes of one turn. The driver must write them atomically before it calls
-/// [`Core::on_batch_written`](crate::Core::on_batch_written).
+/// The storage writes of one turn (one iteration of a core's event loop). The driver must write
+/// them atomically before it calls [`Core::on_batch_written`](crate::Core::on_batch_written).
 #[derive(Debug)]
 pub struct Turn {
-    /// The writes of all groups in this turn.
+    /// The storage writes of all of the core's Raft groups.
     pub batch: Batch,
     /// Whether the batch must be on disk before the call to `on_batch_written`.
     pub durability: Durability,
@@ -195,17 +199,17 @@ pub enum Observation {
         group: GroupId,
         /// The entry's index.
         index: u64,
-        /// The write's dot.
+        /// The write's unique id.
         dot: Dot,
         /// The key.
         key: Bytes,
         /// The write's op id.
         op_id: Option<OpId>,
     },
-    /// A transaction that writes has committed in its anchor shard; a retry that finds it committed
-    /// is not reported.
+    /// A transaction that writes has committed in its anchor shard, which stores the decision. A
+    /// retry that finds it committed is not reported.
     Committed {
-        /// The anchor's group.
+        /// The group of the shard that decided the transaction.
         group: GroupId,
         /// The transaction's op id.
         op_id: OpId,
@@ -215,21 +219,23 @@ pub enum Observation {
         /// The op id of the write that created the version.
         op_id: OpId,
     },
-    /// This replica checked a client's write against the state of its key, in an entry that carries
-    /// the agreed time.
+    /// This replica checked a client's write against the state of its key, in a log entry that
+    /// carries a wall-clock time on which a majority of nodes agrees.
     WriteChecked {
         /// The key.
         key: Bytes,
-        /// The entry's agreed time, in milliseconds since 1970.
+        /// The entry's wall-clock time, on which a majority of nodes agrees, in milliseconds
+        /// since 1970.
         agreed_ms: u64,
         /// The earliest expiry time among the live versions that the entry found in the key.
         earliest_expiry_ms: Option<u64>,
     },
-    /// A multi-shard transaction or a view has reached a stage on this core.
+    /// A multi-shard transaction, the opening of a snapshot or a mirror update has reached a point
+    /// at which the simulator may crash this node.
     Stage {
-        /// The id of the transaction attempt, or 0 for a view.
+        /// The id of the transaction attempt, or 0 if no transaction is involved.
         id: TransactionId,
-        /// The stage that was reached.
+        /// The crash point that was reached.
         stage: Stage,
     },
     /// An entry is durable in the log of this replica of a multi-zone group.
@@ -252,9 +258,10 @@ pub enum Observation {
         /// The digest of the key's live versions, or `None` if it has none.
         live: Option<[u8; 16]>,
     },
-    /// A group's state was pinned for a view on this core.
+    /// This core retained a group's state as its part of a view (a consistent snapshot of all
+    /// shards).
     Pinned {
-        /// The id of the view.
+        /// The id of the view (consistent snapshot).
         view: u64,
         /// The group.
         group: GroupId,
@@ -270,8 +277,8 @@ pub enum Observation {
     },
 }
 
-/// The points in a multi-shard transaction, the opening of a view or a mirror update at which the
-/// simulator may crash a node.
+/// The points at which the simulator may crash a node: in a multi-shard transaction, while a view
+/// (consistent snapshot) opens, or in a mirror update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// The coordinator has started the attempt, but has sent no prepare request yet.
@@ -282,33 +289,36 @@ pub enum Stage {
     Voted,
     /// The coordinator has all votes, but the decision is not in the log yet.
     Deciding,
-    /// The anchor shard applies the decision, which has not been sent to the client or any
-    /// participant yet.
+    /// The shard that decides the transaction applies the decision, which has not been sent to the
+    /// client or any participant yet.
     Decided,
     /// The decision is written, and is being sent to the client and the participants.
     Announced,
     /// A participant applies the outcome.
     Resolved,
-    /// Every participant has applied the outcome, but the anchor shard still stores the decision.
+    /// Every participant has applied the outcome, but the shard that decided the transaction still
+    /// stores the decision.
     Followed,
-    /// The anchor shard applies the entry that deletes the decision.
+    /// The shard that decided the transaction applies the log entry that deletes the decision.
     Forgotten,
     /// The coordinator aborts an attempt and is notifying the participants.
     Aborted,
     /// A participant queries the outcome of a transaction.
     Inquired,
-    /// A core has pinned its shards for a view, and holds back the responses of their groups.
+    /// A core has retained the state of its shards for a consistent snapshot, and holds back the
+    /// responses of their groups.
     Pinned,
-    /// All shards of a view are pinned, but no confirmation or response has been sent yet.
+    /// All shards have retained their state for a consistent snapshot, but no confirmation or
+    /// response has been sent yet.
     AllPinned,
     /// A node writes pages of a mirror.
     MirrorPage,
-    /// A node writes the pointer that switches a mirror to a new generation.
+    /// A node writes the record that switches a mirror to a newer snapshot copy.
     MirrorFlipped,
 }
 
 impl Stage {
-    /// All stages.
+    /// All crash points.
     pub const ALL: [Self; 15] = [
         Self::Began,
         Self::Prepared,
@@ -345,7 +355,7 @@ pub enum Notice {
     Wiped,
     /// The node has become a member of the cluster.
     Admitted,
-    /// The cluster file differs from the catalog.
+    /// The cluster configuration file differs from the cluster metadata in the catalog.
     SeedDiffers {
         /// A description of the difference.
         difference: String,

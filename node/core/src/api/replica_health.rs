@@ -2,12 +2,12 @@
 //! all nodes.
 //!
 //! A replica counts as present when the leader of its group reports that it is a voter with all
-//! data. A mirror counts as present when its node has a complete generation. An unreachable node
+//! data. A mirror counts as present when its node has a complete snapshot copy. An unreachable node
 //! reports nothing, so the groups that it leads and the mirrors that it stores are not known to be
 //! present.
 //!
-//! The target placement is in `catalog::members`. It cannot replace these reports, because it does
-//! not change when a node restarts with an empty disk.
+//! The target placement is in `catalog::membership`. It cannot replace these reports, because it
+//! does not change when a node restarts with an empty disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,10 +23,10 @@ pub struct ReplicaHealth {
     pub revision: u64,
     /// The number of groups that the reporter leads.
     pub led: usize,
-    /// The number of led groups that have all their replicas.
+    /// The number of groups that the reporter leads and that have all their replicas.
     pub complete: usize,
-    /// The number of missing replicas by keyspace and node, as far as the reporter's leaders and
-    /// mirror coordinators know.
+    /// The number of missing replicas by keyspace and node, in the groups that the reporter leads
+    /// and the mirrors that it coordinates.
     pub missing: BTreeMap<(KeyspaceId, NodeId), usize>,
     /// The number of led groups that have all their replicas but would not survive the loss of one
     /// more disk (see `consensus::two_voter_recovery`). These groups serve requests, and their

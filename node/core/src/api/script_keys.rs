@@ -3,13 +3,14 @@
 
 use meridian_storage::prefix_end;
 
-/// The prefix of these keys. The SHA-1 of the script follows, in hexadecimal.
+/// The prefix of the keys that store Redis scripts. The SHA-1 of the script follows, in
+/// hexadecimal.
 pub const PREFIX: &[u8] = b"\0redis script ";
 
 /// The length of a SHA-1 in hexadecimal.
 const SHA1_HEX_LEN: usize = 40;
 
-/// Returns whether a key stores a script.
+/// Returns whether a key stores a Redis script.
 pub fn is_script_key(key: &[u8]) -> bool {
     key.strip_prefix(PREFIX)
         .is_some_and(|name| name.len() == SHA1_HEX_LEN)

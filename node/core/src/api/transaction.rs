@@ -22,8 +22,9 @@ use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 pub struct TransactionId(pub u128);
 
 impl TransactionId {
-    /// The position of the upper bits, which hold the epoch of the anchor shard's group. They let a
-    /// recreated group recognize attempts of which it cannot have a record.
+    /// The position of the upper bits, which hold the epoch of the Raft group that decides the
+    /// transaction. The epoch increases when that group is recreated, so a new group recognizes
+    /// attempts of which it cannot have a record.
     const EPOCH_SHIFT: u32 = 96;
 
     /// Creates the id of an attempt that the group `anchor` will decide.
@@ -55,8 +56,8 @@ pub struct Transaction {
     pub otherwise: Vec<Action>,
 }
 
-/// Identifies the state in which a key was read: the log index of its last change in its group, or
-/// `None` if the key has no record.
+/// A key's *stamp*, which identifies the state in which it was read: the Raft log index of its last
+/// change, or `None` if the key has no record.
 pub type Stamp = Option<u64>;
 
 /// A condition that a transaction checks.
@@ -66,7 +67,7 @@ pub enum Compare {
     Unchanged {
         /// The key.
         key: Bytes,
-        /// The stamp that the read returned.
+        /// The log index of the key's last change, as the read returned it.
         stamp: Stamp,
     },
     /// A key range of one shard has not changed since it was read: it has the same keys, in the
@@ -78,7 +79,8 @@ pub enum Compare {
         from: Bytes,
         /// The end of the range (exclusive). Empty means the end of the shard.
         to: Bytes,
-        /// The stamp that the read returned, which is a hash of the keys and their stamps.
+        /// A hash of the range's keys and the log indexes of their last changes, as the read
+        /// returned it.
         stamp: u128,
     },
     /// The key has no live version.
@@ -98,11 +100,12 @@ pub enum Compare {
         /// The value.
         value: Bytes,
     },
-    /// The context covers every sibling of the key.
+    /// The given causal context covers every sibling of the key, so the key has no version that the
+    /// client has not seen.
     Context {
         /// The key.
         key: Bytes,
-        /// The context.
+        /// The causal context, which identifies the versions that the client has seen.
         context: CausalContext,
     },
 }
@@ -156,20 +159,20 @@ pub struct TransactionResult {
 pub enum ActionResult {
     /// The siblings that a read returned.
     Read(SiblingSet),
-    /// The write took effect. In the anchor shard, this has the write's dot and the context for the
-    /// next write. In other shards it is `None`: the write is certain, but gets its dot shortly
-    /// afterwards.
+    /// The write took effect. In the shard that decides the transaction, this has the write's id
+    /// (dot) and the context for the next write. In other shards it is `None`: the write is
+    /// certain, but gets its id shortly afterwards.
     Written(Option<(Dot, CausalContext)>),
 }
 
-/// A handle for an open, consistent view of a keyspace.
+/// A handle for an open view: a consistent, read-only snapshot of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenView {
-    /// The id of the view.
+    /// The id of the snapshot.
     pub id: u64,
     /// The keyspace.
     pub keyspace: KeyspaceId,
-    /// For each shard, the node that holds the pinned state.
+    /// For each shard, the node that retains the shard's state for this snapshot.
     pub pins: Vec<NodeId>,
 }
 
@@ -254,7 +257,7 @@ pub enum TxnDecision {
     Committed {
         /// Whether all comparisons held.
         succeeded: bool,
-        /// The index of the decision's entry in the log of the anchor shard.
+        /// The index of the decision's entry in the log of the shard that decided the transaction.
         index: u64,
     },
     /// The transaction did not take effect and never will.

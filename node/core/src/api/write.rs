@@ -14,14 +14,15 @@ pub struct Waiter {
     /// A random number that the core chooses at each start, so that a restarted core does not
     /// mistake an old entry for one that it proposed.
     pub boot: u64,
-    /// The core's ticket for the waiting request.
+    /// The id under which the proposing core tracks the waiting request.
     pub ticket: RequestId,
 }
 
 /// Specifies which versions a write replaces, and under which condition it takes effect.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum WriteIntent {
-    /// Writes without a causal context (protocol rule 2).
+    /// Writes without a causal context. It replaces the key's version if there is exactly one, and
+    /// otherwise only the newest sibling written in this zone, if any (protocol rule 2).
     Blind,
     /// Replaces exactly the versions that the context covers.
     Context(CausalContext),
@@ -47,7 +48,8 @@ impl WriteIntent {
 }
 
 /// The record of a committed write that other zones apply: the content that it stored and the
-/// versions that it replaced. Its dot follows from its position in the sequence of effects.
+/// versions that it replaced. The write's id (dot) follows from its position in the sequence of
+/// these records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Effect {
     /// The key.
@@ -69,7 +71,7 @@ pub struct Effect {
 /// The per-key limit that a write would exceed, with the offending amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SiblingOverflow {
-    /// The key has too many siblings: this number.
+    /// The number of siblings of the key, which is too high.
     Number(usize),
     /// The values of the key's siblings would total this many bytes.
     Bytes(usize),

@@ -1,9 +1,9 @@
 //! The conflict policy of a keyspace, which determines the versions that reads and conditions see
 //! after concurrent writes.
 //!
-//! The policy belongs to the keyspace's lineage, so it survives mode changes, and it may change
-//! while the keyspace is in use. The catalog stores the requested policy. Each shard's log records
-//! the index from which `apply` uses it.
+//! The policy is stored under the keyspace's lineage (the id that it keeps across alters), so it
+//! survives mode changes, and it may change while the keyspace is in use. The catalog stores the
+//! requested policy. Each shard's log records the index from which `apply` uses it.
 
 use std::borrow::Cow;
 
@@ -24,13 +24,14 @@ pub enum ConflictPolicy {
     /// Last-writer-wins: only the version with the latest timestamp is visible. The others, the LWW
     /// losers, are retained for `keep_ms`.
     Newest {
-        /// The retention time of LWW losers, in milliseconds.
+        /// How long versions that lost a last-writer-wins conflict are retained, in milliseconds.
         keep_ms: u64,
     },
 }
 
 impl ConflictPolicy {
-    /// Returns the set without its LWW losers. With `Siblings`, the set is unchanged.
+    /// Returns the set without the versions that lost a last-writer-wins conflict. With `Siblings`,
+    /// the set is unchanged.
     pub fn without_losers(self, set: &SiblingSet) -> Cow<'_, SiblingSet> {
         self.without_losers_by(set, SiblingDedup::Value)
     }

@@ -25,7 +25,7 @@ use crate::error::Error;
 pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
-    /// The formats of commit `bbf6d31`.
+    /// The initial level: the stored formats and messages of commit `bbf6d31`.
     pub const FIRST: Self = Self(0);
 
     /// The total size of a key's siblings is limited.
@@ -49,14 +49,14 @@ impl FeatureLevel {
     /// Shards record removed keys for incremental backups, and keyspaces can be restored.
     pub const BACKUPS: Self = Self(7);
 
-    /// The control group stores users and roles, and every node enforces them.
+    /// The cluster's metadata includes users and roles, and every node enforces them.
     pub const USERS: Self = Self(8);
 
     /// Counters and the last-writer-wins conflict policy are available.
     pub const COUNTERS: Self = Self(9);
 
-    /// Log entries carry the agreed time, and writes treat versions that expire by that time as
-    /// expired.
+    /// Log entries carry a wall-clock time on which a majority of nodes agrees, and writes treat
+    /// versions that expire by that time as expired.
     pub const AGREED_TIME: Self = Self(10);
 
     /// Nodes store large values in a value log. Same level as `AGREED_TIME`.
@@ -74,11 +74,12 @@ impl FeatureLevel {
     /// Shards report changed keys to client-side caches. Same level as `AGREED_TIME`.
     pub const CACHES: Self = Self::AGREED_TIME;
 
-    /// An alter hands leases and transaction op ids over to the successor keyspace.
+    /// When an alter replaces a keyspace, its leases and the op ids (idempotency keys) of its
+    /// transactions are handed over to the new keyspace.
     pub const HANDOVER: Self = Self(11);
 
-    /// Hellos carry the age of recent contacts with nodes that count as unreachable. Same level as
-    /// `HANDOVER`.
+    /// The `Hello` messages between nodes carry the age of recent contacts with nodes that count as
+    /// unreachable. Same level as `HANDOVER`.
     pub const CONTACT_AGES: Self = Self::HANDOVER;
 
     /// With `--conflicts newest`, conditions see equal values with different expiry times as one

@@ -1,4 +1,5 @@
-//! The rules that decide which leases a successor group adopts when its keyspace is altered.
+//! The rules that decide which leases stay valid when an alter replaces a keyspace's Raft groups
+//! with those of a successor keyspace.
 //!
 //! The *scope* of a lease is the set of zones in which it excludes other holders: one zone in an
 //! `async` keyspace, all zones otherwise.
@@ -10,25 +11,26 @@ use super::feature_level::FeatureLevel;
 use super::{Catalog, Keyspace, Mode, Policy};
 use crate::ids::KeyspaceId;
 
-/// How a successor group adopts the leases of one old group.
+/// How a new Raft group of an altered keyspace takes over the leases of one group that it replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseTransfer {
-    /// The scope is unchanged. Holders keep their tokens and attached keys, and continue to renew.
+    /// The leases exclude other holders in the same zones as before. Holders keep their tokens and
+    /// attached keys, and continue to renew.
     Keep,
-    /// The scope changes. Holders cannot renew, and each name stays unavailable for one TTL, by
-    /// which time its holders have stopped.
+    /// The set of zones in which the leases exclude other holders changes. Holders cannot renew,
+    /// and each name stays unavailable for one TTL, by which time its holders have stopped.
     Block,
-    /// The leases belong to another zone, whose own successor keeps them.
+    /// The leases belong to another zone, whose own new group keeps them.
     Skip,
 }
 
 impl LeaseTransfer {
-    /// Returns the kind of transfer from the old group in zone `from` to the successor group in
+    /// Returns how an alter transfers leases from the old group in zone `from` to the new group in
     /// zone `to`.
     ///
-    /// A zone that joins or leaves an `async` keyspace blocks too. Otherwise a second alter within
-    /// one TTL could widen the scope again and grant a lease whose holder the first alter had
-    /// dropped.
+    /// The result is also `Block` for a zone that joins or leaves an `async` keyspace. Otherwise a
+    /// second alter within one TTL could add the zone again and grant a lease whose holder the
+    /// first alter had dropped.
     pub fn between(old: &Policy, from: ZoneId, new: &Policy, to: ZoneId) -> Self {
         match (old.mode == Mode::Async, new.mode == Mode::Async) {
             (false, false) => Self::Keep,
@@ -40,8 +42,9 @@ impl LeaseTransfer {
 }
 
 impl Catalog {
-    /// Returns the keyspace that is currently handing over to `successor`, if any. A promotion has
-    /// no handover, because its old groups are unreachable.
+    /// Returns the altered keyspace that is currently handing its leases and transaction op ids
+    /// over to `successor`, if any. The promotion of a mirror has no such handover, because the old
+    /// groups are unreachable.
     pub(crate) fn handover_source(&self, successor: KeyspaceId) -> Option<&Keyspace> {
         let predecessor = self.keyspaces.get(&successor)?.predecessor?;
         let old = self.keyspaces.get(&predecessor)?;
@@ -52,8 +55,8 @@ impl Catalog {
         is_handing_over.then_some(old)
     }
 
-    /// Returns whether the leases of the group of `old` in `zone` stay valid in the successor
-    /// keyspace.
+    /// Returns whether the leases of the group of `old` in `zone` stay valid in the keyspace that
+    /// replaces `old` in an alter.
     pub(crate) fn keeps_leases(&self, old: &Keyspace, zone: ZoneId) -> bool {
         let successor = old.alter.as_ref().map(|alter| alter.successor);
         let successor = successor.filter(|id| self.handover_source(*id).is_some());

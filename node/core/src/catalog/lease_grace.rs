@@ -4,9 +4,9 @@
 //! that clients still hold. It grants no lease until all of those must have expired, or until an
 //! operator asserts that no client holds one.
 //!
-//! The group's leader times the grace period (`leader::lease_grace`). The catalog records the
-//! affected groups, and the keyspaces that need no grace period because no lease was ever acquired
-//! in them.
+//! The group's leader times the grace period (`leader::leases::grace_period`). The catalog records
+//! the affected groups, and the keyspaces that need no grace period because no lease was ever
+//! acquired in them.
 //!
 //! See `docs/internals/leases.md`.
 
@@ -19,11 +19,13 @@ use super::{Catalog, Keyspace, Mode};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{GroupId, KeyspaceId};
 
-/// The catalog's state for lease grace periods. Stored from [`FeatureLevel::AGREED_TIME`] on.
+/// The catalog's state for lease grace periods, during which a group that lost its lease records
+/// grants no leases. Stored from [`FeatureLevel::AGREED_TIME`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseGrace {
-    /// The keyspace lineages in which no lease has ever been acquired. Keyspaces that were created
-    /// below `FeatureLevel::AGREED_TIME` are never listed, because their history is unknown.
+    /// The keyspaces in which no lease has ever been acquired, by lineage (the id that a keyspace
+    /// keeps across alters). Keyspaces that were created below `FeatureLevel::AGREED_TIME` are
+    /// never listed, because their history is unknown.
     pub never_leased: BTreeSet<KeyspaceId>,
     /// The groups that may have granted leases of which they have no record.
     pub in_grace: BTreeSet<GroupId>,
@@ -41,8 +43,8 @@ impl Catalog {
         keyspace.is_some_and(|keyspace| self.lease_grace.never_leased.contains(&keyspace.lineage))
     }
 
-    /// Returns the zones in which groups of the keyspace are in a lease grace period. Groups that
-    /// span all zones appear as [`ZoneId::GLOBAL`].
+    /// Returns the zones in which groups of the keyspace grant no leases, because they are waiting
+    /// for lost leases to expire. Groups that span all zones appear as [`ZoneId::GLOBAL`].
     pub fn zones_in_lease_grace(&self, keyspace: KeyspaceId) -> BTreeSet<ZoneId> {
         self.groups_in_lease_grace(keyspace)
             .map(|group| group.zone)
@@ -69,11 +71,11 @@ impl Catalog {
         }
     }
 
-    /// Starts grace periods in a successor keyspace that has taken over the name and the data of
-    /// `old`.
+    /// Starts lease grace periods in the keyspace `new`, which has taken over the name and the data
+    /// of `old`.
     ///
-    /// The handover covers only the leases that the old groups have on record. Clients may still
-    /// hold leases whose records an old group has lost, or that a deposed home zone has granted.
+    /// Only the leases that the old groups have on record are transferred. Clients may still hold
+    /// leases whose records an old group has lost, or that a former home zone has granted.
     pub(crate) fn inherit_lease_grace(
         &mut self,
         old: KeyspaceId,

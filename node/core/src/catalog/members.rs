@@ -3,8 +3,8 @@
 //!
 //! The catalog has the target members of each group, and the group's own log has the actual
 //! members. The group's leader reports to the control group when the two match
-//! ([`AlterReport::Settled`](super::AlterReport::Settled)). Until then, every former member keeps
-//! its replica.
+//! ([`GroupReport::MembersSettled`](super::GroupReport::MembersSettled)). Until then, every former
+//! member keeps its replica.
 //!
 //! Invariants:
 //! * a node id is never reused, and no replica id joins the same group twice;
@@ -30,7 +30,8 @@ pub struct MemberStates {
     /// The nodes that are being drained. They lead no groups and get no new replicas, and their
     /// replicas move to other nodes.
     pub draining: BTreeSet<NodeId>,
-    /// For each node, the newest generation that was used in the id of a replica placed on it.
+    /// For each node, the highest generation number in the id of any replica placed on it. A
+    /// replica id consists of the node and this number, so a higher number gives an unused id.
     pub last_placed_generation: BTreeMap<NodeId, StoreGeneration>,
     /// The groups that have not yet reported that they have their target members.
     pub reconfigurations: BTreeMap<GroupId, Reconfiguration>,
@@ -70,8 +71,8 @@ impl Catalog {
         })
     }
 
-    /// Returns the zones that can store data: those that are not witnesses and have an eligible
-    /// node.
+    /// Returns the zones that can store data: those that are not vote-only witnesses, and have a
+    /// node that has joined and is not draining.
     pub fn data_zones(&self) -> impl Iterator<Item = ZoneId> {
         let zones = self.zones.keys().copied();
         let zones = zones.filter(|zone| !self.zone_states.witnesses.contains(zone));
@@ -99,7 +100,8 @@ impl Catalog {
     }
 
     /// Returns the newest replica that `node` has in a group, as a target voter or as a leaving
-    /// member, with the storage generation `generation` or a later one.
+    /// member. Replicas with a store generation below `generation`, such as those on a disk that
+    /// was since wiped, are ignored.
     pub fn member_on(
         &self,
         group: &GroupRecord,

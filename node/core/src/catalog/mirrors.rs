@@ -21,16 +21,16 @@ pub struct MirrorPlacement {
 }
 
 /// The move of a mirror to other nodes. The current nodes serve the mirror until the target nodes
-/// have the same generation.
+/// have copied the same snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorMove {
     /// The target node of each shard, including the shards that do not move.
     pub nodes: Vec<NodeId>,
-    /// The catalog revision that started or restarted the move. Reports for an earlier round are
-    /// ignored.
+    /// The catalog revision that started or restarted the move, which identifies this attempt.
+    /// Progress reports for an earlier attempt are ignored.
     pub round: u64,
-    /// Whether the target nodes have the generation that is being served. The zone then accepts no
-    /// other cut until they serve it.
+    /// Whether the target nodes have the snapshot that the mirror zone serves. The zone then
+    /// accepts no other snapshot until they serve it.
     pub is_sealed: bool,
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn zones_to_mirror(keyspace: &Keyspace) -> impl Iterator<Item = ZoneI
     zones.filter(move |zone| is_mirrored && Some(*zone) != policy.home)
 }
 
-/// Returns the zones that mirror a keyspace. Empty unless the keyspace is open.
+/// Returns the zones that mirror a keyspace. Empty unless the keyspace is visible to clients.
 pub(crate) fn mirror_zones(catalog: &Catalog, keyspace: KeyspaceId) -> Vec<ZoneId> {
     // A keyspace that is not open yet is still being filled, so it has no useful cut.
     let record = catalog.keyspaces.get(&keyspace);

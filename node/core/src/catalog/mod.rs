@@ -1,5 +1,5 @@
-//! The catalog: the zones, nodes, keyspaces and replica placement that the control group has
-//! committed.
+//! The catalog: the cluster's metadata about zones, nodes, keyspaces and replica placement. A
+//! dedicated Raft group, the control group, commits it.
 //!
 //! Every node has a copy, and most nodes receive it as Raft learners. The data plane reads the
 //! catalog but never waits for it.
@@ -51,7 +51,7 @@ pub struct Catalog {
     pub cluster_id: u128,
     /// The name of the cluster.
     pub cluster: String,
-    /// The key that authenticates context tokens.
+    /// The secret key that authenticates the causal context tokens that clients hold.
     pub token_key: [u8; 32],
     /// The name of each zone.
     pub zones: BTreeMap<ZoneId, String>,
@@ -61,18 +61,20 @@ pub struct Catalog {
     pub keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     /// The id for the next new keyspace.
     pub next_keyspace: KeyspaceId,
-    /// The target voters of the control group. All other nodes are learners.
+    /// The voters that the catalog's own Raft group (the control group) should have. All other
+    /// nodes are learners.
     pub control_voters: Vec<ReplicaId>,
-    /// The cluster's feature level. Not part of the first stored format (see
-    /// `store::keys::catalog`).
+    /// The cluster's feature level, the version number that enables new formats. Not part of the
+    /// first stored format (see `store::keys::catalog`).
     #[serde(skip)]
     pub level: FeatureLevel,
     /// The state of membership changes and the placement of mirrors. Not part of the earliest
     /// stored formats.
     #[serde(skip)]
     pub members: MemberStates,
-    /// The conflict policy of each keyspace lineage that does not use the default of returning all
-    /// siblings. Not part of the stored formats below [`FeatureLevel::COUNTERS`].
+    /// The conflict policy of each keyspace that does not use the default of returning all
+    /// siblings, keyed by its lineage (the id that it keeps across alters). Not part of the stored
+    /// formats below [`FeatureLevel::COUNTERS`].
     #[serde(skip)]
     pub conflict_policies: BTreeMap<KeyspaceId, ConflictPolicy>,
     /// Tracks the groups that have lost their lease records. Not part of the stored formats below
@@ -98,7 +100,8 @@ pub struct NodeRecord {
     pub peer_addr: String,
     /// The identity of the node's store. `None` until the node has reported it.
     pub store: Option<u128>,
-    /// The generation of the node's storage, which increases by one after every wipe.
+    /// The generation of the node's store, which increases by one whenever the node rejoins with a
+    /// wiped disk.
     pub generation: StoreGeneration,
 }
 
@@ -118,32 +121,35 @@ pub struct Keyspace {
     /// An `async` keyspace has one group per shard and zone, a `sync` keyspace one per shard, and a
     /// `snapshot` keyspace one per shard in the home zone.
     pub groups: Vec<GroupRecord>,
-    /// The id of the first keyspace in the chain of alters that led to this one. Contexts and
-    /// tokens are bound to this id.
+    /// The id that this keyspace had at creation. An alter may replace a keyspace with a successor
+    /// that has a new `id`, but this id stays the same. Contexts and tokens are bound to it.
     pub lineage: KeyspaceId,
-    /// The keyspace from which this one is taking over, as long as this one has not received all
-    /// its data.
+    /// The keyspace that this one replaces in an alter or a failover, as long as this one has not
+    /// received all its data.
     pub predecessor: Option<KeyspaceId>,
-    /// The progress of the alter. Set while the keyspace is being altered, and while it is deposed
-    /// and still has to deliver its last writes.
+    /// The progress of this keyspace's replacement by a successor. Set while the keyspace is being
+    /// altered, and after a failover while it still has to deliver its last writes.
     pub alter: Option<Alter>,
-    /// Whether a successor has taken over the name and the data of this keyspace.
+    /// Whether a successor keyspace, created by an alter or a failover, has taken over the name and
+    /// the data of this keyspace.
     pub moved: bool,
     /// If this keyspace was created by promoting a mirror, a description of the writes that the
     /// mirror was missing.
     pub divergence: Option<Divergence>,
 }
 
-/// The placement that the control group has assigned to a group.
+/// The catalog's record of a Raft group: its identity and the placement of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRecord {
     /// The group.
     pub id: GroupId,
-    /// The group's incarnation, which is the actor in its dots.
+    /// The id under which the group numbers its writes: its actor id in version vectors and write
+    /// ids (dots).
     pub incarnation: Incarnation,
     /// The initial members of the group. Each of them starts with this list as its voters.
     pub initial_voters: Vec<ReplicaId>,
-    /// The group's current target voters.
+    /// The voters that the group should have. Its actual voters may differ during a membership
+    /// change.
     pub voters: Vec<ReplicaId>,
     /// Whether the group was recreated after its only replica lost its disk, and is still missing
     /// acknowledged writes that other zones have. Such a group serves no reads (see
@@ -155,7 +161,7 @@ pub struct GroupRecord {
 const RESTORE_PREFIX: u8 = b'~';
 
 impl Catalog {
-    /// Returns the open keyspace with the given name.
+    /// Returns the keyspace with the given name, if it is visible to clients.
     pub fn keyspace_named(&self, name: &str) -> Option<&Keyspace> {
         self.keyspaces
             .values()
@@ -192,7 +198,8 @@ impl Catalog {
         self.group_of(keyspace, shard, policy.serving_zone(zone))
     }
 
-    /// Returns the replica id of `node` for its current storage generation.
+    /// Returns the replica id of `node` for its current store. The id changes whenever the node's
+    /// disk is wiped.
     pub fn replica_of(&self, node: NodeId) -> Option<ReplicaId> {
         self.nodes
             .get(&node)
@@ -201,7 +208,7 @@ impl Catalog {
 }
 
 impl Keyspace {
-    /// Creates a keyspace record that has no predecessor and no groups yet.
+    /// Creates a keyspace record that replaces no other keyspace and has no Raft groups yet.
     pub fn new(id: KeyspaceId, name: &str, shards: u16, policy: Policy) -> Self {
         Self {
             id,

@@ -19,7 +19,8 @@ use crate::limits::{MAX_LAG_MS_MIN, MIRROR_INTERVAL_MS_MAX, MIRROR_INTERVAL_MS_M
 /// of the voters, and some majority would lie within one zone (protocol rule 19).
 pub(crate) const SYNC_ZONES_MIN: usize = 3;
 
-/// The default interval between two cuts of a `snapshot` keyspace.
+/// The default interval at which the home zone of a `snapshot` keyspace takes snapshots for its
+/// mirrors.
 const INTERVAL_MS_DEFAULT: u64 = 5_000;
 
 /// Specifies how a keyspace is replicated between zones.
@@ -30,7 +31,7 @@ pub enum Mode {
     Async,
     /// A write is acknowledged when a majority of replicas in at least two zones has it.
     Sync,
-    /// Only the home zone accepts writes. The other zones mirror consistent cuts.
+    /// Only the home zone accepts writes. The other zones mirror consistent snapshots of it.
     Snapshot,
 }
 
@@ -78,7 +79,7 @@ pub enum OnZoneLoss {
 /// lag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnBreach {
-    /// Writes are throttled according to the rate at which that zone receives them.
+    /// Writes are throttled according to the rate at which the lagging zone receives them.
     #[default]
     Throttle,
     /// Writes are rejected with `RATE_LIMITED`.
@@ -124,18 +125,20 @@ pub struct Policy {
     /// In a `snapshot` keyspace, the zone that accepts writes. In a `sync` keyspace, the preferred
     /// zone for leaders, if any.
     pub home: Option<ZoneId>,
-    /// The interval between two cuts, in milliseconds. Applies only to `snapshot` keyspaces.
+    /// The interval at which the home zone takes snapshots for its mirrors, in milliseconds.
+    /// Applies only to `snapshot` keyspaces.
     pub interval_ms: u64,
-    /// The maximum age of an effect that another zone is missing, beyond which `on_breach` takes
+    /// The maximum age of a write that another zone is missing, beyond which `on_breach` takes
     /// effect. `None` means no limit. Applies only to `async` keyspaces.
     pub max_lag_ms: Option<u64>,
     /// The behavior while `max_lag_ms` is exceeded. Applies only to `async` keyspaces with that
     /// limit.
     pub on_breach: OnBreach,
-    /// The level for reads that do not specify one. It does not affect the groups.
+    /// The consistency level for reads that do not specify one. Changing it does not affect the
+    /// keyspace's Raft groups.
     pub read_level: DefaultReadLevel,
-    /// Increases with each alter, failover and promotion. Receipts, tokens and revisions are
-    /// compared by epoch first.
+    /// The version number of the policy, which increases with each alter, failover and promotion.
+    /// Write receipts, tokens and watch revisions are compared by this number first.
     pub epoch: u64,
 }
 
@@ -300,8 +303,8 @@ impl Policy {
         self.mode == other.mode && self.zones == other.zones && home(self) == home(other)
     }
 
-    /// Returns the zones that accept writes independently. An alter needs each of them, both to
-    /// move away from a keyspace's groups and to fill new ones.
+    /// Returns the zones that accept writes independently of other zones. A keyspace alter needs
+    /// each of them to be available, both to stop the old groups and to fill the new ones.
     pub(crate) fn writable_zones(&self) -> impl Iterator<Item = ZoneId> + '_ {
         let is_writable = |zone: &ZoneId| match self.mode {
             Mode::Async => true,
@@ -321,7 +324,8 @@ impl Policy {
     }
 }
 
-/// The policy changes that an alter requests. An option that is `None` stays unchanged.
+/// The requested changes to a keyspace's replication policy. An option that is `None` stays
+/// unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyChange {
     /// The new mode. Options that apply only to the old mode are reset.
@@ -345,7 +349,8 @@ pub struct PolicyChange {
 }
 
 impl PolicyChange {
-    /// Applies the changes to `old`, and returns the resolved policy with the next epoch.
+    /// Applies the changes to `old`, and returns the new policy: validated, with its defaults
+    /// filled in and its `epoch` incremented.
     pub(crate) fn apply(
         self,
         old: &Policy,

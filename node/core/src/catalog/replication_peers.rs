@@ -12,11 +12,11 @@ pub(crate) fn other_zone_groups(
 }
 
 /// Returns the replication peers of group `id`: the groups of the same shard in other zones and,
-/// during an alter, those of the predecessor or successor keyspace.
+/// while an alter replaces one keyspace with a successor, those of the other keyspace.
 ///
 /// An old group receives only progress reports from its successor, because the successor accepts no
-/// writes yet. In a promotion, the two keyspaces become peers only once the new one is open,
-/// because it must open with exactly the data of one cut.
+/// writes yet. When a mirror is promoted, the two keyspaces become peers only once the new one is
+/// open, because it must open with exactly the data of one snapshot.
 pub(crate) fn peer_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let before = source_keyspace(catalog, id.keyspace);
     target_groups(catalog, id).chain(same_shard_groups(catalog, before, id))
@@ -37,16 +37,16 @@ pub(crate) fn target_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Ite
 
 /// Returns the peers from which group `id` receives writes.
 ///
-/// For a deposed keyspace this excludes the groups of its successor: a deposed home zone only
-/// delivers its own writes.
+/// If a promoted mirror has replaced the keyspace, this excludes the groups of the new keyspace: a
+/// former home zone only delivers its own writes.
 pub(crate) fn source_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let record = catalog.keyspaces.get(&id.keyspace);
     let is_deposed = record.is_some_and(Keyspace::is_deposed);
     peer_groups(catalog, id).filter(move |group| !is_deposed || group.id.keyspace <= id.keyspace)
 }
 
-/// Returns the predecessor keyspace whose groups replicate to the groups of `keyspace`, if there is
-/// one.
+/// Returns the keyspace that `keyspace` is replacing, if there is one and its groups replicate to
+/// those of `keyspace`.
 pub(crate) fn source_keyspace(catalog: &Catalog, keyspace: KeyspaceId) -> Option<KeyspaceId> {
     let record = catalog.keyspaces.get(&keyspace)?;
     let predecessor = record.predecessor?;

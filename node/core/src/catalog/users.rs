@@ -1,15 +1,15 @@
-//! The users, roles and permissions that the control group has committed.
+//! The users, roles and permissions in the cluster's metadata.
 //!
 //! They are stored in a separate record with its own revision, so changing a grant moves no shard,
-//! and an alter rewrites no grants. The core only stores this data. The server uses it to authorize
-//! requests.
+//! and altering a keyspace rewrites no grants. The core only stores this data. The server uses it
+//! to authorize requests.
 //!
 //! Invariants:
 //! * a user name stays on record even after the user is deleted. Without this, a deleted user's
 //!   certificate would get the same access as that of any unregistered user;
 //! * a user's revocation number only increases;
-//! * a grant belongs to a keyspace's lineage: it survives an alter and a failover, and is removed
-//!   with the keyspace.
+//! * a grant refers to a keyspace by its lineage (its original id): it survives an alter and a
+//!   failover, and is removed with the keyspace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -66,9 +66,10 @@ impl fmt::Display for Permission {
 pub enum GrantScope {
     /// The cluster and all present and future keyspaces.
     Everything,
-    /// The keyspaces of one lineage.
+    /// One keyspace, identified by its lineage: the id that it keeps across alters and failovers.
     Keyspace(KeyspaceId),
-    /// The keys with a given prefix in the keyspaces of one lineage.
+    /// The keys with a given prefix in one keyspace, which is identified by the id that it keeps
+    /// across alters and failovers.
     Prefix(KeyspaceId, Bytes),
 }
 
@@ -87,7 +88,8 @@ impl GrantScope {
         }
     }
 
-    /// Returns the keyspace lineage, or `None` for `Everything`.
+    /// Returns the lineage (the id that is kept across alters) of the keyspace to which the grant
+    /// applies, or `None` for `Everything`.
     pub const fn lineage(&self) -> Option<KeyspaceId> {
         match self {
             Self::Everything => None,
@@ -162,8 +164,8 @@ impl Users {
         users.flat_map(|user| &user.roles).any(is_admin)
     }
 
-    /// Removes the grants on keyspace lineages for which `exists` returns `false`. Returns whether
-    /// any grant was removed.
+    /// Removes the grants on keyspaces for whose lineage (original id) `exists` returns `false`.
+    /// Returns whether any grant was removed.
     pub(crate) fn prune_grants(&mut self, exists: impl Fn(KeyspaceId) -> bool) -> bool {
         let mut changed = false;
         for grants in self.roles.values_mut() {

@@ -1,8 +1,8 @@
-//! Tracks how far a replica had applied its log a fixed time ago, to decide which op ids may be
-//! evicted. It uses the replica's monotonic clock, because the timestamps in the log come from the
-//! wall clocks of leaders.
+//! Tracks how far a replica had applied its log a fixed time (the *window*) ago, to decide which op
+//! ids (idempotency keys) may be evicted. It uses the replica's monotonic clock, because the
+//! timestamps in the log come from the wall clocks of leaders.
 //!
-//! The timeline is volatile. After a restart no entry counts as old, so no op id is evicted by age
+//! The history is volatile. After a restart no entry counts as old, so no op id is evicted by age
 //! for the length of the window.
 //!
 //! Memory is bounded by one sample per sixteenth of the window, plus a few more.
@@ -11,7 +11,8 @@ use std::collections::VecDeque;
 
 use crate::time::{MS, Now};
 
-/// Number of samples per window.
+/// Number of times that the applied index is sampled within the time window that the history
+/// covers.
 const SAMPLES_PER_WINDOW: u64 = 16;
 
 /// Samples of a replica's applied index over a sliding time window.
@@ -23,7 +24,7 @@ pub(crate) struct AppliedTimeline {
 }
 
 impl AppliedTimeline {
-    /// Creates a timeline that covers the last `window_ms` milliseconds.
+    /// Creates a history that covers the last `window_ms` milliseconds.
     pub(crate) const fn with_window_ms(window_ms: u64) -> Self {
         Self {
             window_ns: window_ms.saturating_mul(MS),

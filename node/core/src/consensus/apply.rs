@@ -1,8 +1,9 @@
-//! Applies committed entries to the state machine, and adds the resulting writes to the turn's
-//! batch.
+//! Applies committed Raft entries to the state machine, and adds the resulting writes to the
+//! storage batch of the current event loop iteration.
 //!
-//! Entries are applied in log order, each exactly once. Their results (outcomes, effects and
-//! resolved transaction parts) are held back until `finish_turn`, when the batch has been written.
+//! Entries are applied in log order, each exactly once. Their results (operation outcomes, writes
+//! to replicate and resolved transaction parts) are held back until `finish_turn`, when the batch
+//! has been written.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, parent_key};
@@ -241,7 +242,7 @@ impl Group {
     }
 }
 
-/// Reports an entry's effects to the checkers.
+/// Reports the writes that took effect in a log entry to the simulator's checkers.
 fn observe_effects(group: GroupId, index: u64, effects: &[(Dot, Effect)], out: &mut Outputs) {
     out.observations
         .extend(effects.iter().map(|(dot, effect)| Observation::Effect {
@@ -253,7 +254,8 @@ fn observe_effects(group: GroupId, index: u64, effects: &[(Dot, Effect)], out: &
         }));
 }
 
-/// Reports to the checkers a digest of each key whose version record the entry wrote.
+/// Reports to the simulator's checkers a digest of each key whose version record the log entry
+/// wrote.
 fn observe_stored(
     group: GroupId,
     index: u64,
@@ -283,8 +285,8 @@ fn observe_stored(
     Ok(())
 }
 
-/// Reports to the checkers the earliest expiry time among the live versions that each client write
-/// found on its key.
+/// Reports to the simulator's checkers the earliest expiry time among the live versions that each
+/// client write found on its key.
 fn observe_expiry_checks(
     group: GroupId,
     command: &Command,
@@ -318,7 +320,7 @@ fn observe_expiry_checks(
     Ok(())
 }
 
-/// Reports the transactions that an entry committed to the checkers.
+/// Reports to the simulator's checkers the transactions that a log entry committed.
 fn observe_commits(group: GroupId, applied: &shard::Applied, out: &mut Outputs) {
     for (_, result) in &applied.transactions {
         let Ok(Response::Transacted(response)) = result else {
@@ -333,7 +335,8 @@ fn observe_commits(group: GroupId, applied: &shard::Applied, out: &mut Outputs) 
     }
 }
 
-/// Reports to the checkers the two-phase commit stages that an entry contains.
+/// Reports to the simulator the two-phase commit steps that a log entry contains, at which it may
+/// crash the node.
 fn observe_stages(command: &Command, out: &mut Outputs) {
     for op in &command.ops {
         let (id, stage) = match op {

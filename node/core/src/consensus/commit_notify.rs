@@ -32,8 +32,8 @@ pub(crate) struct NotifiedCommits {
 pub(crate) struct PendingCommitNotices(VecDeque<(u64, GroupId, u64)>);
 
 impl PendingCommitNotices {
-    /// Schedules a notice if a follower has not been sent the group's commit index. Called after
-    /// the group's part of a turn is written.
+    /// Schedules a commit notification if a follower has not been sent the group's commit index.
+    /// Called after the group's writes in the current storage batch are written.
     pub(crate) fn schedule(&mut self, now: Now, group: &mut Group) {
         if !group.notified_commits.is_scheduled && group.has_unnotified_commit(u64::MAX) {
             group.notified_commits.is_scheduled = true;
@@ -51,7 +51,7 @@ impl PendingCommitNotices {
     }
 
     /// Sends the commit index to the followers, unless an append has already carried it. Returns
-    /// whether the group then needs a turn.
+    /// whether the group then has work for the next event loop iteration.
     pub(crate) fn notify(&mut self, now: Now, group: &mut Group, index: u64) -> bool {
         group.notified_commits.is_scheduled = false;
         let needs_notice = group.has_unnotified_commit(index);
@@ -63,7 +63,7 @@ impl PendingCommitNotices {
         needs_notice
     }
 
-    /// Returns the monotonic time at which the oldest notice is due.
+    /// Returns the monotonic time at which the oldest commit notification is due.
     pub(crate) fn due_ns(&self) -> Option<u64> {
         self.0.front().map(|(due_ns, ..)| *due_ns)
     }

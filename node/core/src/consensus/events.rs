@@ -1,4 +1,5 @@
-//! The results of a turn that the components above a group act on.
+//! The events and operation outcomes that a Raft group reports to the components built on it, such
+//! as replication and lease timers.
 
 use meridian_causal::{Dot, Incarnation, OpId};
 
@@ -8,7 +9,7 @@ use crate::api::write::{Effect, Waiter};
 use crate::error::Error;
 use crate::log::command::WriteOutcome;
 
-/// The outcome of an applied operation, with the `Waiter` that identifies its request.
+/// The outcome of an applied operation, with the `ProposalWaiter` that identifies its request.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     Write(Waiter, OpId, WriteOutcome),
@@ -16,31 +17,33 @@ pub(crate) enum Outcome {
     Lease(Waiter, LeaseOutcome),
 }
 
-/// An event that occurred in a group's `begin_turn`. Events must be handled in order, before the
-/// turn's batch is written.
+/// An event that occurred while a group proposed and applied entries in `begin_turn`. Events must
+/// be handled in order, before the resulting storage batch is written.
 #[derive(Debug)]
 pub(crate) enum GroupEvent {
-    /// Raft rejected a proposal. The operations and merges that were queued behind it are dropped
-    /// as well.
+    /// Raft rejected a proposal. The operations and the writes from other zones that were queued
+    /// behind it are dropped as well.
     ProposalsLost,
     /// The shard applied a command.
     Applied(AppliedCommand),
-    /// An entry needs a damaged value. Everything that was applied in this turn has been discarded.
+    /// A log entry cannot be applied, because it needs a stored value that is corrupt. Everything
+    /// that the group applied for the current storage batch has been discarded.
     Stalled,
 }
 
-/// The effects of one applied command, and the state of the group right after it.
+/// The results of one applied command, and the state of the group right after it.
 #[derive(Debug)]
 pub(crate) struct AppliedCommand {
-    /// The effects that entered the outbox, in order.
+    /// The committed writes that were queued for replication to other zones, in order.
     pub(crate) effects: Vec<(Dot, Effect)>,
-    /// Incarnations whose merges were rejected and must be requested again.
+    /// The remote writers (incarnations) whose replicated writes were rejected and must be
+    /// requested again.
     pub(crate) rewind: Vec<Incarnation>,
     /// Leases that were granted or ended, in order.
     pub(crate) lease_changes: Vec<LeaseChange>,
-    /// The group's incarnation.
+    /// The group's incarnation: the id under which it numbers its writes.
     pub(crate) incarnation: Incarnation,
-    /// The previous incarnation, if the command replaced it.
+    /// The id under which the group numbered its writes before, if the command replaced it.
     pub(crate) previous_incarnation: Option<Incarnation>,
     /// Whether this replica was the leader.
     pub(crate) is_leader: bool,

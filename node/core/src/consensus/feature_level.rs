@@ -1,4 +1,5 @@
-//! Copies the feature level and the conflict policy from the catalog into a data group's log.
+//! Copies two settings from the cluster's metadata into the Raft log of a shard: the feature level
+//! (cluster-wide format version) and the keyspace's conflict policy.
 
 use super::Group;
 use crate::catalog::conflict_policy::ConflictPolicy;
@@ -9,8 +10,8 @@ use crate::shard::Shard;
 use crate::store::meta::ShardMeta;
 
 impl Group {
-    /// Queues an entry that raises the log to `level` if it is lower, at most once per election
-    /// timeout. Returns whether it queued one.
+    /// Queues an entry that raises the log's feature level to `level` if it is lower, at most once
+    /// per election timeout. Returns whether it queued one.
     fn enqueue_level_raise(&mut self, level: FeatureLevel) -> bool {
         self.catalog_retry_ticks = self.catalog_retry_ticks.saturating_sub(1);
         let is_behind = self
@@ -42,7 +43,8 @@ impl Group {
         true
     }
 
-    /// Queues at most one entry that brings a data group in line with the catalog. Returns whether
+    /// Queues at most one log entry that brings a shard in line with the cluster's metadata: it
+    /// raises the feature level, records a disk loss or sets the conflict policy. Returns whether
     /// it queued one.
     pub(crate) fn follow_catalog(&mut self, node: &NodeContext) -> bool {
         let keyspace = node.catalog.keyspaces.get(&self.id.keyspace);

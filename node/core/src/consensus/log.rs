@@ -36,12 +36,12 @@ use crate::log::entry::{ENTRY_FORMAT, EntryRecord};
 use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
 use crate::store::workspace::Workspace;
 
-/// Format version of `StateRecord`. In version 1 the record always held the exact start of the log,
-/// regardless of the applied index. Both versions are decoded the same way.
+/// Format version of `RaftStateRecord`. In version 1 the record always held the exact start of the
+/// log, regardless of the applied index. Both versions are decoded the same way.
 const STATE_FORMAT: u8 = 2;
 const STATE_FORMAT_FIRST: u8 = 1;
 
-/// Index and term of an entry.
+/// The index and term of a Raft log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub index: u64,
@@ -75,13 +75,14 @@ pub(crate) struct GroupLog {
     truncated: Position,
     entries: VecDeque<Entry>,
     bytes: u64,
-    /// The index of the first unlogged entry, until the batch that applies it is written.
+    /// The index of the first unlogged entry (one that is applied without being stored), until the
+    /// write batch that applies it is written.
     first_unlogged: Option<u64>,
-    /// The term and vote in the stored state record. `None` if the record must be rewritten even
-    /// when only unlogged entries follow.
+    /// The term and vote in the stored Raft state record. `None` if the record must be rewritten
+    /// even when all new entries are unlogged (applied without being stored).
     stored_term_and_vote: Option<(u64, u64)>,
-    /// The index of the last loaded entry that refers to a damaged value, until
-    /// [`GroupLog::compact_damaged`] is called.
+    /// The index of the last entry loaded at startup whose value is corrupt on disk. Cleared by
+    /// [`GroupLog::compact_damaged`].
     last_damaged: Option<u64>,
     /// The index of the first compacted entry whose record is still stored. The next `save` deletes
     /// these records.
@@ -146,7 +147,9 @@ impl GroupLog {
         Ok(Some(log))
     }
 
-    /// Whether a stored replica is complete, as defined by [`GroupLog::is_complete`].
+    /// Whether the stored Raft state shows that the replica has its group's complete state: it
+    /// knows its voters and is not in the middle of installing a snapshot. See
+    /// [`GroupLog::is_complete`].
     pub(crate) fn is_stored_complete(group: GroupId, read: &dyn Read) -> Result<bool, Error> {
         let stored = read.get(&RaftStateKey::encode(group))?;
         let record: Option<StateRecord> = stored
@@ -185,8 +188,8 @@ impl GroupLog {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Compacts a loaded log through its last damaged entry, which must already be applied. A
-    /// follower that needs the entry gets a Raft snapshot.
+    /// Compacts a newly loaded log through the last entry whose value is corrupt on disk. That
+    /// entry must already be applied. A follower that needs the entry gets a Raft snapshot.
     pub(crate) fn compact_damaged(&mut self, applied: u64) -> Result<(), Error> {
         let Some(index) = self.last_damaged.take() else {
             return Ok(());
@@ -308,12 +311,14 @@ impl GroupLog {
         self.first_unlogged = Some(first);
     }
 
-    /// Whether the entry at `index` has no stored record, and so must be applied in this turn.
+    /// Whether the entry at `index` is kept only in memory. Such an entry must be applied in the
+    /// event loop turn that appended it.
     pub(crate) fn is_unlogged(&self, index: u64) -> bool {
         self.first_unlogged.is_some_and(|first| index >= first)
     }
 
-    /// Drops the unlogged entries from memory. Called once the batch that applied them is written.
+    /// Drops the unlogged entries (those that were applied without being stored) from memory.
+    /// Called once the write batch that applied them is written.
     pub(crate) fn drop_unlogged(&mut self) {
         if self.first_unlogged.take().is_some() {
             self.truncated = self.last_position();
@@ -335,8 +340,8 @@ impl GroupLog {
         self.hard_state = hard_state;
     }
 
-    /// Raises the commit index to `applied`. The commit index that a batch stores must cover every
-    /// entry that the batch applies.
+    /// Raises the commit index to `applied`. The commit index that a write batch stores must cover
+    /// every entry that the batch applies.
     pub(crate) fn raise_commit(&mut self, applied: u64) {
         self.hard_state.commit = self.hard_state.commit.max(applied);
     }
@@ -351,8 +356,8 @@ impl GroupLog {
         self.installing = installing;
     }
 
-    /// Adds the Raft state record to the turn's batch, unless the stored record and the applied
-    /// index already imply it.
+    /// Adds the Raft state record (term, vote, commit index and members) to the current write
+    /// batch, unless the stored record and the applied index already imply it.
     pub(crate) fn save(&mut self, work: &mut Workspace<'_>) {
         let term_and_vote = Some((self.hard_state.term, self.hard_state.vote));
         let truncated = match self.first_unlogged {
@@ -393,7 +398,8 @@ impl GroupLog {
     }
 
     /// Moves the start of the log to `applied`, if the state machine of a group's only member is
-    /// ahead of the stored log. The missing entries were unlogged, and belong to the stored term.
+    /// ahead of the stored log. The missing entries were applied without being stored, and belong
+    /// to the stored term.
     ///
     /// In a group with several members, a replica that has installed a Raft snapshot may also be
     /// ahead of its log. Raft corrects that log, so this function leaves it unchanged.
@@ -537,8 +543,8 @@ impl Storage for GroupLog {
         Ok(self.last_entry_index())
     }
 
-    /// Returns the offered snapshot if it is recent enough and lists `to` as a member. A replica
-    /// cannot install a snapshot from before it joined.
+    /// Returns the snapshot that was set with `offer_snapshot`, if it is recent enough and lists
+    /// the replica `to` as a member. A replica cannot install a snapshot from before it joined.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         match &self.snapshot {
             Some(snapshot)
@@ -638,8 +644,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns whether a new log with these voters is complete in memory, and whether it is
-    /// complete in its stored form.
+    /// Returns whether a new log with these voters counts as having its group's complete state:
+    /// first according to the log in memory, and then according to its stored form.
     fn completeness(voters: Vec<u64>, installing: bool) -> [bool; 2] {
         let conf = ConfState {
             voters,

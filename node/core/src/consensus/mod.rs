@@ -1,10 +1,11 @@
 //! One replica of a Raft group: the raft-rs node, its log, and the state machine that the log
 //! drives.
 //!
-//! A turn of the core calls `begin_turn` on the group, which proposes the queued operations,
-//! processes Raft's `Ready`, applies the committed entries, and adds all resulting writes to the
-//! turn's batch. Once the batch is written, the core calls `finish_turn`, which releases messages,
-//! outcomes and reads. This module does not write to disk or send messages itself.
+//! Each turn (event loop iteration) of the core calls `begin_turn` on the group, which proposes the
+//! queued operations, processes Raft's `Ready`, applies the committed entries, and adds all
+//! resulting writes to the turn's storage batch. Once the batch is written, the core calls
+//! `finish_turn`, which releases messages, outcomes and reads. This module does not write to disk
+//! or send messages itself.
 //!
 //! Invariants:
 //! * the state machine has applied every entry up to `machine.applied()`, in order and exactly
@@ -16,7 +17,7 @@
 //!
 //! A group does not depend on the components that are built on it (`replication`, `leader`,
 //! `replica`). They queue operations through a [`Proposer`], and receive the results of a turn as
-//! `events`.
+//! `group_events`.
 //!
 //! The main path:
 //! * `log`: the Raft log and hard state, as Raft's `Storage`.
@@ -34,8 +35,8 @@
 //! * `multi_zone`: groups that span zones.
 //! * `recovery`: damaged, lost and rolled-back stores.
 //! * `single_replica` and `quiescence`: optimizations for groups with one replica.
-//! * `feature_level`: copies settings from the catalog into the log.
-//! * `applied_timeline`: the applied index at earlier times, for op id eviction.
+//! * `catalog_settings`: copies settings from the catalog into the log.
+//! * `applied_index_history`: the applied index at earlier times, for op id eviction.
 
 pub(crate) mod applied_timeline;
 mod apply;
@@ -106,7 +107,7 @@ const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 pub(crate) enum StateMachine {
     /// A shard of a keyspace.
     Data(Box<Shard>),
-    /// The catalog.
+    /// The cluster's metadata (the catalog).
     Control(Box<ControlState>),
 }
 
@@ -148,23 +149,24 @@ pub(crate) struct Group {
     /// Whether the catalog marks the group as recreated after a disk loss. See
     /// [`GroupRecord`](crate::catalog::GroupRecord).
     pub(crate) disk_lost: bool,
-    /// Whether the disk loss must be recorded in the log, so that old op ids are treated as unknown
+    /// Whether a disk loss has yet to be recorded in the log, so that retries of earlier
+    /// operations, which the group no longer remembers, get an unknown outcome
     /// (`recovery::lost_op_ids`).
     pub(crate) needs_loss_marker: bool,
     /// The monotonic time at which this process opened the group.
     pub(crate) opened_ns: u64,
-    /// Ticks skip the group until this monotonic time (`quiescence`).
+    /// The monotonic time until which ticks skip this group because it is idle (see `quiescence`).
     quiescent_until_ns: u64,
     raft: RawNode<GroupLog>,
-    /// Operations that the next turn proposes.
+    /// Operations that wait to be proposed to Raft in the next event loop iteration.
     queue: Vec<Op>,
     /// Writes that are blocked by the locks of prepared transactions.
     blocked_writes: Vec<WriteOp>,
     control_queue: Vec<ControlCommand>,
-    /// Effects received from other zones, which are proposed gradually.
+    /// Writes replicated from other zones, which are proposed to Raft gradually.
     pub(crate) merges: MergeQueue,
-    /// The commands, with their log indexes, that are applied in the turn that proposes them
-    /// (`single_replica`).
+    /// In a group with a single replica, the commands that are applied as soon as they are
+    /// proposed, without being stored in the log, each with its log index (see `single_replica`).
     unlogged_commands: VecDeque<(u64, Command)>,
     proposal_cache: ProposalCache,
     hlc: Hlc,
@@ -172,10 +174,12 @@ pub(crate) struct Group {
     /// The highest log index that the state machine may apply.
     apply_to: u64,
     ready: Option<Ready>,
-    /// The outcomes of the commands in the batch that is being written.
+    /// The outcomes of applied commands, which are held back until the current storage batch is
+    /// written.
     outcomes: Vec<Outcome>,
     pub(crate) download: SnapshotDownload,
-    /// The prepared transaction parts that are resolved in the batch that is being written.
+    /// This shard's parts of prepared transactions that the current storage batch commits or
+    /// aborts.
     resolved: Vec<ResolvedPart>,
     /// The state of a group that spans zones. `None` in a zone-local group.
     multi_zone: Option<MultiZoneState>,
@@ -196,8 +200,9 @@ pub(crate) struct Group {
     catalog_retry_ticks: usize,
     /// The randomly drawn election timeout, before `effective_timeout` adjusts it.
     timeout_ticks: usize,
-    /// Tracks which entries are old enough for their op ids to be evicted. `min_retention` is used
-    /// when there are too many op ids, and `max_retention` when op ids are evicted by age.
+    /// Tracks which entries are old enough for their op ids (idempotency keys) to be evicted.
+    /// `min_retention` is used when there are too many op ids, and `max_retention` when op ids are
+    /// evicted by age.
     pub(crate) min_retention: AppliedTimeline,
     pub(crate) max_retention: AppliedTimeline,
 }
@@ -449,8 +454,8 @@ impl Group {
         self.observed_role.term = role.term;
     }
 
-    /// Handles any change of leader since the last call. Returns a `RoleChange` if this replica
-    /// gained or lost leadership.
+    /// Handles any change of leader since the last call. Returns a `LeadershipChange` if this
+    /// replica gained or lost leadership.
     pub(crate) fn detect_role_change(
         &mut self,
         observe: bool,
@@ -490,18 +495,19 @@ impl Group {
         change
     }
 
-    /// Queues an operation for the next turn.
+    /// Queues an operation to be proposed to Raft in the next event loop iteration.
     fn enqueue(&mut self, op: Op) {
         self.queue.push(op);
     }
 
-    /// Returns the number of operations that are queued and not yet proposed, excluding merges.
+    /// Returns the number of operations that are queued and not yet proposed, excluding writes
+    /// replicated from other zones.
     pub(crate) fn queued_ops(&self) -> usize {
         self.queue.len().saturating_add(self.control_queue.len())
     }
 
-    /// Returns the number of queued operations, the number of queued reads, and whether the merge
-    /// queue is empty. Callers compare two results to detect new work.
+    /// Returns the number of queued operations, the number of queued reads, and whether the queue
+    /// of writes from other zones is empty. Callers compare two results to detect new work.
     pub(crate) fn pending_work(&self) -> (usize, usize, bool) {
         let reads = self.reads.waiting.len();
         (self.queued_ops(), reads, self.merges.is_empty())
@@ -541,7 +547,7 @@ impl Group {
 /// which are expected because links may duplicate and reorder messages.
 const fn ignore_raft_error(_result: &raft::Result<()>) {}
 
-/// A change of this replica's role.
+/// Whether this replica has gained or lost the leadership of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RoleChange {
     Gained,

@@ -1,10 +1,12 @@
-//! Checks whether this replica's state allows an access. [`Group::reject_reason`] applies the same
-//! checks in the same order to client requests, parts of views and transactions, requests from
-//! other zones, and the availability that `kv status` reports.
+//! Checks whether this replica's state allows a read, a write or a lease request.
+//! [`Group::reject_reason`] applies the same checks in the same order to client requests, this
+//! shard's part of multi-shard reads and transactions, requests from other zones, and the
+//! availability that `kv status` reports.
 //!
 //! Routing to the leader and argument validation are in `requests`, and write throttling is in
-//! `leader::backpressure`. An operation that passed these checks before the group was sealed is
-//! rejected when it is applied (`shard`).
+//! `leader::lag_throttle`. An operation that passed these checks before the group was sealed
+//! (stopped accepting writes because its keyspace is being altered) is rejected when it is applied
+//! (`shard`).
 //!
 //! Invariant: a reason that rejects linearizable reads also rejects new writes.
 
@@ -18,8 +20,8 @@ use crate::node_context::NodeContext;
 pub(crate) enum AccessKind {
     /// A read of the local replica's current state, which may be stale.
     LocalRead,
-    /// A read that must include every acknowledged write: a linearizable read, a view, or a
-    /// staleness probe.
+    /// A read that must include every acknowledged write: a linearizable read, the opening of a
+    /// point-in-time view, or a check of how stale a replica is.
     LinearizableRead,
     /// A write or a transaction.
     Write {
@@ -28,7 +30,8 @@ pub(crate) enum AccessKind {
         /// Whether the outcome depends on the data that is already stored.
         depends_on_prior_state: bool,
     },
-    /// A lease request. A quorum grants a lease, regardless of how many zones writes wait for.
+    /// A request to acquire a lease. A Raft quorum is enough to grant it, even if the keyspace
+    /// makes writes wait for all zones.
     Lease,
     /// A check for status reports: predicts the result of a client's put, whichever replica leads
     /// the group.
@@ -39,17 +42,18 @@ pub(crate) enum AccessKind {
     },
 }
 
-/// The reason why a group rejects an access.
+/// The reason why a group's current state does not allow a read, a write or a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RejectReason {
     /// The group is missing writes that were acknowledged before its disk was lost.
     DiskLost,
-    /// The group lost its disk and has not logged the loss marker yet, so it could execute a
-    /// retried operation twice.
+    /// The group lost its disk and has not yet logged which operations it may have forgotten, so it
+    /// could execute a retried operation twice.
     LossMarkerPending,
-    /// The keyspace is being altered, and its successor may already be accepting writes elsewhere.
+    /// The group has stopped serving because an alter is replacing its keyspace. The replacement
+    /// keyspace may already be accepting writes elsewhere.
     Sealed,
-    /// The group's store is an old copy.
+    /// The group's store was rolled back to an old copy, for example by restoring a disk image.
     Quarantined,
     /// Leadership is about to be transferred to another voter.
     LeaderTransfer,
@@ -61,9 +65,10 @@ pub(crate) enum RejectReason {
     ZonesShort,
 }
 
-/// The order in which reasons are checked. Reasons that reject the most kinds of access come first.
-/// Among the reasons that reject only writes, transient ones come first. A client that retries
-/// therefore receives a persistent reason once it is the only one left.
+/// The order in which the reasons to reject a request are checked. Reasons that reject the most
+/// kinds of access come first. Among the reasons that reject only writes, transient ones come
+/// first. A client that retries therefore receives a persistent reason once it is the only one
+/// left.
 const CHECK_ORDER: [RejectReason; 8] = [
     RejectReason::DiskLost,
     RejectReason::LossMarkerPending,
@@ -76,7 +81,8 @@ const CHECK_ORDER: [RejectReason; 8] = [
 ];
 
 impl AccessKind {
-    /// Whether `reason` rejects this kind of access when its condition holds.
+    /// Whether this kind of access can be rejected for `reason`. For example, a full disk rejects
+    /// writes but not reads.
     const fn is_subject_to(self, reason: RejectReason) -> bool {
         let is_write = !matches!(self, Self::LocalRead | Self::LinearizableRead);
         let is_probe = matches!(self, Self::StatusProbe { .. });

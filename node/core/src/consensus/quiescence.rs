@@ -10,7 +10,8 @@
 use super::Group;
 use crate::time::Now;
 
-/// Minimum time between two ticks of a quiescent group.
+/// Minimum time between two ticks of a quiescent group, which is an idle group that skips most
+/// ticks.
 const QUIESCENCE_MS: u64 = 900;
 
 /// Range of a per-group offset that is added to `QUIESCENCE_MS`, so that not all groups are visited
@@ -18,18 +19,19 @@ const QUIESCENCE_MS: u64 = 900;
 const JITTER_MS: u64 = 200;
 
 impl Group {
-    /// Whether the tick at `now` skips this group.
+    /// Whether this group is quiescent at `now`: it is idle, and skips the periodic tick.
     pub(crate) fn is_quiescent(&self, now: Now) -> bool {
         now.mono_ns < self.quiescent_until_ns
     }
 
-    /// Ends the group's quiescence, so that the next tick visits it.
+    /// Stops this idle group from skipping ticks, so that the next tick visits it.
     pub(crate) fn wake(&mut self) {
         self.quiescent_until_ns = 0;
     }
 
-    /// Makes the group quiescent if it has nothing to do. The caller must have checked that the
-    /// components built on the group are idle.
+    /// Makes the group skip ticks for about a second if it has nothing to do. The caller must have
+    /// checked that the components that use the group, such as leases and replication, are idle
+    /// too.
     pub(crate) fn quiesce_if_idle(&mut self, now: Now) {
         if self.is_idle() {
             let hash = u64::from(self.id.shard.0).wrapping_mul(37);

@@ -1,9 +1,10 @@
 //! Serves a group's linearizable reads with batched Raft read indexes.
 //!
 //! A read waits until the leader has confirmed its leadership after the read arrived, which yields
-//! the read index, and until that index is applied and written. All reads of a turn share one
-//! confirmation. raft-rs silently drops a read index request when the leader changes. `fail_reads`
-//! then returns the tickets, and each ticket also has a deadline in the core.
+//! the read index, and until that index is applied and written. All reads of one event loop turn
+//! share one confirmation. raft-rs silently drops a read index request when the leader changes.
+//! `fail_reads` then returns the request ids of the affected reads, and each read also has a
+//! deadline in the core.
 //!
 //! Source: Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 6.4.
 
@@ -14,7 +15,8 @@ use raft::RawNode;
 use super::log::GroupLog;
 use crate::ids::RequestId;
 
-/// The tickets of a group's pending linearizable reads, by stage.
+/// The request ids of a group's pending linearizable reads, grouped by their progress through
+/// Raft's read index protocol.
 #[derive(Default)]
 pub(crate) struct ReadIndexQueue {
     /// Reads for which no read index has been requested yet.
@@ -22,8 +24,8 @@ pub(crate) struct ReadIndexQueue {
     /// Reads that wait for the leadership confirmation, by the id of their read index request.
     in_flight: BTreeMap<u64, Vec<RequestId>>,
     last_request_id: u64,
-    /// Confirmed reads with their read index. They are released once that index is applied and
-    /// written.
+    /// Reads for which Raft has confirmed the leadership, with their read index. They may be served
+    /// once that index is applied and written.
     confirmed: Vec<(u64, Vec<RequestId>)>,
 }
 
@@ -55,8 +57,8 @@ impl ReadIndexQueue {
         }
     }
 
-    /// Removes and returns the confirmed reads whose read index is at most `applied`, which must be
-    /// written.
+    /// Removes and returns the reads that may now be served: those whose confirmed read index is at
+    /// most `applied`. The state up to `applied` must already be written to storage.
     pub(super) fn release_reads(&mut self, applied: u64) -> Vec<RequestId> {
         if self.confirmed.is_empty() {
             return Vec::new();
@@ -82,7 +84,7 @@ impl ReadIndexQueue {
         tickets
     }
 
-    /// Whether confirmed reads are waiting to be released.
+    /// Whether any reads have a confirmed read index and are waiting to be served.
     pub(super) fn has_confirmed_reads(&self) -> bool {
         !self.confirmed.is_empty()
     }

@@ -1,8 +1,10 @@
-//! A group's part of a turn: `begin_turn` runs before the batch is written, and `finish_turn` after
+//! A Raft group's work in one *turn* (iteration) of the core's event loop. All groups of a turn
+//! share one write batch: `begin_turn` runs before the batch is written, and `finish_turn` after
 //! it.
 //!
-//! Merges wait in a separate queue (`proposals::merge_queue`). Each turn proposes some of them,
-//! after the clients' operations.
+//! Writes that were replicated from other zones wait in a separate queue
+//! (`proposals::merge_queue`). Each turn proposes some of them as merge operations, after the
+//! clients' operations.
 //!
 //! `begin_turn` performs these steps in order: propose, take Raft's `Ready`, store the entries and
 //! the hard state, apply the entries that are committed and persisted, compact the log, and save.
@@ -26,42 +28,48 @@ use crate::shard::{ResolvedPart, Shard};
 use crate::store::workspace::Workspace;
 use crate::time::Now;
 
-/// Minimum number of entries that one log compaction removes. Each compaction adds a record to the
-/// batch.
+/// Minimum number of entries that one log compaction removes, because each compaction adds a record
+/// to the write batch.
 const COMPACT_ENTRIES_MIN: u64 = 128;
-/// Log size in bytes from which the log is compacted earlier. Entries that are deleted while they
-/// are still in a write buffer never reach the disk, and never leave the CPU caches.
+/// Log size in bytes from which the log is compacted without waiting for `COMPACT_ENTRIES_MIN`
+/// removable entries. Entries that are deleted while they are still in a write buffer never reach
+/// the disk, and never leave the CPU caches.
 const COMPACT_EARLY_BYTES: u64 = 128 << 10;
-/// Minimum number of entries that an early compaction removes.
+/// Minimum number of entries that one log compaction removes once the log has reached
+/// `COMPACT_EARLY_BYTES`.
 const COMPACT_EARLY_ENTRIES_MIN: u64 = 8;
 
-/// The result of `begin_turn`: a summary of the group's part of a turn that is not written yet.
+/// The result of `begin_turn`: what a group did in the current event loop turn, whose write batch
+/// is not written yet.
 #[derive(Debug, Default)]
 pub(crate) struct PendingTurn {
-    /// Whether the batch must be synced to disk before `finish_turn`.
+    /// Whether the write batch must be synced to disk before `finish_turn`.
     pub(crate) needs_sync: bool,
-    /// Whether the group takes part in this turn.
+    /// Whether the group had Raft output to process, state to save or reads to serve in this event
+    /// loop turn.
     pub(crate) active: bool,
-    /// The waiters of the operations that could not be proposed.
+    /// The requests whose operations could not be proposed to Raft.
     pub(crate) rejected: Vec<Waiter>,
     /// Whether a catalog command was applied.
     pub(crate) catalog_changed: bool,
-    /// The events that the components above the group must handle, in order.
+    /// The events that the group produced for the rest of the core to handle, in order.
     pub(crate) events: Vec<GroupEvent>,
 }
 
-/// The results that `finish_turn` releases once the batch is written.
+/// The write outcomes, reads and transaction results that a group may report once the write batch
+/// of an event loop turn is written.
 #[derive(Debug, Default)]
 pub(crate) struct FinishedTurn {
     pub(crate) outcomes: Vec<Outcome>,
     pub(crate) reads: Vec<RequestId>,
-    /// The prepared transaction parts that were resolved.
+    /// This shard's parts of two-phase transactions that were committed or aborted in this turn.
     pub(crate) resolved: Vec<ResolvedPart>,
-    /// Whether the group needs another turn.
+    /// Whether the group has work left for the next event loop turn.
     pub(crate) has_more_work: bool,
 }
 
-/// The inputs and outputs that all groups of a turn share.
+/// The inputs and outputs that all groups share during one turn (iteration) of the core's event
+/// loop.
 pub(crate) struct TurnContext<'a, 'w> {
     pub(crate) now: Now,
     /// Whether a majority of the nodes has agreed on the wall-clock time.
@@ -70,16 +78,17 @@ pub(crate) struct TurnContext<'a, 'w> {
     pub(crate) observe: bool,
     pub(crate) work: &'a mut Workspace<'w>,
     pub(crate) out: &'a mut Outputs,
-    /// Bytes of merges that each group may propose. A group with many client writes may propose
-    /// more.
+    /// How many bytes of writes replicated from other zones each group may propose in this turn. A
+    /// group with many client writes may propose more.
     pub(crate) merge_bytes: usize,
-    /// Whether this turn only responds to committed operations, and proposes nothing.
+    /// Whether this event loop turn only responds to committed operations, and proposes nothing.
     pub(crate) respond_only: bool,
 }
 
 impl Group {
-    /// Adds the group's writes to the turn's batch. Once the batch is written, `finish_turn` must
-    /// be called before any other method.
+    /// Runs the group's proposals, log appends and state machine for one event loop turn, and adds
+    /// the resulting writes to the shared write batch. Once the batch is written, `finish_turn`
+    /// must be called before any other method.
     pub(crate) fn begin_turn(
         &mut self,
         context: &mut TurnContext<'_, '_>,
@@ -175,8 +184,8 @@ impl Group {
         }
     }
 
-    /// Moves some merges to the proposal queue, behind the operations of clients and of the group
-    /// itself.
+    /// Moves some of the writes received from other zones to the proposal queue, behind the
+    /// operations of clients and of the group itself.
     fn queue_merges(&mut self, merge_bytes: usize) {
         if !self.is_leader() {
             // Only a leader merges. The other zones will send these effects to the next leader.
@@ -193,9 +202,10 @@ impl Group {
     /// Proposes `ops` as one entry. Returns the operations if they were rejected, and an empty list
     /// otherwise.
     ///
-    /// After a rejection, the caller must also reject all later operations in the queue: the end of
-    /// an anti-entropy round must not enter the log without its joins. A replica that is no longer
-    /// the leader proposes nothing, because raft-rs would forward the proposal.
+    /// After a rejection, the caller must also reject all later operations in the queue: the
+    /// operation that ends an anti-entropy round must not enter the log without those that carry
+    /// its data. A replica that is no longer the leader proposes nothing, because raft-rs would
+    /// forward the proposal.
     fn propose(&mut self, now: Now, agreed_ms: Option<u64>, ops: Vec<Op>) -> Vec<Op> {
         if !self.is_leader() {
             return ops;
@@ -323,8 +333,8 @@ impl Group {
         }
     }
 
-    /// Releases the messages, outcomes and reads that depended on the turn's batch. Must be called
-    /// once the batch is written.
+    /// Completes the group's event loop turn: releases the Raft messages, write outcomes and reads
+    /// that had to wait for the write batch. Must be called once the batch is written.
     pub(crate) fn finish_turn(&mut self, out: &mut Outputs) -> FinishedTurn {
         if let Some(mut ready) = self.ready.take() {
             self.notified_commits
@@ -355,7 +365,7 @@ impl Group {
         }
     }
 
-    /// Whether the group has anything to do in a turn.
+    /// Whether the group has anything to propose, store, send or apply in the next event loop turn.
     pub(crate) fn has_work(&self) -> bool {
         self.has_entry_to_apply()
             || self.queued_ops() > 0
@@ -363,7 +373,7 @@ impl Group {
             || self.raft.has_ready()
     }
 
-    /// Whether the next turn would apply an entry.
+    /// Whether a committed log entry is ready to be applied.
     pub(crate) fn has_entry_to_apply(&self) -> bool {
         let next = self.machine.applied().saturating_add(1);
         !self.needs_snapshot()

@@ -1,9 +1,9 @@
-//! The fast path for a group with a single replica, which applies each command in the turn that
-//! proposes it and stores no log.
+//! The fast path for a group with a single replica, which stores no log and applies each command in
+//! the same event loop turn that proposes it.
 //!
-//! One batch contains both the effects and the applied index. The batch is atomic, so a crash
-//! leaves nothing to replay: a lost entry was never acknowledged, and its index and dots are
-//! reused. A put thus costs one disk write instead of two, and no log record.
+//! One write batch contains both the command's changes and the applied index. The batch is atomic,
+//! so a crash leaves nothing to replay: a lost entry was never acknowledged, and its index and dots
+//! (write ids) are reused. A put thus costs one disk write instead of two, and no log record.
 //!
 //! This is valid Raft, because the only voter commits an entry as soon as it has persisted it. An
 //! entry that is applied in the same batch is therefore committed whenever that batch exists. Once
@@ -15,8 +15,8 @@
 //! * membership changes;
 //! * a group with a learner, which needs the log.
 //!
-//! The command of an unlogged entry is never encoded. It is passed directly from the proposal to
-//! the state machine.
+//! The command of such an *unlogged* entry is never encoded. It is passed directly from the
+//! proposal to the state machine.
 //!
 //! Invariant: an entry without a stored record is applied in the turn that appends it.
 
@@ -37,7 +37,7 @@ impl Group {
         is_data && self.is_leader() && self.log().is_sole_member(self.replica)
     }
 
-    /// Whether `entries` can be applied in this turn without being stored.
+    /// Whether `entries` can be applied immediately, without being stored in the log.
     fn can_apply_unlogged(&self, entries: &[Entry]) -> bool {
         let Some(first) = entries.first() else {
             return false;
@@ -49,8 +49,9 @@ impl Group {
         can_apply && is_next && self.is_only_member() && entries.iter().all(is_normal)
     }
 
-    /// Whether an entry that is proposed now will be applied in this turn: only other unlogged
-    /// entries lie between it and the applied index.
+    /// Whether an entry that is proposed now can skip the stored log and be applied in the current
+    /// event loop turn. This requires that every entry between it and the applied index skips the
+    /// log too.
     pub(super) fn can_propose_unlogged(&self) -> bool {
         let last = self.log().last_entry_index();
         let unlogged = u64::try_from(self.unlogged_commands.len()).unwrap_or(u64::MAX);
@@ -61,8 +62,9 @@ impl Group {
             && self.raft.raft.raft_log.last_index() == last.saturating_add(unlogged)
     }
 
-    /// Proposes a command that this turn will apply, without encoding it. Returns its operations if
-    /// Raft rejects it, and an empty list otherwise.
+    /// Proposes a command without encoding it, because it will be applied in the current event loop
+    /// turn and never stored. Returns its operations if Raft rejects it, and an empty list
+    /// otherwise.
     pub(super) fn propose_unlogged(&mut self, command: Command) -> Vec<Op> {
         match self.raft.propose(Vec::new(), vec![COMMAND_PLACEHOLDER]) {
             Ok(()) => {
@@ -83,7 +85,8 @@ impl Group {
         next.map(|(_, command)| command)
     }
 
-    /// Appends Raft's new entries to the log. They are stored unless this turn can apply them.
+    /// Appends Raft's new entries to the log. They are stored on disk unless this is the group's
+    /// only replica and it can apply them immediately.
     pub(super) fn append_entries(&mut self, entries: Vec<Entry>, work: &mut Workspace<'_>) {
         if !self.can_apply_unlogged(&entries) {
             assert!(
@@ -97,8 +100,8 @@ impl Group {
         self.raft.mut_store().append_unlogged(entries, work);
     }
 
-    /// Drops the unlogged entries from memory. Called once the turn's batch is written and Raft has
-    /// the new applied index.
+    /// Drops the entries that were applied without being stored from memory. Called once the write
+    /// batch is written and Raft has the new applied index.
     pub(super) fn drop_unlogged_entries(&mut self) {
         let last = self.log().last_entry_index();
         if self.log().is_unlogged(last) {

@@ -90,8 +90,9 @@ pub(super) fn alter_keyspace(
     Ok(altered_response(old.id, Some(successor)))
 }
 
-/// Returns the successor of the alter in progress if that alter has the same target policy as
-/// `change`. This makes it safe for an operator to retry a request that got no response.
+/// If an alter with the same target policy as `change` is already in progress, returns the id of
+/// the replacement keyspace that it created. This makes it safe for an operator to retry a request
+/// that got no response.
 fn find_identical_alter(
     catalog: &Catalog,
     old: &Keyspace,
@@ -174,7 +175,8 @@ fn abandon_alter(catalog: &mut Catalog, old: KeyspaceId) {
     }
 }
 
-/// Records a group's progress in an alter, and starts the next stage once all groups have reported.
+/// Records a group's progress in a keyspace alter, and starts the alter's next stage once all
+/// groups have reported.
 pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {
     let Some(keyspace) = catalog.keyspaces.get(&group.keyspace) else {
         return;
@@ -255,9 +257,10 @@ fn clear_disk_lost(catalog: &mut Catalog, id: GroupId) {
     }
 }
 
-/// Abandons a sealing round that has timed out, for example because a zone was lost during it. The
-/// old groups resume serving, and the successor's groups return to filling. Has no effect on a
-/// deposed home zone, whose groups stay sealed permanently.
+/// Abandons a sealing round (an alter's attempt to stop writes and switch to the replacement
+/// keyspace) that has timed out, for example because a zone was lost during it. The old groups
+/// resume serving, and the new groups return to copying data. Has no effect on a former home zone
+/// that was replaced by a promoted mirror, whose groups stay sealed permanently.
 pub(super) fn abandon_sealing(catalog: &mut Catalog, old: KeyspaceId, round: u64) {
     let keyspace = catalog.keyspaces.get_mut(&old);
     let alter = keyspace
@@ -275,8 +278,9 @@ pub(super) fn abandon_sealing(catalog: &mut Catalog, old: KeyspaceId, round: u64
     }
 }
 
-/// Abandons the sealing rounds in progress if raising the cluster to `level` enables the handover.
-/// A round therefore runs entirely with the handover or entirely without it.
+/// Abandons the sealing rounds (the final, write-blocking stage) of all alters in progress, if
+/// raising the cluster to `level` enables the handover of op ids and leases to the new groups. A
+/// round therefore runs entirely with the handover or entirely without it.
 pub(super) fn restart_rounds_for_handover(catalog: &mut Catalog, level: FeatureLevel) {
     if catalog.level >= FeatureLevel::HANDOVER || level < FeatureLevel::HANDOVER {
         return;
@@ -289,8 +293,9 @@ pub(super) fn restart_rounds_for_handover(catalog: &mut Catalog, level: FeatureL
     }
 }
 
-/// Transfers the keyspace name to the successor, which opens it for clients. Also removes earlier
-/// keyspaces of the lineage that have nothing left to hand over.
+/// Transfers the name of the keyspace `old` to the keyspace that replaces it, which opens that one
+/// for clients. Also removes the keyspaces that had the name earlier and have no data left to hand
+/// over.
 fn transfer_name(catalog: &mut Catalog, old: KeyspaceId) {
     // No zone will mirror the old keyspace from now on, so stop waiting for its former home zone to
     // become its mirror.
@@ -326,9 +331,9 @@ fn transfer_name(catalog: &mut Catalog, old: KeyspaceId) {
         .retain(|_, keyspace| !(is_obsolete(keyspace) && keyspace.lineage == lineage));
 }
 
-/// Finishes an alter once the successor has all data. If the old home zone will mirror the
-/// successor, the old groups are kept until it does, so that their data need not be sent back to
-/// that zone.
+/// Finishes an alter once the replacement keyspace has all data. If the old home zone will mirror
+/// that keyspace, the old groups are kept until it does, so that their data need not be sent back
+/// to that zone.
 fn finish_handover(catalog: &mut Catalog, old: KeyspaceId) {
     let promoted = catalog
         .keyspaces
@@ -345,7 +350,8 @@ fn finish_handover(catalog: &mut Catalog, old: KeyspaceId) {
     }
 }
 
-/// Returns whether the old home zone is one of the zones that mirror the successor.
+/// Returns whether the home zone of the keyspace `old` is one of the zones that mirror the keyspace
+/// that replaced it.
 fn is_old_home_a_mirror(catalog: &Catalog, old: KeyspaceId) -> Option<bool> {
     let old = catalog.keyspaces.get(&old)?;
     let successor = catalog.keyspaces.get(&old.alter.as_ref()?.successor)?;
@@ -360,8 +366,8 @@ fn is_old_home_a_mirror(catalog: &Catalog, old: KeyspaceId) -> Option<bool> {
     )
 }
 
-/// Records in the successor's divergence report whether the old home zone's last writes were
-/// recovered.
+/// Records whether the last writes of the home zone of `old` were recovered after a mirror was
+/// promoted. The status is stored in the replacement keyspace, and `kv divergence` shows it.
 fn set_recovery_status(catalog: &mut Catalog, old: KeyspaceId, returned: RecoveryStatus) {
     let alter = catalog
         .keyspaces
@@ -374,8 +380,8 @@ fn set_recovery_status(catalog: &mut Catalog, old: KeyspaceId, returned: Recover
     }
 }
 
-/// Drops the groups of the predecessor of `current` if they have handed over all data and are kept
-/// only to seed a mirror.
+/// Drops the groups of the keyspace that `current` replaced, if they have handed over all data and
+/// are kept only as the initial data of a mirror in their zone.
 pub(super) fn drop_lingering_predecessor(catalog: &mut Catalog, current: &Keyspace) {
     let Some(old) = current.predecessor.filter(|_| current.is_open()) else {
         return;
@@ -395,8 +401,8 @@ pub(super) fn drop_lingering_predecessor(catalog: &mut Catalog, current: &Keyspa
     }
 }
 
-/// Drops the groups of the old keyspace, from which no more data is expected. The record that the
-/// keyspace has moved is kept, for requests that are still in flight to it.
+/// Drops the groups of a keyspace that has been replaced, from which no more data is expected. The
+/// record that the keyspace has moved is kept, for requests that are still in flight to it.
 pub(super) fn drop_old_groups(catalog: &mut Catalog, old: KeyspaceId, returned: RecoveryStatus) {
     let Some(keyspace) = catalog.keyspaces.get_mut(&old) else {
         return;

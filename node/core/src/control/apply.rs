@@ -1,4 +1,4 @@
-//! Applies each control command to the catalog.
+//! Applies each command in the control group's log to the catalog (the cluster metadata).
 
 use super::balance::GroupPlan;
 use super::{
@@ -11,8 +11,9 @@ use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
 use crate::limits::{KEYSPACE_NAME_BYTES_MAX, KEYSPACES_MAX, SHARDS_MAX};
 
-/// Placeholder response for reports, whose senders ignore the response. An existing variant is
-/// reused because nodes of earlier releases would not understand a dedicated one.
+/// Placeholder response for internal commands such as progress reports, whose senders ignore the
+/// response. An existing variant is reused because nodes of earlier releases would not understand a
+/// dedicated one.
 const ACK: Response = Response::KeyspaceCreated(KeyspaceId::CONTROL);
 
 pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Error> {
@@ -182,7 +183,8 @@ fn set_conflict_policy(
     }))
 }
 
-/// Deletes a keyspace together with its predecessors and any successor.
+/// Deletes a keyspace, together with the keyspaces that it replaced and any that an alter has
+/// created to replace it.
 fn delete_keyspace(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     let named = catalog.keyspace_named(name);
     let Some((id, lineage)) = named.map(|keyspace| (keyspace.id, keyspace.lineage)) else {

@@ -20,7 +20,7 @@ use crate::limits::GROUPS_MOVING_MAX;
 /// Number of replicas of a shard within a zone. Three replicas stay available when one fails.
 pub(super) const REPLICAS_PER_ZONE: usize = 3;
 
-/// The target placement of a group.
+/// A plan to move a group's replicas to a given set of nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupPlan {
     pub(crate) group: GroupId,
@@ -44,7 +44,7 @@ pub(super) const fn replica_count(nodes: usize, current: usize) -> usize {
     }
 }
 
-/// Returns the group moves that should start now.
+/// Returns plans for the groups whose replicas should start to move to other nodes now.
 pub(crate) fn next_moves(catalog: &Catalog) -> Vec<GroupPlan> {
     if !catalog.supports_membership_changes() {
         return Vec::new();
@@ -105,8 +105,8 @@ impl<'a> Planner<'a> {
         groups.filter(|group| !catalog.members.reconfigurations.contains_key(&group.id))
     }
 
-    /// Plans moves for groups that have a replica on an ineligible node, or the wrong number of
-    /// replicas.
+    /// Plans moves for groups that have the wrong number of replicas, or a replica on a node that
+    /// may not host any, such as a draining node.
     fn plan_repairs(&mut self) {
         for group in self.movable_groups() {
             let nodes: BTreeSet<NodeId> = group.voters.iter().map(|voter| voter.node()).collect();
@@ -227,8 +227,8 @@ impl<'a> Planner<'a> {
 }
 
 impl Keyspace {
-    /// Returns whether the keyspace is neither being replaced by a successor nor waiting for a
-    /// predecessor to hand over data.
+    /// Returns whether no alter or promotion is in progress: the keyspace is neither being
+    /// replaced, nor waiting for data from a keyspace that it replaces.
     pub(crate) const fn is_stable(&self) -> bool {
         let has_name = self.is_open() || self.restore_target().is_some();
         has_name && self.alter.is_none() && self.predecessor.is_none()
@@ -287,8 +287,8 @@ mod tests {
         catalog.nodes.insert(NodeId(node), record);
     }
 
-    /// Applies plans until there are no more, as if every move finished immediately. Returns the
-    /// number of replicas created.
+    /// Plans and applies replica moves until none is needed, as if every move finished immediately.
+    /// Returns the number of replicas created.
     fn apply_all_plans(catalog: &mut Catalog) -> usize {
         let mut created = 0;
         for _round in 0..1_000 {

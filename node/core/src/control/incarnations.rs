@@ -1,5 +1,9 @@
-//! Assigns new generations to nodes that return with a different disk, and new incarnations to
-//! groups that lost their data.
+//! Catalog changes that give new identities to nodes and groups whose store was wiped or rolled
+//! back.
+//!
+//! A node that returns with a different disk gets a new *store generation*, and with it new replica
+//! ids. A group that lost data gets a new *incarnation*, which is the id under which it numbers its
+//! writes.
 
 use meridian_causal::Incarnation;
 
@@ -8,9 +12,9 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 
-/// Registers a node's store id. If the store was wiped, the node starts a new generation and
-/// therefore gets new replica ids (protocol rule 6). Groups whose only replica was on that node are
-/// recreated with a new incarnation (rule 5).
+/// Registers a node's store id in the catalog. If the store was wiped, the node gets a new store
+/// generation and therefore new replica ids (protocol rule 6). Groups whose only replica was on
+/// that node are recreated with a new incarnation, so that they reuse no write id (rule 5).
 pub(super) fn admit(catalog: &mut Catalog, node: NodeId, store: u128, wiped: bool, nonce: u64) {
     let Some(record) = catalog.nodes.get_mut(&node) else {
         return;
@@ -84,8 +88,8 @@ fn recreate_group(catalog: &mut Catalog, id: GroupId, voters: Vec<ReplicaId>, no
 
 /// Returns whether a group that loses all its data must be marked `disk_lost`: either other zones
 /// still have the data, or the group belongs to the home zone of a `snapshot` keyspace, whose data
-/// cannot be recovered. A group of a successor that is not open yet needs no mark, because the
-/// alter fills it anyway.
+/// cannot be recovered. A group that an alter has created and that does not serve yet needs no
+/// mark, because the alter copies the data to it anyway.
 fn should_mark_disk_lost(keyspace: &Keyspace, id: GroupId) -> bool {
     let same_shard = |group: &&GroupRecord| group.id.shard == id.shard;
     let has_other_groups = keyspace.groups.iter().filter(same_shard).count() > 1;
@@ -114,8 +118,9 @@ pub(super) fn recreate_lost_group(catalog: &mut Catalog, id: GroupId, revision: 
     }
 }
 
-/// Gives a group that runs on an outdated copy of its store a new incarnation. Has an effect only
-/// while the catalog has the incarnation `old`, so duplicates are ignored.
+/// Gives a group that runs on an outdated copy of its store a new incarnation (the id under which
+/// it numbers its writes). Has an effect only while the catalog has the incarnation `old`, so
+/// duplicates are ignored.
 ///
 /// In the home zone of a `snapshot` keyspace, writes acknowledged after the copy was made cannot be
 /// recovered, and the mirrors may be newer than the copy. Such a group therefore serves nothing

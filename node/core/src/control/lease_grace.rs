@@ -14,8 +14,8 @@ use crate::catalog::{Catalog, LeaseReport};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
 
-/// Applies a group's lease report: either the keyspace is about to grant its first lease, or the
-/// group's grace period has ended.
+/// Applies a group's report that either its keyspace is about to grant its first lease, or all
+/// leases that the group lost track of have expired.
 pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: LeaseReport) {
     match report {
         LeaseReport::FirstRequested => {
@@ -30,8 +30,8 @@ pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: LeaseR
     }
 }
 
-/// Ends the grace period in a zone, on an operator's assurance that no client holds a lease that
-/// the zone lost track of.
+/// Lets a zone grant leases again without waiting for those that it lost track of to expire, on an
+/// operator's assurance that no client still holds one.
 pub(super) fn end_grace_period(
     catalog: &mut Catalog,
     keyspace: KeyspaceId,
@@ -223,8 +223,8 @@ mod tests {
         );
     }
 
-    /// Alters `default` to `mode` and transfers the name, as if every group of both keyspaces had
-    /// reported. Returns the successor.
+    /// Alters the keyspace `default` to `mode`, and gives its name to the replacement keyspace as
+    /// if the alter had finished. Returns the id of that keyspace.
     fn complete_alter(catalog: &mut Catalog, mode: Mode) -> KeyspaceId {
         let alter = Box::new(KeyspaceAlter {
             name: "default".to_owned(),

@@ -1,5 +1,8 @@
-//! Plans and records mirror moves: off draining nodes, and onto nodes that mirror fewer shards than
-//! others.
+//! Plans and records the moves of mirrors (read-only copies of `snapshot` keyspaces): off draining
+//! nodes, and onto nodes that mirror fewer shards than others.
+//!
+//! A *cut* is a consistent snapshot that the home zone sends, and a *generation* is a mirror's
+//! numbered copy of one cut.
 //!
 //! ```text
 //! control group leader         mirror coordinator              target nodes
@@ -30,7 +33,8 @@ use crate::catalog::{Catalog, Keyspace, MirrorStep};
 use crate::ids::{KeyspaceId, NodeId};
 use crate::limits::MIRRORS_MOVING_MAX;
 
-/// The target placement of a mirror: one node for each shard.
+/// A plan to move a mirror (a zone's read-only copy of a `snapshot` keyspace) to other nodes. It
+/// lists one node for each shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MirrorPlan {
     pub(crate) keyspace: KeyspaceId,
@@ -161,7 +165,8 @@ fn movable_mirror(
     catalog.members.mirrors.get_mut(&(keyspace, zone))
 }
 
-/// Applies the mirror coordinator's report on the progress of a move.
+/// Applies a progress report on moving a mirror to other nodes, sent by the node that coordinates
+/// that mirror.
 pub(super) fn apply_report(
     catalog: &mut Catalog,
     (keyspace, zone): (KeyspaceId, ZoneId),
@@ -189,11 +194,11 @@ pub(super) fn apply_report(
     }
 }
 
-/// Reconciles the mirror records after any catalog change.
+/// Brings the catalog's mirror placements in line with its keyspaces, after any catalog change.
 ///
-/// Adds the mirrors of new keyspaces and removes those of deleted keyspaces. Unseals mirror moves
-/// while their keyspace is being altered, and cancels them once a successor has replaced the
-/// keyspace.
+/// Adds the mirrors of new keyspaces and removes those of deleted keyspaces. While a keyspace is
+/// being altered, its mirror moves are unsealed, so that the mirrors accept new snapshots again.
+/// The moves are cancelled once another keyspace has replaced it.
 pub(super) fn reconcile(catalog: &mut Catalog) {
     let round = catalog.revision.saturating_add(1);
     let keyspaces = &catalog.keyspaces;
@@ -280,7 +285,8 @@ mod tests {
         nodes.filter(|host| **host == NodeId(node)).count()
     }
 
-    /// Applies the planned moves, then reports `steps` as the mirror coordinator would.
+    /// Starts the planned mirror moves, then applies a progress report for each of `steps`, as if
+    /// the mirror's coordinating node had sent it.
     fn run_moves(catalog: &mut Catalog, steps: &[MirrorStep]) {
         for plan in next_mirrors(catalog) {
             start_move(catalog, plan);

@@ -1,4 +1,5 @@
-//! The state machine of the control group: the catalog, and the commands that change it.
+//! The state machine of the control group: the catalog (the cluster's zones, nodes, keyspaces and
+//! shard placement), and the commands that change it.
 //!
 //! The control group is one small Raft group that spans the zones. The data plane reads the catalog
 //! and never waits for this group. While the group has no quorum, the catalog cannot change, but
@@ -53,34 +54,37 @@ pub(crate) use restore::RestoreOp;
 /// Format version of the control group's encoded commands.
 const FORMAT: u8 = 4;
 
-/// One entry of the control group's log.
+/// One entry in the log of the control group, the Raft group that stores the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ControlCommand {
     pub(crate) waiter: Waiter,
     pub(crate) op: ControlOp,
 }
 
-/// A change to the catalog, or to users and roles.
+/// A change to the catalog (the cluster metadata), or to users and roles.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum ControlOp {
     /// Installs the initial catalog. Has no effect if the cluster already has a catalog.
     Bootstrap(Box<Catalog>),
     KeyspaceCreate {
         create: Box<KeyspaceCreate>,
-        /// Random seed for the incarnations of the new keyspace's groups.
+        /// Random seed for the incarnations (ids under which groups number their writes) of the new
+        /// keyspace's groups.
         nonce: u64,
     },
     KeyspaceAlter {
         alter: Box<KeyspaceAlter>,
-        /// Random seed for the incarnations of the successor keyspace's groups.
+        /// Random seed for the incarnations (ids under which groups number their writes) of the
+        /// replacement keyspace, if the alter creates one.
         nonce: u64,
     },
-    /// Records a group's report, such as its progress in an alter.
+    /// Records a data group's progress report, for example on a keyspace alter or a replica move.
     AlterReport {
         group: GroupId,
         report: AlterReport,
     },
-    /// Abandons a sealing round of an alter that has timed out.
+    /// Abandons a keyspace alter's sealing round (an attempt to stop writes and switch to the new
+    /// groups) that has timed out.
     AbandonSealing {
         keyspace: KeyspaceId,
         round: u64,
@@ -93,20 +97,23 @@ pub(crate) enum ControlOp {
     Admit {
         node: NodeId,
         store: u128,
-        /// Whether the store differs from the one that the cluster knew. If so, the node starts a
-        /// new generation.
+        /// Whether the store differs from the one that the cluster knew. If so, the node's store
+        /// generation increases, which gives it new replica ids.
         wiped: bool,
-        /// Random seed for the incarnations of the groups that have to be recreated.
+        /// Random seed for the incarnations (ids under which groups number their writes) of the
+        /// groups that have to be recreated.
         nonce: u64,
     },
-    /// Replaces the incarnation `old` of a quarantined group with a new one (protocol rule 5).
+    /// Gives a group whose store was rolled back a new incarnation (the id under which it numbers
+    /// its writes) in place of `old`, so that no write id is reused (protocol rule 5).
     Reincarnate {
         group: GroupId,
         old: Incarnation,
-        /// Random seed for the new incarnation.
+        /// Random seed for the group's new incarnation (the id under which it numbers its writes).
         nonce: u64,
     },
-    /// Raises the cluster's feature level to one that every node supports.
+    /// Raises the cluster's feature level (the version number that enables new formats and
+    /// messages) to one that every node supports.
     RaiseFeatureLevel {
         level: FeatureLevel,
     },
@@ -119,14 +126,16 @@ pub(crate) enum ControlOp {
         expected: Vec<ReplicaId>,
         nodes: Vec<NodeId>,
     },
-    /// Moves a mirror, provided that its placement has not changed since the move was planned.
+    /// Moves a mirror (a zone's read-only copy of a `snapshot` keyspace) to other nodes, provided
+    /// that its placement has not changed since the move was planned.
     MoveMirror(MirrorPlan),
     /// Recreates a group whose replicas have all reported that they lost their data, provided that
     /// the catalog is still at the `revision` of those reports.
     RecreateGroup {
         group: GroupId,
         revision: u64,
-        /// Random seed for the new incarnation.
+        /// Random seed for the recreated group's incarnation (the id under which it numbers its
+        /// writes).
         nonce: u64,
     },
     /// Starts or ends the restore of a keyspace from a backup.
@@ -136,13 +145,15 @@ pub(crate) enum ControlOp {
     /// Sets the conflict policy of a keyspace.
     SetConflictPolicy {
         request: Box<KeyspaceConflicts>,
-        /// Random seed for the incarnations of any groups that the request creates.
+        /// Random seed for the incarnations (ids under which groups number their writes) of any
+        /// groups that the request creates.
         nonce: u64,
     },
     /// Records that all groups in the zone `reporter` have completed the current stage of retiring
     /// another zone.
     RetireStageDone {
-        /// The zone that is being retired, and the catalog revision at which the stage started.
+        /// The lost zone that is being retired, and the catalog revision at which the current stage
+        /// of its retirement started.
         lost: (ZoneId, u64),
         reporter: ZoneId,
     },

@@ -82,7 +82,8 @@ fn node_by_name(catalog: &Catalog, name: &str) -> Result<NodeId, Error> {
 }
 
 /// Adds a node that is expected to join. The node gets no replicas until it has registered its
-/// store, and its generation is one that no initial member has.
+/// store. Its store generation, which is part of its replica ids, starts at 1, so it cannot be
+/// taken for an initial member.
 fn add(catalog: &mut Catalog, node: NodeAdd) -> Result<Response, Error> {
     let NodeAdd {
         id,
@@ -303,8 +304,8 @@ pub(super) fn start_move(catalog: &mut Catalog, plan: &GroupPlan) {
     }
 }
 
-/// Applies a group's report of its voters. If they match the target voters, the move is complete
-/// and the leaving replicas are no longer needed.
+/// Applies a moving group's report of its current voters. If they match the voters in the catalog,
+/// the move is complete and the leaving replicas are no longer needed.
 pub(super) fn finish_move(
     catalog: &mut Catalog,
     group: GroupId,

@@ -169,8 +169,8 @@ fn zone_replicas(catalog: &Catalog, shard: ShardId, zone: ZoneId) -> Vec<Replica
         .collect()
 }
 
-/// Derives a new incarnation for a group by hashing the proposer's random `nonce`. The result
-/// differs from every incarnation in the catalog.
+/// Derives a new incarnation (the id under which a group numbers its writes) by hashing the
+/// proposer's random `nonce`. The result differs from every incarnation in the catalog.
 pub(super) fn new_incarnation(catalog: &Catalog, group: GroupId, nonce: u64) -> Incarnation {
     let is_taken = |candidate: Incarnation| {
         let groups = catalog
@@ -251,9 +251,10 @@ pub(super) fn target_control_voters(catalog: &Catalog) -> Vec<ReplicaId> {
 /// Returns a command that recomputes the control group's voters, if one zone holds their majority
 /// and another placement avoids that.
 ///
-/// The command resumes a node that is not draining. That has no other effect, and every release
-/// that can move voters applies it identically, so the correction does not wait for the end of an
-/// upgrade. The command must not be applied to a later catalog, where that node may be draining.
+/// The command is a request to stop draining a node that is not draining. That has no other effect,
+/// and every release that can move voters applies it identically, so the correction does not wait
+/// for the end of an upgrade. The command must not be applied to a later catalog, where that node
+/// may be draining.
 pub(crate) fn spread_control_voters(catalog: &Catalog) -> Option<ControlOp> {
     let is_due = catalog.supports_membership_changes()
         && has_majority_zone(catalog, &catalog.control_voters)
@@ -461,8 +462,8 @@ mod tests {
         assert!(initial_catalog(&seed(2, 1), 6, policy, 7, [0; 32], 9).is_err());
     }
 
-    /// Builds a catalog as it is after bootstrap, raising the feature level and correcting the
-    /// control group's voters.
+    /// Builds the catalog of a new cluster whose zones have `sizes` nodes, after its feature level
+    /// was raised and the control group's voters were spread over the zones.
     fn corrected_catalog(sizes: &[u64]) -> Catalog {
         let seed = uneven_seed(sizes);
         let mut catalog = initial_catalog(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap();

@@ -9,16 +9,18 @@ use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
 
-/// A step of a restore.
+/// A catalog change that starts or ends the restore of a keyspace from a backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum RestoreOp {
     /// Creates the keyspace under a temporary name.
     Begin {
         create: Box<KeyspaceCreate>,
-        /// Random seed for the incarnations of the keyspace's groups.
+        /// Random seed for the incarnations (ids under which groups number their writes) of the
+        /// keyspace's groups.
         nonce: u64,
     },
-    /// Opens the fully loaded keyspace, or deletes it if the restore is aborted.
+    /// Gives the fully loaded keyspace its final name so that clients can use it, or deletes it if
+    /// the restore is aborted.
     End { keyspace: KeyspaceId, abort: bool },
 }
 

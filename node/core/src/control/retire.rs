@@ -112,8 +112,8 @@ fn blocker_message(
     }
 }
 
-/// Describes the ways to continue with a `sync` keyspace that has a voter in the lost zone. Each of
-/// them keeps locks and conditional writes global.
+/// Returns the error message for retiring a zone in which a `sync` keyspace has a voter. It lists
+/// the operator's options, all of which keep locks and conditional writes consistent across zones.
 fn sync_blocker_message(
     catalog: &Catalog,
     keyspace: &Keyspace,
@@ -174,8 +174,8 @@ fn remove_zone_from_policy(keyspace: &mut Keyspace, zone: ZoneId) {
     }
 }
 
-/// Records that all groups in the zone `reporter` have completed the stage that started at revision
-/// `since`.
+/// Records that all groups in the zone `reporter` have completed the stage of retiring `zone` that
+/// started at the catalog revision `since`.
 pub(super) fn record_stage_done(catalog: &mut Catalog, zone: ZoneId, since: u64, reporter: ZoneId) {
     let retiring = catalog.zone_states.retiring.get_mut(&zone);
     if let Some(retiring) = retiring.filter(|retiring| retiring.since == since) {
@@ -184,16 +184,16 @@ pub(super) fn record_stage_done(catalog: &mut Catalog, zone: ZoneId, since: u64,
     }
 }
 
-/// Withdraws the stage reports of the zone `reporter`, because one of its groups has lost its data
-/// and must redo the stage.
+/// Forgets that the zone `reporter` has completed the current stage of any zone retirement, because
+/// one of its groups has lost its data and must redo the stage.
 pub(super) fn withdraw_reports(catalog: &mut Catalog, reporter: ZoneId) {
     for retiring in catalog.zone_states.retiring.values_mut() {
         retiring.ready.remove(&reporter);
     }
 }
 
-/// Once all surviving zones have completed the current stage, starts the next stage or removes the
-/// retired zone.
+/// Starts the next stage of retiring `zone` once all surviving zones have completed the current
+/// one. After the last stage, removes the zone from the catalog.
 fn advance_stage(catalog: &mut Catalog, zone: ZoneId) {
     let (survivors, next) = (
         catalog.surviving_zones(zone),
@@ -274,7 +274,7 @@ mod tests {
         message
     }
 
-    /// Reports the current stage as complete for both surviving zones.
+    /// Reports the current stage of the lost zone's retirement as complete in both surviving zones.
     fn report_both_zones(catalog: &mut Catalog) {
         let since = catalog.zone_states.retiring[&LOST].since;
         for reporter in [ZoneId(1), ZoneId(2)] {

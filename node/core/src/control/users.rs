@@ -166,8 +166,8 @@ fn resolve_scope(catalog: &Catalog, scope: GrantScopeByName) -> Result<GrantScop
     })
 }
 
-/// Rejects permissions that make no sense in a scope this narrow: `metrics` needs the whole
-/// cluster, and `admin` at least a whole keyspace.
+/// Rejects permissions that cannot be granted on as few keys as `scope` covers: `metrics` needs the
+/// whole cluster, and `admin` at least a whole keyspace.
 fn check_permissions(scope: &GrantScope, permissions: &BTreeSet<Permission>) -> ChangeResult {
     let (disallowed, required_scope) = match scope {
         GrantScope::Everything => return Ok(()),
@@ -212,8 +212,9 @@ fn grant(users: &mut Users, catalog: &Catalog, request: RoleGrant) -> ChangeResu
     Ok(())
 }
 
-/// Revokes the permissions from every grant of the role within the given scope. If a broader grant
-/// also gives one of them, the request is rejected with an error that names that grant.
+/// Revokes the permissions from every grant of the role that lies within the requested cluster,
+/// keyspace or key prefix. If a broader grant also gives one of them, the request is rejected with
+/// an error that names that grant.
 fn revoke(users: &mut Users, catalog: &Catalog, request: RoleGrant) -> ChangeResult {
     let RoleGrant {
         role,
@@ -258,8 +259,8 @@ fn describe_scope(catalog: &Catalog, scope: &GrantScope) -> String {
     }
 }
 
-/// Creates a user. Reusing the name of a deleted user starts a new life of that name, so the
-/// previous user's credentials stay invalid.
+/// Creates a user. Reusing the name of a deleted user increases the name's revocation number, so
+/// the previous user's credentials stay invalid.
 fn create_user(users: &mut Users, name: String, roles: BTreeSet<String>) -> ChangeResult {
     check_name(&name)?;
     check_roles_exist(users, &roles)?;

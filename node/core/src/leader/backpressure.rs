@@ -1,8 +1,8 @@
 //! Enforces the replication lag bound of an async keyspace (`--max-lag`), which guarantees a limit
 //! on the writes that are lost with a zone.
 //!
-//! The leader knows the age of the oldest effect that each other zone is missing. While any of
-//! these ages exceeds the bound, the keyspace's policy applies to new writes:
+//! The leader knows the age of the oldest write that each other zone is missing. While any of these
+//! ages exceeds the bound (a *breach*), the keyspace's policy applies to new writes:
 //!
 //! * `reject` fails them with `RATE_LIMITED`.
 //! * `throttle` queues them, and admits one for every two that the slowest zone has acknowledged in
@@ -14,7 +14,7 @@
 //!
 //! The bound is not exact in two respects. The lag is sampled once per tick, so writes that are
 //! proposed between a breach and the next sample are admitted. A transaction is throttled only by
-//! its anchor shard, not by its other shards.
+//! the shard that decides its commit, not by its other shards.
 //!
 //! Invariant: the queue is in arrival order; a request is only ever added behind those that already
 //! wait.
@@ -40,15 +40,16 @@ const RETRY_AFTER_MS: u64 = 100;
 /// as blocked.
 const STALL_MS: u64 = 1_000;
 
-/// The throttling state of a group whose keyspace has a lag bound.
+/// Queues or rejects a group's new writes while replication to other zones lags more than the
+/// keyspace allows.
 #[derive(Default)]
 pub(crate) struct Backpressure {
     on_breach: OnBreach,
-    /// The age of the oldest effect that some zone is missing, or `None` while the lag is within
-    /// the bound.
+    /// The age of the oldest write that some zone is missing, or `None` while this lag is within
+    /// the keyspace's bound.
     pub(crate) breach_ms: Option<u64>,
-    /// The sequence number that the slowest zone had acknowledged at the last sample. `None` if
-    /// there has been no sample since the last breach.
+    /// The sequence number that the slowest zone had acknowledged at the last lag sample. `None`
+    /// before the first sample, and after `reset_if_idle` has discarded the samples.
     acked: Option<u64>,
     /// The time at which `acked` last increased.
     last_progress_ns: u64,
@@ -87,13 +88,13 @@ impl Backpressure {
             }
     }
 
-    /// Returns the origins of the queued requests.
+    /// Returns the senders of the queued requests.
     pub(super) fn into_origins(self) -> impl Iterator<Item = Origin> {
         self.queue.into_iter().map(|(routed, _)| routed.origin)
     }
 
-    /// Applies the lag policy to a request at its group's leader. Returns the request if it may
-    /// proceed now, or `None` if it was queued or rejected.
+    /// Applies the keyspace's replication lag limit to a request at its group's leader. Returns the
+    /// request if it may proceed now, or `None` if it was queued or rejected.
     pub(crate) fn admit(
         &mut self,
         tracker: &mut RequestTracker,
@@ -113,13 +114,14 @@ impl Backpressure {
         None
     }
 
-    /// Clears the breach, because the keyspace no longer has a bound or this replica is no longer
-    /// the leader.
+    /// Stops treating the lag bound as exceeded, because the keyspace no longer has a bound or this
+    /// replica is no longer the leader.
     pub(crate) const fn clear_breach(&mut self) {
         self.breach_ms = None;
     }
 
-    /// Updates the breach and the admission budget from a new lag sample.
+    /// Records a new lag measurement: updates whether the lag bound is exceeded, and how many
+    /// queued writes may be admitted.
     fn record_sample(&mut self, now: Now, sample: &LagSample) {
         let previous = self.acked.unwrap_or_else(|| {
             self.last_progress_ns = now.mono_ns;
@@ -227,8 +229,8 @@ pub(crate) const fn is_new_write(request: &Request) -> bool {
     }
 }
 
-/// Returns the lag bound in milliseconds and the policy for a breach. `None` if the keyspace has no
-/// bound or this replica is not the leader.
+/// Returns the keyspace's replication lag bound in milliseconds, and what happens to writes when it
+/// is exceeded. `None` if the keyspace has no bound or this replica is not the leader.
 pub(crate) fn lag_bound(group: &Group, node: &NodeContext) -> Option<(u64, OnBreach)> {
     let policy = &node.catalog.keyspaces.get(&group.id.keyspace)?.policy;
     let bound_ms = policy.max_lag_ms.filter(|_| group.is_leader())?;

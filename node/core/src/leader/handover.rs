@@ -1,8 +1,9 @@
-//! The leader of a successor group polls the old groups for handover pages, and proposes the pages
-//! that they return.
+//! Copies leases and transaction op ids (idempotency keys) to the groups that replace the old ones
+//! during a keyspace alter. Replication does not carry these records.
 //!
-//! The positions are stored in the shard, so a new leader starts with an empty schedule and
-//! continues where the log ends.
+//! The leader of each new group polls the old groups for pages of this *handover*, and proposes the
+//! pages that they return. The position reached in each old group is stored in the shard, so a new
+//! leader starts with an empty schedule and continues where the log ends.
 
 use std::collections::BTreeMap;
 
@@ -22,14 +23,16 @@ use crate::time::Now;
 use crate::tracker::wait_reason::InternalWait;
 use crate::tracker::{CallTarget, InternalCall};
 
-/// The deadline of a request, and the time after which a page that was not applied is requested
-/// again.
+/// The deadline of a request for a page of an old group's op ids and leases. A page that was
+/// proposed but not applied within this time is requested again.
 const PAGE_TIMEOUT_MS: u64 = 1_000;
 
-/// The pause between two polls of an old group that had no backlog, outside a sealing round.
+/// The pause between two polls of an old group that had no more records to hand over. It applies
+/// only while the old groups still accept writes.
 const FILLING_PAUSE_MS: u64 = 250;
 
-/// The poll state of each old group.
+/// The schedule by which a new group polls each group that it replaces for op ids and leases,
+/// during a keyspace alter.
 #[derive(Default)]
 pub(crate) struct HandoverPolls {
     sources: BTreeMap<GroupId, Poll>,
@@ -37,13 +40,16 @@ pub(crate) struct HandoverPolls {
 
 #[derive(Default)]
 struct Poll {
-    /// The sealing round of the last request.
+    /// The alter's sealing round (its attempt to stop writes and switch over) when the last request
+    /// was sent, or 0 if none was in progress.
     round: u64,
-    /// The earliest time of the next request.
+    /// The earliest time at which the next page may be requested from this old group.
     due_ns: u64,
-    /// The start of the page that was proposed last, and until when to wait for it to be applied.
+    /// The position in the old group's records at which the last proposed page starts, and until
+    /// when to wait for that page to be applied.
     proposed: Option<(HandoverPosition, u64)>,
-    /// Whether the last page reached the end of the old group's op ids.
+    /// Whether the last page received included the old group's newest transaction op ids
+    /// (idempotency keys).
     is_caught_up: bool,
 }
 
@@ -63,7 +69,8 @@ impl HandoverPolls {
         true
     }
 
-    /// Records the response to a request. `has_backlog` is `None` if the request failed.
+    /// Records the response to a page request, and schedules the next request. `has_backlog` says
+    /// whether the old group has more records to hand over, and is `None` if the request failed.
     fn finish(&mut self, request: &HandoverRequest, has_backlog: Option<bool>, now: Now) {
         let poll = self.sources.entry(request.source).or_default();
         poll.is_caught_up = has_backlog == Some(false);
@@ -73,20 +80,22 @@ impl HandoverPolls {
         }
     }
 
-    /// Records that the page for `request` has been proposed.
+    /// Records that the page returned for `request` has been proposed to Raft, so that it is not
+    /// requested again while it is being applied.
     fn mark_proposed(&mut self, request: &HandoverRequest, now: Now) {
         let poll = self.sources.entry(request.source).or_default();
         poll.proposed = Some((request.from.clone(), now.after_ms(PAGE_TIMEOUT_MS)));
     }
 
-    /// Returns whether the last page of `source` reached the end of its op ids.
+    /// Returns whether the last page from the old group `source` included its newest transaction op
+    /// ids (idempotency keys).
     fn is_caught_up(&self, source: GroupId) -> bool {
         let poll = self.sources.get(&source);
         poll.is_some_and(|poll| poll.is_caught_up)
     }
 
-    /// Returns the page requests that this group is due to send. Empty unless this replica leads a
-    /// successor group.
+    /// Returns the due requests for pages of op ids and leases from the groups that this one
+    /// replaces. Empty unless this replica leads a group that a keyspace alter is filling.
     pub(crate) fn handover_requests(
         &mut self,
         group: &Group,
@@ -133,7 +142,8 @@ impl HandoverPolls {
         Ok(requests)
     }
 
-    /// Proposes the page that an old group returned. A failed request is repeated by a later tick.
+    /// Proposes a page of op ids and leases that was returned by a group that this one replaces. A
+    /// failed request is repeated by a later tick.
     pub(crate) fn receive_handover_page(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -163,8 +173,9 @@ impl HandoverPolls {
         }
     }
 
-    /// Returns whether so few op ids remain to be fetched that a sealing round can start. True if
-    /// there is no handover.
+    /// Returns whether this new group has fetched nearly all transaction op ids of the groups that
+    /// it replaces, so that the alter may stop writes and switch over. True if nothing needs to be
+    /// handed over.
     pub(crate) fn is_handover_caught_up(&self, group: &Group, node: &NodeContext) -> bool {
         let old = node.catalog.handover_source(group.id.keyspace);
         let sources = old.map(|old| handover_sources(group, old));
@@ -173,8 +184,9 @@ impl HandoverPolls {
     }
 }
 
-/// Returns whether this group has adopted everything that the old groups held when they were sealed
-/// in `round`. True if there is no handover.
+/// Returns whether this new group has copied all op ids and leases that the groups it replaces held
+/// when they stopped accepting writes in the alter's sealing round `round`. True if nothing needs
+/// to be handed over.
 pub(crate) fn is_handover_complete(
     group: &Group,
     node: &NodeContext,

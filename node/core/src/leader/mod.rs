@@ -5,8 +5,8 @@
 //! it from other groups.
 //!
 //! Invariant: on a replica that is not the leader this state is empty, with two exceptions:
-//! committed outcomes that the view barrier still holds back, and throttled writes that have yet to
-//! be passed to the next leader.
+//! responses to committed writes that are still delayed for a multi-shard read
+//! (`read_view_barrier`), and throttled writes that have yet to be passed to the next leader.
 //!
 //! The version vectors that other zones have reported are kept in `replication` instead, because
 //! they outlive a leadership.
@@ -28,8 +28,9 @@ use zone_acks::ZoneAckWaiters;
 
 use crate::api::origin::Origin;
 
-/// The volatile state of a group's leader: leases, view barrier, transaction decisions,
-/// backpressure, handover polls, and writes that wait for other zones.
+/// The volatile state of a group's leader: leases, responses delayed for multi-shard reads,
+/// transaction decisions, throttled writes, polling of the old groups during a keyspace alter, and
+/// writes that wait for other zones.
 #[derive(Default)]
 pub(crate) struct LeaderState {
     pub(crate) leases: LeaseTable,
@@ -43,8 +44,9 @@ pub(crate) struct LeaderState {
 impl LeaderState {
     /// Resets the state after this replica gained or lost the leadership.
     ///
-    /// Returns the origins of the requests that were queued for a lease, which the caller must
-    /// respond to. Every other request that is dropped here has a ticket in the request tracker.
+    /// Returns the senders of the requests that were queued for a lease, which the caller must
+    /// respond to. Every other request that is dropped here is also registered in the request
+    /// tracker.
     pub(crate) fn reset(&mut self) -> Vec<Origin> {
         let former = std::mem::take(self);
         self.view_barrier = former.view_barrier.without_holds();
@@ -52,16 +54,16 @@ impl LeaderState {
         former.leases.into_origins().collect()
     }
 
-    /// Removes all requests that wait here without a ticket, and returns their origins. Called when
-    /// the replica stops serving.
+    /// Removes the queued lease requests and throttled writes, which the request tracker does not
+    /// know of, and returns their senders. Called when the replica stops serving.
     pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
         let lease_waiters = std::mem::take(&mut self.leases).into_origins();
         let throttled = std::mem::take(&mut self.backpressure).into_origins();
         lease_waiters.chain(throttled).collect()
     }
 
-    /// Returns whether no lease is active or awaited, no response is held back for a view, and no
-    /// transaction decision is pending.
+    /// Returns whether no lease is active or awaited, no response is delayed for a multi-shard
+    /// read, and no transaction decision is pending.
     pub(crate) fn is_idle(&self) -> bool {
         self.leases.is_empty() && self.view_barrier.is_empty() && self.decisions.is_empty()
     }

@@ -1,9 +1,10 @@
 //! The leader's part in completing transactions over several shards, which must continue even if
 //! the coordinator has failed.
 //!
-//! An anchor shard's leader sends each commit decision to the participants until all have applied
-//! it. A participant's leader queries the anchor about prepared transactions that have no decision
-//! yet. `transactions::recovery` describes the protocol.
+//! The *anchor* shard of a transaction stores the decision to commit it. Its leader sends that
+//! decision to the other participating shards until all have applied it. A participant's leader
+//! queries the anchor about prepared transactions that have no decision yet.
+//! `transactions::recovery` describes the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,17 +25,20 @@ use crate::time::Now;
 use crate::tracker::wait_reason::InternalWait;
 use crate::tracker::{CallTarget, InternalCall, RequestTracker};
 
-/// How long the leader waits for a participant's response before it sends the decision again.
+/// How long the leader waits for a participating shard's response before it sends a transaction's
+/// commit decision again.
 const RESOLVE_RETRY_MS: u64 = 500;
 
-/// The maximum number of decisions that are sent, and of inquiries that are made, in one tick of a
-/// group. The rest wait for the next tick.
+/// The maximum number of commit decisions that a group sends in one tick, and of undecided
+/// transactions that it asks about. The rest wait for the next tick.
 const PER_TICK_MAX: usize = 512;
 
-/// The number of completed decisions that are batched into one `ForgetDecisions` entry.
+/// The number of fully delivered commit decisions that are removed by one `ForgetDecisions` log
+/// entry.
 const FORGET_MAX: usize = 256;
 
-/// The verdict on an attempt whose anchor shard has since lost its disk.
+/// The decision that is reported for a transaction attempt if the shard that stored the real
+/// decision has since lost its disk.
 ///
 /// The client may already have been notified of a commit, and the participants' prepared writes are
 /// all that remains of the transaction, so they are committed. Index 0 distinguishes this verdict,
@@ -44,14 +48,16 @@ const DISK_LOST_VERDICT: TxnDecision = TxnDecision::Committed {
     index: 0,
 };
 
-/// The commit decisions that a leader is sending to participants, and the inquiry timers of its own
-/// prepared transactions.
+/// A leader's unfinished two-phase commit work: the commit decisions that it is sending to other
+/// shards, and the timers for asking about the outcome of its own prepared transactions.
 #[derive(Debug, Default)]
 pub(crate) struct PendingDecisions {
     deliveries: BTreeMap<TransactionId, DecisionDelivery>,
-    /// The decisions that every participant has applied, to be removed by the next `ForgetDecisions` entry.
+    /// The decisions that every participant has applied, to be removed by the next
+    /// `ForgetDecisions` entry.
     completed: Vec<TransactionId>,
-    /// For each prepared transaction, the time at which its anchor is next queried for the verdict.
+    /// For each prepared transaction, the next time to ask the shard that decides it whether it has
+    /// committed.
     inquire_due_ns: BTreeMap<TransactionId, u64>,
 }
 
@@ -75,12 +81,14 @@ impl DecisionDelivery {
 }
 
 impl PendingDecisions {
-    /// Returns whether there is no decision to send, to forget or to wait for.
+    /// Returns whether there is no transaction decision to send, to remove from the shard, or to
+    /// wait for.
     pub(super) fn is_empty(&self) -> bool {
         self.deliveries.is_empty() && self.completed.is_empty() && self.inquire_due_ns.is_empty()
     }
 
-    /// Starts to send a stored decision to its participants. Returns the `Resolve` calls to make.
+    /// Starts to send a transaction's stored commit decision to the participating shards. Returns
+    /// the `Resolve` calls to make.
     fn start_delivery(
         &mut self,
         node: &NodeContext,
@@ -134,8 +142,8 @@ impl PendingDecisions {
         calls.collect()
     }
 
-    /// Records that a participant has applied a decision. Returns a `ForgetDecisions` operation once
-    /// `FORGET_MAX` decisions have been applied by all their participants.
+    /// Records that a participant has applied a decision. Returns a `ForgetDecisions` operation
+    /// once `FORGET_MAX` decisions have been applied by all their participants.
     fn record_resolved(
         &mut self,
         node: &NodeContext,
@@ -153,16 +161,16 @@ impl PendingDecisions {
         (self.completed.len() >= FORGET_MAX).then(|| self.take_forget_op())?
     }
 
-    /// Returns the `ForgetDecisions` operation for the decisions that all participants have applied, if
-    /// there are any.
+    /// Returns the `ForgetDecisions` operation for the decisions that all participants have
+    /// applied, if there are any.
     fn take_forget_op(&mut self) -> Option<Op> {
         let ids = std::mem::take(&mut self.completed);
         (!ids.is_empty()).then_some(Op::ForgetDecisions { ids })
     }
 
-    /// Resumes the delivery of decisions made by former leaders, and resends those that have not
-    /// been acknowledged. Skips the attempts for which `is_coordinated` is true, because their
-    /// coordinator is still active.
+    /// Resumes the delivery of commit decisions made by former leaders, and resends those that have
+    /// not been acknowledged. Skips the transaction attempts for which `is_coordinated` is true,
+    /// because their coordinator is still active.
     fn retry_deliveries(
         &mut self,
         node: &NodeContext,
@@ -190,8 +198,8 @@ impl PendingDecisions {
         calls
     }
 
-    /// Returns the `QueryOutcome` calls for transactions that have been prepared for a while without a
-    /// verdict.
+    /// Returns the `QueryOutcome` calls for transactions that have been prepared for a while
+    /// without a verdict.
     fn send_due_inquiries(
         &mut self,
         node: &NodeContext,
@@ -230,8 +238,8 @@ impl PendingDecisions {
         calls
     }
 
-    /// Starts to send a decision that was just applied to its participants. Returns the calls to
-    /// make.
+    /// Starts to send a transaction's commit decision to the participating shards, right after this
+    /// shard has applied it. Returns the calls to make.
     pub(crate) fn deliver_decision(
         &mut self,
         group: &Group,
@@ -263,8 +271,9 @@ impl PendingDecisions {
         }
     }
 
-    /// Runs the leader's periodic work: forgets completed decisions, resends unacknowledged ones,
-    /// and inquires about prepared transactions. Returns the calls to make.
+    /// Runs the leader's periodic work for two-phase commit: removes fully delivered decisions,
+    /// resends unacknowledged ones, and asks for the outcome of prepared transactions. Returns the
+    /// calls to make.
     pub(crate) fn tick_decisions(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -287,8 +296,9 @@ impl PendingDecisions {
     }
 }
 
-/// Handles the anchor shard's response to an inquiry. If the response contains a verdict, proposes
-/// to resolve the prepared transaction with it.
+/// Handles the response to a query for the outcome of a prepared transaction, from the shard that
+/// decides it. If the response contains a decision, proposes to commit or abort this shard's part
+/// accordingly.
 pub(crate) fn handle_inquiry_response(
     proposer: &mut Proposer<'_>,
     id: TransactionId,
@@ -319,8 +329,9 @@ pub(crate) fn handle_inquiry_response(
     }
 }
 
-/// Returns the verdict on an attempt, or `None` while this core is still coordinating it. The
-/// caller must have confirmed that this node leads the anchor shard.
+/// Returns whether the transaction attempt `id` committed or aborted, or `None` while this core is
+/// still coordinating it. The caller must have confirmed that this node leads the shard that
+/// decides the transaction.
 pub(crate) fn find_verdict(
     group: &Group,
     id: TransactionId,

@@ -1,10 +1,11 @@
-//! Delays a group's write outcomes and read responses while a view over several shards is being
-//! pinned.
+//! Delays a group's write outcomes and read responses while a *view* (a point-in-time read
+//! snapshot) of several shards is being opened.
 //!
-//! The shards of a view are pinned one after another. The view still represents one point in time,
-//! because nothing that happens in a group after its pin is exposed before the last shard is pinned
-//! (`docs/internals/transactions.md`). Each view opens a *hold* on the group for that time. Only
-//! responses are delayed; logging, replication and apply continue.
+//! The shards of a view are *pinned* one after another, that is, their current state is captured.
+//! The view still represents one point in time, because nothing that happens in a group after its
+//! pin is exposed before the last shard is pinned (`docs/internals/transactions.md`). Each view
+//! opens a *hold* on the group for that time. Only responses are delayed; logging, replication and
+//! apply continue.
 //!
 //! A second view may be pinned in the meantime, and may include writes whose outcomes are held back
 //! for the first. Its pin is acknowledged only after those outcomes have been released. Otherwise a
@@ -20,26 +21,28 @@ use crate::consensus::Outcome;
 use crate::ids::RequestId;
 use crate::time::Now;
 
-/// The open holds of one group, and the responses that they delay.
+/// Delays a group's responses while views (point-in-time read snapshots of several shards) are
+/// being opened. Each such view has one *hold* on the group.
 #[derive(Debug, Default)]
 pub(crate) struct ViewBarrier {
-    /// The open holds by hold number, which is the order in which they began. Each value is the
-    /// view id and the time at which the hold expires.
+    /// One hold for each read snapshot (view) that is delaying responses, numbered in the order in
+    /// which they began. Each value is the view id and the time at which the hold expires.
     holds: BTreeMap<u64, (u64, u64)>,
     newest_hold: u64,
     delayed: VecDeque<HeldResponses>,
 }
 
-/// Responses that became ready while holds were open.
+/// Responses that are delayed because they became ready while a read snapshot of several shards was
+/// being opened.
 #[derive(Debug)]
 struct HeldResponses {
-    /// The number of the newest hold at that time. The responses are released once all holds up to
-    /// this one have ended.
+    /// The number of the newest hold (a read snapshot's request to delay responses) when these
+    /// responses became ready. They are released once all holds up to this one have ended.
     through_hold: u64,
     responses: ReadyResponses,
 }
 
-/// The write outcomes and read tickets for which a group is ready to respond.
+/// The write outcomes and the ids of the read requests for which a group is ready to respond.
 #[derive(Debug, Default)]
 pub(crate) struct ReadyResponses {
     pub(crate) outcomes: Vec<Outcome>,
@@ -47,14 +50,15 @@ pub(crate) struct ReadyResponses {
 }
 
 impl ViewBarrier {
-    /// Starts to hold back responses for `view`, at most until `until_ns`.
+    /// Starts to hold back responses while the read snapshot `view` is being opened, at most until
+    /// `until_ns`.
     pub(crate) fn begin_hold(&mut self, view: u64, until_ns: u64) {
         self.newest_hold = self.newest_hold.saturating_add(1);
         self.holds.insert(self.newest_hold, (view, until_ns));
     }
 
-    /// Returns the views with older holds, if these still delay outcomes from before the hold of
-    /// `view` began.
+    /// Returns the read snapshots (views) that began to hold back responses before `view` did.
+    /// Empty unless they still delay write outcomes from before `view` began.
     pub(crate) fn views_ahead_of(&self, view: u64) -> Vec<u64> {
         let own = self.hold_number(view);
         let is_in_view = |entry: &HeldResponses| {
@@ -66,8 +70,8 @@ impl ViewBarrier {
         self.holds.range(..own).map(|(_, (id, _))| *id).collect()
     }
 
-    /// Delays the pin response with `ticket` until all responses from before the hold of `view`
-    /// have been released.
+    /// Delays the response to the request `ticket`, which added this shard to the read snapshot
+    /// `view`, until all responses that were ready before that have been released.
     pub(crate) fn defer_pin(&mut self, view: u64, ticket: RequestId) {
         let own = self.hold_number(view);
         let position = self
@@ -88,13 +92,13 @@ impl ViewBarrier {
         open.map_or(0, |(number, _)| *number)
     }
 
-    /// Ends the hold of `view`.
+    /// Stops holding back responses for the read snapshot `view`.
     pub(crate) fn end_hold(&mut self, view: u64) {
         self.holds.retain(|_, (id, _)| *id != view);
     }
 
-    /// Ends the holds that have lasted too long. Returns the ids of their views, which are now
-    /// invalid.
+    /// Stops holding back responses for the read snapshots (views) that have taken too long to
+    /// open. Returns the ids of those views, which are now invalid.
     pub(crate) fn expire_holds(&mut self, now: Now) -> Vec<u64> {
         let expired = self
             .holds
@@ -107,16 +111,16 @@ impl ViewBarrier {
         expired
     }
 
-    /// Ends all holds, because this replica is no longer the leader. The delayed responses may be
-    /// sent, since all of them are committed. Views that relied on the holds are rejected at their
-    /// confirmation.
+    /// Stops holding back responses for any read snapshot (view), because this replica is no longer
+    /// the leader. The delayed responses may be sent, since all of them are committed. The affected
+    /// views are rejected when they are confirmed.
     pub(super) fn without_holds(mut self) -> Self {
         self.holds.clear();
         self
     }
 
-    /// Passes new responses through the barrier. Returns the responses, earlier or new, that no
-    /// hold delays any longer.
+    /// Accepts newly ready responses, and delays them if a read snapshot is being opened. Returns
+    /// all responses, earlier or new, that may be sent now.
     pub(crate) fn pass_through(&mut self, responses: ReadyResponses) -> ReadyResponses {
         if self.holds.is_empty() && self.delayed.is_empty() {
             return responses;
@@ -144,7 +148,7 @@ impl ViewBarrier {
         released
     }
 
-    /// Returns whether no hold is open and no response is delayed.
+    /// Returns whether no read snapshot is holding back responses, and no response is delayed.
     pub(super) fn is_empty(&self) -> bool {
         self.holds.is_empty() && self.delayed.is_empty()
     }

@@ -20,7 +20,7 @@ use crate::tracker::waiters::Waiter;
 /// The committed writes of a group that wait for other zones.
 #[derive(Default)]
 pub(crate) struct ZoneAckWaiters {
-    /// The writes' tickets in the request tracker, oldest first.
+    /// The request ids under which the writes are registered in the request tracker, oldest first.
     tickets: BTreeSet<RequestId>,
 }
 
@@ -30,8 +30,8 @@ impl ZoneAckWaiters {
         self.tickets.is_empty()
     }
 
-    /// Sends the result of a decided transaction to each of `origins`, once enough zones hold the
-    /// decision.
+    /// Sends the result of a finished transaction to each of the requesters in `origins`, once
+    /// enough zones have stored its outcome.
     pub(crate) fn respond_to_transaction(
         &mut self,
         progress: &ZoneProgress<'_>,
@@ -91,7 +91,7 @@ impl ZoneAckWaiters {
     }
 
     /// Responds to the waiting writes that enough zones now hold. Called when another zone may have
-    /// made progress, or has started to count as missing.
+    /// made progress, or is no longer waited for because it is unreachable.
     pub(crate) fn respond_to_zone_waiters(
         &mut self,
         progress: &ZoneProgress<'_>,
@@ -120,7 +120,7 @@ impl ZoneAckWaiters {
     }
 }
 
-/// Returns the first ticket that is greater than `last`.
+/// Returns the smallest request id in `tickets` that is greater than `last`.
 fn next_ticket(tickets: &BTreeSet<RequestId>, last: RequestId) -> Option<RequestId> {
     let after = (Bound::Excluded(last), Bound::Unbounded);
     tickets.range(after).next().copied()
@@ -139,7 +139,8 @@ fn response_deadline_ns(now: Now, group: GroupId, origin: Origin, deadline_ns: u
     respond_by_ns.saturating_sub(margin_ns).max(now.mono_ns)
 }
 
-/// Adds to a write's response the zones that hold the write, and whether the group was degraded.
+/// Adds to a write's response the zones that hold the write, and whether `ack = all` was relaxed
+/// because zones were unreachable.
 fn with_holders(mut response: Response, holders: (Vec<ZoneId>, bool)) -> Response {
     if let Response::Written(receipt) = &mut response {
         (receipt.zones, receipt.degraded) = holders;

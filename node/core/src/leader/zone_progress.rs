@@ -23,7 +23,7 @@ pub(crate) struct ZoneProgress<'a> {
 }
 
 impl<'a> ZoneProgress<'a> {
-    /// Creates a `ZoneProgress` that borrows the components of one replica.
+    /// Creates a `ZoneReplicationProgress` that borrows the components of one replica.
     pub(crate) const fn new(
         node: &'a NodeContext,
         group: &'a Group,

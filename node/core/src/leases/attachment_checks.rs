@@ -1,11 +1,12 @@
-//! Checks the leases of keys that are attached to a lease in another shard.
+//! Checks whether the leases have ended that are stored in one shard and have keys of another shard
+//! attached.
 //!
 //! About once a second, the leader of the keys' shard queries each lease's home shard (the shard
 //! that stores the lease), and deletes the keys whose lease has ended.
 //!
-//! The query is a linearizable read. A token is known only after its acquisition is committed, so a
-//! lease that is absent has ended, and an ended lease never returns. Responses may be lost or
-//! duplicated.
+//! The query is a linearizable read. A lease's token is known only after its acquisition is
+//! committed, so a lease that is absent has ended, and an ended lease never returns. Responses may
+//! be lost or duplicated.
 
 use crate::api::origin::Origin;
 use crate::api::request::{Query, Read, ReadLevel, Request, Response};
@@ -16,7 +17,7 @@ use crate::reads;
 use crate::tracker::Routed;
 use crate::tracker::wait_reason::{LeaseCheck, WaitReason};
 
-/// How long a lease check waits for its response.
+/// How long a shard waits for the response when it asks another shard whether leases have ended.
 const CHECK_TIMEOUT_MS: u64 = 900;
 
 impl LeaseCheck {
@@ -55,8 +56,8 @@ impl Core {
 }
 
 impl NodeContext {
-    /// Serves a lease check from a home shard on this core. The shard's read index must have been
-    /// applied.
+    /// Serves a query of whether leases have ended, when the shard that stores them is on this
+    /// core. That shard's read index must have been applied.
     pub(crate) fn serve_lease_check(&self, check: &LeaseCheck) -> Result<Response, Error> {
         let keyspace = check.home.keyspace;
         let shards = self.shard_count(keyspace);

@@ -57,8 +57,8 @@ impl Core {
         None
     }
 
-    /// Returns whether a group may grant leases now. Also sends the control group any lease report
-    /// that is due.
+    /// Returns whether a group may grant leases now. If due, also reports to the control group that
+    /// the grace period has ended or that the keyspace's first lease was requested.
     pub(super) fn check_can_grant_leases(&mut self, id: GroupId) -> bool {
         let (report, can_grant) = self.with_group(id, |replica, node, _| {
             replica

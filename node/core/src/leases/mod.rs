@@ -1,16 +1,16 @@
 //! The core's handling of leases and expiry outside the log: it processes lease requests, runs the
 //! timers, and offers free leases to waiters.
 //!
-//! `shard::leases` and `shard::cleanup::expiry` apply the log entries. `leader::leases` contains the
-//! leader's in-memory state and its decisions, including the withdrawal of requests whose client
-//! has disconnected.
+//! `shard::leases` and `shard::cleanup::expiry` apply the log entries. `leader::leases` contains
+//! the leader's in-memory state and its decisions, including the withdrawal of requests whose
+//! client has disconnected.
 //!
 //! Invariants:
 //! * a grant or renewal is confirmed to a client only by a leader that has proved its leadership
 //!   after the request arrived, by a commit or by a read index;
 //! * a request that waits for a lease is proposed only when the lease is free.
 //!
-//! `attachment_checks` handles keys that are attached to leases of other shards. `grace_period`
+//! `attached_key_checks` handles keys that are attached to leases of other shards. `grace_period`
 //! handles leases that were granted on a disk that has been lost.
 
 mod attachment_checks;
@@ -42,7 +42,8 @@ impl Core {
         }
     }
 
-    /// Offers the leases that have ended in this turn to their first waiters.
+    /// For each lease of the group that has just ended, proposes the first request that is waiting
+    /// to acquire it.
     pub(crate) fn grant_freed_leases(&mut self, id: GroupId) {
         let freed = self.groups.get_mut(&id);
         let freed = freed.map(|replica| replica.leader_state.leases.take_freed());

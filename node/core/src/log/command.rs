@@ -20,11 +20,13 @@ use crate::error::Error;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
 use crate::store::record;
 
-/// Format version of a [`Command`] that contains the agreed time.
+/// Format version of a [`Command`] that contains `agreed_ms`, the wall-clock time on which a
+/// majority of the nodes agreed.
 pub const COMMAND_FORMAT: u8 = 2;
 
-/// Format version of a command without the agreed time. Used below feature level `AGREED_TIME`, and
-/// by a leader whose time is not confirmed by a majority of the nodes.
+/// Format version of a command that has no majority-agreed wall-clock time (`agreed_ms`). Used
+/// below feature level `AGREED_TIME`, and by a leader whose time is not confirmed by a majority of
+/// the nodes.
 const FORMAT_WITHOUT_TIME: u8 = 1;
 
 /// One entry of a data group's log.
@@ -62,7 +64,8 @@ impl Command {
         record::append(entry, &(agreed_ms, self))
     }
 
-    /// Whether an encoded command begins with the agreed time.
+    /// Whether an encoded command begins with the wall-clock time on which a majority of the nodes
+    /// agreed.
     pub(crate) fn has_agreed_time(entry: &[u8]) -> bool {
         entry.first() == Some(&COMMAND_FORMAT)
     }
@@ -160,10 +163,12 @@ impl Op {
     }
 }
 
-/// Size allowance for all fixed-size fields of an operation or effect, including lengths and tags.
+/// Bytes that size estimates allow for all fixed-size fields of a log operation or a replicated
+/// write, including lengths and tags.
 const FIXED_BYTES: usize = 128;
 
-/// Size allowance for a dot, or for one entry of a version vector.
+/// Bytes that size estimates allow for a dot (the id of one write), or for one entry of a version
+/// vector.
 const DOT_BYTES: usize = 20;
 
 fn join_op_bytes(
@@ -198,8 +203,8 @@ impl WriteOp {
 }
 
 impl Effect {
-    /// Whether this effect belongs to the same transaction as the `previous` one. Such effects are
-    /// replicated together.
+    /// Whether this replicated write belongs to the same transaction as the `previous` one. Such
+    /// writes are sent to other zones together.
     pub fn is_same_transaction(&self, previous: &Self) -> bool {
         self.transaction.is_some() && self.transaction == previous.transaction
     }
@@ -210,32 +215,33 @@ impl Effect {
     }
 }
 
-/// One operation of a command.
+/// One operation in a data group's Raft log. A log entry holds a list of them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Op {
     /// A client's put or delete.
     Write(WriteOp),
-    /// Merges consecutive effects of one incarnation, received from another zone (protocol rule 8).
+    /// Merges consecutive effects (committed writes) that one group of another zone made (protocol
+    /// rule 8).
     Merge {
-        /// The incarnation that produced the effects.
+        /// The id under which the originating group numbered these writes.
         incarnation: Incarnation,
-        /// The counter of the first effect.
+        /// The sequence number of the first write in `effects`.
         first: u64,
-        /// The effects with the counters `first, first + 1, …`.
+        /// The replicated writes, with the sequence numbers `first, first + 1, …`.
         effects: Vec<Effect>,
     },
     /// Starts an anti-entropy round with the zone `source` (protocol rule 11). Until
-    /// [`Op::AntiEntropyEnd`], merges have no effect for the incarnations in which `snapshot` is
-    /// ahead of this shard.
+    /// [`Op::AntiEntropyEnd`], [`Op::Merge`] is ignored for the writers (incarnations) for which
+    /// the version vector `snapshot` is ahead of this shard.
     AntiEntropyBegin {
         /// The zone from which this shard catches up.
         source: ZoneId,
-        /// The version vector of the source's view.
+        /// The version vector of the snapshot from which the source zone sends its data.
         snapshot: VersionVector,
     },
-    /// Joins the source's complete key states in `[from, to)` with the local ones. A local key in
-    /// the range that is not in `states` is joined with an empty set. Has no effect unless the
-    /// anti-entropy round `snapshot` is in progress.
+    /// Merges another zone's complete sibling sets for the keys in `[from, to)` into the local
+    /// ones, as a step of anti-entropy. A local key in the range that is not in `states` is joined
+    /// with an empty set. Has no effect unless the anti-entropy round `snapshot` is in progress.
     AntiEntropyJoin {
         /// Identifies the anti-entropy round.
         snapshot: VersionVector,
@@ -246,59 +252,65 @@ pub enum Op {
         /// Each key with its encoded sibling set, sorted by key.
         states: Vec<(Bytes, Bytes)>,
     },
-    /// Ends an anti-entropy round after every range is joined. The shard's version vector becomes
-    /// the maximum of itself and `snapshot`.
+    /// Ends an anti-entropy round after every key range is merged. The shard's version vector
+    /// becomes the maximum of itself and `snapshot`.
     AntiEntropyEnd {
         /// Identifies the anti-entropy round.
         snapshot: VersionVector,
     },
-    /// Drops the outbox effects at or below `through`, because every zone has them or the outbox
-    /// exceeds its bound.
+    /// Drops the writes at or below `through` from the outbox (the writes kept for replication to
+    /// other zones), because every zone has them or the outbox exceeds its bound.
     TrimOutbox {
-        /// The last counter to drop, for each incarnation.
+        /// The last sequence number to drop, for each writer (incarnation).
         through: VersionVector,
     },
     /// Drops keys that contain only the listed tombstones, which every zone has received (protocol
     /// rule 13).
     DropTombstones {
-        /// Each key with the dots of all its tombstones.
+        /// Each key with the dots (write ids) of all its tombstones.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
-    /// Evicts the op ids that were recorded at or before the log index `through_index`. The shard's
-    /// op id floor is first raised to `floor_ms` (protocol rule 16).
+    /// Evicts the op ids (idempotency keys) that were recorded at or before the log index
+    /// `through_index`. The timestamp below which the shard rejects unknown op ids is first raised
+    /// to `floor_ms` (protocol rule 16).
     EvictOpIds {
-        /// The last log index whose op ids are evicted.
+        /// The op ids (idempotency keys) that were recorded up to this log index are evicted.
         through_index: u64,
-        /// From now on, an op id with a timestamp below this gets `OUTCOME_UNKNOWN`.
+        /// From now on, a write whose op id (idempotency key) is unknown and has a timestamp below
+        /// this gets `OUTCOME_UNKNOWN`.
         floor_ms: u64,
     },
-    /// Records that this group's store is an old copy. The writes of `incarnation` after `resume`
-    /// were made since the copy was restored, and other zones may have different writes with the
-    /// same dots (protocol rule 5).
+    /// Records that this group's store was rolled back to an old copy. The group's writes after the
+    /// sequence number `resume` were made since the copy was restored, and other zones may have
+    /// different writes with the same ids (protocol rule 5).
     Quarantine {
-        /// The affected incarnation. The operation has no effect if the group has a different one.
+        /// The id under which the group numbered the affected writes. The operation has no effect
+        /// if the group now has a different one.
         incarnation: Incarnation,
-        /// The last counter that the old copy contained.
+        /// The sequence number of the group's last write in the old copy of the store.
         resume: u64,
     },
-    /// Moves a quarantined group to the incarnation `new`, together with the writes that it has
-    /// made since the copy was restored.
+    /// Moves a group whose store was rolled back to the incarnation `new` (a new id under which it
+    /// numbers its writes), together with the writes that it has made since the rollback.
     TakeIncarnation {
-        /// The incarnation to replace. The operation has no effect if the group has a different
-        /// one.
+        /// The id under which the group has numbered its writes so far. The operation has no effect
+        /// if the group has a different one.
         old: Incarnation,
-        /// The incarnation that the control group assigned.
+        /// The id under which the group numbers its writes from now on, as assigned by the control
+        /// group.
         new: Incarnation,
     },
     /// Executes a transaction that involves only this shard.
     Transact(Box<TransactOp>),
     /// Prepares this shard's part of a transaction that another shard decides.
     Prepare(Box<PrepareOp>),
-    /// Executes the anchor shard's part of a transaction, and records the decision.
+    /// Decides a transaction over several shards: executes this shard's part, and records the
+    /// decision for the other shards.
     Decide(Box<DecideOp>),
-    /// Commits or aborts a prepared part.
+    /// Commits or aborts this shard's prepared part of a transaction.
     Resolve(ResolveOp),
-    /// Removes the decisions that every participating shard has applied.
+    /// Removes the stored commit decisions of transactions that every participating shard has
+    /// applied.
     ForgetDecisions {
         /// The ids of the transaction attempts.
         ids: Vec<TransactionId>,
@@ -330,48 +342,52 @@ pub enum Op {
     /// Stops accepting client writes, because the keyspace is being altered (`shard::seal`).
     /// Proposed repeatedly until no key is attached to a lease.
     Seal {
-        /// The sealing round ([`Alter::sealing`](crate::catalog::Alter)).
+        /// The alter's sealing round, which identifies one attempt to stop writes and switch to the
+        /// new groups ([`Alter::sealing`](crate::catalog::Alter)).
         round: u64,
     },
-    /// Resumes accepting client writes after a sealing round was abandoned.
+    /// Resumes accepting client writes after a keyspace alter abandoned its attempt to switch to
+    /// the new groups.
     Unseal {
-        /// A later catalog revision in which that round is no longer in progress. The operation has
-        /// no effect on a shard that was sealed at this revision or a later one.
+        /// A catalog revision in which the alter's attempt to switch groups is no longer in
+        /// progress. The operation has no effect on a shard that stopped accepting writes at this
+        /// revision or a later one.
         revision: u64,
     },
     /// Expires versions whose expiry time has passed according to the leader's clock (protocol rule
     /// 4).
     Expire {
-        /// Each key with the dots of its expired versions.
+        /// Each key with the dots (write ids) of its expired versions.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
     /// Relaxes `ack = all` to a quorum while `zones` are unreachable. An empty list restores it
     /// (protocol rule 20).
     Degrade {
-        /// The degraded zones, in ascending order.
+        /// The zones that writes no longer wait for, in ascending order.
         zones: Vec<ZoneId>,
     },
-    /// Adds op ids that the anti-entropy source remembers and this shard may not have. Has no
-    /// effect unless the anti-entropy round `snapshot` is in progress.
+    /// Adds op ids (idempotency keys) that the source zone of an anti-entropy round remembers and
+    /// this shard may not have. Has no effect unless the anti-entropy round `snapshot` is in
+    /// progress.
     AntiEntropyOpIds {
         /// Identifies the anti-entropy round.
         snapshot: VersionVector,
-        /// The source's op id floor. From now on, op ids with a timestamp below this count as
-        /// evicted.
+        /// The timestamp below which the source zone has evicted op ids (idempotency keys). From
+        /// now on, they count as evicted in this shard too.
         floor_ms: u64,
-        /// Each op id (16 bytes) with the record of its result.
+        /// Each op id (a 16-byte idempotency key) with the record of its operation's result.
         operations: Vec<(Bytes, Bytes)>,
     },
-    /// Records that the shard was created from a promoted mirror and has all of the mirror's data.
-    /// A write beyond `base` that arrives from another zone is one that the mirror had missed, and
-    /// is listed as recovered (`shard::recovered_writes`). Has no effect if the shard already has a
-    /// base.
+    /// Records that the shard was created by promoting a mirror to home zone, and has all of the
+    /// mirror's data. A write beyond `base` that arrives from another zone is one that the mirror
+    /// had missed, and is listed as recovered (`shard::replication::recovered_writes`). Has no
+    /// effect if the shard already has a base.
     SetPromotionBase {
-        /// The version vector of the mirror's generation.
+        /// The version vector of the snapshot that the mirror served when it was promoted.
         base: VersionVector,
     },
-    /// Raises the log to the cluster's feature level. Later entries are applied according to that
-    /// level.
+    /// Raises this log's feature level (the version number that enables new formats and behavior)
+    /// to the cluster's. Later entries are applied according to that level.
     RaiseLevel {
         /// The new feature level.
         level: FeatureLevel,
@@ -384,76 +400,81 @@ pub enum Op {
     Backup(BackupEvent),
     /// Sets the conflict policy, which determines the versions that later writes see.
     SetConflictPolicy(ConflictPolicy),
-    /// Drops LWW losers whose retention time has passed. Has no effect on versions that are not
-    /// losers.
+    /// Drops the siblings that lost under last-writer-wins and whose retention time has passed. Has
+    /// no effect on other versions.
     DropLwwLosers {
-        /// Each key with the dots of the versions to drop.
+        /// Each key with the dots (write ids) of the versions to drop.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
-    /// Starts the retention time of LWW losers, once every zone has the winning version. Has no
-    /// effect on versions that are not losers, or below feature level `AGREED_TIME`.
+    /// Starts the retention time of siblings that lost under last-writer-wins, once every zone has
+    /// the winning version. Has no effect on other versions, or below feature level `AGREED_TIME`.
     MarkLwwLosers {
-        /// Each key with the dots of its losing versions.
+        /// Each key with the dots (write ids) of its versions that lost under last-writer-wins.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
     /// Records that the group may have forgotten earlier operations, because they were executed on
     /// a lost disk or after this store was copied.
     MarkOpIdsLost {
-        /// From now on, an unknown op id with a timestamp before this gets `OUTCOME_UNKNOWN`.
+        /// From now on, a write whose op id (idempotency key) is unknown and has a timestamp before
+        /// this gets `OUTCOME_UNKNOWN`.
         before_ms: u64,
     },
-    /// Advances the fencing of a zone that is permanently lost (`shard::zone_fencing`).
+    /// Advances the fencing of a permanently lost zone, which stops this shard from accepting that
+    /// zone's writes (`shard::replication::zone_fencing`).
     Fence {
-        /// The last incarnation of the lost zone's group.
+        /// The id under which the lost zone's group last numbered its writes.
         incarnation: Incarnation,
         /// The stage that the fencing has reached.
         stage: FenceStage,
     },
-    /// Like [`Op::Seal`], but keys stay attached to their leases, which the successor adopts.
-    /// Requires feature level `HANDOVER`.
+    /// Stops accepting client writes like [`Op::Seal`], but keys stay attached to their leases,
+    /// which the replacement keyspace takes over. Requires feature level `HANDOVER`.
     SealKeepingLeases {
-        /// The sealing round.
+        /// The alter's sealing round, which identifies one attempt to stop writes and switch to the
+        /// new groups.
         round: u64,
     },
-    /// Adopts a page of an old group's transaction op ids and leases (`shard::handover`). Requires
-    /// feature level `HANDOVER`.
+    /// Stores a page of transaction op ids (idempotency keys) and leases, copied from a group that
+    /// this one replaces in a keyspace alter (`shard::handover`). Requires feature level
+    /// `HANDOVER`.
     Adopt(Box<AdoptOp>),
 }
 
 /// A stage in fencing off the writes of a zone that is permanently lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FenceStage {
-    /// The zone's writes are no longer accepted, except through anti-entropy with the surviving
-    /// zones. Its final counter is still open.
+    /// The lost zone's writes are no longer accepted, except through anti-entropy with the
+    /// surviving zones. The sequence number of its last surviving write is not known yet.
     Open,
-    /// This shard has every write of the zone that survived anywhere, so the zone's counter is
-    /// final.
+    /// This shard has every write of the lost zone that survived anywhere, so that zone's entry in
+    /// the version vector is final.
     Final,
-    /// All zones have those writes, and nothing is retained for the lost zone. Has no effect before
-    /// [`FenceStage::Final`].
+    /// All remaining zones have the lost zone's surviving writes, and nothing is retained for the
+    /// lost zone. Has no effect before [`ZoneFenceStage::Final`].
     Released,
 }
 
-/// A backup's notification to a shard, which controls the shard's deletion log
-/// (`shard::deletion_log`).
+/// Tells a shard that a backup has started or completed. This controls the shard's log of deleted
+/// keys, which incremental backups read (`shard::cleanup::deletion_log`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupEvent {
     /// A backup has started. Deleted keys are logged from now on.
     Started,
     /// A backup has completed.
     Completed {
-        /// Deletions up to this log index are removed from the deletion log.
+        /// The shard stops remembering the keys that were deleted up to this Raft log index.
         through: u64,
-        /// The time of the backup's cut, in milliseconds since 1970.
+        /// The point in time that the backup captured, in milliseconds since 1970.
         cut_ms: u64,
     },
 }
 
-/// Another zone's complete key states in a range, with the time that determines which versions
-/// expired too early.
+/// A step of anti-entropy: another zone's complete sibling sets for a key range, with the time that
+/// determines which versions one side expired too early.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct JoinAtOp {
-    /// Versions that expire after this agreed time should still be live.
+    /// The wall-clock time on which a majority of the nodes agreed. Versions that expire after it
+    /// should still be live.
     pub expires_after_ms: u64,
     /// Identifies the anti-entropy round.
     pub snapshot: VersionVector,
@@ -501,7 +522,7 @@ impl WriteOp {
 pub enum WriteOutcome {
     /// The write took effect, either now or in an earlier attempt with the same op id.
     Written {
-        /// The dot assigned to the write.
+        /// The unique id assigned to the write.
         dot: Dot,
         /// The causal context for the client's next write of the key (protocol rule 1).
         context: CausalContext,
@@ -515,13 +536,13 @@ pub enum WriteOutcome {
         /// The causal context of the key's current versions.
         found: CausalContext,
     },
-    /// The op id's timestamp is below the shard's floor, so the shard no longer knows whether an
-    /// earlier attempt took effect.
+    /// The write's op id (idempotency key) is older than those that the shard still remembers, so
+    /// the shard no longer knows whether an earlier attempt took effect.
     OutcomeUnknown,
-    /// The op id was already used for another key. This write had no effect.
+    /// The op id (idempotency key) was already used for another key. This write had no effect.
     OpIdReused,
-    /// The key's current value cannot be incremented or kept, as the write required. The write had
-    /// no effect.
+    /// The write was to increment or keep the key's current value, and that value does not allow
+    /// it, for example because it is not an integer. The write had no effect.
     UpdateFailed(UpdateError),
     /// The key's siblings would exceed the limit on their number or size. The write had no effect.
     SiblingOverflow(SiblingOverflow),
@@ -530,7 +551,8 @@ pub enum WriteOutcome {
     Locked,
     /// The lease to which the write was to be attached is not active. The write had no effect.
     LeaseNotFound,
-    /// The shard is sealed. The write had no effect in this group.
+    /// The shard has stopped accepting writes because its keyspace is being altered. The write had
+    /// no effect in this group.
     Sealed,
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 
-/// Format version of `EntryRecord`.
+/// Format version of `RaftEntryRecord`.
 pub(crate) const ENTRY_FORMAT: u8 = 1;
 
 /// A Raft log entry as it is stored in the engine. Its index is part of the record's key.

@@ -1,12 +1,13 @@
 //! The log operations of transactions, including the steps of two-phase commit.
 //!
-//! A transaction in one shard is a single [`TransactOp`]. In a transaction over several shards,
-//! each shard except the anchor logs a [`PrepareOp`], which validates its part and locks its keys.
-//! The anchor then logs the [`DecideOp`], which validates the anchor's own part and is the commit
-//! point. The other shards then log a [`ResolveOp`]. Once all have done so, the anchor removes the
-//! decision.
+//! A transaction in one shard is a single [`TransactOp`]. In a transaction over several shards, one
+//! shard, the *anchor*, decides whether it commits. Each other shard logs a [`PrepareOp`], which
+//! validates its part and locks its keys. The anchor then logs the [`DecideOp`], which validates
+//! the anchor's own part and is the commit point. The other shards then log a [`ResolveOp`]. Once
+//! all have done so, the anchor removes the decision.
 //!
-//! `transactions::coordinator` sends these operations, and `shard::transactions::commit` applies them.
+//! `transactions::coordinator` sends these operations, and `shard::transactions::commit` applies
+//! them.
 //!
 //! Source: presumed abort after Mohan, Lindsay, Obermarck, "Transaction Management in the R*
 //! Distributed Database Management System" (1986). One participant decides, as in the last-agent
@@ -36,7 +37,7 @@ pub struct TransactOp {
 pub struct PrepareOp {
     /// The id of this attempt of the transaction.
     pub id: TransactionId,
-    /// The transaction's op id.
+    /// The transaction's idempotency key, which is the same in all its attempts.
     pub op_id: OpId,
     /// The shard that decides whether the transaction commits.
     pub anchor: ShardId,
@@ -51,14 +52,15 @@ pub struct PrepareOp {
     pub waiter: Waiter,
 }
 
-/// The commit point: validates and executes the anchor shard's part, which decides the transaction.
+/// The commit point of a transaction over several shards. The anchor shard (the one that decides)
+/// validates and executes its own part, and the result decides the transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DecideOp {
     /// The id of this attempt of the transaction.
     pub id: TransactionId,
-    /// The transaction's op id.
+    /// The transaction's idempotency key, which is the same in all its attempts.
     pub op_id: OpId,
-    /// The anchor shard's part of the transaction.
+    /// The deciding shard's own comparisons and actions.
     pub part: TransactionPart,
     /// The other participating shards, all of which are prepared.
     pub others: Vec<ShardId>,
@@ -70,21 +72,24 @@ pub struct DecideOp {
     pub waiter: Waiter,
 }
 
-/// The second phase of a commit: commits or aborts a prepared part.
+/// The second phase of a two-phase commit: commits or aborts this shard's prepared part of a
+/// transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ResolveOp {
     /// The id of this attempt of the transaction.
     pub id: TransactionId,
-    /// The anchor shard's decision.
+    /// The decision to commit or abort the transaction.
     pub verdict: TxnDecision,
-    /// The request that waits until the part is resolved.
+    /// The request that waits until this shard's part is committed or aborted.
     pub waiter: Waiter,
 }
 
-/// Size allowance for all fixed-size fields of a comparison, action or lock.
+/// Bytes that size estimates allow for all fixed-size fields of a transaction's comparison, action
+/// or lock.
 const FIXED_BYTES: usize = 64;
 
-/// Size allowance for a dot, or for one entry of a version vector.
+/// Bytes that size estimates allow for a dot (the id of one write), or for one entry of a version
+/// vector.
 const DOT_BYTES: usize = 20;
 
 fn context_bytes(context: &CausalContext) -> usize {

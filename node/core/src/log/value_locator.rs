@@ -1,9 +1,9 @@
 //! Locates client values inside stored records, so that the engine can move large values to its
 //! value log.
 //!
-//! A value appears in the Raft log entry, in the key's version record, in the outbox effect for
-//! other zones, and in the records of mirrors. A value that is not located here stays inline in its
-//! record.
+//! A value appears in the Raft log entry, in the key's version record, in the outbox record that is
+//! kept for replication to other zones, and in the records of mirrors. A value that is not located
+//! here stays inline in its record.
 
 use std::ops::Range;
 

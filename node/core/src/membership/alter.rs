@@ -1,16 +1,16 @@
-//! A group leader's part in altering its keyspace: sealing an old group, detecting that a new group
-//! has all data, and reporting both to the control group.
+//! A group leader's part in altering its keyspace: sealing an old group (stopping its writes),
+//! detecting that a new group has all data, and reporting both to the control group.
 //!
 //! The data itself moves by replication, which treats the groups of a keyspace and those of its
-//! successor as peers for the same shard. `replica::alter_progress` implements a group's steps, and
-//! `control::alter` applies each report to the catalog.
+//! replacement as peers for the same shard. `replica::alter_progress` implements a group's steps,
+//! and `control::keyspace_alter` applies each report to the catalog.
 //!
 //! Invariants:
 //! * a group reports `Final` only when it is sealed for good, with a version vector that covers the
 //!   last write that it will ever make;
 //! * a group reports `Ready` only when its version vector covers the final vectors of all old
 //!   groups of its shard, and it has adopted their transaction op ids and leases
-//!   (`leader::handover`).
+//!   (`leader::alter_handover`).
 
 use meridian_causal::ZoneId;
 
@@ -28,8 +28,9 @@ use crate::replica::Replica;
 use crate::replication::Replicator;
 use crate::shard::Shard;
 
-/// A sealing round is abandoned after this long, because the old groups reject writes during it,
-/// and a group that has not reported may be permanently lost.
+/// A sealing round (a keyspace alter's attempt to switch to the new groups) is abandoned after this
+/// long, because the old groups reject writes during it, and a group that has not reported may be
+/// permanently lost.
 const SEALING_TIMEOUT_MS: u64 = 5_000;
 
 impl Core {
@@ -79,8 +80,8 @@ impl Core {
 }
 
 impl Membership {
-    /// Returns the sealing rounds that have timed out and should be abandoned. Called on the
-    /// control group's leader.
+    /// Returns the sealing rounds (attempts of keyspace alters to stop writes and switch to the new
+    /// groups) that have timed out and should be abandoned. Called on the control group's leader.
     pub(crate) fn overdue_sealing_rounds(&mut self, node: &NodeContext) -> Vec<(KeyspaceId, u64)> {
         let rounds = node.catalog.keyspaces.values().filter_map(|keyspace| {
             let round = keyspace.alter.as_ref()?.sealing;
@@ -96,8 +97,9 @@ impl Membership {
     }
 }
 
-/// Returns the report that this group should send to the control group, if any. `is_visible_in`
-/// returns whether a zone's mirror of a keyspace has a visible generation.
+/// Returns the progress report that this group should send to the control group, if any, for
+/// example on an alter or a replica move. `is_visible_in` returns whether a zone's mirror of a
+/// keyspace is serving a snapshot.
 fn pending_report(
     replica: &mut Replica,
     node: &NodeContext,

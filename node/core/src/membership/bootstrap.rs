@@ -59,25 +59,27 @@ use crate::time::Now;
 /// The store id reported for a node that cannot be an initial member. No real store has this id.
 const NO_STORE: u128 = 0;
 
-/// Interval between rounds of hellos while the node's store is not registered in the catalog.
+/// Interval at which a node sends hellos (messages that announce its store id) while its store is
+/// not registered in the catalog.
 pub(super) const HELLO_INTERVAL_MS: u64 = 500;
 
-/// The parts of the core that the hello protocol uses.
+/// The parts of the core that a node needs to exchange hellos (messages that announce its store id)
+/// with other nodes.
 pub(crate) struct BootstrapContext<'a> {
     pub(crate) config: &'a CoreConfig,
     pub(crate) catalog: &'a Catalog,
     pub(crate) store_validity: StoreValidity,
     pub(crate) reachability: &'a mut Reachability,
     pub(crate) contacts: &'a Contacts,
-    /// The store's progress counter (see `rollback_detection`). `boot_id` distinguishes this start
-    /// of the node from other starts.
+    /// A counter that grows with the store's durable writes, and lets peers detect a rollback (see
+    /// `rollback_detection`). `boot_id` distinguishes this start of the node from other starts.
     pub(crate) progress: u64,
     pub(crate) boot_id: u64,
     pub(crate) out: &'a mut Outputs,
 }
 
-/// A node's state in the hello protocol: its own store id, and the store ids that other nodes have
-/// sent.
+/// A node's state in the protocol that tells a new store from a wiped one: its own store id, and
+/// the store ids that other nodes have announced in their hello messages.
 pub(crate) struct Bootstrap {
     identity: NodeIdentity,
     /// Whether `identity` is durable.
@@ -85,40 +87,46 @@ pub(crate) struct Bootstrap {
     wiped: bool,
     responses: BTreeMap<NodeId, u128>,
     hello_due_ns: u64,
-    /// The progress counter sent in the last hello. A newer value is sent no later than the first
-    /// tick after `progress_due_ns`.
+    /// The store's counter of durable writes, as last announced to peers. A newer value is sent no
+    /// later than the first tick after `progress_due_ns`.
     sent_progress: u64,
     progress_due_ns: u64,
     forward_due_ns: u64,
     /// The first store id received from each node.
     first_store_ids: BTreeMap<NodeId, u128>,
-    /// The latest hello from each node, from which the control group's leader registers stores.
+    /// The latest hello (store id announcement) from each node, from which the control group's
+    /// leader registers stores.
     latest_hellos: BTreeMap<NodeId, PeerHello>,
     pub(super) progress: StoreProgress,
-    /// Records to persist in the next turn. `held_responses` are sent only once these are durable.
+    /// Records to persist in the next write batch. `held_responses` are sent only once these are
+    /// durable.
     pending_writes: Vec<(Vec<u8>, Bytes)>,
     held_responses: Vec<(NodeId, PeerMessage)>,
 }
 
-/// A store that the catalog should register.
+/// A node's store (data directory) whose id is not yet recorded in the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnregisteredStore {
     pub(crate) node: NodeId,
     pub(crate) store: u128,
     pub(crate) wiped: bool,
-    /// The node's generation in the catalog when its hello was received.
+    /// The node's store generation (a number that increases with each wipe of its disk) in the
+    /// catalog when it announced this store.
     pub(crate) generation: StoreGeneration,
 }
 
-/// The state of a peer's store, according to the peer's latest hello.
+/// The id and state of a peer's store, according to the latest of the hello messages that the peer
+/// sends periodically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct PeerHello {
     store: u128,
     state: BootstrapState,
-    /// The peer's generation in the catalog when the hello was received. This record is outdated
-    /// once that generation changes.
+    /// The peer's store generation (a number that increases with each wipe of its disk) in the
+    /// catalog when this message was received. This record is outdated once that generation
+    /// changes.
     generation: StoreGeneration,
-    /// The highest progress counters received for this store.
+    /// The highest counters of durable writes that the peer has reported for this store. They are
+    /// used to detect a rollback.
     position: KnownStorePosition,
 }
 
@@ -209,15 +217,16 @@ impl Bootstrap {
         !self.pending_writes.is_empty()
     }
 
-    /// Adds the pending records to the turn's writes. The caller must sync that turn.
+    /// Adds the records that are waiting to be persisted to the current write batch. The caller
+    /// must sync that batch to disk.
     pub(crate) fn collect_writes(&mut self, work: &mut Workspace<'_>) {
         for (key, value) in self.pending_writes.drain(..) {
             work.put(key, value);
         }
     }
 
-    /// Records that the turn's writes are durable, and sends the responses that were waiting for
-    /// them.
+    /// Records that the batch with the pending records is durable, and sends the responses that
+    /// were waiting for it.
     pub(crate) fn on_durable(&mut self, out: &mut Outputs) {
         self.identity_durable = true;
         self.progress.on_durable();
@@ -233,7 +242,8 @@ impl Bootstrap {
         ));
     }
 
-    /// Sends a round of hellos if one is due. Returns `true` if a reachability check also ran.
+    /// Sends a hello (a message that announces this node's store id) to every other node, if one is
+    /// due. Returns `true` if the peers' reachability was also checked.
     pub(crate) fn tick(&mut self, now: Now, ctx: &mut BootstrapContext<'_>) -> bool {
         self.try_become_initial_member(ctx);
         self.pending_writes.extend(self.progress.tick(now));
@@ -274,11 +284,12 @@ impl Bootstrap {
         has_checked
     }
 
-    /// Handles a hello, or a response to a hello, from another node.
+    /// Handles a hello (a message that announces the sender's store id), or a response to one, from
+    /// another node.
     ///
     /// If this node is a member and the message is a response about its store, returns the peer's
-    /// report on that store, and the highest progress counter that the peer received from earlier
-    /// starts of this node.
+    /// report on that store, and the highest counter of durable writes that the peer received from
+    /// earlier starts of this node.
     pub(crate) fn receive(
         &mut self,
         from: NodeId,
@@ -363,8 +374,8 @@ impl Bootstrap {
         }
     }
 
-    /// Returns the position that `node` last reported for `store`, or the initial position if its
-    /// latest hello named another store.
+    /// Returns the highest counters of durable writes that `node` has reported for `store`. Returns
+    /// the default if its latest message named another store.
     fn last_position(&self, node: NodeId, store: u128) -> KnownStorePosition {
         let hello = self.latest_hellos.get(&node);
         hello
@@ -374,9 +385,9 @@ impl Bootstrap {
 
     /// Returns whether this node is joining `cluster` and has no catalog yet.
     ///
-    /// Such a node responds to the hellos of members without vouching for any store. Without this,
-    /// members would consider it unreachable and would not relay the catalog to it while it is
-    /// partitioned from the control group's leader.
+    /// Such a node responds to the periodic hello messages of members without vouching for any
+    /// store. Without this, members would consider it unreachable and would not relay the catalog
+    /// to it while it is partitioned from the control group's leader.
     fn is_joining_without_catalog(&self, cluster: &str, ctx: &BootstrapContext<'_>) -> bool {
         let is_new = ctx.config.is_joining && ctx.catalog.revision == 0;
         is_new && self.identity_durable && cluster == ctx.config.seed.cluster
@@ -476,8 +487,8 @@ impl Bootstrap {
         out.notices.push(Notice::Admitted);
     }
 
-    /// Returns whether unregistered stores are due to be forwarded to the control group's leader,
-    /// and if so restarts the timer. The interval equals that of hellos.
+    /// Returns whether it is time to forward the stores that the catalog has not registered to the
+    /// control group's leader, and if so restarts the timer. The interval is `HELLO_INTERVAL_MS`.
     pub(crate) fn poll_forward_timer(&mut self, now: Now) -> bool {
         let due = now.mono_ns >= self.forward_due_ns;
         if due {
@@ -486,9 +497,9 @@ impl Bootstrap {
         due
     }
 
-    /// Returns the stores that the control group's leader should register. Each entry includes
-    /// whether the node was wiped, and the node's generation in the catalog when its hello was
-    /// received.
+    /// Returns the stores that nodes have announced and that the control group's leader should
+    /// register in the catalog. Each entry includes whether the node was wiped, and the node's
+    /// store generation (which counts its wipes) at the time of the announcement.
     pub(crate) fn unregistered_stores(
         &self,
         config: &CoreConfig,
@@ -527,8 +538,8 @@ impl Bootstrap {
     }
 }
 
-/// Returns the age of the last contact with each node that counts as unreachable although that
-/// contact is recent.
+/// Returns the time since the last contact with each node that is marked unreachable but was
+/// nevertheless heard from recently.
 fn contact_ages_ms(now: Now, ctx: &BootstrapContext<'_>) -> BTreeMap<NodeId, u64> {
     if ctx.catalog.level < FeatureLevel::CONTACT_AGES {
         return BTreeMap::new();

@@ -2,7 +2,8 @@
 //! zone is still alive when an operator tries to retire it.
 //!
 //! `reachability` classifies links for routing, so it treats a link that flaps or has just
-//! recovered as down. Here any hello or response counts, because a retirement cannot be undone.
+//! recovered as down. Here any hello (the periodic heartbeat between nodes) or response to one
+//! counts, because a retirement cannot be undone.
 //!
 //! Memory bound: one timestamp and one report for each node of the cluster.
 
@@ -11,21 +12,23 @@ use std::collections::BTreeMap;
 use crate::ids::NodeId;
 use crate::time::{MS, Now};
 
-/// How long a contact counts as recent.
+/// How long after the last heartbeat (hello) or response from a node that contact still counts as
+/// recent, in milliseconds.
 pub(super) const RECENT_MS: u64 = 5_000;
 
-/// Minimum age of the last contact when a peer first reports a node as unreachable: two rounds of
-/// hellos had no response.
+/// Minimum age of a peer's last contact with a node when the peer first reports that node as
+/// unreachable. By then, two rounds of heartbeats (hellos) have had no response.
 const NEWLY_UNREACHABLE_MS: u64 = 2_000;
 
 /// The nodes that a peer reports as unreachable, each with the monotonic time of the peer's last
 /// contact, if that is known.
 type Report = BTreeMap<NodeId, Option<u64>>;
 
-/// Direct contacts of this node, and the latest report of each peer. Only core 0 has any.
+/// Tracks when this node last heard from each other node, and which nodes each peer reports as
+/// unreachable. Only core 0 (the node's first event loop) fills it.
 #[derive(Debug, Default)]
 pub(crate) struct Contacts {
-    /// Monotonic time of the last hello or response from each node.
+    /// Monotonic time of the last heartbeat (hello) or heartbeat response from each node.
     direct: BTreeMap<NodeId, u64>,
     reports: BTreeMap<NodeId, Report>,
 }
@@ -35,7 +38,7 @@ const fn age_ms(now: Now, contact_ns: u64) -> u64 {
 }
 
 impl Contacts {
-    /// Records a hello or a response from `node`.
+    /// Records that a heartbeat (hello) or a response to one has just arrived from `node`.
     pub(super) fn record(&mut self, now: Now, node: NodeId) {
         self.direct.insert(node, now.mono_ns);
     }

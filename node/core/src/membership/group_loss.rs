@@ -53,8 +53,9 @@ impl EmptyReplicas {
     }
 }
 
-/// Returns the report for the control group's leader if this replica has no leader and its log has
-/// no Raft configuration.
+/// Returns a report that this replica is empty, if it has no leader and its log has no Raft
+/// configuration. The control group's leader uses such reports to detect groups that have lost all
+/// their disks.
 pub(super) fn empty_report(group: &Group, catalog: &Catalog) -> Option<AlterReport> {
     let is_empty = group.leader().is_none() && group.has_no_members();
     let is_supported = catalog.level >= FeatureLevel::LOST_GROUPS;

@@ -1,4 +1,5 @@
-//! Opens and closes this core's groups so that they match the placement in the catalog.
+//! Opens and closes the Raft groups on this core, so that they match the replica placement in the
+//! catalog (the cluster's metadata).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -149,7 +150,8 @@ impl Core {
         }
     }
 
-    /// Opens the groups whose opening was deferred, once the pending erasures are complete.
+    /// Opens the groups that had to wait for the records of dropped groups to be erased, once that
+    /// erasure is complete.
     pub(crate) fn open_deferred_groups(&mut self) {
         if self.ranges_to_delete.is_empty() && std::mem::take(&mut self.members.open_deferred) {
             let placed = self.apply_placement(self.node.now);
@@ -276,7 +278,8 @@ impl Core {
 }
 
 impl Membership {
-    /// Reports, once per start, how the cluster file differs from the catalog.
+    /// Reports, once per start, how the nodes and zones in the cluster configuration file differ
+    /// from those in the catalog (the stored cluster metadata).
     pub(crate) fn report_seed_differences(
         &mut self,
         node: &NodeContext,
@@ -331,8 +334,9 @@ impl NodeContext {
         }
     }
 
-    /// Updates the highest op id timestamp seen on this core from the group's shard. Called when a
-    /// group is opened or has applied entries.
+    /// Raises this core's record of the highest timestamp in any op id (a write's idempotency key)
+    /// to the highest one in the group's shard. Called when a group is opened or has applied
+    /// entries.
     pub(crate) fn record_op_id_stamps(&mut self, group: &Group) {
         if let Some(shard) = group.shard() {
             let seen_ms = &mut self.clock_state.stamp_ms;

@@ -1,6 +1,6 @@
-//! The core's handlers for membership messages and requests: store validity (`store_validity`),
-//! reports on lost groups and zones (`group_loss`, `retire_progress`), and finishing an upgrade
-//! (`upgrade`).
+//! The core's handlers for membership messages and requests: whether this node's store has been
+//! replaced (`store_validity`), reports on lost groups and zones (`group_loss`, `zone_retirement`),
+//! and finishing an upgrade (`upgrade`).
 
 use meridian_causal::ZoneId;
 use rand::Rng;
@@ -23,7 +23,8 @@ impl Core {
         self.members.store_validity
     }
 
-    /// Handles a hello or a response to one, and acts on any report about this node's store.
+    /// Handles a hello (the periodic heartbeat between nodes) or a response to one. A response may
+    /// reveal that this node's store has been replaced or rolled back.
     pub(crate) fn handle_bootstrap_message(&mut self, from: NodeId, message: Admission) {
         let result =
             self.members
@@ -77,7 +78,8 @@ impl Core {
         }
     }
 
-    /// Handles a report from another group on the control group's leader.
+    /// On the control group's leader, handles a data group's report that it is empty, or has
+    /// progressed in a keyspace change, a replica move or a zone retirement.
     pub(crate) fn handle_group_report(
         &mut self,
         routed: &Routed,
@@ -134,7 +136,8 @@ impl Core {
         self.tracker.respond(routed.origin, Ok(response));
     }
 
-    /// Handles an operator's request to finish the upgrade by raising the feature level.
+    /// Handles an operator's request to finish a rolling upgrade by raising the feature level (the
+    /// cluster-wide format version).
     pub(crate) fn finish_upgrade(&mut self, routed: &Routed) {
         let level = self.node.config.announcement.level;
         match self.members.level_raise_error(&self.node, level) {

@@ -1,6 +1,6 @@
 //! A node's side of cluster membership: whether the node may participate, which groups it hosts,
-//! whether it can lead them, and how those groups follow alters, upgrades and the addition or
-//! removal of nodes.
+//! whether it can lead them, and how those groups follow keyspace alters, upgrades and the addition
+//! or removal of nodes.
 //!
 //! Start with `groups`, which opens the groups that the catalog places on this core. The state of
 //! the node is tracked by:
@@ -15,7 +15,7 @@
 //!
 //! The reports of group leaders are handled by:
 //!
-//! * `alter`: alters and promotions.
+//! * `keyspace_alter`: alters and promotions.
 //! * `rebalance`: replica moves.
 //! * `replica_health`: missing replicas.
 //! * `group_loss`: groups that have lost all their disks.
@@ -59,7 +59,8 @@ use crate::time::Now;
 /// according to the catalog.
 #[derive(Default)]
 pub(crate) struct Membership {
-    /// State of the hello protocol. `Some` only on core 0.
+    /// The state of the protocol by which nodes exchange store ids to detect wiped disks. `Some`
+    /// only on core 0.
     pub(crate) bootstrap: Option<Bootstrap>,
     seed_checked: bool,
     store_validity: StoreValidity,
@@ -71,12 +72,14 @@ pub(crate) struct Membership {
     /// Relay routes to nodes that are not in this node's catalog yet: for each, the node that
     /// relayed its last message.
     unknown_node_relays: RelayRoutes,
-    /// The time at which this core first saw each sealing round in progress, by keyspace and round.
+    /// The time at which this core first saw each sealing round in progress (the stage of a
+    /// keyspace alter that blocks writes), by keyspace and round.
     sealing_since: BTreeMap<(KeyspaceId, u64), Now>,
     /// The nodes that should not lead groups or are short of disk space. May include this node.
     ineligible: Arc<IneligibleNodes>,
     upgrade: UpgradeTracker,
-    /// Whether the batch that is being written erases groups.
+    /// Whether the storage batch that is being written erases the data of groups that no longer
+    /// belong on this core.
     pub(crate) erasing: bool,
     /// Whether groups were placed on this core while others were being erased. They are opened once
     /// the erasure is complete.
@@ -85,7 +88,7 @@ pub(crate) struct Membership {
     retire_progress: retire_progress::RetireProgress,
     /// The time at which the store was found to be an outdated copy, if it is one.
     rollback_detected_at: Option<Now>,
-    /// The last catalog revision for which the planner found nothing to move.
+    /// The last catalog revision for which rebalancing found no replica or mirror to move.
     balanced_revision: Option<u64>,
 }
 

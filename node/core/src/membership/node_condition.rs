@@ -1,11 +1,11 @@
-//! Tracks the condition of each node, which determines whether the node should lead groups and
-//! which client requests it rejects.
+//! Tracks the condition of each node (healthy, low on disk, full, stopping or damaged), which
+//! determines whether the node should lead groups and which client requests it rejects.
 //!
 //! A node that is running out of disk space or is shutting down transfers its leaderships to other
-//! nodes (`consensus::leadership::transfer`), and no leadership is transferred to it. Every node sends
-//! its condition to the others, so each core knows the condition of all nodes.
+//! nodes (`consensus::leadership::transfer`), and no leadership is transferred to it. Every node
+//! sends its condition to the others, so each core knows the condition of all nodes.
 //!
-//! Disk usage is measured by the driver, not here.
+//! Disk usage is measured by the driver (the code that runs the core and does its I/O), not here.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
 
 impl Membership {
-    /// Records the condition that a node has reported. The node may be this one.
+    /// Records the condition, such as low disk space, that a node has reported. The node may be
+    /// this one.
     pub(crate) fn record_condition(&mut self, node: NodeId, condition: NodeCondition) {
         let ineligible = Arc::make_mut(&mut self.ineligible);
         match condition {
@@ -33,8 +34,8 @@ impl Membership {
         };
     }
 
-    /// Passes the current set of ineligible nodes to every group. A draining node is treated like
-    /// one that is shutting down.
+    /// Tells every group which nodes should not be leaders because they are unhealthy or shutting
+    /// down. A draining node is treated like one that is shutting down.
     pub(crate) fn share_conditions(&self, node: &NodeContext, groups: &mut Groups) {
         let mut ineligible = Arc::clone(&self.ineligible);
         for draining in &node.catalog.members.draining {

@@ -34,8 +34,8 @@ impl Core {
         Ok(())
     }
 
-    /// Schedules a group's records for deletion in the next batch. The shard's data is kept if
-    /// another open group has replaced this one.
+    /// Schedules a group's records for deletion in the next storage write batch. The shard's data
+    /// is kept if another open group has replaced this one.
     pub(crate) fn erase_group(&mut self, id: GroupId) {
         let prefix = ShardPrefix::from(id);
         if self

@@ -1,8 +1,8 @@
 //! Tracks which nodes this node can reach, and which nodes its peers can reach.
 //!
-//! Every hello gets a response (`bootstrap`, `store_validity`), so a response proves that messages
-//! pass in both directions. A link that has failed in one direction counts as failed. Each node
-//! includes its results in its next hello.
+//! Every hello (the periodic heartbeat between nodes) gets a response (`bootstrap`,
+//! `store_validity`), so a response proves that messages pass in both directions. A link that has
+//! failed in one direction counts as failed. Each node includes its results in its next hello.
 //!
 //! Unreachable does not mean down: a node that no peer can reach may still be serving its clients.
 //!
@@ -16,7 +16,8 @@ use crate::time::{MS, Now};
 /// Interval between reachability checks. It is longer than any round trip.
 const CHECK_INTERVAL_MS: u64 = 1_000;
 
-/// Number of consecutive checks without a response after which a node is unreachable.
+/// Number of consecutive reachability checks without a heartbeat response after which a node counts
+/// as unreachable.
 const MISSED_CHECKS_MAX: u32 = 2;
 
 /// Number of consecutive checks with a response after which an unreachable node is reachable again.
@@ -37,7 +38,8 @@ enum LinkState {
 }
 
 impl LinkState {
-    /// Returns the state after one more check.
+    /// Returns the link's state after one more reachability check, given whether the peer has
+    /// responded since the previous check.
     const fn after_check(self, has_responded: bool) -> Self {
         match (self, has_responded) {
             (Self::Unknown, false) => Self::Unknown,
@@ -54,14 +56,14 @@ impl LinkState {
     }
 }
 
-/// The reachability of each peer from this node, and the peers' own reports. Tracked only on
-/// core 0.
+/// Tracks which peers this node can reach, and which nodes each peer reports that it cannot reach.
+/// Only core 0 (the node's first event loop) fills it.
 #[derive(Debug, Default)]
 pub(crate) struct Reachability {
     links: BTreeMap<NodeId, LinkState>,
-    /// The peers that have responded since the last check.
+    /// The peers that have responded to a heartbeat (hello) since the last reachability check.
     responded: BTreeSet<NodeId>,
-    /// The nodes that each peer cannot reach, according to its latest hello.
+    /// The nodes that each peer cannot reach, according to its latest heartbeat (hello).
     peer_reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
     check_due_ns: u64,
     /// The time since which each unreachable peer has been unreachable.
@@ -69,13 +71,13 @@ pub(crate) struct Reachability {
 }
 
 impl Reachability {
-    /// Records that `node` has responded to a hello.
+    /// Records that `node` has responded to a heartbeat (hello) from this node.
     pub(super) fn record_response(&mut self, node: NodeId) {
         self.responded.insert(node);
     }
 
-    /// Records the nodes that `node` reports as unreachable. `None` means that its hello had no
-    /// such list.
+    /// Records the nodes that `node` reports as unreachable. `None` means that its heartbeat
+    /// (hello) had no such list.
     pub(super) fn record_report(&mut self, node: NodeId, unreachable: Option<Vec<NodeId>>) {
         match unreachable {
             Some(unreachable) => self
@@ -88,8 +90,8 @@ impl Reachability {
     /// Runs a reachability check if one is due, and returns whether it ran. `peers` must contain
     /// all other nodes.
     ///
-    /// Call this only immediately before sending a round of hellos. A core that was paused has sent
-    /// no hellos, and must not count the missing responses against its peers.
+    /// Call this only immediately before sending a round of heartbeats (hellos). A core that was
+    /// paused has sent no hellos, and must not count the missing responses against its peers.
     pub(super) fn check_if_due(&mut self, now: Now, peers: &[NodeId]) -> bool {
         if now.mono_ns < self.check_due_ns {
             return false;

@@ -21,7 +21,7 @@ use crate::node_context::NodeContext;
 use crate::tracker::Routed;
 
 impl Core {
-    /// Handles a request to change the nodes or zones on the control group's leader.
+    /// On the control group's leader, handles a request to add, change or remove a node or a zone.
     pub(crate) fn handle_node_request(&mut self, routed: &Routed, request: Box<NodeRequest>) {
         let op = match *request {
             NodeRequest::Admit {
@@ -62,8 +62,8 @@ impl Core {
         self.propose_control_op(routed, op);
     }
 
-    /// Forwards the unregistered stores from received hellos to the control group's leader, unless
-    /// this node is that leader.
+    /// Asks the control group's leader to register the stores that other nodes have announced in
+    /// their heartbeats (hellos) but that the catalog does not list. Does nothing on that leader.
     pub(crate) fn forward_unregistered_stores(&mut self) {
         if self.groups.is_leader(GroupId::CONTROL) {
             return;
@@ -75,8 +75,8 @@ impl Core {
 }
 
 impl Membership {
-    /// Rejects a request that needs a higher feature level than the cluster has, because some node
-    /// may not support it yet.
+    /// Rejects a request that needs a higher feature level (cluster-wide format version) than the
+    /// cluster has, because some node may not support it yet.
     pub(crate) fn check_feature_level(
         &self,
         node: &NodeContext,
@@ -124,8 +124,8 @@ impl Membership {
         requests.collect()
     }
 
-    /// Returns the commands for the group and mirror moves that should start now. Called on the
-    /// control group's leader.
+    /// Returns the catalog commands that should now start moving replicas and mirrors to other
+    /// nodes, to rebalance the cluster. Called on the control group's leader.
     pub(crate) fn plan_moves(&mut self, catalog: &Catalog) -> Vec<ControlOp> {
         // Planning visits every shard, and the same catalog always gives the same plan, so an empty
         // result is cached.
@@ -149,8 +149,8 @@ impl Membership {
     }
 }
 
-/// Returns the command that takes the majority of the control group's voters out of a single zone,
-/// if one is needed. Called on the control group's leader.
+/// If one zone holds a majority of the control group's voters, returns the command that spreads
+/// them over more zones, if one is needed. Called on the control group's leader.
 ///
 /// The command is correct only as the direct successor of the state it was computed from, so it
 /// waits until the whole log is applied.
@@ -159,8 +159,8 @@ pub(crate) fn voter_correction(group: &Group, catalog: &Catalog) -> Option<Contr
     is_idle.then(|| spread_control_voters(catalog))?
 }
 
-/// Returns the report for the control group's leader if this group is being moved and its Raft
-/// configuration now matches the catalog.
+/// If this group's replicas are being moved and its Raft configuration now matches the catalog,
+/// returns the report that tells the control group's leader that the move is done.
 pub(super) fn move_done_report(
     proposer: &mut Proposer<'_>,
     catalog: &Catalog,

@@ -23,8 +23,8 @@
 //!
 //! Relaying is not reliable. Like a link, it can lose, duplicate and reorder messages.
 //!
-//! Invariant: hellos and their responses are never relayed, because they measure direct
-//! reachability (`reachability`).
+//! Invariant: hellos (heartbeats) and their responses are never relayed, because they measure
+//! direct reachability (`reachability`).
 
 use std::sync::Arc;
 
@@ -43,8 +43,8 @@ use crate::limits::NODES_MAX;
 use crate::node_context::NodeContext;
 use crate::tracker::RequestTracker;
 
-/// Returns whether every node supports relayed messages, so that hellos may list the nodes that
-/// their sender cannot reach.
+/// Returns whether every node supports relayed messages, so that heartbeats (hellos) may list the
+/// nodes that their sender cannot reach.
 pub(super) fn is_supported(catalog: &Catalog) -> bool {
     catalog.level >= FeatureLevel::AGREED_TIME
 }
@@ -108,10 +108,11 @@ fn choose_relay(candidates: &[NodeId], to: NodeId, ineligible: &IneligibleNodes)
 }
 
 impl Membership {
-    /// Recomputes the relay routes on core 0 after a reachability check.
+    /// Recomputes which node relays the messages for each unreachable node. Runs on core 0 after a
+    /// reachability check.
     ///
     /// The feature level is not checked, because this node's catalog may be outdated. If peers list
-    /// their unreachable nodes in hellos, all nodes support relaying.
+    /// their unreachable nodes in their heartbeats (hellos), all nodes support relaying.
     pub(super) fn update_relay_routes(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
         let routes = compute_routes(
             &node.catalog,
@@ -137,7 +138,7 @@ impl Membership {
     }
 
     /// Redirects all outgoing messages for unreachable nodes to their relays. Must be called before
-    /// every point at which a driver may collect the outgoing messages.
+    /// every point at which the code that runs the core may collect the outgoing messages.
     pub(crate) fn relay_outgoing(&self, node: &NodeContext, tracker: &mut RequestTracker) {
         if self.relays.is_empty() && self.unknown_node_relays.is_empty() {
             return;

@@ -1,5 +1,5 @@
-//! Reports which replicas are complete, for the groups that this core leads and the mirrors on this
-//! node.
+//! Reports which replicas have all their data and which do not, for the groups that this core leads
+//! and the mirrors on this node.
 
 use crate::api::replica_health::{ReplicaHealth, is_expected_group};
 use crate::consensus::Group;

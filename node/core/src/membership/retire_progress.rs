@@ -1,6 +1,6 @@
-//! Collects the groups' stage reports on the control group's leader while a zone is being retired.
-//! Also checks requests to retire a zone, and requests to alter a keyspace that involves an
-//! unreachable zone.
+//! Tracks the retirement (permanent removal) of a lost zone on the control group's leader, by
+//! collecting each group's report that it has completed the current stage. Also checks requests to
+//! retire a zone, and requests to alter a keyspace that involves an unreachable zone.
 //!
 //! The reports are kept only in memory. Groups repeat them once a second until the catalog has
 //! recorded them.
@@ -44,16 +44,16 @@ fn unreachable_zone_error(
     }
 }
 
-/// The groups that have completed a retirement stage, keyed by the lost zone and the catalog
-/// revision at which the stage started.
+/// Tracks which groups have completed each stage of retiring (permanently removing) a lost zone. A
+/// stage is identified by the lost zone and the catalog revision at which the stage started.
 #[derive(Debug, Default)]
 pub(super) struct RetireProgress {
     groups: BTreeMap<(ZoneId, u64), BTreeSet<GroupId>>,
 }
 
 impl RetireProgress {
-    /// Records that `group` has completed a stage. Returns `true` once all groups in its zone that
-    /// share a keyspace with the lost zone have reported that stage.
+    /// Records that `group` has completed a stage of retiring the zone `lost`. Returns `true` once
+    /// all groups in its zone that share a keyspace with the lost zone have reported that stage.
     fn record_report(
         &mut self,
         catalog: &Catalog,
@@ -81,12 +81,13 @@ impl RetireProgress {
     }
 }
 
-/// An alter is rejected if it depends on a zone that has been unreachable for this long.
+/// A change of a keyspace's mode or zones is rejected if it depends on a zone that has been
+/// unreachable for this long.
 const ZONE_UNREACHABLE_MS: u64 = 10_000;
 
 impl Membership {
-    /// Rejects an alter that would have to wait for a zone that has been unreachable for a while.
-    /// Only that zone has its own latest writes.
+    /// Rejects a change of a keyspace's mode or zones that would have to wait for a zone that has
+    /// been unreachable for a while. Only that zone has its own latest writes.
     pub(crate) fn check_alter(
         &self,
         node: &NodeContext,
@@ -124,8 +125,8 @@ impl Membership {
         ))
     }
 
-    /// Records that `group` has completed a retirement stage. Returns whether all groups in its
-    /// zone have.
+    /// Records that `group` has completed a stage of retiring (permanently removing) the zone
+    /// `lost`. Returns whether all affected groups in the zone of `group` have completed it.
     pub(crate) fn record_retire_report(
         &mut self,
         catalog: &Catalog,

@@ -2,14 +2,14 @@
 //! restoring its directory from a file backup or its machine from a snapshot.
 //!
 //! Every store has a progress counter that grows with its durable writes (`Engine::synced_to`), and
-//! nodes send this counter in each hello. The receiver remembers the counter, and responds with the
-//! highest value that it received from earlier starts of the sender. If the store's counter was
-//! lower than that at its latest start, the store has been rolled back.
+//! nodes send this counter in each hello (heartbeat). The receiver remembers the counter, and
+//! responds with the highest value that it received from earlier starts of the sender. If the
+//! store's counter was lower than that at its latest start, the store has been rolled back.
 //!
 //! Every group whose only voter is on this node then enters quarantine (`replication::quarantine`)
-//! and continues under a new incarnation, because it has no record of anything that it did after
-//! the copy was made. Other zones could detect the rollback from the group's writes, but not from
-//! its leases.
+//! and continues under a new incarnation (the id under which it numbers its writes), because it has
+//! no record of anything that it did after the copy was made. Other zones could detect the rollback
+//! from the group's writes, but not from its leases.
 //!
 //! A rollback goes undetected if no running peer received the lost progress: that is, progress from
 //! the last second or two, or from before all other nodes restarted. A store that the cluster has
@@ -26,19 +26,24 @@ use crate::store::keys::StoreOffsetKey;
 use crate::time::Now;
 use crate::tracker::RequestTracker;
 
-/// How long a rolled-back store keeps its low progress counter, so that a restart detects the
-/// rollback again. By the end of this period every group has logged the rollback.
+/// How long a store that was restored from an old copy keeps reporting its outdated write counter,
+/// so that a restart detects the rollback again. By the end of this period every group has logged
+/// the rollback.
 const ROLLBACK_LOGGED_MS: u64 = 10_000;
 
-/// Returns the interval at which a changed progress counter is sent to `peer_count` peers. It is
-/// half a second, and longer in large clusters, where each node sends to many peers.
+/// Returns the interval at which the store's progress counter (which grows with its durable writes)
+/// is sent, if it has changed, to `peer_count` peers. It is half a second, and longer in large
+/// clusters, where each node sends to many peers.
 pub(super) fn progress_interval_ms(peer_count: usize) -> u64 {
     let peer_count = u64::try_from(peer_count).unwrap_or(u64::MAX);
     peer_count.saturating_mul(50).clamp(500, 2_000)
 }
 
-/// The highest progress counters received for a peer's store, as `(boot id, counter)` pairs from
-/// two different starts of that peer. Only the two starts with the highest counters matter.
+/// The highest values that a peer has sent of its store's progress counter, which grows with the
+/// store's durable writes.
+///
+/// They are `(boot id, counter)` pairs from two different starts of that peer. Only the two starts
+/// with the highest counters matter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KnownStorePosition {
     highest: (u64, u64),
@@ -46,7 +51,8 @@ pub(crate) struct KnownStorePosition {
 }
 
 impl KnownStorePosition {
-    /// Records the progress counter that the peer sent during the start `boot_id`.
+    /// Records a progress counter that the peer sent from the run of its process that `boot_id`
+    /// identifies.
     pub(super) fn record(&mut self, boot_id: u64, progress: u64) {
         let previous = [self.highest, self.second_highest].into_iter();
         let previous = previous.filter(|(known_boot_id, _)| *known_boot_id == boot_id);
@@ -61,7 +67,8 @@ impl KnownStorePosition {
         }
     }
 
-    /// Returns the highest counter received from any start other than `boot_id`.
+    /// Returns the highest progress counter that the peer has sent from any run of its process
+    /// other than `boot_id`.
     pub(super) const fn highest_from_other_boots(&self, boot_id: u64) -> u64 {
         if self.highest.0 == boot_id {
             self.second_highest.1
@@ -71,15 +78,16 @@ impl KnownStorePosition {
     }
 }
 
-/// The progress counter of this node's store, which the node sends to its peers.
+/// A counter that grows with the durable writes of this node's store. The node sends it to its
+/// peers, so that a rollback to an old copy of the store can be detected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoreProgress {
-    /// The counter when this process started.
+    /// The value of the progress counter when this process started.
     at_start: u64,
-    /// Added to the engine's counter, so that a rolled-back store continues above its highest
-    /// earlier value.
+    /// Added to the storage engine's write counter, so that the progress of a rolled-back store
+    /// continues above its highest earlier value.
     offset: u64,
-    /// The new offset while it is being persisted.
+    /// The next value of `offset`, while it is being written to disk after a rollback.
     pending_offset: Option<u64>,
     /// Set after a rollback: the highest counter that peers have reported for this store, and the
     /// time of detection.
@@ -107,7 +115,8 @@ impl StoreProgress {
         self.rollback = Some((highest_seen.max(previous), since));
     }
 
-    /// Returns the record that persists the new offset, once the groups have had time to log the
+    /// Some time after a rollback, returns the storage record of a new `offset` that lifts the
+    /// counter above its highest earlier value. The delay gives the groups time to log the
     /// rollback.
     pub(super) fn tick(&mut self, now: Now) -> Option<(Vec<u8>, Bytes)> {
         let (highest_seen, since) = self.rollback?;
@@ -122,7 +131,7 @@ impl StoreProgress {
         ))
     }
 
-    /// Switches to the new offset, now that it is durable.
+    /// Starts using the counter offset that was chosen after a rollback, now that it is on disk.
     pub(super) fn on_durable(&mut self) {
         self.offset = self.pending_offset.take().unwrap_or(self.offset);
     }
@@ -137,8 +146,8 @@ impl Membership {
             .current(node.engine.synced_to())
     }
 
-    /// Checks for a rollback, given `earlier`: the highest counter that a peer received for this
-    /// store before this process started.
+    /// Checks whether this node started from an outdated copy of its store. `earlier` is the
+    /// highest progress counter that a peer received for this store before this process started.
     pub(super) fn check_for_rollback(
         &mut self,
         node: &NodeContext,
@@ -164,7 +173,8 @@ impl Membership {
         self.mark_store_rolled_back(node, tracker, groups);
     }
 
-    /// Marks the store as rolled back, and quarantines the groups that have no other voter.
+    /// Marks the store as an outdated copy, and quarantines the groups that have no other voter,
+    /// which stops their writes and replication.
     pub(crate) fn mark_store_rolled_back(
         &mut self,
         node: &NodeContext,

@@ -1,4 +1,5 @@
-//! Store ids that record the feature level of the release that created the store.
+//! Generates store ids (the unique id of a node's data directory) that record the feature level, or
+//! format version, of the release that created the store.
 //!
 //! A cluster is bootstrapped at the first feature level, where every record must be readable by the
 //! oldest release. So no new field can record that only new nodes took part. But the catalog holds

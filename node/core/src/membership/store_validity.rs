@@ -1,10 +1,11 @@
 //! Decides whether this node may serve from its store, or whether the cluster has replaced that
 //! store with another one.
 //!
-//! A node that returns with an empty disk gets a new generation (`bootstrap`). If its old disk is
-//! then put back, the node has the complete store of a member. Groups in that store that need no
-//! other node's vote would serve outdated data. So a node that starts with an existing store
-//! queries all other nodes for the store that is registered, and starts serving once
+//! A node that returns with an empty disk gets a new store generation, which counts its disk
+//! replacements (`bootstrap`). If its old disk is then put back, the node has the complete store of
+//! a member. Groups in that store that need no other node's vote would serve outdated data. So a
+//! node that starts with an existing store queries all other nodes for the store that is
+//! registered, and starts serving once
 //!
 //! * every other node has responded, or
 //! * a timeout has passed and no node has reported a different store. The node may be partitioned,
@@ -36,15 +37,16 @@ use crate::store::keys::{NodeIdentity, StoreRejectionKey};
 use crate::time::Now;
 use crate::tracker::RequestTracker;
 
-/// Interval between rounds of hellos while the node is waiting for responses before it serves
-/// clients.
+/// Interval between heartbeats (hellos) at startup, while the node waits for its peers to confirm
+/// its store before it serves clients.
 const CHECK_INTERVAL_MS: u64 = 100;
 
-/// Interval between rounds of hellos while the node is serving. A peer that does not respond
-/// becomes unreachable (`reachability`).
+/// Interval between rounds of heartbeats (hellos) while the node is serving. A peer that does not
+/// respond becomes unreachable (`reachability`).
 const RECHECK_INTERVAL_MS: u64 = 1_000;
 
-/// A peer's report on the store of the node that sent it a hello.
+/// Whether this node's store is the one that a peer's catalog lists for the node, according to the
+/// peer's response to a heartbeat (hello).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StoreReport {
     /// The store is registered in the peer's catalog.
@@ -55,7 +57,9 @@ pub(crate) enum StoreReport {
     Replaced,
 }
 
-/// Interprets a peer's response about a store that was admitted with the generation `own`.
+/// Determines from a peer's response whether this node's store is still the registered one. `own`
+/// is the store's generation: the number of times that the node's disk had been replaced when the
+/// store was admitted.
 ///
 /// `admitted` is set if the peer's catalog has this store. `replacement` is the node's generation
 /// if that catalog has a different store.
@@ -73,7 +77,8 @@ pub(super) fn store_report(
     }
 }
 
-/// Returns the interval until the next round of hellos, or `None` if the node sends no more hellos.
+/// Returns the interval until the next round of heartbeats (hellos), or `None` if the node sends no
+/// more because its store was rejected.
 pub(super) const fn hello_interval_ms(validity: StoreValidity, is_registered: bool) -> Option<u64> {
     match validity {
         StoreValidity::Checking => Some(CHECK_INTERVAL_MS),
@@ -83,15 +88,16 @@ pub(super) const fn hello_interval_ms(validity: StoreValidity, is_registered: bo
     }
 }
 
-/// The peers that have responded about this node's store since the node started.
+/// Tracks which peers have answered, since this node started, whether its store is still the
+/// registered one.
 #[derive(Debug, Default)]
 pub(crate) struct ValidityPoll {
     started: Now,
     responded: BTreeSet<NodeId>,
 }
 
-/// Returns whether the catalog has a different store registered for the node, with a generation
-/// that is not earlier than that of `identity`.
+/// Returns whether the store in `identity` has been replaced: the catalog lists a different store
+/// for the node, whose generation (count of disk replacements) is not lower.
 pub(super) fn is_replaced(identity: &NodeIdentity, catalog: &Catalog) -> bool {
     let record = catalog.nodes.get(&identity.node);
     let other = record.filter(|record| record.store.is_some_and(|store| store != identity.store));
@@ -101,9 +107,9 @@ pub(super) fn is_replaced(identity: &NodeIdentity, catalog: &Catalog) -> bool {
 }
 
 impl Membership {
-    /// Initializes the store's validity at startup. Loads a persisted rejection if there is one.
-    /// Otherwise, if the stored catalog lists other nodes, the store must be checked with them
-    /// before the node serves.
+    /// Determines at startup whether this node may serve from its store. Loads a persisted
+    /// rejection if there is one. Otherwise, if the stored catalog lists other nodes, the store
+    /// must be checked with them before the node serves.
     pub(crate) fn init_store_validity(&mut self, node: &NodeContext) -> Result<(), Error> {
         if node.config.injected_bugs.old_disk_serves.is_on() {
             return Ok(());
@@ -123,7 +129,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Declares the store valid once all other nodes have responded or the timeout has passed.
+    /// Ends the startup check of this node's store and lets the node serve, once all other nodes
+    /// have responded or the check has timed out.
     pub(crate) fn tick_store_validity(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
         let (own, poll) = (node.config.node, &self.validity_poll);
         let mut others = node.catalog.nodes.keys().filter(|other| **other != own);
@@ -140,8 +147,8 @@ impl Membership {
         }
     }
 
-    /// Calls `action` with the hello protocol's state and its context. Returns `None` on every core
-    /// except core 0.
+    /// Calls `action` with the state and context of the heartbeat (hello) protocol. Returns `None`
+    /// on every core except core 0, which alone runs that protocol.
     fn with_bootstrap<T>(
         &mut self,
         node: &NodeContext,
@@ -163,7 +170,8 @@ impl Membership {
         Some(action(bootstrap, &mut ctx))
     }
 
-    /// Sends hellos if they are due, and updates the relay routes after each reachability check.
+    /// Sends heartbeats (hellos) if they are due, and updates the relay routes after each
+    /// reachability check.
     pub(crate) fn tick_bootstrap(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
         let has_checked = self.with_bootstrap(node, &mut *tracker, |bootstrap, ctx| {
             bootstrap.tick(node.now, ctx)
@@ -175,9 +183,10 @@ impl Membership {
         }
     }
 
-    /// Handles a hello or a response to one. For a response about this node's store, returns the
-    /// peer's report and the highest progress counter that the peer received from earlier starts of
-    /// this node.
+    /// Handles a hello (the periodic heartbeat between nodes) or a response to one.
+    ///
+    /// For a response about this node's store, returns whether the peer has the store registered,
+    /// and the highest progress counter that the peer received from earlier starts of this node.
     pub(super) fn handle_hello_message(
         &mut self,
         node: &NodeContext,
@@ -200,8 +209,8 @@ impl Membership {
         report
     }
 
-    /// Records a message as a contact with its sender, and the sender's own contacts if it is a
-    /// hello.
+    /// Records that this node has just heard from `from`. If the message is a heartbeat (hello),
+    /// also records which nodes its sender cannot reach.
     fn record_contact(&mut self, node: &NodeContext, from: NodeId, message: &Admission) {
         if !node.catalog.nodes.contains_key(&from) {
             return;
@@ -218,7 +227,8 @@ impl Membership {
         }
     }
 
-    /// Sets the store's validity, and returns whether it changed. A rejection is final.
+    /// Sets whether this node may serve from its store, and returns whether that changed. Once the
+    /// store is rejected, it stays rejected.
     pub(super) fn set_store_validity(
         &mut self,
         node: &NodeContext,
@@ -244,8 +254,9 @@ impl Membership {
         true
     }
 
-    /// Returns whether a request may be served, given the store's validity. Status requests and
-    /// this node's internal requests are always accepted, so that its groups keep running.
+    /// Returns whether a request may be served, which requires that this node's store is known not
+    /// to have been replaced or removed. Status requests and this node's internal requests are
+    /// always accepted, so that its groups keep running.
     pub(crate) fn can_accept(&self, node: &NodeContext, origin: Origin, request: &Request) -> bool {
         let is_internal = match origin {
             Origin::Driver(_) => false,

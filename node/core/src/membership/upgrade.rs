@@ -1,7 +1,8 @@
-//! Decides when to raise the cluster's feature level, based on which nodes are connected, which
-//! levels they support, and how long all of them have been upgraded.
+//! Decides when to raise the cluster's feature level (the version number that enables new formats
+//! and messages), based on which nodes are connected, which levels they support, and how long all
+//! of them have been upgraded.
 //!
-//! This state is neither durable nor replicated. The control group's leader relies on the
+//! This state is neither durable nor replicated. The control group's leader relies on the version
 //! announcements from its own links, and only the log entry that it proposes takes effect.
 
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use crate::time::Now;
 /// This node's knowledge of the releases that the cluster's nodes run.
 #[derive(Debug, Default)]
 pub(crate) struct UpgradeTracker {
-    /// The announcement of each node that is currently connected to this one.
+    /// The version information that each currently connected node has announced.
     announcements: BTreeMap<NodeId, VersionAnnouncement>,
     /// The time since which all nodes have been known to run the new release.
     upgraded_since: Option<Now>,
@@ -38,8 +39,8 @@ impl UpgradeTracker {
         }
     }
 
-    /// Records the announcement of a node that has connected, or removes it (`None`) when the node
-    /// disconnects.
+    /// Records the version information that a node announced when it connected, or removes it
+    /// (`None`) when the node disconnects.
     pub(crate) fn set_announcement(
         &mut self,
         node: NodeId,
@@ -86,9 +87,9 @@ impl UpgradeTracker {
     /// Returns whether only nodes that support `level` have ever been in the cluster, so that there
     /// is no release to roll back to.
     ///
-    /// `is_initial_member` means that this node is in its first generation, so with a fresh store
-    /// it has seen the bootstrap. After a restart the evidence is in the catalog, once every store
-    /// is registered.
+    /// `is_initial_member` means that this node has never had its disk replaced, so with a fresh
+    /// store it has seen the cluster's bootstrap. After a restart the evidence is in the catalog,
+    /// once every store is registered.
     fn is_new_cluster(
         &self,
         catalog: &Catalog,
@@ -100,9 +101,9 @@ impl UpgradeTracker {
         !self.has_seen_old_node && (self.fresh && is_initial_member || by_stores)
     }
 
-    /// Returns whether the level should be raised without an operator: immediately in a new
-    /// cluster, otherwise after the waiting period. Never true while a connected node requires a
-    /// manual upgrade.
+    /// Returns whether the cluster's feature level should be raised without an operator:
+    /// immediately in a new cluster, otherwise once all nodes have run the new release for
+    /// `wait_ms`. Never true while a connected node requires a manual upgrade.
     fn is_due(&self, now: Now, wait_ms: u64, is_new_cluster: bool) -> bool {
         let waited = |since: Now| now.mono_ns >= since.after_ms(wait_ms);
         !self
@@ -121,7 +122,8 @@ impl Membership {
         self.upgrade = upgrade;
     }
 
-    /// Records another node's announcement. `None` means that the node has disconnected.
+    /// Records the version information that another node announced when it connected. `None` means
+    /// that the node has disconnected.
     pub(crate) fn record_announcement(
         &mut self,
         node: NodeId,
@@ -167,7 +169,8 @@ impl Membership {
 }
 
 impl NodeContext {
-    /// Rejects a catalog whose feature level is higher than the one that this node announces.
+    /// Rejects a catalog whose feature level (cluster-wide format version) is higher than this node
+    /// supports.
     pub(crate) fn check_catalog_level(&self, catalog: &Catalog) -> Result<(), Error> {
         let supported = self.config.announcement.level;
         if catalog.level <= supported {
@@ -220,7 +223,8 @@ mod tests {
         manual_upgrade: false,
     };
 
-    /// Returns a state in which both nodes are upgraded at 0 ms.
+    /// Returns a tracker for a two-node cluster in which both nodes have run the newest release
+    /// since time 0.
     fn all_upgraded() -> UpgradeTracker {
         let mut upgrade = UpgradeTracker::new(false);
         for node in [1, 2] {

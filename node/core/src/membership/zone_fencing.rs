@@ -4,8 +4,9 @@
 //! of its shard, and drops the data that it retained for the lost zone. `control::retire` defines
 //! the order of the stages, and `shard::zone_fencing` applies the log entries.
 //!
-//! The group runs anti-entropy rather than requesting effects, because an interrupted anti-entropy
-//! round with the lost zone leaves versions and contexts that no effect carries.
+//! The group runs anti-entropy rather than requesting effects (individual replicated writes),
+//! because an interrupted anti-entropy round with the lost zone leaves versions and contexts that
+//! no effect carries.
 //!
 //! Invariant: an anti-entropy round counts only if it started after all zones had fenced, because
 //! only then is the peer's set of writes from the lost zone final.
@@ -22,8 +23,11 @@ use crate::log::command::{FenceStage, Op};
 use crate::replication::{ReplicationContext, Replicator};
 use crate::shard::Shard;
 
-/// Returns whether this replica may have retirement work to do: it is an established leader outside
-/// quarantine, and either a zone is being retired or the shard has fenced one.
+/// Returns whether this replica may have work to do for the retirement (permanent removal) of a
+/// lost zone.
+///
+/// It must be a leader that has committed an entry in its term and is not quarantined. Also, either
+/// a zone is being retired, or the shard has fenced one (rejects its writes).
 pub(crate) fn has_retirement_work(group: &Group, catalog: &Catalog) -> bool {
     let is_established = group.has_committed_in_term() && !group.is_quarantined();
     let has_fenced = |shard: &Shard| !shard.meta().final_counters.is_empty();
@@ -31,7 +35,7 @@ pub(crate) fn has_retirement_work(group: &Group, catalog: &Catalog) -> bool {
         && (!catalog.zone_states.retiring.is_empty() || group.shard().is_some_and(has_fenced))
 }
 
-/// Takes the group's next step in the retirement of each lost zone.
+/// Takes the group's next step in the retirement (permanent removal) of each lost zone.
 pub(crate) fn advance_retirements(
     replication: &mut Replicator,
     proposer: &mut Proposer<'_>,
@@ -60,7 +64,8 @@ pub(crate) fn advance_retirements(
     drop_removed_zones(replication, proposer, context);
 }
 
-/// Drops the data retained for fenced zones that have been removed from the catalog.
+/// Drops the data that the shard still keeps for retired zones, once those zones have been removed
+/// from the catalog.
 fn drop_removed_zones(
     replication: &mut Replicator,
     proposer: &mut Proposer<'_>,
@@ -102,8 +107,9 @@ fn has_fenced(group: &Group, zone: ZoneId) -> bool {
         .is_some_and(|shard| shard.meta().is_zone_fenced(zone))
 }
 
-/// Starts anti-entropy with the next surviving group. Once all rounds are complete, logs that no
-/// surviving group has more writes from the lost zone.
+/// Collects a lost zone's writes from the surviving zones, by starting anti-entropy with the next
+/// surviving group of the shard. Once all rounds are complete, logs that no surviving group has
+/// more of those writes.
 fn reconcile_with_survivors(
     replication: &mut Replicator,
     proposer: &mut Proposer<'_>,
@@ -137,8 +143,8 @@ fn reconcile_with_survivors(
     }
 }
 
-/// Returns the report for the control group's leader if this group has completed the current stage
-/// of a retirement.
+/// If this group has completed the current stage of retiring (permanently removing) a lost zone,
+/// returns the report that tells the control group's leader so.
 pub(super) fn retire_stage_report(group: &Group, catalog: &Catalog) -> Option<AlterReport> {
     let meta = group
         .shard()

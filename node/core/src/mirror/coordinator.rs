@@ -1,8 +1,9 @@
 //! Coordinates a keyspace's mirror within one zone.
 //!
-//! One node, the *coordinator*, polls the home zone for cuts. It sends the zone's nodes an *order*
-//! to receive a cut under a generation number, and advances the pointer when all shards have that
-//! generation. The other nodes poll the coordinator for the pointer and store a copy.
+//! One node, the *coordinator*, polls the home zone for cuts (consistent snapshots). It sends the
+//! zone's nodes an *order* to receive a cut under a generation number, and, when all shards have
+//! that generation, advances the *pointer*: the stored record that names the generation that the
+//! zone serves. The other nodes poll the coordinator for the pointer and store a copy.
 //!
 //! The coordinator is the node that mirrors the first shard, so there is no election. The active
 //! order is kept in memory only. After a restart, the coordinator learns from the shards' reports
@@ -41,21 +42,23 @@ const RESPONSE_TIMEOUT_MS: u64 = 1_000;
 /// How often the shards are polled while they have nothing to receive, in milliseconds.
 const IDLE_POLL_INTERVAL_MS: u64 = 1_000;
 
-/// A core's state for one keyspace that this zone mirrors. On the coordinator, it tracks the active
-/// order and the progress of each shard. Elsewhere, it only follows the coordinator's pointer.
+/// A core's state for one keyspace that this zone mirrors. On the node that coordinates the mirror,
+/// it tracks the snapshot being received and the progress of each shard. On other nodes, it only
+/// tracks which snapshot the zone serves.
 #[derive(Default)]
 pub(super) struct MirrorCoordinator {
     pub(super) pointer: Option<MirrorPointer>,
-    /// A cut's timestamp and its freshness: a time on the local monotonic clock such that the cut
-    /// contains every write that was acknowledged before it.
+    /// The timestamp of a snapshot (cut) and its freshness: a time on the local monotonic clock
+    /// such that the snapshot contains every write that was acknowledged before it.
     freshness: Option<(u64, u64)>,
     pub(super) queued_pointer: Option<MirrorPointer>,
     pub(super) writing_pointer: Option<MirrorPointer>,
     pub(super) order: Option<ReceiveOrder>,
-    /// The freshness time of the cut in the active order (see `freshness`).
+    /// A local monotonic time such that the snapshot in `order`, which is being received, contains
+    /// every write that was acknowledged before it.
     order_fresh_ns: u64,
-    /// Whether the active order's generation number is certain not to name a different cut on any
-    /// node, including unresponsive nodes.
+    /// Whether the generation number given to the snapshot being received is certain not to name a
+    /// different snapshot on any node, including unresponsive nodes.
     order_is_unique: bool,
     pub(super) reports: BTreeMap<ShardId, ShardMirrorReport>,
     /// The shards whose nodes did not respond to the last request.
@@ -68,12 +71,13 @@ pub(super) struct MirrorCoordinator {
     /// The wall-clock time of the home zone's last response, or 0 if there has been none since
     /// startup.
     pub(super) home_contact_ms: u64,
-    /// The number of keys that had arrived for an incomplete cut when the mirror was frozen.
+    /// The number of keys that had arrived for an incomplete snapshot when the mirror stopped
+    /// receiving in order to be promoted to home zone.
     pub(super) abandoned_keys: u64,
     /// The progress of the nodes to which this mirror is moving.
     pub(super) relocation: Relocation,
     /// Whether this node has lost a disk or joined the cluster later. If so, the zone may have
-    /// served cuts that this node does not know about.
+    /// served snapshots (cuts) that this node does not know about.
     pub(super) joined_late: bool,
 }
 
@@ -102,20 +106,22 @@ impl MirrorCoordinator {
     }
 
     /// Returns whether an unresponsive node is being bypassed because its shard is moving to
-    /// another node. When the bypassed node returns, it may have cuts that no other node knows
-    /// about.
+    /// another node. When the bypassed node returns, it may have snapshots (cuts) that no other
+    /// node knows about.
     fn is_bypassing_node(&self) -> bool {
         let mut unresponsive = self.unresponsive.iter();
         unresponsive.any(|shard| self.relocation.shard_report(*shard).is_some())
     }
 
-    /// Returns whether generation numbers that this node does not know about may be in use.
+    /// Returns whether other nodes may have stored snapshots under generation numbers that this
+    /// node does not know about.
     fn has_unknown_numbers(&self) -> bool {
         self.is_bypassing_node() || (self.joined_late && self.pointer.is_none())
     }
 
-    /// Drops the active order if a bypassed node may have a different cut under the same generation
-    /// number. The cut is then ordered again under a new number.
+    /// Cancels the order to receive a snapshot if an unresponsive node may have a different
+    /// snapshot under the same generation number. The snapshot is then ordered again under a new
+    /// number.
     pub(super) fn drop_ambiguous_order(&mut self) {
         let current = self.current().0;
         let ambiguous = self.has_unknown_numbers() && !self.order_is_unique;
@@ -127,7 +133,7 @@ impl MirrorCoordinator {
         }
     }
 
-    /// Chooses the generation number for `cut`.
+    /// Chooses the generation number under which this zone stores the snapshot `cut`.
     ///
     /// A cut that some shards already have keeps its number. Otherwise the cut gets a number that
     /// no shard has used, normally the next one. If the numbers on some node are unknown, the cut's
@@ -163,21 +169,23 @@ impl MirrorCoordinator {
         }
     }
 
-    /// Returns the last report for `shard`. If its node is unresponsive, the report of its
-    /// relocation target is preferred.
+    /// Returns the last progress report for `shard`. If its node is unresponsive, prefers the
+    /// report of the node to which the shard is moving.
     fn shard_report(&self, shard: ShardId) -> Option<&ShardMirrorReport> {
         let next = self.relocation.shard_report(shard);
         let next = next.filter(|_| self.unresponsive.contains(&shard));
         next.or_else(|| self.reports.get(&shard))
     }
 
-    /// Returns the current generation and its view id, or zeros if there is none.
+    /// Returns the generation number of the snapshot that the zone serves, and the id of the home
+    /// zone's view that it was copied from. Both are 0 if there is none.
     pub(super) fn current(&self) -> (u64, u64) {
         let pointer = self.pointer.as_ref();
         pointer.map_or((0, 0), |pointer| (pointer.generation, pointer.cut.view))
     }
 
-    /// Returns whether a pointer write is queued or in progress.
+    /// Returns whether a write of the pointer (the record of which snapshot the zone serves) is
+    /// queued or in progress.
     pub(super) const fn is_writing(&self) -> bool {
         self.queued_pointer.is_some() || self.writing_pointer.is_some()
     }
@@ -202,15 +210,16 @@ impl MirrorCoordinator {
         self.reports.insert(shard, report);
     }
 
-    /// Returns the number of the generation that is being received.
+    /// Returns the generation number of the snapshot that is being received.
     #[cfg(test)]
     pub(super) fn ordered_generation(&self) -> Option<u64> {
         self.order.as_ref().map(|order| order.generation)
     }
 
-    /// Makes an offered cut the active order. The offer is ignored until every shard has reported,
-    /// while another cut is in progress, or if the cut is unusable or not newer than the current
-    /// one.
+    /// Decides whether the shards should start receiving a snapshot (cut) that the home zone has
+    /// offered, and if so makes it the active order. The offer is ignored until every shard has
+    /// reported, while another cut is in progress, or if the cut is unusable or not newer than the
+    /// current one.
     pub(super) fn consider_cut(&mut self, cut: Cut, fresh_ns: u64, shards: u16) {
         let current_ms = self
             .pointer
@@ -231,8 +240,9 @@ impl MirrorCoordinator {
         });
     }
 
-    /// Returns the next pointer once the ordered generation is durable on every shard. `swap_early`
-    /// is an injected bug that ignores the last shard.
+    /// Returns the pointer record that switches the zone to the snapshot being received, once that
+    /// snapshot is durable on every shard. `swap_early` is an injected bug that ignores the last
+    /// shard.
     pub(super) fn next_pointer(&self, shards: u16, swap_early: BugSwitch) -> Option<MirrorPointer> {
         let current = self.current().0;
         let order = self.order.as_ref();
@@ -280,8 +290,9 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Returns the next poll for a mirrored keyspace, if one is due. The coordinator polls the home
-    /// zone for a cut, and other nodes poll the coordinator for the pointer.
+    /// Returns the next poll for a mirrored keyspace, if one is due. The coordinating node polls
+    /// the home zone for a new snapshot (cut), and the other nodes poll the coordinator to learn
+    /// which snapshot to serve.
     pub(super) fn poll_upstream(
         &mut self,
         node: &NodeContext,
@@ -326,7 +337,7 @@ impl Mirrors {
         Some(InternalCall::new(to?, request, wait))
     }
 
-    /// Handles the home zone's response to a poll, which may offer a new cut.
+    /// Handles the home zone's response to a poll, which may offer a new snapshot (cut).
     pub(super) fn on_cut_offer(
         &mut self,
         node: &NodeContext,
@@ -359,8 +370,8 @@ impl Mirrors {
         }
     }
 
-    /// On the coordinator, returns the calls that send the active order to the node of each shard
-    /// and poll its progress.
+    /// On the coordinating node, returns the calls that tell the node of each shard which snapshot
+    /// to receive, and poll its progress.
     pub(super) fn poll_shards(
         &mut self,
         node: &NodeContext,
@@ -401,8 +412,8 @@ impl Mirrors {
         calls
     }
 
-    /// Handles a shard's progress report, and queues the pointer write once the generation is
-    /// complete.
+    /// Handles a shard's progress report. Once every shard has stored the new snapshot, queues the
+    /// write of the pointer record that switches the zone to it.
     pub(super) fn on_shard_report(
         &mut self,
         node: &NodeContext,
@@ -437,8 +448,8 @@ impl Mirrors {
         }
     }
 
-    /// Builds the response to a pointer poll from another core of the zone. It contains the pointer
-    /// and its age only if this core is the coordinator.
+    /// Builds the response to a core of this zone that asks which snapshot the zone serves. It
+    /// names the snapshot and its age only if this core is the mirror's coordinator.
     pub(crate) fn pointer_response(
         &self,
         node: &NodeContext,
@@ -452,8 +463,8 @@ impl Mirrors {
         )
     }
 
-    /// Handles the coordinator's response to a pointer poll, and queues a write of the local copy
-    /// if the pointer changed.
+    /// Handles the coordinator's response that says which snapshot the zone serves. If that has
+    /// changed, queues a write of this node's copy of the pointer record that names it.
     pub(super) fn on_pointer_response(
         &mut self,
         node: &NodeContext,
@@ -486,8 +497,8 @@ impl Mirrors {
         }
     }
 
-    /// Returns an upper bound on the age of the current cut, or `None` if this core has not
-    /// measured it (protocol rule 29).
+    /// Returns an upper bound on the age of the snapshot that the mirror serves, or `None` if this
+    /// core has not measured it (protocol rule 29).
     pub(super) fn age_ms(&self, node: &NodeContext, keyspace: KeyspaceId) -> Option<u64> {
         let zone = self.coordinators.get(&keyspace)?;
         let (cut_ms, fresh_ns) = zone.freshness?;
@@ -496,8 +507,9 @@ impl Mirrors {
         (current.cut.time_ms == cut_ms).then(|| age_ns.div_ceil(MS))
     }
 
-    /// Adds the queued pointer writes to this turn's batch. Returns `true` if there were any,
-    /// because a pointer must be durable before it is used.
+    /// Adds the queued pointer records, which name the snapshot that each mirror serves, to the
+    /// storage batch. Returns `true` if there were any, because a pointer must be durable before it
+    /// is used.
     pub(super) fn write_pointers(&mut self, work: &mut Workspace<'_>) -> bool {
         let mut any = false;
         for (keyspace, zone) in &mut self.coordinators {
@@ -535,7 +547,7 @@ impl Mirrors {
 
 impl NodeContext {
     /// Returns whether this core is the coordinator of this zone's mirror of `keyspace`, and
-    /// therefore owns the pointer.
+    /// therefore decides which snapshot the zone serves.
     pub(super) fn is_mirror_coordinator(&self, keyspace: KeyspaceId) -> bool {
         let first = ShardId(0);
         let coordinator = mirror_node(&self.catalog, (keyspace, first), self.zone());
@@ -547,8 +559,8 @@ impl NodeContext {
         found.map_or(0, |found| found.policy.interval_ms)
     }
 
-    /// Loads this node's copy of the pointer. It is read from the store because all cores of a node
-    /// share it.
+    /// Loads this node's copy of the pointer, the record that names the snapshot that the mirror
+    /// serves. It is read from the store because all cores of a node share it.
     pub(super) fn load_mirror_pointer(
         &self,
         keyspace: KeyspaceId,
@@ -561,7 +573,8 @@ impl NodeContext {
     }
 }
 
-/// Returns how often a mirror zone polls: four times per cut interval, within fixed limits.
+/// Returns how often a mirror zone polls for new snapshots: four times per snapshot interval of the
+/// keyspace, within fixed limits.
 fn poll_interval_ms(interval_ms: u64) -> u64 {
     (interval_ms / 4).clamp(MIRROR_POLL_MS_MIN, MIRROR_POLL_MS_MAX)
 }

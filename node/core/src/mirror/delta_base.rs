@@ -1,16 +1,17 @@
-//! Reuses a zone's local data from a predecessor keyspace when the zone starts a new mirror, so
-//! that only the differences are transferred.
+//! Fills a new mirror from the zone's local copy of the keyspace that the mirrored one replaced
+//! (its *predecessor*), so that only the differences are transferred.
 //!
 //! A keyspace that replaces another (`docs/internals/mode-changes.md`,
 //! `docs/internals/snapshot-mirroring.md`) is new to its mirrors, although most of its data equals
 //! the predecessor's. A zone that mirrored the predecessor has that data in its old mirror. The
 //! former home zone has it in the replicas of the old groups, until they are dropped. The zone
 //! attaches hashes of its local key ranges to each page request. The response only lists the ranges
-//! that are equal in the cut, and the zone copies their records from its own store.
+//! that are equal in the home zone's snapshot (cut), and the zone copies their records from its own
+//! store.
 //!
-//! A range's hash covers its keys and their siblings, including each sibling's dot. A dot
-//! identifies one write, so ranges with equal hashes can differ only in their contexts, and the
-//! contexts follow from the siblings.
+//! A range's hash covers its keys and their siblings, including each sibling's dot. A dot is the
+//! unique id of one write, so ranges with equal hashes can differ only in their causal contexts,
+//! and the contexts follow from the siblings.
 //!
 //! Invariant: a range is copied only if it still has the hash that was sent, as read through the
 //! batch that copies it.
@@ -35,13 +36,13 @@ use crate::replica::groups::Groups;
 use crate::shard::records::versions;
 use crate::store::keys::{ShardPrefix, SubkeySummary, VersionKey};
 
-/// Identifies this node's records of a shard of the predecessor keyspace, from which a new mirror
-/// can copy unchanged ranges.
+/// Locates this node's copy of a shard of a replaced (predecessor) keyspace. A new mirror of the
+/// replacing keyspace copies unchanged key ranges from it instead of fetching them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DeltaBase {
     place: ShardPrefix,
-    /// The generation to read if the records belong to a mirror, or `None` if they belong to a
-    /// replica of a Raft group.
+    /// The number of the stored snapshot (generation) to read if the records belong to a mirror, or
+    /// `None` if they belong to a replica of a Raft group.
     generation: Option<u64>,
 }
 
@@ -49,11 +50,13 @@ pub(super) struct DeltaBase {
 /// the end of the shard.
 pub(super) type RangeHashes = Vec<(Bytes, u128)>;
 
-/// One page of the differences between a cut and the ranges that a mirror already has.
+/// One page of the differences between the home zone's snapshot and the key ranges that a mirror
+/// already has.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct DeltaPage {
     pub(super) records: Records,
-    /// The ranges that are equal on both sides, as start key and exclusive end key.
+    /// The key ranges that are equal in the home zone and in the mirror, as start key and exclusive
+    /// end key.
     pub(super) equal_ranges: Vec<(Bytes, Bytes)>,
     /// The key at which the next page starts, or `None` at the end of the shard.
     pub(super) next: Option<Bytes>,
@@ -148,8 +151,8 @@ fn read_range(
     Ok(range)
 }
 
-/// Compares a cut with a mirror's range hashes, starting at `from`. Returns the bounds of the equal
-/// ranges and the records of the others.
+/// Compares the home zone's snapshot with the hashes of a mirror's key ranges, starting at `from`.
+/// Returns the bounds of the equal ranges and the records of the others.
 pub(super) fn delta_page(
     state: &dyn Read,
     place: ShardPrefix,
@@ -221,8 +224,8 @@ fn sibling_set_hash(key: &[u8], set: &SiblingSet) -> u128 {
 const HASH_KEY: &[u8; 32] = b"meridian hash of mirrored ranges";
 
 impl Mirrors {
-    /// Finds this node's copy of the same shard of the predecessor keyspace, either a mirror
-    /// generation or a complete replica.
+    /// Finds this node's copy of the same shard in the keyspace that `keyspace` replaced, either a
+    /// mirrored snapshot or a complete replica.
     pub(super) fn find_delta_base(
         &self,
         node: &NodeContext,
@@ -284,7 +287,8 @@ mod tests {
         Bytes::from(format!("k{number:05}"))
     }
 
-    /// Creates a shard from pairs of key number and dot counter. Each key has one version.
+    /// Creates a shard from pairs of key number and write sequence number. Each key has one
+    /// version.
     fn shard(place: ShardPrefix, keys: impl Iterator<Item = (usize, u64)>) -> MemoryEngine {
         let engine = MemoryEngine::new();
         let mut work = Workspace::new(&engine, false);

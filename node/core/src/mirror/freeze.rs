@@ -1,9 +1,10 @@
-//! Freezes a mirror that is being promoted: the zone's coordinator accepts no more cuts, and
-//! reports the current generation to the control group.
+//! Freezes a mirror that is being promoted to home zone: it accepts no more snapshots (cuts), and
+//! tells the control group which one it serves.
 //!
-//! Invariant: the pointer does not move after the coordinator has sent that report. The report is
-//! sent only while no pointer write is pending, and only by a core whose catalog contains the
-//! promotion. A catalog is durable before a core acts on it.
+//! Invariant: the pointer (the record that names the served snapshot) does not move after the
+//! zone's coordinator has sent that report. The report is sent only while no pointer write is
+//! pending, and only by a core whose catalog contains the promotion. A catalog is durable before a
+//! core acts on it.
 
 use meridian_causal::ZoneId;
 
@@ -13,8 +14,8 @@ use crate::ids::{GroupId, KeyspaceId};
 use crate::node_context::NodeContext;
 use crate::time::Now;
 
-/// Returns whether the mirror of `keyspace` in `zone` is being promoted, and therefore accepts no
-/// more cuts.
+/// Returns whether the mirror of `keyspace` in `zone` is being promoted to home zone, and therefore
+/// accepts no more snapshots (cuts).
 pub(super) fn is_frozen(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -> bool {
     let promotion = catalog
         .keyspaces
@@ -24,8 +25,9 @@ pub(super) fn is_frozen(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -
 }
 
 impl Mirrors {
-    /// Freezes the mirrors that this core coordinates and that are being promoted. Returns the
-    /// reports of their generations that are due.
+    /// Stops snapshot transfers to the mirrors that this core coordinates and that are being
+    /// promoted to home zone. Returns the due reports, which tell the control group the snapshot
+    /// that each mirror has stopped at.
     pub(super) fn tick_freezes(&mut self, node: &NodeContext) -> Vec<DueReport> {
         let frozen = node.mirrors_to_freeze();
         self.freeze_reports
@@ -44,8 +46,9 @@ impl Mirrors {
 }
 
 impl NodeContext {
-    /// Returns the keyspaces whose mirror in this zone is being promoted and has not yet reported
-    /// its generation. Each comes with the group on whose behalf the report is sent.
+    /// Returns the keyspaces whose mirror in this zone is being promoted to home zone and has not
+    /// yet told the control group which snapshot it serves. Each comes with the group on whose
+    /// behalf the report is sent.
     fn mirrors_to_freeze(&self) -> Vec<(KeyspaceId, GroupId)> {
         let zone = self.zone();
         let promoted = self.catalog.keyspaces.values().filter_map(|keyspace| {
@@ -61,8 +64,8 @@ impl NodeContext {
 }
 
 impl Mirrors {
-    /// Freezes the mirror of `keyspace`. Returns the report of its current generation, or `None`
-    /// while a pointer write is pending.
+    /// Stops the mirror of `keyspace` from receiving snapshots. Returns a report of the snapshot
+    /// that it serves, or `None` while a switch to another one is being written.
     fn freeze_and_report(&mut self, now: Now, keyspace: KeyspaceId) -> Option<AlterReport> {
         let Some(coordinator) = self.coordinators.get_mut(&keyspace) else {
             return Some(AlterReport::MirrorEmpty);
@@ -73,8 +76,8 @@ impl Mirrors {
 }
 
 impl MirrorCoordinator {
-    /// Abandons the cut that is being received, if any. Returns the number of keys that had arrived
-    /// for it.
+    /// Abandons the snapshot (cut) that is being received, if any. Returns the number of keys that
+    /// had arrived for it.
     fn freeze(&mut self) -> u64 {
         let current = self.current().0;
         let order = self.order.take();

@@ -1,5 +1,5 @@
-//! Mirroring of `snapshot` keyspaces: the home zone takes cuts, and the other zones store them as
-//! numbered generations.
+//! Mirroring of `snapshot` keyspaces: the home zone takes *cuts* (consistent snapshots of all
+//! shards), and the other zones store them as numbered copies, called *generations*.
 //!
 //! In each mirror zone, one node is the *coordinator*. It owns the zone's *pointer*, the record
 //! that names the *current* generation, from which the zone serves reads.
@@ -34,14 +34,14 @@
 //! A mirror has no log, originates no writes and makes no decisions about data. The home zone keeps
 //! its cuts in memory only, so they are lost with the leader, and the next leader takes a new cut.
 //! `control::promote` decides when a mirror becomes the home zone. This module only freezes the
-//! mirror (`freeze`) and supplies its generation to the new groups (`seed`).
+//! mirror (`promotion_freeze`) and supplies its generation to the new groups (`successor_seeding`).
 //!
 //! Start with `docs/internals/snapshot-mirroring.md`. The submodules are:
-//! * in the home zone: `cuts` (takes cuts), `await_cut` (checks which nodes serve a cut) and
-//!   `source` (serves the pages of a shard);
+//! * in the home zone: `home_snapshots` (takes cuts), `cut_propagation` (checks which nodes serve a
+//!   cut) and `page_server` (serves the pages of a shard);
 //! * in a mirror zone: `coordinator`, `shard` (receives and stores one shard), `relocation` (moves
-//!   a mirror to other nodes), `delta_base` (reuses a predecessor keyspace's data), `reads`,
-//!   `freeze` and `seed`.
+//!   a mirror to other nodes), `predecessor_reuse` (reuses a predecessor keyspace's data), `reads`,
+//!   `promotion_freeze` and `successor_seeding`.
 
 mod await_cut;
 mod codec;
@@ -83,31 +83,34 @@ pub(crate) use reads::serve;
 /// zone mirrors.
 #[derive(Default)]
 pub(crate) struct Mirrors {
-    /// In the home zone: the cuts of each keyspace whose first shard this core leads.
+    /// In the home zone: the snapshots (cuts) taken for the mirrors of each keyspace whose first
+    /// shard this core leads.
     cuts: BTreeMap<KeyspaceId, KeyspaceCuts>,
-    /// In a mirror zone: the state of each keyspace whose pointer this node owns or follows.
+    /// In a mirror zone: for each mirrored keyspace, which snapshot the zone serves and, on the
+    /// coordinating node, the progress of the next one.
     coordinators: BTreeMap<KeyspaceId, MirrorCoordinator>,
     /// In a mirror zone: the shards that this core mirrors.
     shards: BTreeMap<(KeyspaceId, ShardId), MirrorShard>,
-    /// In a mirror zone: the generations that are filling the groups of a successor keyspace, by
-    /// anti-entropy session id.
+    /// In a mirror zone: the anti-entropy sessions that copy a mirror's data into the keyspace that
+    /// replaces the mirrored one, by session id.
     seeds: BTreeMap<u64, SeedSession>,
-    /// In a mirror zone: for each frozen mirror, when its generation was last reported to the
-    /// control group.
+    /// In a mirror zone: for each mirror that is being promoted to home zone, when it last told the
+    /// control group which snapshot it has stopped at.
     freeze_reports: BTreeMap<KeyspaceId, LastAlterReport>,
     loaded: bool,
 }
 
-/// A report that is due to be sent to the control group, if any. Contains the group on whose behalf
-/// it is sent, the report, and the number of attempts so far.
+/// A mirror's progress report (on its promotion or relocation) that is due to be sent to the
+/// control group, if any. Contains the group on whose behalf it is sent, the report, and the number
+/// of attempts so far.
 type DueReport = Option<((GroupId, AlterReport), usize)>;
 
 /// A range of storage keys. The start is inclusive and the end is exclusive.
 type KeyRange = (Vec<u8>, Vec<u8>);
 
 impl Mirrors {
-    /// Loads the mirrored shards and the pointers from the store. Only the first call has an
-    /// effect.
+    /// Loads from the store the state of the mirrored shards, and the pointer records that name the
+    /// snapshot that each mirror serves. Only the first call has an effect.
     fn load(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
         if !std::mem::replace(&mut self.loaded, true) {
             let loaded = self
@@ -118,7 +121,7 @@ impl Mirrors {
     }
 
     /// Returns whether this zone must keep its mirror of `keyspace`. The mirror of a keyspace that
-    /// was replaced is kept until this zone serves a generation of the successor.
+    /// was replaced is kept until this zone serves a snapshot of the keyspace that replaced it.
     fn retains_mirror(&self, node: &NodeContext, keyspace: KeyspaceId) -> bool {
         let (catalog, zone) = (&node.catalog, node.zone());
         if mirror_zones(catalog, keyspace).contains(&zone) {
@@ -159,8 +162,8 @@ impl Mirrors {
         ranges
     }
 
-    /// Adds this turn's mirror writes to the batch. Returns `true` if the batch must be synced
-    /// before any message reports them.
+    /// Adds the pending mirror writes to the storage batch of this turn (event-loop iteration).
+    /// Returns `true` if the batch must be synced before any message reports them.
     pub(crate) fn write_pending(
         &mut self,
         node: &NodeContext,
@@ -170,8 +173,8 @@ impl Mirrors {
         Ok(self.write_pointers(work) | shards_need_sync)
     }
 
-    /// Updates the in-memory state after the turn's batch is written. Returns the next page
-    /// requests.
+    /// Updates the mirrors' in-memory state after their writes have reached the store. Returns the
+    /// requests for the next pages of snapshot data.
     pub(crate) fn on_batch_written(
         &mut self,
         node: &NodeContext,

@@ -1,10 +1,11 @@
-//! Handles client requests in a mirror zone. Reads are served from the current generation. Other
-//! requests are rejected with the address of the home zone.
+//! Handles client requests in a mirror zone. Reads are served from the current generation (the
+//! zone's numbered copy of one snapshot). Other requests are rejected with the address of the home
+//! zone.
 //!
-//! A generation is read through [`MirrorRead`], which presents its versions as ordinary shard
-//! records. Gets, scans and digests therefore use the same code as in the home zone. Nothing
-//! expires in a mirror: a version is live if the home zone's log had not expired it at the cut
-//! (protocol rule 24).
+//! A generation is read through [`MirrorGenerationReader`], which presents its versions as ordinary
+//! shard records. Gets, scans and digests therefore use the same code as in the home zone. Nothing
+//! expires in a mirror: a version is live if the home zone's log had not expired it when the
+//! snapshot was taken (protocol rule 24).
 
 use std::ops::ControlFlow;
 
@@ -26,8 +27,8 @@ use crate::store::keys::mirror::decode_shard_prefix;
 use crate::store::keys::{MirrorVersionKey, RecordKind, VersionKey};
 use crate::tracker::{RequestTracker, Routed};
 
-/// A storage adapter that presents one mirror generation under the storage keys of an ordinary
-/// shard.
+/// A storage adapter that presents one generation (stored snapshot) of a mirror under the storage
+/// keys of an ordinary shard.
 pub(super) struct MirrorRead<'r> {
     read: &'r dyn Read,
     generation: u64,
@@ -127,7 +128,7 @@ impl Read for MirrorRead<'_> {
     }
 }
 
-/// Executes `query` against the generation that `stamp` names.
+/// Executes `query` against the mirror's generation (stored snapshot) that `stamp` identifies.
 pub(crate) fn serve(
     read: &dyn Read,
     keyspace: KeyspaceId,
@@ -240,8 +241,8 @@ impl Mirrors {
 
     /// Serves a read locally, or forwards it to the node that mirrors the shard.
     ///
-    /// This is the only place where the request reads the pointer. A request that already names a
-    /// generation does not read it.
+    /// This is the only place where the request looks up which generation (stored snapshot) the
+    /// zone serves. A request that already names a generation skips the lookup.
     pub(crate) fn route_read(
         &self,
         node: &NodeContext,
@@ -319,9 +320,9 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Returns the stamp of the generation that this node currently serves, or `None` if it does
-    /// not mirror `keyspace`. A request that spans shards uses the stamp to read the same
-    /// generation from all of them.
+    /// Returns the number, time and age of the generation (stored snapshot) that this node serves,
+    /// or `None` if it does not mirror `keyspace`. A request that spans shards uses the result to
+    /// read the same generation from all of them.
     pub(super) fn current_stamp(
         &self,
         node: &NodeContext,
@@ -367,8 +368,9 @@ fn not_home_error(
 }
 
 impl NodeContext {
-    /// Supports the injected bug `deposed_home_serves`. If it is enabled, returns the deposed
-    /// predecessor of `keyspace` whose home was this zone.
+    /// Supports the injected bug `deposed_home_serves`. If it is enabled, and this zone was the
+    /// home of `keyspace` until a mirror was promoted in its place, returns the id of the old
+    /// keyspace.
     fn unfenced_predecessor(&self, keyspace: KeyspaceId) -> Option<KeyspaceId> {
         let before = self.catalog.keyspaces.get(&keyspace)?.predecessor?;
         let old = self.catalog.keyspaces.get(&before)?;
@@ -403,8 +405,8 @@ const fn is_mirror_level(level: ReadLevel) -> bool {
     }
 }
 
-/// Checks the age of the current generation against the bound of a `bounded` read. The check fails
-/// if this node has not measured the age.
+/// Checks the age of the snapshot that the mirror serves against the bound of a `bounded` read. The
+/// check fails if this node has not measured the age.
 fn check_staleness(level: ReadLevel, age_ms: Option<u64>) -> Result<(), Error> {
     let ReadLevel::Bounded { max_age_ms } = level else {
         return Ok(());

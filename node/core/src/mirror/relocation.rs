@@ -1,14 +1,15 @@
 //! Moves a mirror to other nodes of its zone, the *target nodes*.
 //!
-//! The coordinator has the target nodes receive each cut too, and reports to the control group when
-//! they have the current generation. [`crate::control`] decides when they take over.
+//! The mirror's coordinator has the target nodes receive each cut (snapshot) too, and reports to
+//! the control group when they have the current generation (the snapshot that the zone serves).
+//! [`crate::control`] decides when they take over.
 //!
 //! The order to receive a cut stays active until the target nodes have the cut, even if the zone
 //! already serves it. The next cut then only has to send them the changes. The coordinator does not
 //! wait for an unresponsive node, which later receives its shards in full.
 //!
-//! Invariant: once the coordinator has reported the handover, the current generation does not
-//! change. The mirror is sealed, and no order is active.
+//! Invariant: once the coordinator has reported that the target nodes can take over, the current
+//! generation does not change. The mirror is sealed (accepts no new cut), and no order is active.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,43 +30,46 @@ use crate::time::Now;
 use crate::tracker::wait_reason::{InternalWait, MirrorCall};
 use crate::tracker::{CallTarget, InternalCall};
 
-/// Timeout for a request to a target node, in milliseconds.
+/// Timeout for a request to a node to which a mirror is moving, in milliseconds.
 const RESPONSE_TIMEOUT_MS: u64 = 1_000;
 
-/// How often target nodes are polled while they have nothing to receive, in milliseconds.
+/// How often the nodes to which a mirror is moving are polled while they have nothing to receive,
+/// in milliseconds.
 const POLL_INTERVAL_MS: u64 = 300;
 
-/// How long a sealed mirror waits for the target nodes before it continues without them, in
-/// milliseconds.
+/// How long a moving mirror pauses new snapshots so that its new nodes can catch up, in
+/// milliseconds. After that, it continues without them.
 const SEALED_TIMEOUT_MS: u64 = 3_000;
 
 /// The coordinator's record of the progress of the nodes to which a mirror is moving.
 #[derive(Default)]
 pub(super) struct Relocation {
     round: u64,
-    /// The last report for each shard whose target node is responsive.
+    /// The last progress report for each moving shard whose new node is responsive.
     reports: BTreeMap<ShardId, ShardMirrorReport>,
     in_flight: BTreeSet<ShardId>,
     due_ns: u64,
-    /// The current generation as known to the future coordinator.
+    /// The generation number of the snapshot that the zone serves, as known to the node that will
+    /// coordinate the mirror after the move.
     target_generation: u64,
     last_report: LastAlterReport,
     sealed_since: Option<Now>,
 }
 
 impl Relocation {
-    /// Returns whether a responsive target node has yet to receive `cut`, given as generation and
-    /// view id.
+    /// Returns whether a responsive node to which the mirror is moving has yet to receive the
+    /// snapshot `cut`, given as generation number and view id.
     pub(super) fn is_missing(&self, cut: (u64, u64)) -> bool {
         self.reports.values().any(|report| report.durable != cut)
     }
 
-    /// Returns the last report of the target node of `shard`, if that node is responsive.
+    /// Returns the last progress report of the node to which `shard` is moving, if that node is
+    /// responsive.
     pub(super) fn shard_report(&self, shard: ShardId) -> Option<&ShardMirrorReport> {
         self.reports.get(&shard)
     }
 
-    /// Returns the highest generation number on any target node.
+    /// Returns the highest generation (snapshot) number on any node to which the mirror is moving.
     pub(super) fn max_generation(&self) -> u64 {
         let reports = self.reports.values();
         reports
@@ -90,7 +94,8 @@ impl Relocation {
 }
 
 impl MirrorCoordinator {
-    /// Clears the active order once its generation is current and the target nodes have it too.
+    /// Clears the order to receive a snapshot, once the zone serves that snapshot and any nodes to
+    /// which the mirror is moving have it too.
     pub(super) fn finish_order(&mut self) {
         let current = self.current();
         let relocation = &self.relocation;
@@ -136,8 +141,8 @@ impl MirrorCoordinator {
 }
 
 impl Mirrors {
-    /// Runs the coordinator's periodic relocation work. Returns the calls to the target nodes, and
-    /// the report that is due for the control group.
+    /// Runs the coordinator's periodic work for moving a mirror to other nodes. Returns the calls
+    /// to those nodes, and the progress report that is due for the control group.
     pub(super) fn drive_relocation(
         &mut self,
         node: &NodeContext,
@@ -170,7 +175,8 @@ impl Mirrors {
         (calls, report)
     }
 
-    /// Handles a target node's progress report for a shard, or its failure to respond.
+    /// Handles a shard's progress report from the node to which the shard is moving, or that node's
+    /// failure to respond.
     pub(super) fn on_target_shard_report(
         &mut self,
         keyspace: KeyspaceId,
@@ -195,7 +201,8 @@ impl Mirrors {
         coordinator.finish_order();
     }
 
-    /// Records which generation the future coordinator knows as current.
+    /// Records the response of the node that will coordinate the mirror after the move, which says
+    /// what generation (snapshot) that node serves.
     pub(super) fn on_target_generation(
         &mut self,
         keyspace: KeyspaceId,
@@ -215,7 +222,8 @@ impl Mirrors {
 }
 
 impl MirrorCoordinator {
-    /// Returns the calls that send the active order to the target nodes and poll their progress.
+    /// Returns the calls that tell the nodes to which the mirror is moving which snapshot to
+    /// receive, and poll their progress.
     fn poll_target_nodes(
         &mut self,
         now: Now,
@@ -290,8 +298,8 @@ impl NodeContext {
         Some((mirror, mirror.next.as_ref()?))
     }
 
-    /// Returns whether the target nodes are about to take over the mirror, in which case it accepts
-    /// no new cut.
+    /// Returns whether the nodes to which the mirror is moving are about to take it over, in which
+    /// case it accepts no new snapshot.
     pub(super) fn is_mirror_sealed(&self, keyspace: KeyspaceId) -> bool {
         let moving = self.relocating_mirror(keyspace);
         moving.is_some_and(|(_, next)| next.is_sealed)

@@ -1,13 +1,14 @@
-//! Serves anti-entropy from a mirror, to fill the groups of a successor keyspace in the same zone.
+//! Copies a mirror's data, by anti-entropy, into the groups of the keyspace that replaces the
+//! mirrored one (its *successor*) in the same zone.
 //!
 //! A group of the successor sends its requests to the node that mirrors its shard in its own zone.
 //! It uses the same protocol as with a group of the old keyspace (`replication::anti_entropy`). The
-//! data of a generation therefore need not come from another zone, which would be impossible after
-//! the loss of the home zone. A mirror that is being promoted serves the generation at which it was
-//! frozen. Any other mirror serves its current generation.
+//! data of a generation (stored snapshot) therefore need not come from another zone, which would be
+//! impossible after the loss of the home zone. A mirror that is being promoted serves the
+//! generation at which it was frozen. Any other mirror serves its current generation.
 //!
 //! Invariant: a session serves one generation from one storage view. Its `received` is the version
-//! vector of the home zone's shard at that cut.
+//! vector of the home zone's shard when that snapshot was taken.
 
 use bytes::Bytes;
 use meridian_causal::VersionVector;
@@ -30,21 +31,23 @@ use crate::store::keys::{CompleteGeneration, ShardPrefix};
 use crate::time::Now;
 use crate::tracker::RequestTracker;
 
-/// An anti-entropy session that fills a group from one mirror generation.
+/// An anti-entropy session that fills a new keyspace's group from one generation (stored snapshot)
+/// of a mirror.
 pub(super) struct SeedSession {
     place: ShardPrefix,
     generation: u64,
     view: Box<dyn View>,
     received: VersionVector,
-    /// The op id floor: the timestamp of the cut if the mirror is being promoted, and otherwise 0.
-    /// Earlier operations are known only by the op ids that their versions carry.
+    /// The time before which op ids (the idempotency keys of writes) may be missing: the snapshot's
+    /// timestamp if the mirror is being promoted, and otherwise 0. Earlier operations are known
+    /// only by the op ids that their versions carry.
     op_id_floor_ms: u64,
     used_at: Now,
 }
 
 impl Mirrors {
-    /// Handles an anti-entropy request that a group of the successor keyspace sent to this zone's
-    /// mirror of its shard.
+    /// Handles an anti-entropy request for a mirrored shard's data, from a group of the keyspace
+    /// that is replacing the mirrored one in this zone.
     pub(crate) fn handle_seed_request(
         &mut self,
         node: &NodeContext,
@@ -150,7 +153,8 @@ impl Mirrors {
         Ok(opened.unwrap_or(lost))
     }
 
-    /// Returns the generation from which a successor must be filled, if this node has it.
+    /// Returns the generation (stored snapshot) from which the keyspace that replaces the mirrored
+    /// one must be filled, if this node has it.
     fn seed_generation(
         &self,
         node: &NodeContext,
@@ -167,8 +171,8 @@ impl Mirrors {
         Ok(generation.and_then(|generation| mirror_shard?.generation(generation)))
     }
 
-    /// Returns the relocation target of the shard's mirror if this node does not have the required
-    /// generation. The request is then forwarded to the target.
+    /// Returns the node to forward an anti-entropy request to, if this node lacks the required
+    /// snapshot and the shard's mirror is moving to that node.
     fn seed_forward_target(
         &self,
         node: &NodeContext,
@@ -259,8 +263,8 @@ impl Mirrors {
 }
 
 impl NodeContext {
-    /// Returns whether `from` belongs to the successor of the keyspace of `to`, both are in this
-    /// zone, and this core mirrors `shard`.
+    /// Returns whether this core may fill the group `from` from the mirror `to`: the keyspace of
+    /// `from` is replacing that of `to`, both are in this zone, and this core mirrors `shard`.
     fn can_seed(&self, shard: ShardId, from: ReplicationSide, to: ReplicationSide) -> bool {
         let zone = self.zone();
         let old = self.catalog.keyspaces.get(&to.keyspace);

@@ -1,5 +1,5 @@
-//! Executes a read that a core has released, against the live store, a pinned snapshot or a mirror
-//! generation.
+//! Executes a read that a core has released (cleared to run), against the live store, a pinned
+//! storage snapshot, or a mirror's copy of a snapshot.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::store::workspace::Workspace;
 use crate::{mirror, reads};
 
 impl ReleasedRead {
-    /// Creates a read of the mirror generation that `stamp` names.
+    /// Creates a read of the mirror's generation (stored snapshot) that `stamp` identifies.
     pub(crate) fn for_mirror(
         id: RequestId,
         keyspace: KeyspaceId,
@@ -47,8 +47,8 @@ impl ReleasedRead {
         })
     }
 
-    /// Executes the read against its pinned state if it has one, and otherwise against the current
-    /// state of `engine`. `shards` is the keyspace's shard count.
+    /// Executes the read against the storage snapshot that was pinned for it, if any, and otherwise
+    /// against the current state of `engine`. `shards` is the keyspace's shard count.
     pub fn serve(&self, engine: &dyn Read, shards: u16) -> Result<ReadResult, Error> {
         if let (Some(stamp), Some(pinned)) = (self.mirror, &self.pinned) {
             return mirror::serve(&*pinned.view, self.keyspace, shards, &self.query, stamp);
@@ -79,7 +79,7 @@ impl ReleasedRead {
 }
 
 impl PinnedState {
-    /// Wraps a storage view, with no overlay.
+    /// Wraps a storage snapshot, with no records that override it.
     pub(crate) fn new(view: Box<dyn View>) -> Self {
         Self {
             view: Arc::from(view),
@@ -87,12 +87,14 @@ impl PinnedState {
         }
     }
 
-    /// Returns whether any overlay records override those of the view.
+    /// Returns whether any records override the storage snapshot. They come from transactions that
+    /// belong to the snapshot but were resolved after it was taken.
     pub(crate) fn has_overlay(&self) -> bool {
         !self.overlay.is_empty()
     }
 
-    /// Calls `read_fn` with the pinned state, which is the view with the overlay records applied.
+    /// Calls `read_fn` with the pinned storage snapshot, overlaid with the records of its
+    /// transactions that were resolved later.
     pub(crate) fn read<T>(
         &self,
         read_fn: impl FnOnce(&dyn Read) -> Result<T, Error>,

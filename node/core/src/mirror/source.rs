@@ -1,5 +1,5 @@
-//! Serves a shard's pages in the home zone. A page contains records that changed since the mirror's
-//! last generation, read from the cut's view.
+//! Serves a shard's data to the mirror zones, one page at a time, from a snapshot (cut) in the home
+//! zone. A page contains records that changed since the last snapshot that the mirror stored.
 //!
 //! Each record's header has the log index of its last change, so finding the changed records
 //! requires scanning the view but decoding only the headers. The scan is limited per page, and is
@@ -29,7 +29,7 @@ use crate::store::keys::{ShardPrefix, VersionKey};
 use crate::transactions::views::PinnedView;
 
 impl Core {
-    /// Serves a mirror's request for a page of a cut.
+    /// Serves a mirror's request for the next page of a shard's records in a snapshot (cut).
     pub(crate) fn serve_mirror_fetch(
         &mut self,
         fetch: MirrorFetch,
@@ -49,8 +49,8 @@ impl Core {
     }
 }
 
-/// Builds the requested page from this core's pinned view of the shard. Returns `MirrorWait` while
-/// that view has unresolved prepared transactions.
+/// Builds the requested page from this core's pinned snapshot of the shard. Returns `MirrorWait`
+/// while that snapshot has unresolved prepared transactions.
 fn build_mirror_page(
     proposer: &mut Proposer<'_>,
     mirrored: &mut MirrorProgress,

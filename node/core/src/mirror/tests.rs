@@ -1,5 +1,5 @@
 //! Unit tests of a mirrored shard and of a zone's coordinator, each in isolation. They check which
-//! data is visible after each batch, and after a lost batch.
+//! data is visible after each storage write batch, and after a batch is lost.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ const PLACE: ShardPrefix = ShardPrefix {
     shard: ShardId(0),
 };
 
-/// The live keys of a shard, each with the dot counter of its newest version.
+/// The live keys of a shard, each with the write sequence number of its newest version.
 type VisibleKeys = BTreeMap<Vec<u8>, u64>;
 
 fn record(index: u64, live: bool) -> Bytes {
@@ -118,7 +118,8 @@ impl TestMirror {
         }
     }
 
-    /// Runs one turn. Returns `false` if there was nothing to write.
+    /// Writes `page`, or does one step of cleanup if there is none, as one iteration of the core's
+    /// event loop would. Returns `false` if there was nothing to write.
     fn turn(&mut self, page: Option<MirrorPage>) -> bool {
         let mut work = Workspace::new(&self.engine, false);
         let page = page.map(|page| ReceivedPage::decode(page).unwrap());
@@ -140,7 +141,7 @@ impl TestMirror {
         while self.turn(None) {}
     }
 
-    /// Receives the current state of `home` as the generation in `order`.
+    /// Copies the current state of `home` into the mirror, under the generation number in `order`.
     fn receive(&mut self, home: &HomeShard, order: ReceiveOrder) {
         let full = self.shard.newest().is_none();
         let since = self.shard.newest().map_or(0, |stored| stored.index);

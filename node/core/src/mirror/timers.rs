@@ -1,5 +1,5 @@
-//! The periodic work for mirrors: taking cuts in the home zone, and fetching them in the mirror
-//! zones.
+//! The periodic work for mirrors: taking snapshots (cuts) in the home zone, and fetching them in
+//! the mirror zones.
 
 use super::DueReport;
 use crate::catalog::Keyspace;
@@ -29,8 +29,8 @@ impl Core {
         self.mirrors.expire_seed_sessions(self.node.now);
     }
 
-    /// Takes cuts of the keyspaces whose first shard this core leads, and abandons the cuts of all
-    /// others.
+    /// Takes snapshots (cuts) of the mirrored keyspaces whose first shard this core leads, and
+    /// abandons the snapshots of all others.
     fn tick_cuts(&mut self) {
         let keyspaces: Vec<KeyspaceId> = self.node.catalog.keyspaces.keys().copied().collect();
         for keyspace in keyspaces {
@@ -53,8 +53,9 @@ impl Core {
         }
     }
 
-    /// Polls for new cuts or pointers for each keyspace that this zone mirrors. The coordinator
-    /// also drives the transfer of the shards and any relocation.
+    /// For each keyspace that this zone mirrors, polls for a new snapshot or for which snapshot to
+    /// serve. The coordinating node also drives the transfer of the shards, and any move of the
+    /// mirror to other nodes.
     fn tick_mirror_coordinators(&mut self) {
         let zone = self.node.zone();
         let replica = self.members.replica_id(&self.node);

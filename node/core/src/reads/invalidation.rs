@@ -139,7 +139,8 @@ impl<'q> KeyCollector<'q> {
         outcome
     }
 
-    /// Adds the key that `name` belongs to, if it has the prefix. `name` is a key or a subkey.
+    /// Adds the key that `name` belongs to, if it has the requested prefix. `name` is a key, or a
+    /// subkey that stores part of a map.
     fn add_key(&mut self, name: &[u8]) {
         let key = parent_key(name);
         if key.starts_with(self.prefix) && self.keys.insert(Bytes::copy_from_slice(key)) {

@@ -100,8 +100,8 @@ fn count_expiries(
     }))
 }
 
-/// Returns the first storage keys of a range, up to `COUNT_ENTRIES_MAX + 1` so that the caller can
-/// detect that more exist.
+/// Returns the first storage keys of a range, up to `KEY_COUNT_ENTRIES_MAX + 1` so that the caller
+/// can detect that more exist.
 fn scan_index(read: &dyn Read, (from, to): (Vec<u8>, Vec<u8>)) -> Result<Vec<Bytes>, Error> {
     let mut found = Vec::new();
     read.scan(&from, &to, &mut |stored, _| {

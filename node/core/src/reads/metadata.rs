@@ -1,7 +1,8 @@
 //! Reads of a key's metadata: whether it exists, its type, its expiry and the length of its value.
 //!
-//! No value file is read. A short value is returned as it is, so counters and lock tokens need no
-//! second read. A long value is replaced by a summary, and a map has no fields.
+//! The separate files that store large values are not read. A short value is returned as it is, so
+//! counters and lock tokens need no second read. A long value is replaced by a summary that gives
+//! its length, and a map is returned without its fields.
 
 use bytes::Bytes;
 use meridian_causal::{Content, Dot, SiblingSet};
@@ -10,12 +11,12 @@ use crate::api::request::ReadResult;
 use crate::error::Error;
 use crate::shard::records::key_reader::LogicalKeyReader;
 
-/// Maximum length of a value that is returned unchanged. Any number fits within it, and a summary
-/// is always longer.
+/// Maximum length of a value that a metadata read returns unchanged. Any number fits within it, and
+/// the summary that replaces a longer value always exceeds it.
 const VALUE_BYTES_MAX: usize = 40;
 
-/// If `value`, taken from a metadata read, is a summary, returns the length of the value that it
-/// replaces.
+/// Returns the original length of a long value that a metadata read has replaced with the summary
+/// `value`, or `None` if `value` is not a summary.
 pub fn omitted_length(value: &[u8]) -> Option<usize> {
     let summary = Some(value).filter(|value| value.len() > VALUE_BYTES_MAX)?;
     let (length, _) = std::str::from_utf8(summary).ok()?.split_once(':')?;

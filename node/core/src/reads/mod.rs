@@ -1,11 +1,11 @@
-//! Executes read queries on one shard, against a storage engine or a view.
+//! Executes read queries on one shard, against a storage engine or a snapshot of it.
 //!
-//! This is the part of a read that follows its release. The core decides when a read may be served,
-//! and any later state of the engine is then valid for it.
+//! This is the last step of a read. The core decides when a read may be served, and any later state
+//! of the engine is then valid for it.
 //!
 //! The query functions never wait or forward, and each call reads a single shard. `levels`
-//! implements the read levels that have to wait, and `merge` combines the pages of a keyspace's
-//! shards.
+//! implements the read levels that have to wait, and `merge_scan_pages` combines the pages of a
+//! keyspace's shards.
 
 mod backup_delta;
 mod key_count;

@@ -185,8 +185,9 @@ impl Scan<'_> {
     }
 }
 
-/// Returns the same siblings with empty values. Siblings that form one version get the same op id,
-/// because their values can no longer show that they are equal.
+/// Returns the same siblings with empty values. Siblings that count as one version because their
+/// values are equal get the same op id (idempotency key), because their values can no longer show
+/// that they are equal.
 fn without_values(set: &SiblingSet) -> SiblingSet {
     let (replaced, received) = (CausalContext::new(), VersionVector::new());
     let mut stripped = SiblingSet::new();

@@ -5,9 +5,10 @@
 //! each page can come from a different replica. This module does not wait for changes, and keeps no
 //! state per watcher.
 //!
-//! Changes are stored in one stream per incarnation (the outbox, in which change numbers increase
-//! with the dot counter), and in one more stream for expirations. A page takes the changes within a
-//! window of numbers from every stream, and sorts them.
+//! Changes are stored in one stream per incarnation, or writer (the replication outbox, in which
+//! change numbers increase with the writer's sequence numbers), and in one more stream for
+//! expirations. A page takes the changes within a window of numbers from every stream, and sorts
+//! them.
 //!
 //! Invariant: a page contains every change between the given position and the returned one. A
 //! missing number causes an error and is never skipped.
@@ -48,7 +49,8 @@ pub enum Selection {
 pub struct PageLimits {
     /// Maximum number of changes to examine.
     pub changes: u64,
-    /// Maximum size of the records to examine per incarnation. The first record is always included.
+    /// Maximum size of the records to examine per incarnation (writer to the shard). The first
+    /// record is always included.
     pub bytes: usize,
 }
 
@@ -161,9 +163,9 @@ struct ChangeWindow<'q> {
     policy: ConflictPolicy,
     selection: &'q Selection,
     limits: PageLimits,
-    /// The exclusive start of the range.
+    /// The change number after which the window starts.
     after: u64,
-    /// The inclusive end of the range.
+    /// The last change number in the window.
     through: u64,
     /// Every change in the range that has been read so far, by number. `None` marks a change that
     /// produces no event, for example because its key is not watched.
@@ -198,8 +200,9 @@ impl ChangeWindow<'_> {
         Ok((changes, truncated_at.unwrap_or(through)))
     }
 
-    /// Adds an incarnation's effects, starting at counter `first`. If they exceed the page's byte
-    /// limit, the window shrinks to end before the first omitted effect.
+    /// Adds the writes (effects) of one incarnation (writer id), starting at sequence number
+    /// `first`. If they exceed the page's byte limit, the window shrinks to end before the first
+    /// omitted write.
     fn add_effects(
         &mut self,
         read: &dyn Read,
@@ -235,7 +238,8 @@ impl ChangeWindow<'_> {
         })
     }
 
-    /// Converts a change into the event that matches the result of a read, if there is one.
+    /// Returns the event that a watcher should get for `change`, if any, so that watchers see the
+    /// same value as reads.
     ///
     /// With last-writer-wins, a version that loses to a newer sibling produces no event. If a
     /// change only removed a sibling, the winning version is sent again, for watchers that received
@@ -343,5 +347,6 @@ impl ChangeWindow<'_> {
     }
 }
 
-/// A callback that adds a stored record to a window.
+/// A callback that adds one stored change record to the window of changes being collected for a
+/// page.
 type Visit<'v, W> = dyn FnMut(&mut W, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;

@@ -1,5 +1,5 @@
-//! The change event that a watcher receives. An event always describes a key, never a subkey of a
-//! map.
+//! The change event that a watcher receives. An event always describes a key, never a subkey (one
+//! of the separate records that store a map's fields).
 //!
 //! All changes to a map's subkeys within one page become a single event, which contains the
 //! complete map as of the time when the page is read. A client that stores the events therefore has
@@ -23,7 +23,7 @@ pub struct Change {
     pub key: Bytes,
     /// The written content, which is a tombstone for a delete or an expiry.
     pub content: Content,
-    /// The dot of the version. It identifies the zone that accepted the write.
+    /// The unique id (dot) of the write. It identifies the zone that accepted the write.
     pub dot: Dot,
     /// The hybrid logical clock timestamp of the write.
     pub written_at: Hlc,
@@ -42,7 +42,7 @@ impl Change {
     }
 }
 
-/// Converts changes to keys and subkeys into changes to keys only.
+/// Converts changes to keys and to map fields (subkeys) into changes to whole keys only.
 ///
 /// If the assembled maps exceed `bytes_max`, the result is truncated, and the second value is the
 /// last change number that it covers.
@@ -71,7 +71,7 @@ pub(super) fn to_key_changes(
     Ok((events, None))
 }
 
-/// Rewrites a delete or a subkey change to reflect the key's current state.
+/// Rewrites a delete or a change to a map field to reflect the key's current state.
 ///
 /// Map fields that a delete had not seen still exist, so the event then contains the map. Returns
 /// `None` if a plain value is visible in place of the map, because that value has its own event.

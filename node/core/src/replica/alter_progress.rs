@@ -1,4 +1,5 @@
-//! Drives a group through an alter of its keyspace: seals an old group, and determines when a
+//! Drives a group through an alter: an online change of mode or zones, in which a *successor*
+//! keyspace replaces the old one. Seals an old group (stops its writes), and determines when a
 //! successor group has all the data.
 //!
 //! `membership::alter` sends the resulting reports to the control group, and lists the invariants.
@@ -16,25 +17,27 @@ use crate::replication::Replicator;
 use crate::time::Now;
 use crate::time::clock_sample::CLOCK_TOLERANCE_MS;
 
-/// A successor group counts as filled if it trails the old groups by at most this time. Once writes
-/// stop, it then receives the rest within the same time.
+/// During a mode change, a group of the new keyspace counts as filled with the old data if it
+/// trails the old groups by at most this time. Once writes stop, it then receives the rest within
+/// the same time.
 ///
-/// The bound is a time instead of a number of effects, because even a few effects can take seconds
+/// The bound is a time instead of a number of writes, because even a few writes can take seconds
 /// when merges are throttled in favor of client writes.
 const CATCH_UP_MS_MAX: u64 = 500;
 
-/// Drives one group through an alter, and tracks whether a successor group keeps up with the old
-/// groups.
+/// Drives one group through an alter (an online change of its keyspace's mode or zones). For a
+/// group of the new keyspace, also tracks whether it keeps up with the old groups.
 #[derive(Debug, Default)]
 pub(crate) struct AlterProgress {
-    /// The version vector that the successor must reach next, and the time at which the old groups
-    /// were known to have it.
+    /// The version vector that this group of the new keyspace must reach next, and the time at
+    /// which the groups that it replaces were known to have it.
     goal: Option<(VersionVector, Now)>,
 }
 
 impl AlterProgress {
-    /// Proposes the next step of the alter, if any, and returns the report for the control group.
-    /// `is_served_in` returns whether a mirror zone serves a snapshot of a keyspace.
+    /// Proposes this group's next step in the change of its keyspace's mode or zones, if any, and
+    /// returns the progress report for the control group. `is_mirrored_in` returns whether a mirror
+    /// zone serves a snapshot of a keyspace.
     pub(crate) fn advance_alter(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -88,8 +91,8 @@ impl AlterProgress {
         }
     }
 
-    /// Advances a successor group, and returns the report of the stage that it has reached, if one
-    /// is due.
+    /// Advances a group of the keyspace that is replacing `predecessor`. Returns a report of the
+    /// stage that the group has reached, if one is due.
     fn advance_successor(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -141,8 +144,8 @@ impl AlterProgress {
         (is_unreported && is_filled).then_some(AlterReport::Filled)
     }
 
-    /// Whether a successor group has nearly all writes of the old groups, and receives their new
-    /// writes promptly.
+    /// Whether a group of the new keyspace has nearly all writes of the groups that it replaces,
+    /// and receives their new writes promptly.
     fn is_keeping_up(
         &mut self,
         group: &Group,
@@ -157,8 +160,9 @@ impl AlterProgress {
         Some(self.advance_goal(&received, reported, node.now) && is_connected)
     }
 
-    /// Returns whether `received` has reached the current goal within [`CATCH_UP_MS_MAX`]. Once the
-    /// goal is reached, `reported`, the latest vector of the old groups, becomes the next goal.
+    /// Returns whether `received` has reached `goal`, an earlier version vector of the groups being
+    /// replaced, within [`CATCH_UP_MS_MAX`]. Once the goal is reached, `reported`, the latest
+    /// vector of the old groups, becomes the next goal.
     fn advance_goal(
         &mut self,
         received: &VersionVector,
@@ -175,8 +179,8 @@ impl AlterProgress {
     }
 }
 
-/// Unseals a group that was sealed in an abandoned round. Called while its keyspace is not being
-/// sealed.
+/// Lets a group accept writes again if it was sealed (closed to writes) in an attempt to switch
+/// keyspaces that has been abandoned. Called while its keyspace is not being sealed.
 fn unseal_if_abandoned(proposer: &mut Proposer<'_>, node: &NodeContext) {
     let revision = node.catalog.revision;
     let sealed = proposer
@@ -187,8 +191,8 @@ fn unseal_if_abandoned(proposer: &mut Proposer<'_>, node: &NodeContext) {
     }
 }
 
-/// Advances the sealing of an old group. Returns its final version vector once it is sealed in
-/// `round`, and queues the seal otherwise.
+/// Seals (closes to writes) a group whose keyspace is being replaced. Returns its final version
+/// vector once it is sealed in the attempt numbered `round`, and queues the seal otherwise.
 fn advance_seal(
     proposer: &mut Proposer<'_>,
     node: &NodeContext,
@@ -222,12 +226,13 @@ fn advance_seal(
     final_vector.map(|received| AlterReport::Final { round, received })
 }
 
-/// Proposes the base vector of a group that was filled from a promoted mirror.
+/// Proposes to record `base`, the version vector of the promoted mirror that this group was filled
+/// from.
 ///
-/// The group's op id floors are wall-clock times: the time of the cut, and for counter increments
-/// the time of this entry. After a period of wrong clocks, op id timestamps are ahead of the wall
-/// clock and would pass both floors. In that case an additional floor is taken from the op id
-/// clock.
+/// The group's op id floors (the times before which it may not recognize a retried write) are
+/// wall-clock times: the time of the mirror's snapshot, and for counter increments the time of this
+/// entry. After a period of wrong clocks, op id timestamps are ahead of the wall clock and would
+/// pass both floors. In that case an additional floor is taken from the op id clock.
 fn enqueue_promotion_base(proposer: &mut Proposer<'_>, node: &NodeContext, base: VersionVector) {
     let op_id_time = node.op_id_time();
     let is_ahead = op_id_time.stamp_ms > node.now.wall_ms.saturating_add(CLOCK_TOLERANCE_MS);
@@ -237,7 +242,8 @@ fn enqueue_promotion_base(proposer: &mut Proposer<'_>, node: &NodeContext, base:
     }
 }
 
-/// Whether `group` has the final writes of all old groups of its shard.
+/// Whether `group` has every write that the groups it replaces accepted before they were closed to
+/// writes.
 fn has_final_writes(
     group: &Group,
     node: &NodeContext,
@@ -264,8 +270,8 @@ mod tests {
 
     const TICK_MS: u64 = 50;
 
-    /// Simulates `ticks` ticks of a successor that trails continuously written old groups by
-    /// `lag_ticks`. Returns the ticks at which it counts as keeping up.
+    /// Simulates `ticks` ticks of a new group that trails the continuously written groups that it
+    /// replaces by `lag_ticks`. Returns the ticks at which it counts as keeping up.
     fn ticks_keeping_up(ticks: u64, lag_ticks: u64) -> Vec<u64> {
         let vector = |counter| {
             let mut vector = VersionVector::new();

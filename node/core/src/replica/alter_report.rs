@@ -1,4 +1,5 @@
-//! The last report that a group sent to the control group during an alter of its keyspace.
+//! Limits how often a group repeats its progress report to the control group during an alter (an
+//! online change of its keyspace's mode or zones).
 
 use std::mem::Discriminant;
 
@@ -9,7 +10,8 @@ use crate::time::Now;
 /// not flooded.
 pub(crate) const REPORT_INTERVAL_MS: u64 = 300;
 
-/// The kind of alter report that a group sent last, and the time at which it may be repeated.
+/// The kind of progress report (`AlterReport`) that a group last sent to the control group, and the
+/// time at which it may be repeated.
 #[derive(Debug, Default)]
 pub(crate) struct LastAlterReport {
     due_ns: u64,

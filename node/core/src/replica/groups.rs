@@ -1,4 +1,5 @@
-//! The replicas of a core, and the set of groups that need a turn.
+//! The replicas on one core, and the set of groups that have work for the next turn (iteration of
+//! the core's event loop).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -12,13 +13,14 @@ use crate::limits::MERGE_TURN_BYTES;
 #[derive(Default)]
 pub(crate) struct Groups {
     pub(crate) all: BTreeMap<GroupId, Replica>,
-    /// The groups that may have work for the next turn.
+    /// The groups that may have work for the next turn (iteration of the core's event loop).
     pub(crate) active: BTreeSet<GroupId>,
 }
 
 impl Groups {
-    /// Runs `action` on the replica of group `id`, and schedules the group for the next turn if the
-    /// action queued anything. Returns the default value if the replica is not on this core.
+    /// Runs `action` on the replica of group `id`, and schedules the group for the next event-loop
+    /// iteration if the action queued anything. Returns the default value if the replica is not on
+    /// this core.
     pub(crate) fn with_replica<T: Default>(
         &mut self,
         id: GroupId,
@@ -60,8 +62,8 @@ impl Groups {
         self.group(id).is_some_and(Group::is_leader)
     }
 
-    /// Takes the groups for this turn from the active set, and returns them with whether the turn
-    /// is response-only.
+    /// Removes and returns the active groups that should run in this turn (event-loop iteration).
+    /// The flag is true if the turn only sends responses.
     ///
     /// If some groups have committed operations that clients are waiting for, only those groups
     /// run, and they propose nothing. A response therefore never waits for the fsync of later
@@ -81,8 +83,8 @@ impl Groups {
         }
     }
 
-    /// Returns the bytes of merges that each group may propose in this turn. The groups with queued
-    /// merges share the core's budget.
+    /// Returns how many bytes of writes from other zones each group may propose in this turn
+    /// (event-loop iteration). The groups that have such writes queued share the core's budget.
     pub(crate) fn merge_budget(&self) -> usize {
         let merging = self
             .active_groups()
@@ -90,7 +92,8 @@ impl Groups {
         MERGE_TURN_BYTES / merging.count().max(1)
     }
 
-    /// Returns the groups that may have work for the next turn.
+    /// Returns the groups that may have work for the next turn (iteration of the core's event
+    /// loop).
     pub(crate) fn active_groups(&self) -> impl Iterator<Item = &Group> {
         self.active.iter().filter_map(|id| self.group(*id))
     }

@@ -11,7 +11,8 @@ use crate::consensus::Group;
 /// The log positions that the mirror zones of a shard have reported to this replica.
 #[derive(Default)]
 pub(crate) struct MirrorProgress {
-    /// For each mirror zone, the incarnation whose log it copies and the index that it has reached.
+    /// For each mirror zone, the incarnation (id of the home zone's group) whose log it copies, and
+    /// the log index that it has reached.
     zones: BTreeMap<ZoneId, (Incarnation, u64)>,
 }
 

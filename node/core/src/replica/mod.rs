@@ -36,8 +36,8 @@ pub(crate) struct Replica {
     pub(crate) group: Group,
     /// Replication to and from other zones.
     pub(crate) replication: Replicator,
-    /// Leader-only state: leases, view barriers, transaction decisions, backpressure and waits for
-    /// other zones.
+    /// Leader-only state: leases, barriers for opening consistent snapshots, transaction decisions,
+    /// write throttling, and writes that wait for other zones.
     pub(crate) leader_state: LeaderState,
     /// Measures how stale the local data may be.
     pub(crate) staleness: StalenessTracker,
@@ -45,9 +45,10 @@ pub(crate) struct Replica {
     pub(crate) waiting_reads: WaitingReads,
     /// The log positions that the mirror zones have reached.
     pub(crate) mirror_progress: MirrorProgress,
-    /// The group's progress in an alter of its keyspace.
+    /// The group's progress in an alter (an online change of its keyspace's mode or zones).
     pub(crate) alter: AlterProgress,
-    /// The last alter report that was sent to the control group.
+    /// The last progress report that this group sent to the control group, kept to limit how often
+    /// it is repeated.
     pub(crate) last_alter_report: LastAlterReport,
 }
 
@@ -67,8 +68,8 @@ impl Replica {
         }
     }
 
-    /// Starts the group's part of a turn ([`Group::begin_turn`]), and passes its events to the
-    /// components.
+    /// Starts the group's part of a turn, one iteration of the core's event loop
+    /// ([`Group::begin_turn`]), and passes its events to the replica's other components.
     pub(crate) fn begin_turn(
         &mut self,
         context: &mut TurnContext<'_, '_>,
@@ -104,7 +105,8 @@ impl Replica {
         self.leader_state.reset()
     }
 
-    /// Lets ticks skip the replica for a while, if no component has anything to do.
+    /// Lets the core's periodic ticks skip this replica for a while, if none of its components has
+    /// anything to do.
     pub(crate) fn quiesce_if_idle(&mut self, now: Now) {
         if self.leader_state.is_idle() && self.replication.is_quiescent() {
             self.group.quiesce_if_idle(now);

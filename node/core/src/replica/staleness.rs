@@ -27,13 +27,15 @@ use crate::time::{MS, Now};
 use crate::tracker::wait_reason::{InternalWait, StalenessProbe};
 use crate::tracker::{CallTarget, InternalCall};
 
-/// Maximum number of probe responses per origin whose position the replica has not reached yet.
+/// Maximum number of staleness probe responses, per probed group, that are kept until the replica
+/// has caught up with them.
 const PENDING_MAX: usize = 8;
 
-/// Timeout of a probe in milliseconds: several round trips across a continent.
+/// Timeout of a staleness probe in milliseconds: several round trips across a continent.
 const PROBE_TIMEOUT_MS: u64 = 1_000;
 
-/// The staleness measurements of one replica, by origin.
+/// Measures how far one replica is behind each of its *origins*: its own group's leader, and the
+/// groups of the same shard in other zones.
 #[derive(Default)]
 pub(crate) struct StalenessTracker {
     origins: BTreeMap<GroupId, OriginState>,
@@ -43,18 +45,19 @@ pub(crate) struct StalenessTracker {
 
 #[derive(Default)]
 struct OriginState {
-    /// The latest monotonic time up to which the replica has every write that the origin
+    /// The latest monotonic time up to which the replica has every write that the probed group
     /// acknowledged.
     fresh_ns: Option<u64>,
-    /// Whether a probe is in flight.
+    /// Whether a staleness probe to this group is in flight.
     is_probing: bool,
-    /// Whether the last probe timed out.
+    /// Whether the last staleness probe to this group timed out.
     timed_out: bool,
     sent_ns: Option<u64>,
     pending: VecDeque<PendingProbe>,
 }
 
-/// A probe response whose position the replica has not reached yet.
+/// A leader's response to a staleness probe, kept until the replica has all the writes that the
+/// leader reported.
 struct PendingProbe {
     sent_ns: u64,
     target: TargetPosition,
@@ -63,7 +66,8 @@ struct PendingProbe {
     leader_ages: Vec<(ZoneId, u64)>,
 }
 
-/// The position that the replica must reach to be as fresh as a probe response.
+/// The log index or version vector that the replica must reach to be as fresh as the leader that
+/// responded to a staleness probe.
 enum TargetPosition {
     /// An index in the log of the replica's own group.
     Index(u64),
@@ -85,7 +89,7 @@ impl StalenessTracker {
         self.origins.get(&origin)?.fresh_ns
     }
 
-    /// Whether the last probe to `origin` timed out.
+    /// Whether the last staleness probe to the leader of the group `origin` timed out.
     fn has_timed_out(&self, origin: GroupId) -> bool {
         self.origins
             .get(&origin)
@@ -123,8 +127,8 @@ impl StalenessTracker {
         }
     }
 
-    /// Removes and returns the pending responses whose position the shard has reached, each with
-    /// its origin.
+    /// Removes and returns the probe responses that the shard has now caught up with, each with the
+    /// group that sent it.
     fn take_reached(&mut self, meta: &ShardMeta) -> Vec<(GroupId, PendingProbe)> {
         let mut reached = Vec::new();
         for (origin, state) in &mut self.origins {
@@ -138,8 +142,8 @@ impl StalenessTracker {
         reached
     }
 
-    /// Returns the replica's staleness in milliseconds, relative to the origin that it trails most.
-    /// Returns `None` if any origin has not been measured.
+    /// Returns the replica's staleness in milliseconds: how far it trails its own leader or another
+    /// zone, whichever is most. Returns `None` if any of them has not been measured.
     pub(crate) fn age_ms(&self, group: &Group, node: &NodeContext) -> Option<u64> {
         let now = node.now;
         let can_serve = || group.reject_reason(AccessKind::LinearizableRead).is_none();
@@ -166,8 +170,8 @@ impl StalenessTracker {
         !(group.is_leader() && group.is_only_voter()) && self.has_timed_out(group.id)
     }
 
-    /// Returns a probe for every origin that has none in flight and was not sent one within
-    /// `after_ms`.
+    /// Returns a staleness probe for every group that this replica measures itself against, unless
+    /// one is in flight or was sent within `after_ms`.
     pub(crate) fn start_probes(
         &mut self,
         group: &Group,
@@ -200,8 +204,9 @@ impl StalenessTracker {
         origins.into_iter().map(to_probe).collect()
     }
 
-    /// Returns the response to a probe: this group's position, and its staleness relative to other
-    /// zones. The caller must have confirmed that this replica is the leader.
+    /// Returns the response to a staleness probe: this group's applied index and version vector,
+    /// and its staleness relative to other zones. The caller must have confirmed that this replica
+    /// is the leader.
     pub(crate) fn respond_to_probe(
         &self,
         group: &Group,
@@ -225,7 +230,7 @@ impl StalenessTracker {
         .into())
     }
 
-    /// Records the result of a probe. Returns whether it is a valid response.
+    /// Records the result of a staleness probe. Returns whether it is a valid response.
     pub(crate) fn handle_probe_response(
         &mut self,
         probe: StalenessProbe,
@@ -238,7 +243,8 @@ impl StalenessTracker {
         has_response
     }
 
-    /// Advances the freshness of each origin whose probed position the replica has now reached.
+    /// Marks the replica as fresh up to the send time of each staleness probe whose response it has
+    /// now caught up with.
     pub(crate) fn update_freshness(&mut self, group: &Group, node: &NodeContext) {
         let Some(shard) = group.shard() else {
             return;
@@ -257,8 +263,9 @@ impl StalenessTracker {
     }
 }
 
-/// Returns the origins that a replica must probe. A follower probes only its own leader. A leader
-/// probes every other zone, and also its own group if that has other voters.
+/// Returns the groups whose leaders a replica must probe to measure its staleness. A follower
+/// probes only its own leader. A leader probes every other zone, and also its own group if that has
+/// other voters.
 fn origins_to_probe(group: &Group, node: &NodeContext) -> Vec<GroupId> {
     if !group.is_leader() {
         return vec![group.id];
@@ -269,8 +276,8 @@ fn origins_to_probe(group: &Group, node: &NodeContext) -> Vec<GroupId> {
     own.into_iter().chain(others).collect()
 }
 
-/// Extracts the position that the replica must reach from a probe's result. Returns `None` if the
-/// probe failed.
+/// Extracts from a staleness probe's result the log index or version vector that the replica must
+/// catch up with. Returns `None` if the probe failed.
 fn parse_probe_response(
     probe: StalenessProbe,
     result: Result<Response, Error>,
@@ -298,7 +305,8 @@ fn parse_probe_response(
     })
 }
 
-/// Returns the entries of `received` that belong to any incarnation of `zone`.
+/// Returns the entries of the version vector `received` that count writes made in `zone`, under any
+/// of its incarnations (writer ids).
 fn writes_from_zone(received: &VersionVector, zone: ZoneId) -> VersionVector {
     let own = received.iter();
     own.filter(|(incarnation, _)| incarnation.zone() == zone)

@@ -12,7 +12,7 @@ use crate::tracker::{RequestTracker, Routed};
 /// The reads that wait for one replica.
 #[derive(Default)]
 pub(crate) struct WaitingReads {
-    /// The reads' tickets in the request tracker, oldest first.
+    /// The ids (tickets) under which the reads are registered in the request tracker, oldest first.
     tickets: BTreeSet<RequestId>,
 }
 
@@ -22,7 +22,7 @@ impl WaitingReads {
         self.tickets.is_empty()
     }
 
-    /// Returns the tickets of the waiting reads, oldest first.
+    /// Returns the ids (tickets) of the waiting reads in the request tracker, oldest first.
     pub(crate) fn tickets(&self) -> Vec<RequestId> {
         self.tickets.iter().copied().collect()
     }

@@ -3,9 +3,10 @@
 //!
 //! A version expires early if most clocks were ahead, or if an earlier release relied on too few
 //! clocks. Time in a log never runs backwards, so a log that expired a version early stays ahead of
-//! the agreed clock until the clock catches up. The leader of such a group runs one anti-entropy
-//! round with each other zone, and another whenever the agreed clock has moved back. The rounds
-//! restore the versions that are still live elsewhere (`shard::replication::anti_entropy_join`).
+//! the agreed clock (the time that a majority of the nodes agrees on) until the clock catches up.
+//! The leader of such a group runs one anti-entropy round with each other zone, and another
+//! whenever the agreed clock has moved back. The rounds restore the versions that are still live
+//! elsewhere (`shard::replication::anti_entropy_join`).
 //!
 //! Eventual convergence does not depend on this repair, because the version eventually expires in
 //! every zone.
@@ -22,7 +23,8 @@ use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
 /// Selects the peers to run anti-entropy with in order to recover versions that expired too early.
 #[derive(Default)]
 pub(super) struct EarlyExpiryRepair {
-    /// The agreed clock at the last check, as an offset from the monotonic clock.
+    /// The cluster's agreed wall-clock time minus the local monotonic time, at the last check. A
+    /// decrease shows that the agreed time has moved back.
     clock_offset_ms: Option<u64>,
     pending_peers: Vec<ReplicationSide>,
 }
@@ -61,8 +63,8 @@ impl EarlyExpiryRepair {
     }
 }
 
-/// Returns whether this group's feature level lets an anti-entropy join revive an expired version
-/// that is still live by the agreed clock.
+/// Returns whether this group's feature level (format version) lets anti-entropy restore a version
+/// that expired here, but is still live by the cluster's agreed wall-clock time.
 pub(super) fn can_revive_versions(group: &Group) -> bool {
     group
         .shard()

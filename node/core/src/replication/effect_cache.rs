@@ -1,7 +1,9 @@
-//! An in-memory cache of the newest effects of a leader's own incarnation.
+//! An in-memory cache of a leader's newest effects (committed writes that it replicates to other
+//! zones).
 //!
 //! Replication usually sends effects that were just applied, and the cache avoids reading them back
-//! from the engine. Effects of other incarnations are rarely relayed, and are read from the outbox.
+//! from the engine. Only effects of the leader's own incarnation (writer id) are cached. Others are
+//! rarely relayed, and are read from the outbox on disk.
 //!
 //! Invariant: the cached effects of an incarnation are contiguous.
 
@@ -11,11 +13,12 @@ use meridian_causal::{Dot, Incarnation};
 
 use crate::api::write::Effect;
 
-/// The maximum size of the cached effects per shard, in bytes. Older effects are read from the
-/// outbox.
+/// The maximum size of the cached writes per shard, in bytes. Older writes are read from the
+/// replication backlog on disk (the outbox).
 const CACHE_BYTES_MAX: usize = 2 << 20;
 
-/// A size-bounded cache of recently applied effects, by incarnation and sequence number.
+/// A size-bounded cache of recently applied writes (effects) to send to other zones, by incarnation
+/// (writer id) and sequence number.
 #[derive(Default)]
 pub(super) struct EffectCache {
     effects: BTreeMap<Incarnation, VecDeque<(u64, Effect)>>,
@@ -49,7 +52,8 @@ impl EffectCache {
         }
     }
 
-    /// Returns the effect that follows sequence number `after`, if it is cached.
+    /// Returns the write (effect) of `incarnation` that follows sequence number `after`, if it is
+    /// cached.
     pub(super) fn effect_after(&self, incarnation: Incarnation, after: u64) -> Option<&Effect> {
         let queue = self.effects.get(&incarnation)?;
         let first = queue.front().map(|(counter, _)| *counter)?;
@@ -58,9 +62,9 @@ impl EffectCache {
         Some(effect)
     }
 
-    /// Returns the effects that follow sequence number `after`, up to about `max_bytes`. The
-    /// effects of one transaction are never split. Returns `None` if the cache does not reach back
-    /// that far.
+    /// Returns the writes (effects) of `incarnation` that follow sequence number `after`, up to
+    /// about `max_bytes`. The effects of one transaction are never split. Returns `None` if the
+    /// cache does not reach back that far.
     pub(super) fn read(
         &self,
         incarnation: Incarnation,

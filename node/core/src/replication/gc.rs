@@ -1,8 +1,9 @@
-//! Garbage collection by a shard's leader: it removes outbox effects that every zone has,
-//! tombstones that every zone has seen, and op ids past their retention time.
+//! Garbage collection by a shard's leader: it removes writes that every zone has from the outbox
+//! (the replication backlog), tombstones that every zone has seen, and op ids (idempotency keys)
+//! past their retention time.
 //!
-//! The leader only proposes the removals. Apply checks again every condition that can be checked
-//! from the shard's own state (protocol rules 10, 13, 16).
+//! The leader only proposes the removals. Applying them checks again every condition that can be
+//! checked from the shard's own state (protocol rules 10, 13, 16).
 
 use std::collections::BTreeMap;
 
@@ -32,16 +33,16 @@ use crate::shard::{Shard, op_ids};
 /// The interval between two rounds of garbage collection.
 const ROUND_MS: u64 = 1_000;
 
-/// The shorter interval while more tombstones are waiting than one entry can drop, for example
-/// after a day's sessions have all expired.
+/// The shorter interval between rounds of garbage collection, used while more tombstones are
+/// waiting than one log entry can drop, for example after a day's sessions have all expired.
 const BACKLOG_ROUND_MS: u64 = 100;
 
-/// When the outbox exceeds its bound, it is truncated to the newer half of each incarnation's
-/// effects.
+/// When the outbox (the replication backlog) exceeds its size limit, it is truncated to the newer
+/// half of each writer's entries.
 const OVERFLOW_DIVISOR: u64 = 2;
 
-/// Returns whether the predecessor of the group's keyspace has a predecessor of its own that is
-/// still in the catalog.
+/// Returns whether the group's keyspace replaced a keyspace that had itself replaced another one,
+/// and both are still in the catalog.
 fn has_two_predecessors(catalog: &Catalog, id: GroupId) -> bool {
     let predecessor = |keyspace: &Keyspace| catalog.keyspaces.get(&keyspace.predecessor?);
     let own = catalog.keyspaces.get(&id.keyspace);
@@ -52,13 +53,15 @@ fn has_two_predecessors(catalog: &Catalog, id: GroupId) -> bool {
 #[derive(Default)]
 pub(super) struct GarbageCollector {
     stability: StabilityTracker,
-    /// The expiry report of each other zone's group. `expiry_stability` derives from these reports
-    /// the bound that holds in all zones.
+    /// For each other zone's group, the time up to which it has reported that none of its live
+    /// versions expires. `expiry_stability` derives from these reports the bound that holds in all
+    /// zones.
     expiry_reports: BTreeMap<Incarnation, GcReport>,
     expiry_stability: StabilityTracker,
-    /// The time at which the next round is due.
+    /// The monotonic time at which the next round of garbage collection is due.
     due_ns: u64,
-    /// The key at which the next scan for LWW losers continues.
+    /// The key at which the next scan for LWW losers (siblings that last-writer-wins hides)
+    /// continues.
     loser_scan_from: Bytes,
 }
 
@@ -162,8 +165,9 @@ impl GarbageCollector {
         }
     }
 
-    /// Scans the next keys in conflict for LWW losers. Proposes to start the retention time of new
-    /// losers, and to drop those whose retention time has passed.
+    /// Scans the next keys in conflict for LWW losers (siblings that last-writer-wins hides).
+    /// Proposes to start the retention time of new losers, and to drop those whose retention time
+    /// has passed.
     fn collect_lww_losers(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -203,12 +207,12 @@ impl GarbageCollector {
         }
     }
 
-    /// Discards the vectors that the predecessor's groups have reported, and restarts the
-    /// computation of the stable vector.
+    /// Discards the version vectors that the groups of the replaced keyspace have reported, and
+    /// restarts the computation of which writes are stable (held by every zone).
     ///
-    /// This is needed while two home zones have been deposed in succession and the second is still
-    /// receiving the writes of the first. Those writes may be concurrent with any tombstone here,
-    /// regardless of the vectors that the second zone has reported so far.
+    /// This is needed while two home zones have been replaced by failovers in succession and the
+    /// second is still receiving the writes of the first. Those writes may be concurrent with any
+    /// tombstone here, regardless of the vectors that the second zone has reported so far.
     fn forget_old_vectors(
         &mut self,
         group: &Group,
@@ -247,8 +251,8 @@ impl GarbageCollector {
     /// Returns the time up to which versions have expired in every zone, and the vector of the
     /// writes for which this is known.
     ///
-    /// The time is capped at the agreed clock. A version with a later expiry time has expired too
-    /// early here, and may still be revived.
+    /// The time is capped at the cluster's agreed wall-clock time. A version with a later expiry
+    /// time has expired too early here, and may still be revived.
     fn observe_expiries(&mut self, group: &Group, context: &ReplicationContext<'_>) -> GcReport {
         let Some(received) = group.shard().map(|shard| shard.meta().received.clone()) else {
             return GcReport::default();
@@ -295,12 +299,13 @@ fn known_everywhere(
     everywhere
 }
 
-/// Returns the vector up to which the outbox may be trimmed, or `None` if nothing can be trimmed.
+/// Returns the vector up to which the outbox (the backlog of writes for other zones) may be
+/// trimmed, or `None` if nothing can be trimmed.
 ///
-/// The vector covers the effects that every zone has and that are not retained for watchers. If the
-/// outbox exceeds its bound, the vector also covers the older half of the retained effects. Effects
-/// that are missing from a view that another zone uses for anti-entropy are kept regardless of the
-/// bound (rule 11).
+/// The vector covers the writes that every zone has and that are not retained for watchers. If the
+/// outbox exceeds its bound, the vector also covers the older half of the retained writes. Writes
+/// that are missing from a snapshot that another zone uses for anti-entropy are kept regardless of
+/// the bound (rule 11).
 fn outbox_trim_point(
     group: &Group,
     sender: &Sender,

@@ -1,32 +1,35 @@
 //! Asynchronous replication: the groups of one shard in different zones send each other their
-//! effects.
+//! *effects*, the records of their committed writes.
 //!
 //! The receiver drives the protocol. A receiving leader subscribes with the version vector of the
 //! writes that it holds. The sending leader streams the effects beyond that vector, in order per
-//! incarnation and within a flow-control window. Each further subscription serves as an
-//! acknowledgement, and one with `rewind` makes the sender restart from its vector. Links may lose,
-//! duplicate and reorder messages, so only the vector determines which effects have arrived.
+//! incarnation (the id under which a group numbers its writes) and within a flow-control window.
+//! Each further subscription serves as an acknowledgement, and one with `rewind` makes the sender
+//! restart from its vector. Links may lose, duplicate and reorder messages, so only the vector
+//! determines which effects have arrived.
 //!
 //! If a receiver makes no progress with an incarnation, any zone that holds that incarnation's
 //! effects relays them (protocol rule 10). If the missing effects are no longer in the bounded
-//! outbox, the receiver compares key ranges instead (`anti_entropy`, rule 11).
+//! outbox (the backlog kept for other zones), the receiver compares key ranges instead
+//! (`anti_entropy`, rule 11).
 //!
-//! A *peer* in this module is another group of the same shard: one in another zone or, during an
-//! alter, one of the predecessor or successor keyspace.
+//! A *peer* in this module is another group of the same shard: one in another zone or, during a
+//! mode change, one of the predecessor or successor keyspace.
 //!
 //! All state here is volatile and belongs to a leader. It is dropped with the leadership, and
 //! rebuilt from version vectors.
 //!
 //! Invariants:
-//! * only effects that are applied and written are sent (they are sent after the turn's write);
+//! * only effects that are applied and written are sent (they are sent after the core's write to
+//!   storage);
 //! * a receiver proposes each effect at most once per term, in order;
 //! * `known` contains only vectors that a group itself has reported as stored, directly or through
 //!   another zone.
 //!
 //! `docs/internals/async-replication.md` describes the protocol. Start with `sender`, `receiver`
-//! and `batching`. `anti_entropy` repairs a shard by key ranges, which `early_expiry` and `seeding`
-//! also use. `rebuild` and `quarantine` handle lost and rolled-back disks, and `gc` removes data
-//! that no zone needs any longer.
+//! and `send_batching`. `anti_entropy` repairs a shard by key ranges, which `early_expiry` and
+//! `seeding` also use. `disk_loss_rebuild` and `quarantine` handle lost and rolled-back disks, and
+//! `gc` removes data that no zone needs any longer.
 
 mod anti_entropy;
 pub(crate) mod batching;
@@ -64,8 +67,8 @@ use crate::time::Now;
 
 pub(crate) use context::{InboundMessage, ReplicationContext};
 
-/// Returns whether group `id` accepts messages from `from`, which must be a current peer or the
-/// mirror that seeds the group.
+/// Returns whether group `id` accepts messages from `from`, which must be a group that it currently
+/// replicates with, or the mirror from which it gets its initial data.
 ///
 /// This excludes another keyspace that is not, or is no longer, the group's successor or
 /// predecessor. Messages from a zone that is being retired are ignored as well.
@@ -94,7 +97,8 @@ pub(crate) struct Replicator {
 }
 
 impl Replicator {
-    /// Updates the replication state for a command that was applied in the current turn.
+    /// Updates the replication state for a command that was applied in the current iteration of the
+    /// core's event loop.
     pub(crate) fn record_applied(&mut self, applied: AppliedCommand) {
         if let Some(previous) = applied.previous_incarnation {
             // The group has changed its incarnation, so the subscribers, the effect cache and the
@@ -121,8 +125,9 @@ impl Replicator {
         };
     }
 
-    /// Handles proposals that Raft rejected: their effects must be requested again. They may have
-    /// included joins of anti-entropy, so a running round restarts.
+    /// Handles proposals that Raft rejected: the replicated writes in them must be requested again.
+    /// They may also have included data from anti-entropy, so a running anti-entropy round
+    /// restarts.
     pub(crate) fn handle_lost_proposals(&mut self) {
         self.anti_entropy.cancel_round();
         self.receiver.forget_proposed();
@@ -204,8 +209,8 @@ impl Replicator {
         }
     }
 
-    /// Records that a message arrived from a peer, and wakes the group. A periodic subscription
-    /// that reports the same vector as this group's does not wake it.
+    /// Records that a message arrived from a peer, and wakes the group. A periodic request for
+    /// writes (subscription) that reports the same version vector as this group's does not wake it.
     fn record_arrival(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -229,7 +234,8 @@ impl Replicator {
         }
     }
 
-    /// Handles a subscription, which may also be an acknowledgement or a request to rewind.
+    /// Handles a subscription: a peer's request for the writes beyond its version vector. It may
+    /// also acknowledge writes, or ask to resend from that vector (a rewind).
     fn handle_subscribe(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -257,7 +263,8 @@ impl Replicator {
         );
     }
 
-    /// Handles a batch of effects, and the sending group's version vector that accompanies it.
+    /// Handles a batch of replicated writes (effects), and the sending group's version vector that
+    /// accompanies it.
     fn handle_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -289,8 +296,8 @@ impl Replicator {
             .receive_effects(proposer, from, delivery, context.now);
     }
 
-    /// Sends newly applied effects and due acknowledgements after a turn, and advances
-    /// anti-entropy.
+    /// Sends newly applied writes and due acknowledgements to other zones, and advances
+    /// anti-entropy. Called after a turn (iteration of the core's event loop).
     pub(crate) fn flush(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -312,7 +319,8 @@ impl Replicator {
             .advance_after_turn(proposer.group(), &mut self.receiver, context);
     }
 
-    /// Runs the periodic work: subscriptions, retries and garbage collection.
+    /// Runs the periodic replication work: requests for other zones' writes (subscriptions),
+    /// retries and garbage collection.
     pub(crate) fn tick(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -364,12 +372,14 @@ impl Replicator {
 
 // Read-only accessors for the other components.
 impl Replicator {
-    /// Returns the number of views that are open for other zones' anti-entropy rounds.
+    /// Returns the number of storage snapshots (views) that are open for other zones' anti-entropy
+    /// rounds.
     pub(crate) fn open_view_count(&self) -> usize {
         self.sender.views.len()
     }
 
-    /// Returns the version vector that the group with this incarnation is known to hold.
+    /// Returns the version vector that the group with this incarnation (writer id) is known to
+    /// hold.
     pub(crate) fn known_vector(&self, incarnation: Incarnation) -> Option<&VersionVector> {
         self.known.get(incarnation)
     }
@@ -384,7 +394,7 @@ impl Replicator {
             && self.open_view_count() == 0
     }
 
-    /// Returns whether there are applied effects to send to other zones, or received effects to
+    /// Returns whether there are applied writes to send to other zones, or received writes to
     /// acknowledge.
     pub(crate) fn has_pending_sends(&self, group: &Group) -> bool {
         let has_pending = self.sender.has_new_effects || self.receiver.has_pending_ack();
@@ -402,20 +412,20 @@ impl Replicator {
         self.anti_entropy.completed.has_completed_since(side, since)
     }
 
-    /// Returns the version vector of the mirror generation from which this group was seeded, if
-    /// any.
+    /// Returns the version vector of the mirrored snapshot from which this group got its initial
+    /// data, if any.
     pub(crate) const fn seed_vector(&self) -> Option<&VersionVector> {
         self.anti_entropy.seeding.seed_vector()
     }
 
-    /// Returns whether a successor group has the old groups' op ids, or will receive them without a
-    /// further anti-entropy round.
+    /// Returns whether this group has the op ids (idempotency keys) of the groups that it replaces,
+    /// or will receive them without a further anti-entropy round.
     pub(crate) fn has_old_op_ids(&self, group: &Group, catalog: &Catalog) -> bool {
         self.anti_entropy.seeding.has_old_op_ids(group, catalog)
     }
 
     /// Returns whether a group that lost its disks has received all the writes that each other zone
-    /// had. `rebuild` defines the condition.
+    /// had. `disk_loss_rebuild` defines the condition.
     pub(crate) fn is_rebuilt(
         &self,
         group: &Group,

@@ -4,30 +4,32 @@ use std::collections::BTreeMap;
 
 use meridian_causal::{Incarnation, VersionVector};
 
-/// The version vector that each group of the shard has reported, by incarnation. It is kept when
-/// the leadership changes.
+/// The version vector that each group of the shard has reported, keyed by the group's incarnation
+/// (writer id). It is kept when the leadership changes.
 #[derive(Default)]
 pub(super) struct PeerVectors {
     vectors: BTreeMap<Incarnation, VersionVector>,
 }
 
 impl PeerVectors {
-    /// Returns the vector that the group with this incarnation is known to hold.
+    /// Returns the version vector that the group with this incarnation (writer id) is known to
+    /// hold.
     pub(super) fn get(&self, incarnation: Incarnation) -> Option<&VersionVector> {
         self.vectors.get(&incarnation)
     }
 
-    /// Returns all vectors, by incarnation.
+    /// Returns all reported version vectors, keyed by the incarnation (writer id) of the group that
+    /// holds each.
     pub(super) const fn all(&self) -> &BTreeMap<Incarnation, VersionVector> {
         &self.vectors
     }
 
-    /// Records that the group with this incarnation holds at least `vector`.
+    /// Records that the group with this incarnation (writer id) holds at least `vector`.
     pub(super) fn record(&mut self, incarnation: Incarnation, vector: &VersionVector) {
         self.vectors.entry(incarnation).or_default().join(vector);
     }
 
-    /// Removes the reported vector of the group with that incarnation.
+    /// Removes the reported version vector of the group with this incarnation (writer id).
     pub(super) fn remove(&mut self, incarnation: Incarnation) {
         self.vectors.remove(&incarnation);
     }

@@ -1,5 +1,6 @@
 //! Determines when a group that has lost its disks has recovered its data. It has once it holds
-//! every write that *each* other zone reported in its first subscription to this leader.
+//! every write that *each* other zone reported in its first subscription (request for writes) to
+//! this leader.
 //!
 //! * *Every zone must be covered.* Suppose that a write of zone A reaches C but not B, and A then
 //!   loses its disk. If A were rebuilt from B alone, it would report a key as absent that it has
@@ -17,8 +18,8 @@ use meridian_causal::{Incarnation, VersionVector};
 use crate::catalog::{Catalog, GroupRecord, replication_peers};
 use crate::consensus::Group;
 
-/// The vectors that the other zones' groups first reported to this leader, which a rebuild must
-/// reach.
+/// Tracks the recovery of a group that lost its disks. Holds the version vector that each other
+/// zone first reported to this leader, which the group must reach.
 #[derive(Debug, Default)]
 pub(super) struct RebuildProgress {
     targets: BTreeMap<Incarnation, VersionVector>,
@@ -34,7 +35,8 @@ impl RebuildProgress {
         target.is_some_and(|target| received.includes(target))
     }
 
-    /// Returns whether `received` covers the first reported vector of every other zone that counts.
+    /// Returns whether `received` covers the first version vector reported by every other zone,
+    /// except zones that are being retired or have also lost their disks.
     ///
     /// Never true for a home zone. Only a mirror can have the writes that a home zone acknowledged,
     /// and a mirror is promoted instead.

@@ -1,5 +1,5 @@
-//! The receiving side of replication: sends subscriptions, and turns received effects into merge
-//! commands.
+//! The receiving side of replication: subscribes to other zones' effects (committed writes), and
+//! proposes the received ones as Raft commands that merge them into the shard.
 
 use std::collections::BTreeMap;
 
@@ -15,54 +15,56 @@ use crate::ids::{GroupId, NodeId, ReplicationSide};
 use crate::limits::REPLICATION_INTERVAL_MS;
 use crate::time::Now;
 
-/// If an incarnation makes no progress for this long although another zone holds more of its
-/// effects, that zone is requested to relay them.
+/// If no writes of an incarnation (writer id) arrive for this long although another zone holds more
+/// of them, that zone is asked to relay them.
 const RELAY_AFTER_MS: u64 = 700;
 
 /// If a node of another zone does not respond for this long, the next replica is tried.
 const NODE_TIMEOUT_MS: u64 = 1_000;
 
-/// The interval between identical subscriptions while neither group has effects for the other.
-/// Senders drop a subscriber after 3 s without a subscription, and one subscription may be lost.
+/// The interval between identical subscriptions (requests for a peer's writes) while neither group
+/// has writes for the other. Senders drop a subscriber after 3 s without a subscription, and one
+/// subscription may be lost.
 const IDLE_INTERVAL_MS: u64 = 800;
 
-/// A peer that has sent nothing for this long counts as unreachable. While an old group is
-/// unreachable, its successors do not count as filled.
+/// A peer that has sent nothing for this long counts as unreachable. During a mode change, the new
+/// groups do not count as caught up while a group that they replace is unreachable.
 const REACHABLE_MS: u64 = 2_000;
 
-/// The minimum interval between acknowledgements to one zone, unless `ACKNOWLEDGE_EFFECTS` effects
-/// have arrived.
+/// The minimum interval between acknowledgements to one zone, unless `ACKNOWLEDGE_EFFECTS`
+/// replicated writes have arrived.
 const ACKNOWLEDGE_MS: u64 = REPLICATION_INTERVAL_MS;
 
-/// The number of newly received effects that triggers an immediate acknowledgement.
+/// The number of newly received writes (effects) that triggers an immediate acknowledgement.
 const ACKNOWLEDGE_EFFECTS: u64 = 256;
 
 /// The interval between reports to a zone of the time up to which no live version expires here.
 /// Each report needs a disk lookup.
 const EXPIRY_REPORT_MS: u64 = 1_000;
 
-/// The minimum interval between two rewind requests to one zone, so that the effects sent after the
-/// first request have time to arrive.
+/// The minimum interval between two requests that a zone resend its writes after a gap (rewinds),
+/// so that the writes sent after the first request have time to arrive.
 const REWIND_MS: u64 = 300;
 
-/// The receiving state of one shard's leader.
+/// A shard leader's state for receiving effects (committed writes) from other zones.
 #[derive(Default)]
 pub(super) struct Receiver {
     sources: BTreeMap<ReplicationSide, Source>,
-    /// For each incarnation, the last sequence number that was proposed in this term.
+    /// For each incarnation (writer id), the sequence number of its last write that this leader has
+    /// proposed in this term.
     proposed: BTreeMap<Incarnation, u64>,
-    /// For each incarnation of which another zone holds more, the sequence number that has been
-    /// received here, and the time since which it has not advanced.
+    /// For each incarnation (writer id) of which another zone holds more writes, the sequence
+    /// number that has been received here, and the time since which it has not advanced.
     stalled: BTreeMap<Incarnation, (u64, Now)>,
     needs_rewind: bool,
-    /// Whether every peer has the same vector as this group, and has been notified of that.
+    /// Whether every peer has the same version vector as this group, and has been notified of that.
     pub(super) is_idle: bool,
 }
 
-/// The receiver's state for one peer that sends effects.
+/// The receiving leader's state for one peer group that sends it replicated writes.
 #[derive(Default)]
 struct Source {
-    /// The node that responded last.
+    /// The node of the peer group that responded last.
     node: Option<NodeId>,
     /// A round-robin counter that selects the replica to try when no node responds.
     attempt: usize,
@@ -71,28 +73,28 @@ struct Source {
     arrived_at: Option<Now>,
     sent_at: Option<Now>,
     unacknowledged: usize,
-    /// The number of other groups' effects that this group had received when it last sent its
-    /// vector to the peer.
+    /// The number of other groups' writes that this group had received when it last sent its
+    /// version vector to the peer.
     reported_count: u64,
-    /// The fingerprint of the vectors in the last subscription, and the number of consecutive
-    /// subscriptions with that fingerprint.
+    /// The fingerprint of the version vectors in the last subscription (request for writes) sent to
+    /// the peer, and the number of consecutive subscriptions with that fingerprint.
     last_report: (u64, u32),
     rewound_at: Option<Now>,
     rewind: bool,
-    /// The time at which the next expiry report to the peer is due.
+    /// When to next tell the peer the time up to which no live version expires here.
     expiry_report_due_ns: u64,
 }
 
-/// The result of processing a batch of received effects.
+/// The result of processing a batch of effects (writes replicated from another zone).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DeliveryOutcome {
-    /// Every effect of the batch has been applied already, or is queued for the log.
+    /// Every write of the batch has been applied already, or is queued for the log.
     Accepted,
-    /// Effects that precede the batch are missing.
+    /// Writes that precede the batch are missing.
     Gap,
 }
 
-/// A batch of consecutive effects of one incarnation, as received.
+/// A received batch of consecutive effects (replicated writes) from one incarnation (writer id).
 pub(super) struct Delivery {
     pub(super) incarnation: Incarnation,
     pub(super) first: u64,
@@ -109,8 +111,8 @@ impl Source {
         self.last_report = (fingerprint, repeats.saturating_add(1));
     }
 
-    /// Returns whether vectors with this fingerprint were sent at least twice. A single message may
-    /// have been lost.
+    /// Returns whether version vectors with this fingerprint were sent to the peer at least twice.
+    /// A single message may have been lost.
     const fn has_repeated_report(&self, fingerprint: u64) -> bool {
         self.last_report.0 == fingerprint && self.last_report.1 > 1
     }
@@ -139,8 +141,8 @@ impl Receiver {
         self.needs_rewind || sources.any(|source| source.unacknowledged > 0 || source.rewind)
     }
 
-    /// Records that apply rejected merges of these incarnations because of a gap, and schedules a
-    /// rewind.
+    /// Records that replicated writes of these incarnations (writer ids) were rejected when
+    /// applied, because earlier ones were missing. Schedules a request to resend them.
     pub(super) fn record_rejected_merges(&mut self, incarnations: &[Incarnation]) {
         for incarnation in incarnations {
             self.proposed.remove(incarnation);
@@ -153,8 +155,8 @@ impl Receiver {
         self.needs_rewind = true;
     }
 
-    /// Proposes the effects that continue this group's vector, or schedules a rewind if there is a
-    /// gap (protocol rule 8).
+    /// Proposes the received writes that directly follow this group's version vector. If earlier
+    /// writes are missing, schedules a request to resend them (protocol rule 8).
     pub(super) fn receive_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -176,8 +178,8 @@ impl Receiver {
         }
     }
 
-    /// Queues the effects of `delivery` that are new to this group for merging. Returns `None` if
-    /// the group accepts none of the batch at present, whether or not there is a gap.
+    /// Queues the replicated writes in `delivery` that are new to this group for merging. Returns
+    /// `None` if the group accepts none of the batch at present, whether or not there is a gap.
     pub(super) fn merge_new_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -218,10 +220,10 @@ impl Receiver {
         Some(DeliveryOutcome::Accepted)
     }
 
-    /// Sends an acknowledgement to each zone from which enough effects have arrived, or whose last
-    /// acknowledgement is old enough.
+    /// Sends an acknowledgement to each zone from which enough replicated writes have arrived, or
+    /// whose last acknowledgement is old enough.
     ///
-    /// Effects that are queued for merging are acknowledged only once they are merged. No identical
+    /// Writes that are queued for merging are acknowledged only once they are merged. No identical
     /// acknowledgement is repeated in the meantime.
     pub(super) fn acknowledge(
         &mut self,
@@ -250,8 +252,8 @@ impl Receiver {
         self.subscribe_to(proposer, known, &due, context);
     }
 
-    /// Records that this group's vector was sent to `side` together with effects, so the effects
-    /// that it covers need no separate acknowledgement.
+    /// Records that this group's version vector was sent to `side` together with outgoing writes,
+    /// so the received writes that it covers need no separate acknowledgement.
     pub(super) fn record_piggybacked_ack(&mut self, group: &Group, side: ReplicationSide) {
         let (count, is_merging) = (remote_effect_count(group), !group.merges.is_empty());
         let Some(source) = self.sources.get_mut(&side) else {
@@ -263,7 +265,8 @@ impl Receiver {
         }
     }
 
-    /// Sends the periodic subscriptions that are due.
+    /// Sends the periodic subscriptions that are due, which ask each peer for the writes beyond
+    /// this group's version vector.
     pub(super) fn subscribe_due(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -395,8 +398,8 @@ impl Receiver {
         Some(replica.node())
     }
 
-    /// Records since when each incarnation has made no progress although another zone holds more of
-    /// its effects.
+    /// Records since when no writes of each incarnation (writer id) have arrived although another
+    /// zone holds more of them.
     fn track_stalls(
         &mut self,
         known: &PeerVectors,
@@ -426,7 +429,8 @@ impl Receiver {
         }
     }
 
-    /// Returns the stalled incarnations that `side` should relay in addition to its own effects.
+    /// Returns the incarnations (writer ids) whose writes have stopped arriving, and that `side`
+    /// should therefore relay in addition to its own writes.
     fn incarnations_to_relay(
         &self,
         group: &Group,
@@ -453,7 +457,8 @@ impl Receiver {
     }
 }
 
-/// Returns the total number of effects that this group has received from other groups.
+/// Returns the total number of replicated writes (effects) that this group has received from other
+/// groups.
 fn remote_effect_count(group: &Group) -> u64 {
     group.shard().map_or(0, |shard| {
         let meta = shard.meta();
@@ -463,16 +468,16 @@ fn remote_effect_count(group: &Group) -> u64 {
     })
 }
 
-/// Returns whether the group with this incarnation is known to have exactly the same vector as this
-/// group.
+/// Returns whether the group with this incarnation (writer id) is known to have exactly the same
+/// version vector as this group.
 fn is_in_sync_with(group: &Group, known: &PeerVectors, incarnation: Incarnation) -> bool {
     let theirs = known.get(incarnation);
     let own = group.shard().map(|shard| &shard.meta().received);
     theirs.is_some() && theirs == own
 }
 
-/// Returns a fingerprint of all vectors that a subscription reports. Their sum is sufficient,
-/// because vectors only grow.
+/// Returns a fingerprint of all version vectors that this group reports when it subscribes to a
+/// peer's writes. Their sum is sufficient, because vectors only grow.
 fn vectors_fingerprint(group: &Group, known: &PeerVectors) -> u64 {
     let own = group.shard().map(|shard| &shard.meta().received);
     let all = known.all().values().chain(own);

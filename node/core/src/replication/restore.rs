@@ -1,4 +1,5 @@
-//! Imports versions from a backup into a shard, by merging them like the effects of another zone.
+//! Imports versions from a backup into a shard, by merging them like writes replicated from another
+//! zone.
 
 use super::Replicator;
 use super::receiver::Delivery;
@@ -8,11 +9,12 @@ use crate::consensus::Proposer;
 use crate::log::command::Op;
 
 impl Replicator {
-    /// Queues the restored versions that continue this shard's vector, and returns how far the
-    /// restore has been applied. The caller continues to send from that position.
+    /// Proposes to merge the versions from a backup that this shard does not have yet, and returns
+    /// how far the restore has been applied. The caller continues to send from that position.
     ///
-    /// The op id floor is reported as 0 until the shard has applied the conflict policy `policy`.
-    /// This keeps the keyspace from serving before then.
+    /// The op id floor (the oldest operation timestamp for which retries are recognized) is
+    /// reported as 0 until the shard has applied the conflict policy `policy`. This keeps the
+    /// keyspace from serving before then.
     pub(crate) fn restore(
         &mut self,
         proposer: &mut Proposer<'_>,

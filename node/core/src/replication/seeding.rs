@@ -1,22 +1,25 @@
-//! Fills a new group of a successor keyspace with its initial data, before the group subscribes to
-//! the old groups' effects.
+//! Copies the initial data into a new Raft group when a keyspace is altered, before the group
+//! subscribes to the writes of the old groups. An alter replaces a keyspace (the *predecessor*)
+//! with a new one (the *successor*).
 //!
-//! If the group's zone has a mirror of the predecessor keyspace, the group is seeded from that
-//! mirror first. It does not subscribe to the old groups until that has completed or proved
-//! impossible, because they would send all the data from another zone. If the mirror is being
-//! promoted, it is the only source until the successor opens.
+//! If the group's zone has a mirror (a read-only copy) of the predecessor keyspace, the group is
+//! seeded from that mirror first. It does not subscribe to the old groups until that has completed
+//! or proved impossible, because they would send all the data from another zone. If the mirror is
+//! being promoted to home zone, it is the only source until the successor opens to clients.
 //!
 //! Without a mirror, the group runs anti-entropy with one of the old groups, which transfers the
-//! newest key states and the stored op ids. The outbox would instead deliver every effect that led
-//! to those states, including its value, and the merges would run at the slow rate that protects
-//! client requests.
+//! newest key states and the stored op ids (idempotency keys). Their replication outbox would
+//! instead deliver every write that led to those states, including its value, and the merges would
+//! run at the slow rate that protects client requests.
 //!
 //! A mirror has only the op ids of the versions that it exposes. If the old groups are available, a
 //! group that was seeded from a mirror therefore also runs anti-entropy with one of them. Most of
 //! the data is equal by then, but the round transfers all stored op ids. They are needed to
-//! recognize a retry of a write that was overwritten before the cut (rule 16).
+//! recognize a retry of a write that was overwritten before the mirror's snapshot was taken (rule
+//! 16).
 //!
-//! Invariant: `seed_vector` is the vector of a generation that the group's own vector includes.
+//! Invariant: `seed_vector` is the version vector of a mirror snapshot (a generation) that the
+//! group's own vector includes.
 
 use meridian_causal::VersionVector;
 
@@ -28,36 +31,42 @@ use crate::consensus::Group;
 use crate::ids::{GroupId, NodeId, ReplicationSide};
 use crate::time::Now;
 
-/// If the mirror has not opened a generation after this long, the group skips it, unless the mirror
-/// is being promoted.
+/// How long a new group waits for its zone's mirror to offer a snapshot to copy. The group then
+/// skips the mirror, unless the mirror is being promoted to home zone.
 const MIRROR_TIMEOUT_MS: u64 = 3_000;
 
-/// The progress of filling a successor group from its zone's mirror or from an old group.
+/// The progress of copying the initial data into a new group of an altered keyspace, from its
+/// zone's mirror or from a group that it replaces.
 #[derive(Default)]
 pub(super) struct Seeding {
-    /// The vector of the mirror's generation, once this group holds all of that generation.
+    /// The version vector of the snapshot that is copied from the mirror, once this group holds all
+    /// of that snapshot.
     seed_vector: Option<VersionVector>,
     waiting_since: Option<Now>,
-    /// Whether the mirror was skipped because it has no generation to offer.
+    /// Whether the group gave up copying from its zone's mirror, because the mirror offered no
+    /// snapshot in time.
     is_mirror_skipped: bool,
-    /// Whether the op ids that an old group stores have been received.
+    /// Whether the op ids (idempotency keys) have been copied from one of the groups that this
+    /// group replaces.
     has_op_ids: bool,
 }
 
 impl Seeding {
-    /// Returns whether anti-entropy must fetch all op ids, rather than only those of missing
-    /// effects.
+    /// Returns whether anti-entropy must fetch all of the peer's op ids (idempotency keys), rather
+    /// than only those of missing writes. This is the case after seeding from a mirror, which has
+    /// only some of them.
     pub(super) const fn needs_all_op_ids(&self) -> bool {
         self.seed_vector.is_some() && !self.has_op_ids
     }
 
-    /// Returns the vector of the mirror generation that this group holds completely, if the group
-    /// was seeded from a mirror.
+    /// Returns the version vector of the mirror snapshot that this group has copied completely, if
+    /// the group was seeded from a mirror.
     pub(super) const fn seed_vector(&self) -> Option<&VersionVector> {
         self.seed_vector.as_ref()
     }
 
-    /// Returns whether the group must receive key states before it subscribes to effects.
+    /// Returns whether the group must copy its initial data by anti-entropy before it subscribes to
+    /// replicated writes.
     pub(super) fn is_awaiting_states(
         &self,
         group: &Group,
@@ -66,7 +75,8 @@ impl Seeding {
         self.is_awaiting_mirror(group, context) || self.is_empty_successor(group, context.catalog)
     }
 
-    /// Returns whether the group takes over from old groups and has received nothing from them yet.
+    /// Returns whether the group replaces old groups in a keyspace alter, and has received nothing
+    /// from them yet.
     fn is_empty_successor(&self, group: &Group, catalog: &Catalog) -> bool {
         let meta = group.shard().map(crate::shard::Shard::meta);
 
@@ -77,17 +87,18 @@ impl Seeding {
             && old_groups(catalog, group.id).next().is_some()
     }
 
-    /// Returns whether the group must be seeded from a mirror before it contacts the old groups.
+    /// Returns whether the group must copy its initial data from its zone's mirror before it
+    /// contacts the groups that it replaces.
     fn is_awaiting_mirror(&self, group: &Group, context: &ReplicationContext<'_>) -> bool {
         let is_done = self.seed_vector.is_some() || self.is_mirror_skipped;
         !is_done && seed_mirror(context.catalog, group.id).is_some()
     }
 
-    /// Returns the mirror or old group to run anti-entropy with next, if any. Skips a mirror that
-    /// has not opened a generation in time.
+    /// Returns the mirror or old group from which to copy initial data next by anti-entropy, if
+    /// any. Skips a mirror that has not offered a snapshot in time.
     ///
-    /// `try_cancel` cancels the round with that mirror, and returns false if the round has already
-    /// begun.
+    /// `try_cancel` cancels the anti-entropy round with that mirror, and returns false if the round
+    /// has already begun.
     pub(super) fn next_source(
         &mut self,
         group: &Group,
@@ -108,8 +119,9 @@ impl Seeding {
         Some(side)
     }
 
-    /// Returns an old group to run anti-entropy with, if this group is missing all key states or
-    /// the stored op ids. Prefers the old group in this node's zone.
+    /// Returns one of the groups that this group replaces to run anti-entropy with, if this group
+    /// is missing all keys or their stored op ids (idempotency keys). Prefers the one in this
+    /// node's zone.
     fn old_group_source(
         &self,
         group: &Group,
@@ -125,8 +137,9 @@ impl Seeding {
         nearest.map(|old| ReplicationSide::from(old.id))
     }
 
-    /// Returns whether the old groups' op ids have arrived, or will arrive without an additional
-    /// round because the group is not seeded from a mirror.
+    /// Returns whether the op ids (idempotency keys) of the replaced groups have arrived, or will
+    /// arrive without an additional anti-entropy round because this group is not seeded from a
+    /// mirror.
     pub(super) fn has_old_op_ids(&self, group: &Group, catalog: &Catalog) -> bool {
         seed_mirror(catalog, group.id).is_none() || self.is_mirror_skipped || self.has_op_ids
     }
@@ -143,9 +156,9 @@ impl Seeding {
         self.has_op_ids |= is_old;
     }
 
-    /// Handles the vector `snapshot` of a view that `side` has opened. If `side` is the seeding
-    /// mirror and this group already holds everything in the vector, completes the seeding and
-    /// returns true.
+    /// Completes seeding and returns true if `side` is the mirror that this group copies from, and
+    /// the group already holds every write in `snapshot`, the version vector of the data that the
+    /// mirror offers.
     pub(super) fn try_complete_seed(
         &mut self,
         group: &Group,
@@ -166,8 +179,8 @@ impl Seeding {
     }
 }
 
-/// Returns the mirror from which a successor group is seeded, as its replication endpoint and its
-/// node.
+/// Returns the mirror in the same zone from which a new group of an altered keyspace copies its
+/// initial data, as its replication endpoint and its node.
 pub(super) fn seed_mirror(catalog: &Catalog, id: GroupId) -> Option<(ReplicationSide, NodeId)> {
     let own = catalog.keyspaces.get(&id.keyspace)?;
     let predecessor = own.predecessor.filter(|_| !own.is_open())?;
@@ -180,7 +193,7 @@ pub(super) fn seed_mirror(catalog: &Catalog, id: GroupId) -> Option<(Replication
     Some((side, node))
 }
 
-/// Returns the old groups from which a successor group takes over.
+/// Returns the groups that the new group `id` replaces while its keyspace is being altered.
 fn old_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let own = catalog.keyspaces.get(&id.keyspace);
     let is_filling = own.is_some_and(|own| !own.is_open() && !own.moved);
@@ -188,8 +201,8 @@ fn old_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupReco
     same_shard_groups(catalog, predecessor, id)
 }
 
-/// Returns whether the group's keyspace is being created from a promoted mirror, which is its only
-/// source for now.
+/// Returns whether the group's keyspace is being created from a mirror that was promoted to home
+/// zone. That mirror is then the group's only source of data for now.
 fn is_promoted(catalog: &Catalog, id: GroupId) -> bool {
     let own = catalog.keyspaces.get(&id.keyspace);
     let predecessor = own.and_then(|own| catalog.keyspaces.get(&own.predecessor?));

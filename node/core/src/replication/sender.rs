@@ -1,9 +1,10 @@
-//! The sending side of replication: keeps a window of effects in flight to each subscribed zone.
+//! The sending side of replication: keeps a window of effects (committed writes) in flight to each
+//! subscribed zone.
 //!
 //! Effects that were just applied are sent from memory with the core's next batch (`batching`).
-//! Older effects, whether cached or read from the outbox, are sent in small chunks, and only in
-//! response to a message from the subscriber. A subscriber therefore catches up at its own pace,
-//! without delaying clients in this zone.
+//! Older effects, whether cached or read from the outbox (the stored replication backlog), are sent
+//! in small chunks, and only in response to a message from the subscriber. A subscriber therefore
+//! catches up at its own pace, without delaying clients in this zone.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,7 +33,7 @@ use crate::time::Now;
 /// failed or is partitioned, and the group will subscribe again.
 const SUBSCRIBER_IDLE_MS: u64 = 3_000;
 
-/// Effects that are in flight without an acknowledgement for this long are sent again.
+/// Replicated writes that are in flight without an acknowledgement for this long are sent again.
 const RESEND_MS: u64 = 2_000;
 
 /// The minimum interval between two `NeedsAntiEntropy` messages to one subscriber.
@@ -42,23 +43,24 @@ fn is_backlog(effect: &Effect, now: Now) -> bool {
     now.wall_ms.saturating_sub(effect.written_at.wall_ms()) > BACKLOG_AGE_MS
 }
 
-/// The sending state of one shard's leader.
+/// The state with which a shard's leader replicates its committed writes (effects) to other zones.
 #[derive(Default)]
 pub(super) struct Sender {
     subscribers: BTreeMap<ReplicationSide, Subscriber>,
-    /// The views that are open for other zones' anti-entropy rounds, by session id.
+    /// The read-only snapshots of the shard that are open for other zones' anti-entropy rounds, by
+    /// session id.
     pub(super) views: BTreeMap<u64, AntiEntropyView>,
     pub(super) cache: EffectCache,
-    /// Whether effects have been applied since the last `Replicator::flush`.
+    /// Whether writes that need replicating have been applied since the last `Replicator::flush`.
     pub(super) has_new_effects: bool,
 }
 
-/// A view that is kept open for another zone's anti-entropy round.
+/// A read-only snapshot of the shard that is kept open for another zone's anti-entropy round.
 pub(super) struct AntiEntropyView {
     pub(super) view: Box<dyn View>,
     pub(super) snapshot: VersionVector,
     pub(super) used_at: Now,
-    /// Whether the last response of the round has been sent.
+    /// Whether the last response of the anti-entropy round has been sent.
     pub(super) is_finished: bool,
 }
 
@@ -76,7 +78,7 @@ struct Subscriber {
     must_compare_sent_at: Option<Now>,
 }
 
-/// A batch of effects that has been sent and is not yet acknowledged.
+/// A batch of replicated writes that has been sent and is not yet acknowledged.
 struct InFlightBatch {
     incarnation: Incarnation,
     last: u64,
@@ -113,7 +115,8 @@ impl Subscriber {
         self.in_flight_bytes = 0;
     }
 
-    /// Removes the batches that `received` acknowledges from the window.
+    /// Removes from the send window the in-flight batches that the subscriber's version vector
+    /// `received` covers.
     fn acknowledge(&mut self, received: &VersionVector, now: Now) {
         self.acked.join(received);
         let before = self.in_flight.len();
@@ -149,7 +152,8 @@ impl Subscriber {
 }
 
 impl Sender {
-    /// Handles a subscription, which may also be an acknowledgement or a request to rewind.
+    /// Handles a `Subscribe` message from another zone. Besides starting or renewing the
+    /// subscription, it may acknowledge writes or ask for the unacknowledged ones to be sent again.
     pub(super) fn handle_subscription(
         &mut self,
         side: ReplicationSide,
@@ -176,8 +180,8 @@ impl Sender {
         subscriber.acknowledge(&subscription.received, now);
     }
 
-    /// Handles the vector that accompanies effects from a subscriber, which is an acknowledgement
-    /// just like a subscription. Returns whether it freed capacity in the window.
+    /// Treats the version vector that a subscriber attaches to its own replicated writes as an
+    /// acknowledgement. Returns whether it freed capacity in the send window.
     pub(super) fn handle_piggybacked_ack(
         &mut self,
         side: ReplicationSide,
@@ -197,7 +201,7 @@ impl Sender {
         subscriber.in_flight.len() < before
     }
 
-    /// Sends newly applied effects to every subscriber.
+    /// Sends the newly applied writes to every subscribed zone.
     pub(super) fn send_to_all(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -210,8 +214,8 @@ impl Sender {
         }
     }
 
-    /// Sends a subscriber the effects that it is missing, including at most `backlog_chunks` chunks
-    /// of older effects per incarnation.
+    /// Sends a subscriber the writes that it is missing, including at most `backlog_chunks` chunks
+    /// of older writes per incarnation (the id under which a zone numbers its writes).
     pub(super) fn send_to(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -239,7 +243,8 @@ impl Sender {
         }
     }
 
-    /// Sends the effects of one incarnation as far as the window allows.
+    /// Sends a subscriber the writes of one incarnation (the id under which a zone numbers its
+    /// writes), as far as the send window allows.
     fn send_incarnation(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -302,9 +307,10 @@ impl Sender {
         }
     }
 
-    /// Reads effects from the outbox, or returns none if the read fails.
+    /// Reads writes to replicate from the outbox (the stored replication backlog), or returns none
+    /// if the read fails.
     ///
-    /// If an effect is damaged on this node, another replica can send it once that replica is the
+    /// If a write is damaged on this node, another replica can send it once that replica is the
     /// leader. If there is no such replica, the subscriber catches up by anti-entropy, which
     /// succeeds as soon as the key is overwritten or deleted.
     fn read_from_outbox(
@@ -378,8 +384,8 @@ impl Sender {
         context.send(id, side, subscriber.node, Replication::NeedsAntiEntropy);
     }
 
-    /// Treats effects that have been in flight for too long as lost, and sends again from the last
-    /// acknowledged position.
+    /// Treats replicated writes that have been in flight for too long as lost, and sends again from
+    /// the last acknowledged position.
     pub(super) fn resend_due(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -403,11 +409,12 @@ impl Sender {
     }
 }
 
-/// Returns the incarnations whose effects are sent to a subscriber: this group's own, and those
-/// whose relay the subscriber has requested.
+/// Returns the incarnations (the ids under which zones number their writes) whose writes are sent
+/// to a subscriber: this group's own, and those that the subscriber has asked it to relay.
 ///
-/// A deposed home zone sends every incarnation that it holds. It does not subscribe to other
-/// groups, so they never learn from it which incarnations to request.
+/// A deposed home zone, which was replaced by promoting a mirror, sends every incarnation that it
+/// holds. It does not subscribe to other groups, so they never learn from it which incarnations to
+/// request.
 fn incarnations_to_send(
     group: &Group,
     subscriber: &Subscriber,

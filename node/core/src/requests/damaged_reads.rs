@@ -30,11 +30,12 @@ use crate::tracker::wait_reason::WaitReason;
 /// at most two election timeouts.
 const REROUTE_MS_MAX: u64 = 4_000;
 
-/// The values that an operation reads when it is applied.
+/// The stored values that an operation reads when it is applied, which must therefore not be
+/// damaged.
 enum NeededValues<'a> {
-    /// The values of the key itself, but not those of its fields.
+    /// The values of the key itself, but not those of its map fields.
     KeyOnly(&'a Bytes),
-    /// The values of the key and of its fields.
+    /// The values of the key and of its map fields.
     WithFields(&'a Bytes),
 }
 
@@ -132,8 +133,8 @@ impl Core {
         Ok(())
     }
 
-    /// Handles a released read that the store could not serve: sends it to another replica, or
-    /// returns the error.
+    /// Handles a read that was cleared to run but failed in the local store: sends it to another
+    /// replica, or returns the error.
     pub(crate) fn handle_failed_read(
         &mut self,
         origin: Origin,
@@ -169,7 +170,8 @@ impl Core {
         self.reroute_failed_reads(routed.group);
     }
 
-    /// Forwards the group's failed reads once another node leads it.
+    /// Forwards the reads that failed on this replica's damaged data, once another node leads the
+    /// group.
     pub(crate) fn reroute_failed_reads(&mut self, id: GroupId) {
         let Some(group) = self.groups.group_mut(id) else {
             return;

@@ -1,8 +1,9 @@
-//! Serves the handover requests of an alter: an old group's leader returns the pages that a
-//! successor group's leader fetches (`leader::handover`).
+//! Serves the requests with which a new group of an altered keyspace fetches leases and transaction
+//! op ids (idempotency keys) from a group that it replaces. This transfer is the *handover*, and
+//! `leader::handover` sends its requests.
 //!
-//! `shard::handover` reads and applies the pages. `replica::alter_progress` delays a successor's
-//! reports until it has them.
+//! `shard::handover` reads and applies the pages. `replica::alter_progress` delays a new group's
+//! progress reports until it has them.
 
 use crate::api::handover::HandoverRequest;
 use crate::api::internal::InternalResponse;
@@ -14,8 +15,11 @@ use crate::node_context::NodeContext;
 use crate::shard::handover::read_page;
 use crate::tracker::RequestTracker;
 
-/// Serves a page of this old group. It needs no read index: any applied state is a prefix of the
-/// log, and a state that is sealed in the requested round is final for that round.
+/// Returns a page of this group's leases and transaction op ids (idempotency keys) to the group
+/// that replaces it in a keyspace alter.
+///
+/// This needs no read index: any applied state is a prefix of the log, and a state that is sealed
+/// (closed to writes) in the requested round of the alter is final for that round.
 pub(super) fn serve_handover_page(
     group: &Group,
     node: &NodeContext,

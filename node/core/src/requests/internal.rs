@@ -1,4 +1,5 @@
-//! Sends and serves internal requests, which a core makes on its own behalf.
+//! Sends and serves internal requests, which a core (one of a node's state machine threads) makes
+//! on its own behalf rather than for a client.
 //!
 //! A request goes to a group that this core leads, or through the leader's node to another core.
 //! Every request that expects a response has a deadline and completes exactly once, at the deadline
@@ -28,7 +29,8 @@ use crate::tracker::wait_reason::{InternalWait, WaitReason};
 use crate::tracker::waiters::Waiter;
 use crate::tracker::{CallTarget, InternalCall, RequestTracker, Routed};
 
-/// The timeout of a request that a data group sends to the control group.
+/// The timeout of a request that a shard's Raft group sends to the control group, which stores the
+/// cluster metadata.
 const CONTROL_REQUEST_TIMEOUT_MS: u64 = 1_000;
 
 impl Core {
@@ -89,9 +91,11 @@ impl Core {
         }
     }
 
-    /// Sends a data group's request to the control group. The response is ignored, because the
-    /// result appears in the catalog. Core 0 knows the control group's leader. The other cores try
-    /// the other nodes round-robin, selected by `attempt`.
+    /// Sends a request of a shard's Raft group to the control group, which stores the catalog (the
+    /// cluster metadata). The response is ignored, because the result appears in the catalog.
+    ///
+    /// Core 0 of a node knows the control group's leader. The other cores try the other nodes
+    /// round-robin, selected by `attempt`.
     pub(crate) fn send_to_control_group(&mut self, attempt: usize, request: Request) {
         let routed = Routed {
             origin: Origin::Core,
@@ -117,8 +121,9 @@ impl Core {
         }
     }
 
-    /// Requests a new incarnation from the control group, if group `id` is quarantined and a
-    /// request is due.
+    /// Asks the control group for a new incarnation (the id under which a group numbers its
+    /// writes), if group `id` is quarantined because its store was rolled back and a request is
+    /// due.
     pub(crate) fn request_incarnation(&mut self, id: GroupId) {
         let Some((incarnation, attempt)) = self
             .groups
@@ -135,8 +140,9 @@ impl Core {
         self.send_to_control_group(attempt, request);
     }
 
-    /// Serves an internal request for this node's mirrors or replicas, which needs no leader.
-    /// Returns any other request unchanged.
+    /// Serves an internal request that needs no leader, because it addresses this node's own
+    /// replicas or mirrors (read-only copies of `snapshot` keyspaces). Returns any other request
+    /// unchanged.
     pub(super) fn handle_internal_on_node(
         &mut self,
         from: Requester,

@@ -1,7 +1,7 @@
-//! Request handling: routes each request to its group, validates it, and builds the response.
+//! Request handling: routes each request to its Raft group, validates it, and builds the response.
 //!
-//! `route` is the entry point, and `put` is its fast path. `respond` and `zone_acks` complete the
-//! requests.
+//! `route` is the entry point, and `put_fast_path` is its shortcut for plain puts. `respond` and
+//! `zone_acks` complete the requests.
 
 mod backups;
 mod damaged_reads;

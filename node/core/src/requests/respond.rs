@@ -99,8 +99,8 @@ impl Core {
         self.tracker.respond(origin, result);
     }
 
-    /// Serves a read that this core has released. Recently written records come from the record
-    /// cache, and all others from the engine.
+    /// Serves a read that this core has cleared to run (released). Recently written records come
+    /// from the record cache, and all others from the storage engine.
     pub fn serve_released_read(
         &self,
         released: &ReleasedRead,
@@ -114,8 +114,9 @@ impl Core {
         released.serve(engine, shards)
     }
 
-    /// Executes a read that is ready. A read from the local driver is released to the driver, which
-    /// serves it. A read from another node or from the core itself is served here.
+    /// Executes a read that has nothing left to wait for. A read from the local driver (the server
+    /// code that runs this core) is handed back to the driver, which serves it. A read from another
+    /// node or from the core itself is served here.
     pub(crate) fn execute_read(&mut self, (origin, read, (pinned, applied)): ReadyRead) {
         let metadata = self.read_metadata(&read);
         // A view reflects one point in time, so later expiries do not apply to it.
@@ -154,8 +155,8 @@ impl Core {
     }
 }
 
-/// Converts the outcome of an applied write into its response. The receipt's list of zones is
-/// filled in later.
+/// Converts the outcome of an applied write into its response. The list of zones that store the
+/// write is filled in later.
 pub(crate) fn write_response(op_id: OpId, outcome: WriteOutcome) -> Result<Response, Error> {
     match outcome {
         WriteOutcome::Written {

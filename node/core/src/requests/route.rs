@@ -1,6 +1,6 @@
-//! Routes each request: to a group that this core leads, or to the leader's node, at most once. A
-//! request that cannot be routed gets an error. A request that is certain to be rejected is never
-//! proposed.
+//! Routes each request to the leader of its Raft group, either locally or by forwarding it, at most
+//! once, to the leader's node. A request that cannot be routed gets an error. A request that is
+//! certain to be rejected is never proposed.
 
 use meridian_causal::Incarnation;
 use rand::Rng;
@@ -67,8 +67,9 @@ impl Core {
         self.dispatch(routed, request);
     }
 
-    /// Serves a request that is addressed to this node or to one of its mirrors. Returns any other
-    /// request for routing to its group, with an `AtHome` wrapper removed.
+    /// Serves a request that is addressed to this node or to one of its mirrors (read-only copies
+    /// of `snapshot` keyspaces). Returns any other request for routing to its group. An `AtHome`
+    /// request, which bypasses the mirrors, is returned unwrapped.
     fn handle_node_local(&mut self, from: Requester, request: Request) -> Option<Request> {
         let request = if let Request::AtHome(inner) = request {
             *inner
@@ -113,8 +114,8 @@ impl Core {
             .with_replica(id, |replica| action(replica, &self.node, &mut self.tracker))
     }
 
-    /// Like [`Core::with_group`], for code that needs no component of the replica and only queues
-    /// work for its group.
+    /// Like [`Core::with_group`], but passes `action` only a proposer, for code that just queues
+    /// work for the Raft group.
     pub(crate) fn with_proposer<T: Default>(
         &mut self,
         id: GroupId,
@@ -172,8 +173,9 @@ impl Core {
         }
     }
 
-    /// Serves a read from a view of which this core has pinned a shard. If disk space is low, a
-    /// backup's view is dropped, because it keeps old versions on disk.
+    /// Serves a read from the view (a read-only snapshot of a keyspace) `id`, of which this core
+    /// holds a shard open. If disk space is low, a backup's view is dropped, because it keeps old
+    /// versions on disk.
     fn read_view(&mut self, routed: &Routed, read: Read, id: u64) {
         if matches!(read.query, Query::BackupDelta(_)) {
             if self.members.is_low_on_disk(&self.node) {
@@ -189,7 +191,8 @@ impl Core {
         }
     }
 
-    /// Executes a request at the leader of its group, after it has passed backpressure.
+    /// Executes a request at the leader of its group, after the throttling of writes during
+    /// replication lag (backpressure) has admitted it.
     pub(crate) fn dispatch_at_leader(&mut self, routed: Routed, request: Request) {
         let id = routed.group;
         if let Err(error) = self.check_needed_values(id, &request) {
@@ -327,7 +330,8 @@ impl Core {
         );
     }
 
-    /// Proposes a catalog change at the leader of the control group.
+    /// Proposes a change to the cluster metadata (the catalog) at the leader of the control group,
+    /// which stores it.
     pub(crate) fn propose_control_op(&mut self, routed: &Routed, op: ControlOp) {
         self.with_proposer(GroupId::CONTROL, |proposer, node, tracker| {
             if let Some(ticket) = tracker.register_request(routed, WaitReason::Control) {

@@ -118,7 +118,8 @@ pub(crate) fn admit_transaction(
 }
 
 impl NodeContext {
-    /// Returns whether a write depends on data that its group may have lost.
+    /// Returns whether a write depends on existing data, so that it is unsafe while its group may
+    /// have lost data.
     ///
     /// An unconditional write does not: it becomes a sibling of the lost data once that is
     /// recovered from another zone. The home zone of a `snapshot` keyspace never recovers data in

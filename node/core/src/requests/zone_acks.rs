@@ -9,20 +9,21 @@
 //! (`consensus::multi_zone::acks`).
 //!
 //! If the deadline passes or leadership is lost, the write stays committed and the response is
-//! `LEVEL_NOT_REACHED`. A transaction has no single dot to report, so its response is
-//! `OUTCOME_UNKNOWN`. A retry with its op id waits for the same decision again.
+//! `LEVEL_NOT_REACHED`. A transaction has no single dot (write id) to report, so its response is
+//! `OUTCOME_UNKNOWN`. A retry with its op id (idempotency key) waits for the same decision again.
 //!
-//! Outcomes pass the view barrier before they arrive here, so that a view never exposes a write
-//! that an older view still delays.
+//! Outcomes first pass the view barrier, which delays responses while a snapshot of several shards
+//! (a view) is being opened. A view therefore never exposes a write that an older view still
+//! delays.
 //!
-//! Operations without an effect and lease operations do not wait. Neither does sending a
+//! Operations that wrote nothing and lease operations do not wait. Neither does sending a
 //! transaction's decision to its other shards, which would stay locked meanwhile. If fewer zones
 //! are reachable than the write requires, it is rejected before it is proposed (`ZONES_SHORT`). The
-//! mirrors of a `snapshot` keyspace receive writes only with the next cut, so such a keyspace
-//! supports no level beyond the home zone.
+//! other zones of a `snapshot` keyspace receive writes only with the next snapshot, so such a
+//! keyspace supports no level beyond the home zone.
 //!
-//! Invariant: every request that waits here has a ticket, so it has a deadline and counts toward
-//! the limit on waiters.
+//! Invariant: every request that waits here is registered as a waiter, so it has a deadline and
+//! counts toward the limit on waiters.
 
 use meridian_causal::ZoneId;
 
@@ -42,8 +43,9 @@ use crate::tracker::waiters::Waiter;
 use crate::tracker::{RequestTracker, Routed};
 
 impl Core {
-    /// Responds with an outcome that has passed the view barrier, either now or once the write is
-    /// durable in enough zones.
+    /// Responds with the outcome of an applied operation, either now or once the write is durable
+    /// in enough zones. The outcome must have passed the view barrier, which delays responses while
+    /// a snapshot of several shards is being opened.
     pub(crate) fn deliver_outcome(&mut self, id: GroupId, applied: Outcome) {
         let (proposal, result) = match applied {
             Outcome::Control(proposal, result) => (proposal, result),
@@ -86,8 +88,8 @@ impl Core {
         }
     }
 
-    /// Removes and returns the waiter for a proposal, if this core made the proposal since its last
-    /// start.
+    /// Removes and returns the request that waits for a Raft proposal, if this core made the
+    /// proposal since its last start.
     fn take_proposal_waiter(&mut self, proposal: ProposalWaiter) -> Option<Waiter> {
         let is_own = self.node.proposal_waiter(proposal.ticket) == proposal;
         is_own.then(|| self.tracker.waiters.take(proposal.ticket))?
@@ -111,8 +113,8 @@ pub(super) fn propose_write_with_level(
     }
 }
 
-/// Checks that the keyspace supports the write level `zones` and, for a multi-zone group, that
-/// enough zones are reachable.
+/// Checks that the keyspace lets a write wait until `zones` zones store it and, for a Raft group
+/// that spans zones, that enough zones are reachable.
 fn check_write_level(group: &Group, node: &NodeContext, zones: u16) -> Result<(), Error> {
     let keyspace = node.catalog.keyspaces.get(&group.id.keyspace);
     let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;

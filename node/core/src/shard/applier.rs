@@ -17,8 +17,8 @@ use crate::store::meta::ShardMeta;
 use crate::store::record::Header;
 use crate::store::workspace::Workspace;
 
-/// Applies one log entry. It borrows the shard's state and the workspace, and collects the entry's
-/// results.
+/// Applies one log entry. It borrows the shard's state and the buffer of pending store writes, and
+/// collects the entry's results.
 ///
 /// The methods for each kind of operation are in the module for that operation.
 pub(super) struct Applier<'s, 'w, 'e> {
@@ -36,12 +36,12 @@ pub(super) struct Applier<'s, 'w, 'e> {
     pub(super) watermarks: &'s mut LowWatermarks,
     pub(super) work: &'w mut Workspace<'e>,
     pub(super) applied: Applied,
-    /// The op ids that this entry has recorded so far.
+    /// The op ids (idempotency keys) that this log entry has recorded so far, with their results.
     pub(super) new_op_ids: OpOrder,
 }
 
-/// The sibling set of a key or subkey that is loaded for modification, together with its state
-/// before the modification.
+/// The sibling set of a key or subkey (a map's field or expiry time) that is loaded for
+/// modification, together with its state before the modification.
 pub(super) struct KeyState {
     pub(super) store_key: Vec<u8>,
     /// The encoded record as it was loaded, if there was one.
@@ -49,7 +49,8 @@ pub(super) struct KeyState {
     pub(super) indexed: IndexState,
     pub(super) set: SiblingSet,
     pub(super) subkeys: Option<SubkeySummary>,
-    /// The siblings of `set` that hold a stand-in instead of their value.
+    /// The siblings of `set` whose value is unreadable on this replica, and which hold a
+    /// placeholder instead.
     pub(super) damaged: DamagedValues,
 }
 
@@ -77,7 +78,8 @@ impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
         }
     }
 
-    /// Stores the op ids that the entry recorded, and returns the entry's results.
+    /// Stores the op ids (idempotency keys) that the log entry recorded, and returns the entry's
+    /// results.
     pub(super) fn finish(self) -> Applied {
         if !self.new_op_ids.operations.is_empty() {
             let store_key = OpOrderKey::encode(self.prefix, self.header.index);
@@ -106,8 +108,9 @@ impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
         ))
     }
 
-    /// Adds an effect to the outbox for other zones, and to the entry's results. The sequence
-    /// number of `dot` must already be allocated.
+    /// Adds an effect (a committed write) to the outbox, from which it is replicated to other
+    /// zones, and to the entry's results. The sequence number of its id `dot` must already be
+    /// allocated.
     pub(super) fn emit_effect(&mut self, dot: Dot, effect: Effect) {
         self.append_to_outbox(dot, &effect);
         self.applied.effects.push((dot, effect));

@@ -1,9 +1,9 @@
 //! Assigns consecutive numbers to a shard's changes. A watcher's position in the shard is such a
 //! number.
 //!
-//! Every effect that is added to the outbox, whether written locally or received from another zone,
-//! gets the next number. So does every version that expires. Apply is a function of (state, entry),
-//! so a change has the same number on every replica.
+//! Every write that is added to the outbox (the replication backlog), whether made locally or
+//! received from another zone, gets the next number. So does every version that expires. Apply is a
+//! function of (state, entry), so a change has the same number on every replica.
 //!
 //! Invariant: each number in `(changes_floor, changes]` appears in exactly one record, either in
 //! the outbox or under a [`ChangeKey`](crate::store::keys::ChangeKey).
@@ -19,7 +19,8 @@ use crate::error::Error;
 use crate::store::keys::{ChangeKey, LocalChange};
 
 impl Applier<'_, '_, '_> {
-    /// Allocates the number of the change that is being applied.
+    /// Allocates the next number in the sequence of changes that watchers receive, for the change
+    /// that is being applied.
     pub(super) fn next_change_number(&mut self) -> u64 {
         let next = self.meta.changes.checked_add(1);
         #[expect(
@@ -31,7 +32,8 @@ impl Applier<'_, '_, '_> {
         next
     }
 
-    /// Numbers and stores a change that has no outbox record, such as an expiry.
+    /// Numbers and stores, for watchers, a change that is not replicated to other zones, such as an
+    /// expiry.
     pub(super) fn record_local_change(&mut self, change: &LocalChange) {
         let number = self.next_change_number();
         self.work.put(
@@ -50,8 +52,9 @@ impl Applier<'_, '_, '_> {
         self.compact_changes(floor)
     }
 
-    /// Raises the change floor to `through`, because that change is no longer stored, and deletes
-    /// the local change records up to it.
+    /// Discards the history that watchers can read up to and including change number `through`,
+    /// because that change is no longer stored. Raises `changes_floor` and deletes the records of
+    /// local changes (expiries) up to it.
     pub(super) fn compact_changes(&mut self, through: u64) -> Result<(), Error> {
         if through <= self.meta.changes_floor {
             return Ok(());

@@ -4,8 +4,8 @@
 //! `leader::leases` decides when a leader may propose such an entry.
 //!
 //! Invariants:
-//! * a fencing token is issued when a lease is granted or is blocked by a handover, and is greater
-//!   than every earlier token of the shard;
+//! * a fencing token is issued when a lease is granted, or when a keyspace alter blocks a lease's
+//!   name instead of transferring the lease. It is greater than every earlier token of the shard;
 //! * each attachment of a key to a lease is one record, which identifies the attaching write. The
 //!   version that this write created is deleted with the lease, and later versions are not.
 
@@ -47,8 +47,9 @@ pub fn is_active(read: &dyn Read, prefix: ShardPrefix, lease: &LeaseRef) -> Resu
     Ok(current.is_some_and(|current| current.token == lease.token))
 }
 
-/// Returns the fencing token of a group's `counter`-th grant. The token exceeds those of all
-/// predecessor groups, even one that was recreated during the alter and so reached the same epoch.
+/// Returns the fencing token of a group's `counter`-th lease grant. The token exceeds those of all
+/// groups that this one replaced in a keyspace alter, even one that was recreated during the alter
+/// and so reached the same `epoch`.
 pub(super) fn token_at(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -59,7 +60,8 @@ pub(super) fn token_at(
     Ok(lease::fencing_token(epoch, counter).max(floor.saturating_add(counter)))
 }
 
-/// Returns every key that is attached to a lease, with the op ids of the writes that attached it.
+/// Returns every key that is attached to a lease, with the op ids (idempotency keys) of the writes
+/// that attached it.
 pub(crate) fn all_attached_keys(
     read: &dyn Read,
     prefix: ShardPrefix,

@@ -1,4 +1,5 @@
-//! The replicated state machine of a data group: applies log entries to the state of one shard.
+//! The replicated state machine of a shard: applies the entries of its Raft log to its stored
+//! state.
 //!
 //! [`Shard::apply`] is a function of (state, entry), so it has the same result on every replica
 //! (invariant 10). This module also has the read-only queries with which replication decides which
@@ -9,10 +10,11 @@
 //! preserves the invariants below.
 //!
 //! Invariants:
-//! * a sequence number is consumed exactly when a write takes effect, and the effects of one
-//!   incarnation are applied in order and without gaps (protocol rule 8);
-//! * all changes of an entry go into one [`Workspace`], so a batch contains either all of them or
-//!   none;
+//! * a sequence number is consumed exactly when a write takes effect, and the writes of one
+//!   incarnation (the id under which a zone numbers them) are applied in order and without gaps
+//!   (protocol rule 8);
+//! * all changes of an entry go into one [`Workspace`] (a buffer of pending store writes), so a
+//!   batch contains either all of them or none;
 //! * each log index is applied once: an entry at or below `ShardMeta`'s applied index changes
 //!   nothing.
 //!
@@ -23,11 +25,12 @@
 //! * `records`: stored sibling sets and their indexes;
 //! * `maps`, `transactions` and `leases`: the operations of these features;
 //! * `sibling_limits`: limits on the number and size of a key's siblings;
-//! * `op_ids` and `op_index`: deduplication of retries;
+//! * `op_ids` and `op_id_index`: deduplication of retries;
 //! * `change_sequence`: change numbers for watchers;
-//! * `replication`: the outbox, writes from other zones, anti-entropy and new incarnations;
+//! * `replication`: writes to and from other zones, anti-entropy and new incarnations;
 //! * `cleanup`: expiry and garbage collection;
-//! * `seal` and `handover`: the transfer of a shard to its successor when the keyspace is altered.
+//! * `alter_seal` and `handover`: the transfer of a shard to its replacement when the keyspace is
+//!   altered.
 
 pub mod cleanup;
 pub(crate) mod handover;
@@ -76,8 +79,8 @@ pub struct Shard {
     op_index: OpIndex,
     watermarks: LowWatermarks,
     injected_bugs: InjectedBugs,
-    /// Op ids recorded at or below this log index are treated as unknown. It is 0 unless a bug is
-    /// injected.
+    /// Op ids (idempotency keys) recorded at or below this log index are treated as unknown. It is
+    /// 0 unless a test injects a bug.
     op_ids_lost_through: u64,
 }
 
@@ -86,26 +89,30 @@ pub struct Shard {
 pub struct Applied {
     /// The outcome of each client write.
     pub outcomes: Vec<(Waiter, OpId, WriteOutcome)>,
-    /// The effects that were added to the outbox, in order.
+    /// The committed writes that were queued for replication to other zones, in order, each with
+    /// its unique id.
     pub effects: Vec<(Dot, Effect)>,
-    /// The incarnations whose effects were rejected because of a gap or a running anti-entropy
-    /// round. These effects must be requested again.
+    /// The incarnations (the ids under which zones number their writes) whose replicated writes
+    /// were rejected because of a gap or a running anti-entropy round. These writes must be
+    /// requested again.
     pub rewind: Vec<Incarnation>,
     /// Whether an anti-entropy round started or ended.
     pub anti_entropy_changed: bool,
-    /// Whether the group switched to a new incarnation.
+    /// Whether the group switched to a new incarnation (the id under which it numbers its writes)
+    /// after its store was rolled back.
     pub reincarnated: bool,
-    /// The outcome of each single-shard transaction, prepare, decision and resolution.
+    /// The outcome of each single-shard transaction and of each two-phase commit step (prepare,
+    /// decision or resolution).
     pub transactions: Vec<(Waiter, Result<Response, Error>)>,
     /// Writes that were blocked by the lock of a prepared transaction and must be proposed again.
     pub blocked_writes: Vec<WriteOp>,
-    /// The prepared transaction parts that were committed or aborted.
+    /// This shard's parts of two-phase commit transactions that the entry committed or aborted.
     pub resolved: Vec<ResolvedPart>,
     /// The outcome of each lease operation that has a waiting request.
     pub leases: Vec<(Waiter, LeaseOutcome)>,
     /// The leases that were granted or ended, in order.
     pub lease_changes: Vec<LeaseChange>,
-    /// The op ids of the versions that expired.
+    /// The op ids (idempotency keys) of the writes whose versions expired.
     pub expired_op_ids: Vec<OpId>,
 }
 
@@ -159,7 +166,7 @@ impl Shard {
         self.group
     }
 
-    /// Returns the injected bugs that are enabled for this shard.
+    /// Returns the deliberate bugs that a test has enabled for this shard.
     pub(crate) const fn injected_bugs(&self) -> InjectedBugs {
         self.injected_bugs
     }
@@ -169,7 +176,8 @@ impl Shard {
         &self.meta
     }
 
-    /// Records that the group's members were changed to match this catalog revision.
+    /// Records that the Raft group's members were changed to match this revision of the catalog
+    /// (the cluster metadata).
     pub(crate) fn record_membership_change(&mut self, revision: u64) {
         self.meta.members_revision = self.meta.members_revision.max(revision);
     }
@@ -179,8 +187,8 @@ impl Shard {
         &self.locks
     }
 
-    /// Applies the log entry at `index` and adds its changes to the workspace. Does nothing if the
-    /// entry was already applied.
+    /// Applies the log entry at `index` and adds its changes to the pending store writes in `work`.
+    /// Does nothing if the entry was already applied.
     pub fn apply(
         &mut self,
         index: u64,
@@ -221,8 +229,8 @@ impl Shard {
         self.meta.applied = self.meta.applied.max(index);
     }
 
-    /// Adds the shard's metadata to the workspace. Call this once per turn, after applying the
-    /// turn's entries.
+    /// Adds the shard's metadata to the pending store writes in `work`. Call this once per turn
+    /// (one iteration of the event loop), after applying the turn's entries.
     pub fn save(&self, work: &mut Workspace<'_>) {
         work.put(
             ShardMetaKey::encode(self.group),

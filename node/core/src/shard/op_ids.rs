@@ -1,12 +1,12 @@
-//! Deduplicates retries by op id, so that an operation takes effect at most once (protocol rule
-//! 16).
+//! Deduplicates retries by op id (a client's timestamped idempotency key), so that an operation
+//! takes effect at most once (protocol rule 16).
 //!
 //! The op ids that one log entry records are stored together, with their results, in one *order
-//! record* (`OpOrder`).
+//! record* (`OpOrder`). The *op id floor* is the oldest timestamp for which retries are recognized.
 //!
 //! Invariants:
 //! * the result of every retained operation is in the order record of the entry that recorded it,
-//!   and the `OpIndex` points to that entry;
+//!   and the `OpIdIndex` points to that entry;
 //! * every evicted op id has a timestamp below the op id floor, so a later retry gets
 //!   `OUTCOME_UNKNOWN`.
 
@@ -29,8 +29,9 @@ use crate::store::keys::{self, OpIdRecord, OpOrderKey, OpOrderSummary, ShardPref
 use crate::store::meta::ShardMeta;
 use crate::store::record::Header;
 
-/// The mask for the low bits of a stored key hash, into which the number of changed map fields plus
-/// one is XORed. This lets a retry of `HSET` return the same number as the first attempt.
+/// The low bits of the key hash in a write's deduplication record, into which the number of changed
+/// map fields plus one is XORed. This lets a retry of the Redis command `HSET` return the same
+/// number as the first attempt.
 const CHANGED_FIELDS_MASK: u64 = (1 << 11) - 1;
 const _: () = assert!(2 * MAP_FIELDS_MAX < 1 << 11);
 
@@ -94,10 +95,11 @@ impl Applier<'_, '_, '_> {
         Ok((op_id.stamp_ms < floor_ms).then_some(WriteOutcome::OutcomeUnknown))
     }
 
-    /// Returns whether an op id received from another group should be recorded.
+    /// Returns whether an op id (idempotency key) received from another group should be recorded.
     ///
-    /// An op id below the floor is not needed, because its retries are rejected anyway. If an
-    /// operation was applied in two zones, retries get the result that was recorded here first.
+    /// An op id with a timestamp below the eviction floor is not needed, because its retries are
+    /// rejected anyway. If an operation was applied in two zones, retries get the result that was
+    /// recorded here first.
     pub(super) fn should_record_op_id(&self, op_id: OpId) -> Result<bool, Error> {
         Ok(op_id.stamp_ms >= self.meta.op_floor_ms && self.lookup_op_id(op_id)?.is_none())
     }
@@ -108,10 +110,10 @@ impl Applier<'_, '_, '_> {
         self.meta.ops_lost_before_ms = self.meta.ops_lost_before_ms.max(before_ms);
     }
 
-    /// Returns the record of `op_id`, if it is retained.
+    /// Returns the recorded result of the operation `op_id`, unless it is new or was evicted.
     ///
-    /// The index is consulted even for op ids recorded by the current entry, because one
-    /// anti-entropy entry can contain thousands.
+    /// The in-memory index is consulted even for op ids recorded by the current log entry, because
+    /// one anti-entropy entry can contain thousands.
     pub(super) fn lookup_op_id(&self, op_id: OpId) -> Result<Option<OpIdRecord>, Error> {
         let first_index = self.op_ids_lost_through.saturating_add(1);
         let first_index = first_index.max(self.meta.op_first_index);
@@ -164,7 +166,8 @@ impl Applier<'_, '_, '_> {
         self.record_op_id(op_id, operation);
     }
 
-    /// Adds an op id record to the current entry's order record and to the index.
+    /// Records an operation's result under its op id (idempotency key): adds it to the results that
+    /// are stored for the current log entry, and to the in-memory index.
     pub(super) fn record_op_id(&mut self, op_id: OpId, operation: OpIdRecord) {
         if self.meta.op_count == 0 {
             self.meta.op_first_index = self.header.index;
@@ -204,8 +207,11 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Evicts the op ids recorded by log entries up to `through_index`, oldest first, and raises
-    /// the floor above them. One call handles at most [`OP_ID_EVICTIONS_MAX`] entries.
+    /// Evicts the op ids (idempotency keys) recorded by log entries up to `through_index`, oldest
+    /// first. Raises the op id floor, below which retries get `OUTCOME_UNKNOWN`, above their
+    /// timestamps.
+    ///
+    /// One call handles at most [`OP_ID_EVICTIONS_MAX`] entries.
     pub(super) fn evict_op_ids(&mut self, through_index: u64, floor_ms: u64) -> Result<(), Error> {
         self.meta.op_floor_ms = self.meta.op_floor_ms.max(floor_ms);
         // The current entry's op ids are not stored yet, so they cannot be evicted.
@@ -239,8 +245,9 @@ impl Applier<'_, '_, '_> {
 }
 
 impl Shard {
-    /// Returns the timestamp that new op ids must exceed: the maximum of all floors and of all op
-    /// ids recorded since the shard was opened.
+    /// Returns the timestamp that new op ids (idempotency keys) must exceed. It is the maximum of
+    /// the timestamps of all op ids loaded or recorded since the shard was opened, and of the
+    /// thresholds below which the shard cannot recognize retries.
     pub fn max_op_id_time_ms(&self) -> u64 {
         let floor_ms = self
             .meta
@@ -258,8 +265,9 @@ impl Shard {
     }
 }
 
-/// Looks up an op id in the given range of log indexes, whose order records must be stored. Returns
-/// the log index and the op id's record.
+/// Looks up an op id (idempotency key) among those that the log entries in `stored_indexes`
+/// recorded, which must already be in the store. Returns the log index and the operation's recorded
+/// result.
 fn find_stored_op_id(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -278,7 +286,8 @@ fn find_stored_op_id(
     Ok(None)
 }
 
-/// Returns the record of an op id if the stored order record of the entry at `index` contains it.
+/// Returns the stored result of an operation, if the log entry at `index` recorded its op id
+/// (idempotency key).
 fn read_op_id_record(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -297,8 +306,9 @@ fn read_op_id_record(
         .map_err(|error| keys::corruption_error(&store_key, error))
 }
 
-/// Returns the store key and the order record of the entry at `index`. The entry must have recorded
-/// op ids that are not evicted yet.
+/// Returns the store key and the encoded order record of the log entry at `index`, which lists the
+/// op ids (idempotency keys) that the entry recorded. The entry must have op ids that are not
+/// evicted yet.
 fn load_order_record(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -315,14 +325,16 @@ fn load_order_record(
     Ok((store_key, record))
 }
 
-/// The limits that determine which op ids a leader may evict.
+/// The limits that determine which op ids (idempotency keys) a leader may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EvictionLimits {
     /// The number of op ids to retain. The oldest ones in excess of it are evicted.
     pub max_retained: u64,
-    /// The last log index whose op ids may be evicted because of their number. The floor may only
-    /// rise to timestamps that every node has learned of. The retained op ids are therefore bounded
-    /// by `max_retained` plus those written in the meantime.
+    /// The last log index whose op ids may be evicted to stay within `max_retained`.
+    ///
+    /// An eviction raises the minimum timestamp of accepted op ids, which may only rise to
+    /// timestamps that every node has learned of. The retained op ids are therefore bounded by
+    /// `max_retained` plus those written in the meantime.
     pub settled_through: u64,
     /// The last log index whose op ids have exceeded their maximum age. All op ids up to it are
     /// evicted.
@@ -364,8 +376,9 @@ pub fn plan_eviction(
     }))
 }
 
-/// Visits up to [`OP_ID_EVICTIONS_MAX`] order records with log indexes in `first..=last`, oldest
-/// first. Returns `Break` if the visitor stopped the scan or the limit was reached.
+/// Visits the stored op id lists (order records) of up to [`OP_ID_EVICTIONS_MAX`] log entries in
+/// `first..=last`, oldest first. Returns `Break` if the visitor stopped the scan or the limit was
+/// reached.
 fn scan_order_records(
     read: &dyn Read,
     prefix: ShardPrefix,

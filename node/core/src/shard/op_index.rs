@@ -1,4 +1,4 @@
-//! An in-memory index from an op id to the log entry that recorded it.
+//! An in-memory index from an op id (a write's idempotency key) to the log entry that recorded it.
 //!
 //! Op id records are stored per log entry, in arrival order, which adds almost no cost to a write.
 //! This index finds the entry that contains a given op id. Almost every write has a new op id, and
@@ -11,11 +11,11 @@
 //! each op id, in order. The fingerprints are searched only for op ids that pass the filter: every
 //! retry, and two in a thousand new op ids.
 //!
-//! The index can return false positives, so the caller must read the order record of each entry
+//! The index can return false positives, so the caller must read the stored op ids of each entry
 //! returned.
 //!
 //! Invariant: the index returns the entry of every retained op id. Op ids are inserted when their
-//! entry is applied, and by [`OpIndex::load`].
+//! entry is applied, and by [`OpIdIndex::load`].
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -35,15 +35,15 @@ const FIRST_SEGMENT_IDS: usize = 1 << 10;
 /// in memory. A smaller value would give more segments, and every write checks all of them: the
 /// million op ids of a busy shard would need 16 segments of 2^16.
 const SEGMENT_IDS_MAX: usize = 1 << 18;
-/// The number of op ids that one filter block is sized for.
+/// The number of op ids that one Bloom filter block is sized for.
 const IDS_PER_BLOCK: usize = 32;
-/// The number of bits that an op id sets in its filter block.
+/// The number of bits that an op id sets in its Bloom filter block.
 const BITS_PER_ID: u32 = 6;
 
 /// One block of a Bloom filter, the size of a CPU cache line.
 type FilterBlock = [u64; 8];
 
-/// Maps an op id to the log entries that may have recorded it.
+/// Maps an op id (a write's idempotency key) to the log entries that may have recorded it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpIndex {
     segments: VecDeque<Segment>,
@@ -51,7 +51,8 @@ pub(super) struct OpIndex {
     pub(super) stamp_ms_max: u64,
 }
 
-/// The op ids of a run of consecutive log entries.
+/// One segment of the index: the op ids (idempotency keys) of a run of consecutive log entries,
+/// with a Bloom filter over them.
 ///
 /// Invariant: `fingerprints` and `offsets` describe the same op ids, in log order.
 #[derive(Clone, Debug)]
@@ -65,7 +66,7 @@ struct Segment {
 }
 
 impl OpIndex {
-    /// Builds the index from a shard's stored order records.
+    /// Builds the index from the op ids that the shard has stored for each log entry.
     pub(super) fn load(
         read: &dyn Read,
         prefix: ShardPrefix,
@@ -203,9 +204,9 @@ impl Segment {
 
 /// The hash values that represent an op id in the index.
 struct OpIdHash {
-    /// The hash whose upper bits select the filter block.
+    /// The hash whose upper bits select the op id's Bloom filter block.
     hash: u64,
-    /// The bits that the op id sets in its filter block.
+    /// The bits that the op id sets in its Bloom filter block.
     mask: FilterBlock,
     fingerprint: u16,
 }

@@ -1,9 +1,12 @@
-//! Seals a shard whose keyspace is being altered. A sealed shard accepts no new writes, so that its
-//! successor can receive all of them.
+//! Seals a shard whose keyspace is being altered. A sealed shard accepts no new writes, so that the
+//! shard that replaces it (its successor) can receive all existing ones.
 //!
-//! A sealed shard still resolves transactions that were already prepared, and still merges effects
+//! A sealed shard still resolves transactions that were already prepared, and still merges writes
 //! from other zones. Its leases are frozen so that the successor can adopt them (`handover`). If
 //! the successor will not renew the leases, sealing deletes their attached keys.
+//!
+//! Each attempt to seal is a *round*, identified by the revision of the catalog (the cluster
+//! metadata) at which it started.
 //!
 //! Invariant: once [`Shard::final_vector`] returns a vector, the shard's own sequence number does
 //! not increase while the shard stays sealed. Only a catalog revision later than the sealing round
@@ -23,11 +26,13 @@ use crate::store::keys::{LeasedKey, ShardPrefix};
 use crate::store::meta::ShardMeta;
 
 impl Shard {
-    /// Returns the shard's received vector if the shard is sealed and will make no more writes of
-    /// its own. `read` must reflect the written state.
+    /// Returns the version vector of all writes that the shard has received, if the shard is sealed
+    /// (closed to clients for a keyspace alter) and will make no more writes of its own. `read`
+    /// must reflect the written state.
     ///
-    /// All prepared transactions must be resolved first. Unless `keeps_leases` is set because the
-    /// successor keeps the leases, all attached keys must be deleted first too.
+    /// All prepared transactions must be resolved first. All keys attached to leases must be
+    /// deleted first too, unless `keeps_leases` is set because the replacing shard keeps the
+    /// leases.
     pub fn final_vector(
         &self,
         read: &dyn Read,
@@ -45,8 +50,8 @@ impl Shard {
 }
 
 impl Applier<'_, '_, '_> {
-    /// Seals the shard and deletes a batch of the keys attached to leases. The leader repeats this
-    /// operation until none is left.
+    /// Closes the shard to client writes for a keyspace alter, and deletes a batch of the keys
+    /// attached to leases. The leader repeats this operation until none is left.
     pub(super) fn seal(&mut self, round: u64) -> Result<(), Error> {
         self.seal_keeping_leases(round);
         for (store_key, key, op_id) in
@@ -60,13 +65,14 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Seals the shard, and leaves attached keys in place.
+    /// Closes the shard to client writes for a keyspace alter, and leaves the keys attached to
+    /// leases in place.
     pub(super) fn seal_keeping_leases(&mut self, round: u64) {
         self.meta.sealed_round = self.meta.sealed_round.max(round);
     }
 
-    /// Unseals the shard, unless it was sealed in a round that started at or after the catalog
-    /// revision `revision`.
+    /// Reopens the shard to client writes, unless the alter's attempt that sealed it started at or
+    /// after `revision` of the catalog (the cluster metadata).
     pub(super) const fn unseal(&mut self, revision: u64) {
         if revision > self.meta.sealed_round {
             self.meta.sealed_round = 0;
@@ -75,7 +81,8 @@ impl Applier<'_, '_, '_> {
 }
 
 impl ShardMeta {
-    /// Returns whether the shard is sealed and therefore rejects client writes.
+    /// Returns whether the shard is sealed: it rejects client writes because its keyspace is being
+    /// altered.
     pub const fn is_sealed(&self) -> bool {
         self.sealed_round > 0
     }

@@ -1,5 +1,5 @@
-//! Applies a client's put or delete: checks its conditions and, if they hold, assigns it a dot and
-//! stores it.
+//! Applies a client's put or delete: checks its conditions and, if they hold, assigns it a dot (a
+//! unique write id) and stores it.
 
 use std::borrow::Cow;
 
@@ -88,8 +88,8 @@ impl Applier<'_, '_, '_> {
         })
     }
 
-    /// Checks whether a write can be applied now. Returns the context that it replaces, or the
-    /// reason to reject it.
+    /// Checks whether a write can be applied now. Returns the causal context of the versions that
+    /// it replaces, or the reason to reject it.
     pub(super) fn plan_write(
         &self,
         key: &Bytes,
@@ -106,7 +106,7 @@ impl Applier<'_, '_, '_> {
         Ok(self.plan_plain_write(&state.set, intent, content))
     }
 
-    /// Like `plan_write`, for a key without subkeys.
+    /// Like `plan_write`, for a key that has no stored map fields or map expiry time (subkeys).
     pub(super) fn plan_plain_write(
         &self,
         set: &SiblingSet,
@@ -135,7 +135,8 @@ impl Applier<'_, '_, '_> {
         Ok(replaced)
     }
 
-    /// Builds the effect of a write to a key whose siblings are `set`.
+    /// Builds the effect (the record that is applied here and replicated to other zones) of a write
+    /// to a key whose siblings are `set`.
     ///
     /// If the write was planned before other writes arrived and can no longer be applied, the
     /// effect changes nothing.
@@ -184,8 +185,8 @@ impl Applier<'_, '_, '_> {
         }
     }
 
-    /// Returns the context that a write with this intent replaces, among the visible siblings
-    /// `set`.
+    /// Returns the causal context of the versions that a write replaces among the visible siblings
+    /// `set`, given its `intent` (for example blind, overwrite or conditional).
     fn implied_context(&self, intent: &WriteIntent, set: &SiblingSet) -> CausalContext {
         let replace = match intent {
             WriteIntent::Blind
@@ -205,8 +206,8 @@ impl Applier<'_, '_, '_> {
         set.replaced_context(zone, &replace, self.meta.sibling_dedup())
     }
 
-    /// Extends `replaced` if the key has no live sibling, in which case there is nothing to
-    /// preserve.
+    /// Extends `replaced`, the causal context that a write replaces, to all of the key's tombstones
+    /// if the key has no live sibling to preserve.
     ///
     /// The write then replaces the key's tombstones in all zones. This includes tombstones that
     /// were already dropped here, which other zones may still have.
@@ -222,7 +223,7 @@ impl Applier<'_, '_, '_> {
         replaced
     }
 
-    /// Returns the dot that the next write will get, without allocating it.
+    /// Returns the dot (the unique write id) that the next write will get, without allocating it.
     pub(super) fn peek_dot(&self) -> Dot {
         let own = self.meta.incarnation;
         Dot::new(own, self.meta.received.get(own).saturating_add(1))
@@ -240,10 +241,11 @@ impl Applier<'_, '_, '_> {
         dot
     }
 
-    /// Applies an effect to its key and adds it to the outbox. Returns the context that the writer
-    /// can use for its next write.
+    /// Applies an effect (a committed write) to its key and queues it for replication to other
+    /// zones. Returns the causal context that the writer can use for its next write.
     ///
-    /// `dot` must be the next dot of its incarnation, and must already be in the received vector.
+    /// The write's id `dot` must be the next in its writer's sequence, and must already be in the
+    /// shard's `received` version vector.
     pub(super) fn apply_effect(
         &mut self,
         dot: Dot,
@@ -270,7 +272,8 @@ impl Applier<'_, '_, '_> {
 }
 
 impl KeyState {
-    /// Returns whether the key has subkeys, or whether the `requested` write changes map fields.
+    /// Returns whether the key has subkeys (stored map fields or a map expiry time), or whether the
+    /// `requested` write changes map fields.
     pub(super) fn involves_subkeys(&self, requested: &Content) -> bool {
         self.subkeys.is_some() || requested.fields().is_some()
     }
@@ -278,9 +281,10 @@ impl KeyState {
 
 /// The result of a write that was applied.
 pub(super) struct WriteResult {
-    /// The dot of the write's last effect.
+    /// The unique id of the write. A write to a map is split into several replicated writes, and
+    /// this is the id of the last.
     pub(super) dot: Dot,
-    /// The context that the writer can use for its next write.
+    /// The causal context that the writer can pass with its next write to replace this one.
     pub(super) context: CausalContext,
     /// For an increment, the new value. For any other write of map fields, the number of fields
     /// added or removed.
@@ -298,12 +302,13 @@ pub(super) fn incremented_value(requested: &Content, resolved: &Content) -> Opti
 pub(super) enum WriteRejection {
     /// The write's condition does not hold.
     Mismatch {
-        /// The context of the versions that the key currently has.
+        /// The causal context of the versions that the key currently has.
         found: CausalContext,
     },
     /// The write would exceed a limit on the key's siblings or map fields.
     Overflow(SiblingOverflow),
-    /// The key has no value that the update can be applied to.
+    /// An update, such as an increment or a TTL change, cannot be applied to the key's current
+    /// value.
     InvalidUpdate(UpdateError),
 }
 
@@ -345,7 +350,7 @@ pub(super) fn condition_holds(
     }
 }
 
-/// Returns the sibling that an effect creates.
+/// Returns the sibling that a committed write (an effect) with the id `dot` adds to its key.
 fn to_sibling(dot: Dot, effect: &Effect) -> Sibling {
     Sibling {
         dot,

@@ -1,4 +1,5 @@
-//! The metadata of a shard. It is stored in one record, which is written once per turn.
+//! The metadata of a shard. It is stored in one record, which is written once per turn (iteration
+//! of the event loop).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,38 +12,49 @@ use crate::catalog::feature_level::FeatureLevel;
 
 /// The state of a shard, apart from its per-key records.
 ///
+/// Writes are numbered per *incarnation*, the id under which one zone's Raft group counts its
+/// writes. The *outbox* retains committed writes (*effects*) for replication to other zones.
+///
 /// Invariants:
 /// * `outbox_floor` ≤ `received`. For each incarnation, the outbox holds exactly the effects
 ///   between the two.
 /// * `outbox_bytes` is the sum of [`OutboxBytes::retained`] over all incarnations.
 /// * `dropped` ≤ `received`.
 /// * `received` and the floors never decrease, except for an incarnation that the group abandons
-///   after a quarantine. The counters of an incarnation have no gaps up to `received`.
+///   after a quarantine (see `quarantined`). The counters of an incarnation have no gaps up to
+///   `received`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardMeta {
-    /// The index of the last applied entry.
+    /// The index of the last applied Raft log entry.
     pub applied: u64,
-    /// The hybrid time of the last applied command.
+    /// The hybrid logical clock timestamp of the last applied command.
     pub hlc: Hlc,
-    /// The incarnation under which this group numbers its writes.
+    /// The id under which this Raft group numbers its writes. The group gets a new one if it loses
+    /// or rolls back its data.
     pub incarnation: Incarnation,
-    /// The vector V of protocol rule 9: for each incarnation, the counter up to which all effects
-    /// were received. It includes the group's own incarnation.
+    /// The version vector of the writes that this shard has received (V in protocol rule 9). For
+    /// each incarnation (the id under which a group numbers its writes), including this group's
+    /// own, it has the counter up to which all writes were received.
     pub received: VersionVector,
-    /// Covers the context of every record that was dropped here, or in another zone before
-    /// anti-entropy. It is an upper bound on the context of a key that has no record.
+    /// A version vector that covers the causal context of every key record that was
+    /// garbage-collected, here or in another zone before anti-entropy with it. It is an upper bound
+    /// on the context of a key that has no record.
     pub dropped: VersionVector,
-    /// For each incarnation, the last counter that was trimmed from the outbox.
+    /// The version vector of the writes that have been trimmed from the outbox (the backlog kept
+    /// for replication to other zones).
     pub outbox_floor: VersionVector,
-    /// The size of the effects in the outbox.
+    /// The size of the writes in the outbox (the backlog kept for replication to other zones).
     pub outbox_bytes: u64,
-    /// For each incarnation, the total bytes appended to and trimmed from the outbox.
+    /// The total bytes appended to and trimmed from the outbox (the replication backlog), for each
+    /// incarnation (the id under which a group numbers its writes).
     pub outbox_totals: BTreeMap<Incarnation, OutboxBytes>,
-    /// Op ids with a stamp below this floor are no longer retained.
+    /// The shard no longer retains the op ids (idempotency keys of writes) whose timestamp is below
+    /// this value.
     pub op_floor_ms: u64,
-    /// The number of retained op ids.
+    /// The number of op ids (idempotency keys of writes) that the shard retains to detect retries.
     pub op_count: u64,
-    /// A lower bound on the log index of the entries whose op ids are still retained.
+    /// A lower bound on the index of the log entries whose op ids (idempotency keys of writes) are
+    /// still retained.
     pub op_first_index: u64,
     /// The number of keys with a live version.
     pub keys: u64,
@@ -52,39 +64,46 @@ pub struct ShardMeta {
     pub tombstones: u64,
     /// The anti-entropy round in progress, if any.
     pub anti_entropy: Option<AntiEntropyState>,
-    /// The final counter of each retired incarnation (protocol rules 14 and 15). It is `u64::MAX`
-    /// while other zones may have more of its writes.
+    /// The counter of the last write of each retired incarnation, that is, of each id under which a
+    /// group no longer numbers writes (protocol rules 14 and 15). It is `u64::MAX` while other
+    /// zones may have more of its writes.
     pub final_counters: BTreeMap<Incarnation, u64>,
     /// Reserved for fencing this zone (protocol rule 14). Never set.
     pub fenced: bool,
-    /// Set if the store is an outdated copy, to the group's own counter at the time that the copy
-    /// was opened (protocol rule 5). The group then rejects client writes and takes no part in
-    /// replication until it has a new incarnation.
+    /// Set if the node's store is an outdated copy, such as a restored file backup (protocol rule
+    /// 5). The value is the group's own write counter at the time that the copy was opened. The
+    /// group then rejects client writes and takes no part in replication until it has a new
+    /// incarnation (id under which it numbers its writes).
     pub quarantined: Option<u64>,
-    /// The previous incarnations of this group, which it never uses again.
+    /// The ids under which this group numbered its writes before its current incarnation. It never
+    /// uses them again.
     pub former_incarnations: BTreeSet<Incarnation>,
-    /// The sequence number of the last change that this group has applied, from any origin. A watch
-    /// uses these numbers as its position.
+    /// The sequence number of the last change to a key that this group has applied, whichever zone
+    /// made it. A watch uses these numbers as its position.
     pub changes: u64,
-    /// A watch that has not seen this change cannot resume, because some later changes are no
-    /// longer available.
+    /// The oldest change sequence number from which a watch can resume. A watch that has not seen
+    /// this change cannot, because some of the changes that it needs are no longer available.
     pub changes_floor: u64,
-    /// The last fencing token that this shard has issued.
+    /// The last fencing token that this shard has issued with a lease.
     pub last_fencing_token: u64,
-    /// The sealing round of an alter, or 0 if the shard is not sealed. A sealed shard rejects
-    /// client writes (`shard::seal`).
+    /// Identifies the attempt (round) of a keyspace alter that has sealed this shard, or is 0 if
+    /// the shard is not sealed. A sealed shard rejects client writes, so that the keyspace that
+    /// replaces it can catch up (`shard::seal`).
     pub sealed_round: u64,
-    /// The zones that `ack = all` currently does not wait for, as recorded in the group's log
-    /// (protocol rule 20).
+    /// The unreachable zones that writes with `ack = all` currently do not wait for, as recorded in
+    /// the group's log (protocol rule 20).
     pub degraded_zones: BTreeSet<ZoneId>,
-    /// Set if the shard was created from a promoted mirror.
+    /// Set if the shard was created by promoting a mirror of a `snapshot` keyspace to be its home
+    /// zone.
     pub promotion_base: Option<PromotionBase>,
-    /// The feature level according to the group's log. It is encoded separately, and is absent from
-    /// the oldest record format (`store::keys::shard_meta`).
+    /// The feature level (the version number that enables new formats after an upgrade), according
+    /// to the group's log. It is encoded separately, and is absent from the oldest record format
+    /// (`store::keys::shard_meta`).
     #[serde(skip)]
     pub feature_level: FeatureLevel,
-    /// The catalog revision that last changed the group's members. A leader never changes them
-    /// based on an older revision. Stored from feature level 3 on.
+    /// The revision of the catalog (the cluster metadata) that last changed the Raft group's
+    /// members. A leader never changes them based on an older revision. Stored from feature level 3
+    /// on.
     #[serde(skip)]
     pub members_revision: u64,
     /// The state of the log of deleted keys. Stored from feature level 7 on.
@@ -94,17 +113,18 @@ pub struct ShardMeta {
     /// level 9 on.
     #[serde(skip)]
     pub conflict_policy: ConflictPolicy,
-    /// A counter increment that is stamped before this time and whose op id is unknown may have
-    /// taken effect in a deposed home zone. Stored from feature level 9 on.
+    /// A counter increment whose op id (idempotency key) is unknown here and has a timestamp before
+    /// this time may have taken effect in a former home zone, before a mirror was promoted in its
+    /// place. Stored from feature level 9 on.
     #[serde(skip)]
     pub increment_floor_ms: u64,
     /// The time at which last-writer-wins was enabled, in milliseconds since 1970. No version
     /// became an LWW loser before then. Stored from feature level 10 on.
     #[serde(skip)]
     pub lww_since_ms: u64,
-    /// An operation that is stamped before this time and whose op id is unknown may still have
-    /// taken effect: on a disk that was lost, or after the copy from which this store was restored
-    /// had been made. Stored from feature level 10 on.
+    /// An operation whose op id (idempotency key) is unknown here and has a timestamp before this
+    /// time may still have taken effect: on a disk that was lost, or after the copy from which this
+    /// store was restored had been made. Stored from feature level 10 on.
     #[serde(skip)]
     pub ops_lost_before_ms: u64,
 }
@@ -118,38 +138,41 @@ pub struct ShardMeta {
 pub struct DeletionLogState {
     /// Whether removed keys are being logged.
     pub is_enabled: bool,
-    /// The log is incomplete for keys that were removed at or before this Raft log index.
+    /// The deletion log is incomplete for keys that were removed at or before this Raft log index.
     pub floor: u64,
     /// The total bytes of keys ever logged.
     pub logged_bytes: u64,
     /// The total bytes of logged keys that have since been truncated.
     pub truncated_bytes: u64,
-    /// The time of the cut of the last completed backup, in milliseconds since 1970, or 0 if there
-    /// is none.
+    /// The point in time that the last completed backup captured, in milliseconds since 1970, or 0
+    /// if there is none.
     pub backup_ms: u64,
 }
 
-/// The state of a mirror when it was promoted, and how many of its missing writes have been
-/// recovered since (`shard::replication::recovered_writes`).
+/// The state of a mirror when it was promoted to home zone, and how many of the writes that it was
+/// missing have since been recovered from the former home zone
+/// (`shard::replication::recovered_writes`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PromotionBase {
     /// The writes that the mirror had received when it was promoted.
     pub received: VersionVector,
-    /// The totals of the writes that have been recovered from the deposed home zone.
+    /// The counts of the writes that have been recovered from the former home zone since the
+    /// promotion.
     pub counts: RecoveredCounts,
 }
 
-/// The outbox byte totals of one incarnation, since the group was created.
+/// The bytes that have entered and left a shard's outbox (its replication backlog) since the group
+/// was created, for the writes of one incarnation (the id under which a group numbers its writes).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboxBytes {
-    /// The total bytes of effects appended to the outbox.
+    /// The total bytes of writes appended to the outbox (the replication backlog).
     pub appended: u64,
-    /// The total bytes of effects trimmed from the outbox.
+    /// The total bytes of writes trimmed from the outbox (the replication backlog).
     pub trimmed: u64,
 }
 
 impl OutboxBytes {
-    /// Returns the bytes of effects that are currently in the outbox.
+    /// Returns the bytes of writes that are currently in the outbox (the replication backlog).
     pub const fn retained(self) -> u64 {
         self.appended.saturating_sub(self.trimmed)
     }
@@ -160,7 +183,8 @@ impl OutboxBytes {
 pub struct AntiEntropyState {
     /// The zone that this shard is being compared with.
     pub source: ZoneId,
-    /// The vector S of rule 11: the writes that the source zone's view contains.
+    /// The version vector of the writes in the source zone's snapshot, with which this shard is
+    /// being compared (S in protocol rule 11).
     pub snapshot: VersionVector,
 }
 
@@ -203,13 +227,15 @@ impl ShardMeta {
         }
     }
 
-    /// Returns the stamp from which the shard's op ids are complete. For an older operation with an
-    /// unknown op id, the shard cannot determine whether it took effect.
+    /// Returns the timestamp from which the shard has the op id (idempotency key) of every
+    /// operation that it applied. For an older operation with an unknown op id, the shard cannot
+    /// determine whether it took effect.
     pub(crate) fn op_ids_complete_since_ms(&self) -> u64 {
         self.op_floor_ms.max(self.ops_lost_before_ms)
     }
 
-    /// Returns the rule by which applying an entry treats several siblings as one version.
+    /// Returns the rule for when several siblings count as one version while a log entry is
+    /// applied. It depends on the shard's feature level.
     pub(crate) fn sibling_dedup(&self) -> SiblingDedup {
         if self.feature_level >= FeatureLevel::EQUAL_SIBLINGS {
             SiblingDedup::Content
@@ -218,8 +244,9 @@ impl ShardMeta {
         }
     }
 
-    /// Returns whether merges from `incarnation` must wait until the current anti-entropy round
-    /// ends.
+    /// Returns whether replicated writes numbered under `incarnation` must wait until the current
+    /// anti-entropy round ends. They must if the round's snapshot has writes of that incarnation
+    /// that the shard has not received.
     pub fn waits_for_anti_entropy(&self, incarnation: Incarnation) -> bool {
         let is_ahead = |round: &AntiEntropyState| {
             round.snapshot.get(incarnation) > self.received.get(incarnation)
@@ -227,7 +254,7 @@ impl ShardMeta {
         self.anti_entropy.as_ref().is_some_and(is_ahead)
     }
 
-    /// Records that a record with this context was dropped.
+    /// Adds the causal context of a garbage-collected key record to the `dropped` version vector.
     pub(crate) fn record_dropped_context(&mut self, context: &CausalContext) {
         self.dropped.join(context.vector());
         for dot in context.dots() {

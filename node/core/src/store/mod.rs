@@ -1,5 +1,5 @@
-//! The core's data in the storage engine: key layouts, record encodings, and the write buffer of a
-//! turn.
+//! How a node's data is laid out in the storage engine: storage keys, record encodings, and the
+//! buffer that collects the writes of one event-loop iteration.
 
 pub mod keys;
 pub mod meta;

@@ -1,5 +1,5 @@
-//! The frame of every stored record: `[format u8][log index varint][hybrid time u64 BE]`, followed
-//! by a body.
+//! The frame that begins every stored record: `[format u8][log index varint][hybrid logical clock
+//! u64 BE]`. The record's body follows it.
 //!
 //! This module is independent of the record kind. Each kind in `keys` defines its own format
 //! numbers and body.
@@ -17,14 +17,14 @@ use serde::de::DeserializeOwned;
 pub struct Header {
     /// The log index of the entry that wrote the record, or 0 if no log entry wrote it.
     pub index: u64,
-    /// The hybrid time of that entry.
+    /// The hybrid logical clock timestamp of the log entry that wrote the record.
     pub hlc: Hlc,
 }
 
 /// The reason why a record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// The record ends inside its frame or body.
+    /// The record is too short: it ends inside its header or body.
     #[error("record of {len} bytes is truncated")]
     Truncated {
         /// The length of the record.
@@ -55,10 +55,11 @@ impl RecordError {
     }
 }
 
-/// The maximum size of a frame: format, log index and hybrid time.
+/// The maximum size of the frame that precedes a record's body: format, log index and timestamp.
 const FRAME_BYTES_MAX: usize = 1 + 10 + 8;
 
-/// Returns a buffer that contains the frame and has capacity for a body of `body_bytes`.
+/// Starts a record: returns a buffer that contains `format` and `header`, and has capacity for a
+/// body of `body_bytes`.
 pub fn begin(format: u8, header: Header, body_bytes: usize) -> Vec<u8> {
     let mut record = Vec::with_capacity(FRAME_BYTES_MAX + body_bytes);
     record.push(format);
@@ -77,8 +78,8 @@ fn low_bits(value: u64) -> u8 {
     low & 0x7f
 }
 
-/// Parses the frame of a record, and returns its header and its undecoded body. Fails if the record
-/// does not have the expected format.
+/// Splits a record into its header and its undecoded body. Fails if the record's format number is
+/// not `known`.
 pub fn parse_frame(record: &[u8], known: u8) -> Result<(Header, &[u8]), RecordError> {
     let truncated = || RecordError::Truncated { len: record.len() };
     let (&found, rest) = record.split_first().ok_or_else(truncated)?;

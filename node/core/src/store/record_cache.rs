@@ -1,8 +1,10 @@
-//! A set-associative, write-through cache of recently written version records.
+//! A set-associative, write-through cache of recently written version records (the stored siblings
+//! of a key).
 //!
 //! Every write of a key first reads its record, and a record that has been flushed to disk must be
-//! looked up in several SST files. The cache keeps the records that each turn writes, up to its
-//! capacity. A miss falls back to the engine, so results do not depend on the cache's contents.
+//! looked up in several SST files. The cache keeps the records that each turn (iteration of the
+//! event loop) writes, up to its capacity. A miss falls back to the engine, so results do not
+//! depend on the cache's contents.
 //!
 //! Client reads do not populate the cache, and large records are not cached.
 //!
@@ -18,7 +20,8 @@ use meridian_storage::{Batch, Op, PartialRecord, PartialVisitor, Read, StorageEr
 use crate::limits::{CACHED_RECORD_BYTES_MAX, RECORD_CACHE_SLOT_BYTES};
 use crate::store::keys::RecordKind;
 
-/// The number of slots in a set, which are the slots that can hold a given key.
+/// The cache's associativity: the number of slots in a set. A key can be cached only in the slots
+/// of one set.
 const WAYS: usize = 4;
 /// The size of a slot, excluding its key and record.
 const SLOT_BYTES: usize = size_of::<Slot>();
@@ -35,10 +38,11 @@ struct Entry {
 
 type Slot = Option<Entry>;
 
-/// A bounded cache of the version records that a core has recently written.
+/// A bounded cache of the version records (the stored siblings of a key) that a core has recently
+/// written.
 #[derive(Debug, Default)]
 pub(crate) struct RecordCache {
-    /// The sets of slots. Their number is a power of two, or zero.
+    /// The sets of this set-associative cache. Their number is a power of two, or zero.
     sets: Vec<[Slot; WAYS]>,
     bytes: usize,
     bytes_max: usize,

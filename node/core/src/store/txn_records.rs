@@ -1,5 +1,5 @@
-//! The stored records of multi-shard transactions: prepared parts, and decisions, which are kept
-//! until all participants have applied them.
+//! The stored records of two-phase commit: each shard's prepared part of a transaction, and commit
+//! decisions, which are kept until all participants have applied them.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content};
@@ -7,18 +7,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::ShardId;
 
-/// The stored form of one shard's prepared part of a transaction.
+/// The stored record of one shard's part of a multi-shard transaction, from the prepare phase until
+/// the transaction commits or aborts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Intent {
-    /// The stamp of the transaction's op id.
+    /// The timestamp in the transaction's op id (its idempotency key).
     pub stamp_ms: u64,
     /// Identifies the transaction in the versions that it writes.
     pub tag: u128,
-    /// The shard that stores the decision.
+    /// The transaction's anchor shard: the participant that stores the decision to commit.
     pub anchor: ShardId,
     /// The number of participating shards.
     pub participants: u16,
-    /// Whether all comparisons of this part hold.
+    /// Whether all of the transaction's comparisons on this shard's keys hold.
     pub comparisons_hold: bool,
     /// The keys that were compared or read. They are locked against writes.
     pub reads: Vec<Bytes>,
@@ -29,7 +30,8 @@ pub struct Intent {
     pub then: Vec<IntentWrite>,
     /// The writes of the branch that runs if a comparison fails.
     pub otherwise: Vec<IntentWrite>,
-    /// The keys that the `then` branch reads, to rebuild the vote if it is requested again.
+    /// The keys that the `then` branch reads. The shard's two-phase commit vote includes their
+    /// values, and is rebuilt from this list if it is requested again.
     pub then_reads: Vec<Bytes>,
     /// The keys that the `otherwise` branch reads.
     pub otherwise_reads: Vec<Bytes>,
@@ -48,17 +50,20 @@ pub struct IntentWrite {
     pub expires_at_ms: Option<u64>,
 }
 
-/// The decision to commit a transaction, as stored at its anchor shard.
+/// The decision to commit a multi-shard transaction, as stored by the shard that coordinates it
+/// (its anchor shard).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitDecision {
-    /// Whether all comparisons held.
+    /// Whether all of the transaction's comparisons held, which selects its `then` branch instead
+    /// of `otherwise`.
     pub succeeded: bool,
     /// The other participating shards, which must be notified of the decision.
     pub others: Vec<ShardId>,
 }
 
 impl Intent {
-    /// Returns the writes of the branch that `succeeded` selects.
+    /// Returns the writes of the `then` branch if `succeeded` (all comparisons held), and those of
+    /// the `otherwise` branch if not.
     pub fn writes(&self, succeeded: bool) -> &[IntentWrite] {
         if succeeded {
             &self.then

@@ -1,12 +1,13 @@
-//! The write buffer of one turn, shared by all groups of a core and layered over the engine.
+//! The buffer for the writes of one turn (iteration of a core's event loop). It is shared by all
+//! Raft groups of the core, and layered over the storage engine.
 //!
-//! Reads go through the buffer. An entry that is being applied sees the writes of all earlier
+//! Reads go through the buffer. A log entry that is being applied sees the writes of all earlier
 //! entries, whether they are already in the engine or belong to this turn. Its result therefore
 //! does not depend on where a turn ends (invariant 10). Several writes to one record in a turn are
 //! coalesced into one.
 //!
-//! A workspace never writes to the engine. The driver writes the batch that
-//! [`Workspace::into_batch`] returns.
+//! A workspace never writes to the engine. The driver (the server or simulator that runs the core)
+//! writes the batch that [`WriteWorkspace::into_batch`] returns.
 //!
 //! Invariants:
 //! * In the batch, range deletions precede puts and deletes. A range deletion removes the earlier
@@ -27,12 +28,13 @@ use meridian_storage::{
 /// The callback that a scan calls with each key and record.
 type ScanVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
-/// The pending writes of one turn. Reads see these writes on top of the engine's contents.
+/// Buffers the writes of one turn (iteration of the event loop) until they go to the storage engine
+/// as one batch. Reads see these writes on top of the engine's contents.
 pub struct Workspace<'a> {
     engine: &'a dyn Read,
     /// The new record of each written key, or `None` if the key is deleted.
     pending: BTreeMap<Bytes, Option<Bytes>>,
-    /// The damaged values of each pending record that references any.
+    /// For each pending record that references values that are corrupt on disk, those values.
     damaged: BTreeMap<Bytes, Vec<DamagedValue>>,
     /// Whether a read has failed because stored bytes are damaged.
     has_read_damage: Cell<bool>,
@@ -43,8 +45,8 @@ pub struct Workspace<'a> {
 }
 
 impl<'a> Workspace<'a> {
-    /// Creates an empty workspace. If `observe` is set, it hashes the writes of each entry for
-    /// checkers.
+    /// Creates an empty write buffer over `engine`. If `observe` is set, it hashes the writes of
+    /// each log entry, so that checkers can compare replicas.
     pub fn new(engine: &'a dyn Read, observe: bool) -> Self {
         Self {
             engine,
@@ -63,7 +65,7 @@ impl<'a> Workspace<'a> {
     }
 
     /// Returns the bytes put and deleted so far, including repeated writes of a key. This is used
-    /// to limit the size of a turn.
+    /// to limit how much one iteration of the event loop writes.
     pub const fn size_bytes(&self) -> usize {
         self.size_bytes
     }
@@ -73,7 +75,7 @@ impl<'a> Workspace<'a> {
         self.put_partial(key.into(), PartialRecord::intact(value.into()));
     }
 
-    /// Sets the record of `key`, which may reference damaged values.
+    /// Sets the record of `key`. The record may reference values that are corrupt on disk.
     pub fn put_partial(&mut self, key: Bytes, record: PartialRecord) {
         if let Some(hash) = &mut self.hash {
             // A replica knows the checksum of a damaged value, so it still computes the same hash.
@@ -103,8 +105,8 @@ impl<'a> Workspace<'a> {
     }
 
     /// Removes every key in `[from, to)`, including pending writes. A range deletion is more
-    /// expensive for the engine than a single delete, so it is meant for the outbox, logs and
-    /// entire shards.
+    /// expensive for the engine than a single delete, so it is meant for the replication backlog,
+    /// logs and entire shards.
     pub fn delete_range(&mut self, from: impl Into<Bytes>, to: impl Into<Bytes>) {
         let (mut from, mut to) = (from.into(), to.into());
         if from >= to {
@@ -123,7 +125,7 @@ impl<'a> Workspace<'a> {
         self.deleted_ranges.insert(from, to);
     }
 
-    /// Discards this turn's writes to `[from, to)`.
+    /// Discards the buffered writes to `[from, to)`, so that they never reach the engine.
     pub fn discard(&mut self, from: &[u8], to: &[u8]) {
         self.discard_pending(from, to);
         self.deleted_ranges
@@ -181,20 +183,22 @@ impl<'a> Workspace<'a> {
         self.track_damage(scanned).and(outcome)
     }
 
-    /// Starts a new entry. [`Workspace::entry_hash`] covers the writes from this point on.
+    /// Marks the start of the next log entry's writes. [`WriteWorkspace::entry_hash`] covers the
+    /// writes from this point on.
     pub fn begin_entry(&mut self) {
         if let Some(hash) = &mut self.hash {
             *hash = EntryHash::new();
         }
     }
 
-    /// Returns the hash of all writes since [`Workspace::begin_entry`], or 0 unless observing.
+    /// Returns the hash of all writes since [`WriteWorkspace::begin_entry`], or 0 if the buffer was
+    /// created without `observe`.
     pub fn entry_hash(&self) -> u64 {
         self.hash.as_ref().map_or(0, |hash| hash.state)
     }
 
-    /// Returns the individual keys put or deleted since [`Workspace::begin_entry`]. Empty unless
-    /// observing.
+    /// Returns the individual keys put or deleted since [`WriteWorkspace::begin_entry`]. Empty if
+    /// the buffer was created without `observe`.
     pub fn entry_keys(&self) -> Vec<Bytes> {
         let keys = self.hash.as_ref().map(|hash| &hash.keys);
         keys.into_iter().flatten().cloned().collect()
@@ -386,8 +390,8 @@ impl Read for Workspace<'_> {
     }
 }
 
-/// A running hash of the writes of one entry. It is fast and stable, because its constants are
-/// fixed, but does not resist deliberate collisions.
+/// A running hash of the writes that one log entry makes. It is fast and stable, because its
+/// constants are fixed, but does not resist deliberate collisions.
 struct EntryHash {
     state: u64,
     keys: BTreeSet<Bytes>,

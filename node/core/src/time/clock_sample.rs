@@ -21,20 +21,24 @@ pub(super) const WALL_MS_MAX: u64 = 1 << 45;
 /// been set.
 pub(crate) const CLOCK_TOLERANCE_MS: u64 = 1_000;
 
-/// The length of a sampling window. The estimate is the highest offset in the current and the
-/// previous window. Older values are discarded, so that a machine that was paused is detected too.
+/// The length of a window of clock reports. A clock's estimated offset is the highest one in the
+/// current and the previous window. Older values are discarded, so that a machine that was paused
+/// is detected too.
 const WINDOW_MS: u64 = 10_000;
 
-/// A node's report of its own wall clock and of the agreed clock.
+/// A node's report to its peers of its own wall clock and of the agreed clock (the time on which a
+/// majority of the nodes' clocks agree).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockReport {
     /// The time of the machine's wall clock. 0 if the node's release does not report it.
     pub wall_ms: u64,
-    /// The time of that clock when it was last set or first sampled. 0 if not reported.
+    /// The reading of the machine's wall clock when it was last set or first sampled. 0 if not
+    /// reported.
     pub since_ms: u64,
     /// Whether the clock was set at `since_ms`, rather than first sampled.
     pub was_set: bool,
-    /// The time of the agreed clock on that node. 0 if the node has no agreed clock.
+    /// The time on which a majority of the nodes' clocks agree, according to the reporting node. 0
+    /// if it knows of no agreement.
     pub agreed_ms: u64,
 }
 
@@ -44,7 +48,8 @@ pub(super) struct ClockSample {
     /// The latest report.
     report: ClockReport,
     received_ns: u64,
-    /// The highest offset in the current window. `previous_highest` is that of the previous window.
+    /// The highest clock offset reported in the current sampling window. `previous_highest` is that
+    /// of the previous window.
     highest: Offset,
     previous_highest: Offset,
     window_start_ns: u64,
@@ -94,7 +99,8 @@ impl ClockSample {
         self.highest.max(self.previous_highest)
     }
 
-    /// Returns the latest report, including the fields that `next` inferred.
+    /// Returns the latest clock report. If it had no `since_ms`, that field and `was_set` have the
+    /// values that were inferred on receipt.
     pub(super) const fn last_report(&self) -> ClockReport {
         self.report
     }

@@ -27,17 +27,18 @@ use crate::time::{MS, Now};
 /// Clocks that differ by more than this do not agree, and are reported to operators.
 pub const CLOCK_SKEW_MS_MAX: u64 = 5_000;
 
-/// A clock counts for this long after its last report was received. Nodes report their clocks once
-/// per second.
+/// A node's clock counts toward the majority that agrees on the time for this long after its last
+/// report was received. Nodes report their clocks once per second.
 const SAMPLE_MAX_AGE_MS: u64 = 3_000;
 
-/// A clock counts only after it has run for this long without being set. This exceeds
-/// [`SAMPLE_MAX_AGE_MS`] by an allowance for message delay.
+/// A node's clock counts toward the majority that agrees on the time only after it has run for this
+/// long without being set. This exceeds [`SAMPLE_MAX_AGE_MS`] by an allowance for message delay.
 const STABLE_MS_MIN: u64 = 10_000;
 
 const _: () = assert!(SAMPLE_MAX_AGE_MS < STABLE_MS_MIN);
 
-/// One node's samples of all wall clocks in the cluster, from which it computes the agreed clock.
+/// One node's samples of all wall clocks in the cluster, from which it computes the agreed clock:
+/// the time on which a majority of them agree.
 #[derive(Clone, Debug)]
 pub struct ClusterClock {
     node: NodeId,
@@ -47,14 +48,17 @@ pub struct ClusterClock {
     /// The sample for each peer that has sent a report. `None` for a peer whose release does not
     /// report its clock.
     peers: BTreeMap<NodeId, Option<ClockSample>>,
-    /// The offset on which a majority of clocks last agreed.
+    /// The wall time on which a majority of clocks last agreed, as an offset from this node's
+    /// monotonic clock.
     agreed_offset: Option<Offset>,
-    /// Whether `agreed_offset` was adopted from peers, and this node has not computed it since.
-    /// Because of message delay, the highest reported value is the most accurate.
+    /// Whether `agreed_offset` was adopted from the reports of peers, and this node has not
+    /// computed it itself since. While this is set, the node keeps the highest reported value,
+    /// because message delay makes every report too low.
     is_adopted: bool,
 }
 
-/// The agreed wall clock, expressed as an offset from the monotonic clock.
+/// The wall time on which a majority of the nodes' clocks agree, expressed as an offset from this
+/// node's monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AgreedClock {
     /// The offset to add to the monotonic time in milliseconds.
@@ -99,7 +103,7 @@ impl ClusterClock {
     }
 
     /// Records a clock report from another node. Returns `true` if this is that node's first
-    /// report, or the first report that provides the agreed clock.
+    /// report, or the first report from which this node learns the cluster's agreed time.
     pub fn record_report(&mut self, mono_ns: u64, from: NodeId, report: ClockReport) -> bool {
         let known = self.peers.get(&from).copied();
         if from == self.node || (known.is_none() && self.peers.len() >= self.nodes) {
@@ -118,7 +122,8 @@ impl ClusterClock {
         known.is_none() || had_agreement != self.agreed_offset.is_some()
     }
 
-    /// Samples the local clock and recomputes the agreed clock.
+    /// Samples the local clock, and recomputes the time on which a majority of the nodes' clocks
+    /// agree.
     ///
     /// Call this several times per second, so that a jump of the local clock is detected.
     pub fn update(&mut self, now: Now) -> AgreedClock {
@@ -150,8 +155,8 @@ impl ClusterClock {
         }
     }
 
-    /// Returns the median offset of the clocks that currently count, if more than half of all
-    /// clocks are close to it.
+    /// Returns the median offset of the clocks that were reported recently and not set recently, if
+    /// more than half of all clocks are close to it.
     fn majority_offset(&self, now_ns: u64) -> Option<Offset> {
         let is_eligible = |clock: &ClockSample| {
             // Before the first agreement all nodes may have just started, so a clock that was never
@@ -178,16 +183,16 @@ impl ClusterClock {
         self.local.map_or(0, |own| own.estimated_offset())
     }
 
-    /// Returns the agreed offset. Before the first agreement, returns the median of all samples as
-    /// an estimate.
+    /// Returns the clock offset on which a majority last agreed. Before the first agreement,
+    /// returns the median of all samples as an estimate.
     fn agreed_or_estimate(&self) -> Offset {
         let all = self.samples().map(|(_, clock)| clock.estimated_offset());
         let guess = || median(all.collect(), self.local_offset()).unwrap_or_default();
         self.agreed_offset.unwrap_or_else(guess)
     }
 
-    /// Returns the offset that this node uses: that of its own clock if it is close to the agreed
-    /// one, and otherwise the agreed one.
+    /// Returns the wall clock offset that this node uses: that of its own clock if it is close to
+    /// the majority's, and otherwise the majority's.
     fn effective_offset(&self) -> Offset {
         let (local, agreed) = (self.local_offset(), self.agreed_or_estimate());
         if local.abs_diff(agreed) <= CLOCK_TOLERANCE_MS {
@@ -207,7 +212,8 @@ impl ClusterClock {
             .chain(peers)
     }
 
-    /// Returns how many milliseconds each node's clock is ahead of the agreed clock.
+    /// Returns how many milliseconds each node's clock is ahead of the time on which the majority
+    /// agrees.
     pub fn ahead_ms(&self) -> impl Iterator<Item = (NodeId, i64)> + '_ {
         let agreed = self.effective_offset();
         self.samples()
@@ -226,14 +232,17 @@ fn median(mut all: Vec<Offset>, reference: Offset) -> Option<Offset> {
     candidates.min_by_key(|value| value.abs_diff(reference))
 }
 
-/// The clock state that a core and its driver exchange in addition to the current time.
+/// The clock state that a core and its driver (the server or simulator that runs it) exchange in
+/// addition to the current time.
 #[derive(Debug)]
 pub(crate) struct DriverClockState {
-    /// Set by the driver: whether a majority of nodes has agreed on the wall clock.
+    /// Whether a majority of nodes has agreed on the wall clock. The server or simulator sets this.
     pub(crate) is_certain: bool,
-    /// Read by the driver: the largest op id stamp in this core's shards (see `time::op_id_clock`).
+    /// The largest timestamp of any op id (idempotency key) in this core's shards. The server or
+    /// simulator reads this (see `time::op_id_clock`).
     pub(crate) stamp_ms: u64,
-    /// Set by the driver: the stamp that new op ids currently get.
+    /// The timestamp that new op ids (idempotency keys) currently get. The server or simulator sets
+    /// this.
     pub(crate) issued_ms: u64,
 }
 

@@ -1,12 +1,12 @@
-//! Time in the core. The core has no clock of its own: the driver passes the current time to each
-//! step.
+//! Time in the core, the deterministic state machine that runs a node's replicas. The core has no
+//! clock of its own: the server or the simulator passes the current time with each input.
 
 pub mod clock_sample;
 pub mod cluster_clock;
 pub mod op_id_clock;
 
 /// A reading of the machine's monotonic clock and wall clock, which the server or the simulator
-/// takes once per step.
+/// takes once for each input that it passes to the core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Now {
     /// Nanoseconds since an arbitrary start. This clock never goes back, and all timeouts are

@@ -1,59 +1,67 @@
-//! The clock that stamps new op ids.
+//! The clock that provides the timestamp (*stamp*) in each new op id, the idempotency key of a
+//! write.
 //!
-//! A shard that has discarded old op ids rejects every op id with a stamp below its floor. A new op
-//! id must therefore be stamped above the floors of all shards, regardless of the wall clocks.
+//! A shard that has discarded old op ids rejects every op id with a stamp below a bound, its
+//! *floor*. A new op id must therefore be stamped above the floors of all shards, regardless of the
+//! wall clocks.
 //!
-//! A node issues the time of the agreed clock or, if that is later, the largest stamp that it has
-//! seen plus the time since. It has seen the stamps that its own shards have applied, and those
-//! that other nodes have seen, which they send with their clock reports (`time::cluster_clock`). A
-//! floor is raised only to stamps that were applied at least [`OP_ID_RETENTION_MS_MIN`] ago, and by
-//! then every node has seen them.
+//! A node issues the time on which a majority of clocks agree or, if that is later, the largest
+//! stamp that it has seen plus the time since. It has seen the stamps that its own shards have
+//! applied, and those that other nodes have seen, which they send with their clock reports
+//! (`time::cluster_clock`). A floor is raised only to stamps that were applied at least
+//! [`OP_ID_RETENTION_MS_MIN`] ago, and by then every node has seen them.
 //!
 //! A stamp is not a reliable time. See `docs/internals/clocks.md`.
 
 use crate::time::{MS, Now};
 
-/// The minimum time for which a shard keeps an op id, regardless of how many it has. Nodes exchange
-/// their largest stamps once per second, and notify their clients immediately.
+/// The minimum time for which a shard keeps an op id (idempotency key), regardless of how many it
+/// has. It suffices for all nodes and clients to learn of the op id's timestamp: nodes exchange
+/// their largest timestamps once per second, and notify their clients immediately.
 pub const OP_ID_RETENTION_MS_MIN: u64 = 10_000;
 
-/// If stamps jump forward by more than this, clients are notified immediately.
+/// If the timestamps for new op ids (idempotency keys) jump forward by more than this, clients are
+/// notified immediately.
 const JUMP_MS: u64 = 1_000;
 
-/// The largest stamp that is adopted. A larger one would leave no range for later stamps.
+/// The largest op id timestamp to which the clock advances. A larger one would leave no range for
+/// later timestamps.
 const STAMP_MS_MAX: u64 = 1 << 62;
 
-/// The largest stamp that a node has seen, advanced by the monotonic clock.
+/// The clock that timestamps op ids (idempotency keys): the largest such timestamp that a node has
+/// seen, advanced by the monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OpIdClock {
     /// The offset to add to the monotonic time in milliseconds.
     pub offset_ms: u64,
 }
 
-/// The current time, together with the stamp that new op ids get at that time.
+/// The current time, together with the timestamp that new op ids (idempotency keys) get at that
+/// time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StampTime {
     pub(crate) now: Now,
-    /// The stamp that new op ids currently get.
+    /// The timestamp that new op ids (idempotency keys) currently get.
     pub(crate) stamp_ms: u64,
     /// Whether a majority of nodes has agreed on the wall clock.
     pub(crate) is_certain: bool,
 }
 
 impl OpIdClock {
-    /// Returns the stamp for a new op id. The wall time in `now` must be that of the agreed clock.
+    /// Returns the timestamp for a new op id (idempotency key). The wall time in `now` must be the
+    /// one on which the cluster's clocks agree.
     pub fn issue_ms(self, now: Now) -> u64 {
         now.wall_ms.max(self.seen_ms(now))
     }
 
-    /// Returns the largest seen stamp plus the time since, which is the value that is reported to
-    /// other nodes.
+    /// Returns the largest op id timestamp that this node has seen, plus the time since. This is
+    /// the value that it reports to other nodes.
     pub const fn seen_ms(self, now: Now) -> u64 {
         self.offset_ms.saturating_add(now.mono_ns / MS)
     }
 
-    /// Returns the clock advanced to a newly seen stamp, or `None` if the stamp does not change the
-    /// clock.
+    /// Returns the clock advanced to a newly seen op id timestamp, or `None` if that timestamp does
+    /// not change the clock.
     pub fn advanced_to(self, now: Now, stamp_ms: u64) -> Option<Self> {
         let is_newer = stamp_ms > self.seen_ms(now) && stamp_ms <= STAMP_MS_MAX;
         is_newer.then(|| Self {
@@ -61,8 +69,8 @@ impl OpIdClock {
         })
     }
 
-    /// Returns whether the issued stamps are more than `JUMP_MS` ahead of those of the clock
-    /// `before`.
+    /// Returns whether this clock issues timestamps that are more than `JUMP_MS` ahead of those of
+    /// the clock `before`.
     pub fn has_jumped(self, now: Now, before: Self) -> bool {
         self.issue_ms(now) > before.issue_ms(now).saturating_add(JUMP_MS)
     }

@@ -105,7 +105,7 @@ impl RequestTracker {
         }
     }
 
-    /// Adds a request for another node to the outputs. Request id 0 means that no response is
+    /// Queues a request to be sent to another node. Request id 0 means that no response is
     /// expected.
     pub(crate) fn push_request(
         &mut self,
@@ -221,9 +221,9 @@ impl NodeContext {
     }
 }
 
-/// Returns whether a request may be forwarded. Only the node that first received it may do so.
-/// Requests for the control group that can be sent to any node get one more hop, which this
-/// function records in `request`.
+/// Returns whether a request may be forwarded. Only the node that first received it may do so. The
+/// `Reincarnate` and `AlterReport` requests, which may be sent to any node, get one more hop, which
+/// this function records in `request`.
 fn claim_forward_hop(origin: Origin, request: &mut Request) -> bool {
     match (origin, request) {
         (Origin::Driver(_) | Origin::Core, _) => true,
@@ -291,8 +291,8 @@ fn no_response_error(request: &Request) -> Error {
     })
 }
 
-/// Converts a timeout without effect into `NO_QUORUM` if the core had capped the deadline. Returns
-/// any other error unchanged.
+/// Converts a timeout of a request that did not take effect into `NO_QUORUM`, if the core had
+/// shortened the client's deadline. Returns any other error unchanged.
 fn map_capped_timeout(error: Error, deadline_capped: bool) -> Error {
     let none = EffectStatus::None;
     if deadline_capped && error == (Error::DeadlineExceeded { effect: none }) {

@@ -1,6 +1,6 @@
-//! Tracks a core's in-flight requests: the waiters, the presumed leader of each group, the
-//! forwarded requests and the pending outputs. All responses, and all requests to other nodes, are
-//! sent through the tracker.
+//! Tracks a core's in-flight requests: those that wait for an event (*waiters*), the presumed
+//! leader of each Raft group, the forwarded requests, and the responses and messages to send. All
+//! responses, and all requests to other nodes, are sent through the tracker.
 //!
 //! The tracker only keeps records. Routing and request handling are in `requests`.
 //!
@@ -36,11 +36,12 @@ pub(crate) struct RequestTracker {
     forward_dedup: BTreeMap<NodeId, ForwardDedup>,
     /// The undelivered responses to requests that the core sent to itself.
     internal_responses: Vec<(RequestId, Result<Response, Error>)>,
-    /// The driver's output buffer, for the duration of one call into the core. Empty between calls.
+    /// The buffer for outgoing responses and messages, which the server or simulator lends for the
+    /// duration of one call into the core. Empty between calls.
     pub(crate) out: Outputs,
 }
 
-/// The origin, deadline and target group of a request that has been routed.
+/// The sender, deadline and target Raft group of a request that has been routed.
 pub(crate) struct Routed {
     pub(crate) origin: Origin,
     pub(crate) deadline_ns: u64,
@@ -49,11 +50,12 @@ pub(crate) struct Routed {
     pub(crate) group: GroupId,
 }
 
-/// A read that is ready to be served: its origin, the read, the pinned state to read from, and the
-/// applied index of its group (0 for a view).
+/// A read that is ready to be served: its sender, the read, the store snapshot to read from if it
+/// needs one, and the applied index of its group (0 if it reads from a keyspace-wide view).
 pub(crate) type ReadyRead = (Origin, Read, (Option<PinnedState>, u64));
 
-/// A request that the core sends on its own behalf.
+/// A request that the core sends on its own behalf rather than for a client, such as a two-phase
+/// commit message.
 pub(crate) struct InternalCall {
     pub(crate) to: CallTarget,
     pub(crate) request: Request,
@@ -107,7 +109,7 @@ impl RequestTracker {
         }
     }
 
-    /// Sends the result of a request to its origin.
+    /// Sends the result of a request to its sender: a client, another node, or this core itself.
     pub(crate) fn respond(&mut self, origin: Origin, result: Result<Response, Error>) {
         match origin {
             Origin::Driver(id) => self.out.replies.push((id, result)),
@@ -143,8 +145,9 @@ impl RequestTracker {
         self.register_waiter(Waiter::for_request(routed, reason))
     }
 
-    /// Registers a waiter and returns its ticket. If the table is full, fails the request with
-    /// `Error::Overloaded` and returns `None`.
+    /// Registers a waiting request and returns its ticket, the id under which it is later
+    /// completed. If the table is full, fails the request with `Error::Overloaded` and returns
+    /// `None`.
     pub(crate) fn register_waiter(&mut self, waiter: Waiter) -> Option<RequestId> {
         let waiter = match self.waiters.try_add(waiter) {
             Ok(ticket) => return Some(ticket),

@@ -11,7 +11,7 @@ use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use crate::time::Now;
 
-/// The event that a waiter waits for.
+/// The event that a pending request waits for.
 #[derive(Clone, Debug)]
 pub(crate) enum WaitReason {
     /// The commit of a write in a group. The last field is the number of zones in which the write
@@ -21,18 +21,22 @@ pub(crate) enum WaitReason {
     ZoneAcks(Box<ZoneAckWait>),
     /// A read index of a group, for a linearizable read.
     Read(GroupId, Box<Read>),
-    /// A read index of a group, for a replica that measures its staleness.
+    /// Waits for a Raft read index of a group, to tell a replica that measures its staleness how
+    /// far the group has progressed.
     StalenessProbe(GroupId),
-    /// The commit of a catalog change.
+    /// Waits for the commit of a change to the catalog (the cluster's metadata).
     Control,
     /// The response of another node. Holds the error to return if none arrives.
     Forwarded(Error),
-    /// A read index of the anchor shard, to report the outcome of a transaction.
+    /// Waits for a Raft read index of the shard that coordinates a transaction, to tell a
+    /// participant whether the transaction committed.
     TxnInquiry(GroupId, TransactionId),
-    /// A read index that confirms that this node has led the group continuously, in the given term,
-    /// since a view was pinned.
+    /// Waits for a Raft read index that confirms that this node has led the group continuously, in
+    /// the given term, since it took its snapshot for a view (a keyspace-wide read snapshot).
     ViewConfirm(GroupId, u64),
-    /// The release of delayed responses whose writes are visible in the given view.
+    /// A request to snapshot a shard for the given view (keyspace-wide read snapshot) waits until
+    /// the group releases the write responses that it holds back for earlier views, because the
+    /// snapshot includes those writes.
     ViewPin(GroupId, u64),
     /// The commit of a lease acquisition in a group.
     LeaseAcquire(GroupId, Box<LeaseAcquire>),
@@ -44,7 +48,8 @@ pub(crate) enum WaitReason {
     LeaseCheck(Box<LeaseCheck>),
     /// A replica that is recent enough for a request's consistency level.
     Level(Box<LevelWait>),
-    /// The switch of every mirror to a cut that is taken after the request arrived.
+    /// Waits until every mirror serves a snapshot of the home zone that was taken after the request
+    /// arrived.
     MirrorCut,
     /// The result of an operation that the core started on its own behalf.
     Internal(InternalWait),
@@ -88,13 +93,13 @@ impl WaitReason {
 /// The result that the core waits for after it has started an operation on its own behalf.
 #[derive(Clone, Debug)]
 pub(crate) enum InternalWait {
-    /// The vote of a shard on a transaction.
+    /// A participating shard's two-phase commit vote on a transaction.
     Vote {
         id: TransactionId,
         shard: ShardId,
         attempts: u32,
     },
-    /// The commit of a transaction's decision in the log of its anchor shard.
+    /// The commit of a transaction's decision in the Raft log of the shard that coordinates it.
     Decision { id: TransactionId, group: GroupId },
     /// The acknowledgment that a shard has applied a transaction's decision.
     DecisionAck {
@@ -102,17 +107,22 @@ pub(crate) enum InternalWait {
         id: TransactionId,
         shard: ShardId,
     },
-    /// The outcome of a transaction that is prepared in `group`.
+    /// The coordinating shard's answer to whether a transaction that is prepared in `group` has
+    /// committed.
     Inquiry { group: GroupId, id: TransactionId },
-    /// The response to pinning one shard of a view.
+    /// A shard leader's response to the request to take its snapshot for a view (a keyspace-wide
+    /// read snapshot).
     ViewPin(PinTarget),
-    /// The confirmation that the pinned state of one shard of a view is valid.
+    /// A shard leader's confirmation that the snapshot that it took for a view (a keyspace-wide
+    /// read snapshot) is valid.
     ViewConfirm { view: u64, shard: ShardId },
-    /// The progress of an origin group, from which a replica computes its staleness.
+    /// The progress of a group that accepts writes, from which a replica of those writes computes
+    /// its staleness.
     StalenessProbe(StalenessProbe),
     /// The response of one zone to a multi-zone read.
     ZoneRead(ZoneReadCall),
-    /// A handover page for this successor group.
+    /// A page of the leases and op ids (idempotency keys) that the given group copies from an old
+    /// group that it replaces in a keyspace alter.
     Handover(GroupId, Box<HandoverRequest>),
     /// The response to a call that the mirroring of a keyspace requires.
     Mirror {
@@ -121,7 +131,8 @@ pub(crate) enum InternalWait {
     },
 }
 
-/// The shard replica on which a read view is being pinned.
+/// The shard replica that was asked to take (pin) its snapshot for a view, a read snapshot of the
+/// entire keyspace.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PinTarget {
     pub(crate) view: u64,
@@ -130,7 +141,7 @@ pub(crate) struct PinTarget {
     pub(crate) node: NodeId,
 }
 
-/// The reason why a request with a consistency level waits on this node.
+/// The reason why a read waits on this node before it can meet its consistency level.
 #[derive(Clone, Debug)]
 pub(crate) enum LevelWait {
     /// A read waits for the local replica of a group to catch up.
@@ -189,7 +200,7 @@ impl ZoneAckWait {
 pub(crate) struct StalenessProbe {
     /// The group of the measuring replica.
     pub(crate) group: GroupId,
-    /// The group whose leader received the request.
+    /// The group whose writes the replica receives, and whose leader was asked for its progress.
     pub(crate) origin: GroupId,
     /// The time at which the request was sent, by the replica's monotonic clock.
     pub(crate) sent_ns: u64,
@@ -220,7 +231,7 @@ pub(crate) enum ZoneTarget {
 /// An in-flight request that checks the state of some leases at the shard that stores them.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaseCheck {
-    /// The requesting group, which stores the attached keys.
+    /// The requesting group, which stores keys that are attached to the leases.
     pub(crate) requester: GroupId,
     /// The group that stores the leases.
     pub(crate) home: GroupId,
@@ -228,29 +239,31 @@ pub(crate) struct LeaseCheck {
     pub(crate) leases: Vec<LeaseRef>,
 }
 
-/// The purpose of an internal call that mirroring makes.
+/// The purpose of a request that a node sends in order to mirror a `snapshot` keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MirrorCall {
-    /// Opens a view that becomes a cut.
+    /// Opens a read snapshot of the keyspace in the home zone, for the mirrors to copy.
     OpenView { started: Now },
-    /// Polls the home zone for its newest cut.
+    /// Polls the home zone for its newest consistent snapshot (cut) of the keyspace.
     Cut { sent_ns: u64 },
-    /// Polls the progress of a mirrored shard.
+    /// Polls how far a shard of the mirror has received the current snapshot.
     ShardProgress { shard: ShardId },
-    /// Fetches a page of a shard.
+    /// Fetches a page of a shard's records from the home zone's snapshot `view`.
     Page { shard: ShardId, view: u64 },
-    /// Queries the generation that the holder of the mirror pointer serves.
+    /// Asks the node that coordinates this zone's mirror which snapshot (generation) the zone
+    /// serves.
     Pointer { sent_ns: u64 },
-    /// Queries the generation that one node of a mirror zone serves.
+    /// Asks one node of a mirror zone which snapshot (generation) it serves.
     NodeGeneration { node: NodeId },
-    /// Polls the progress of a shard on the node that it is relocating to.
+    /// Polls how much of a mirrored shard has been copied to the node that it is moving to.
     NextShardProgress { shard: ShardId, round: u64 },
-    /// Queries the generation that the next holder of the mirror pointer serves.
+    /// Asks the node that will next coordinate this zone's mirror which snapshot (generation) it
+    /// serves.
     NextHolder { round: u64 },
 }
 
-/// The error for a request whose mirrors did not confirm a cut in time. They may still receive the
-/// cut later.
+/// The error for a request that timed out while it waited for the mirrors to confirm a new
+/// snapshot. They may still receive the snapshot later.
 pub(crate) const MIRROR_TIMEOUT_ERROR: Error = Error::DeadlineExceeded {
     effect: EffectStatus::Unknown,
 };

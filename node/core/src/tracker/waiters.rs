@@ -16,8 +16,8 @@ use crate::tracker::Routed;
 use crate::tracker::forward::ForwardedRequest;
 use crate::tracker::wait_reason::{InternalWait, WaitReason};
 
-/// The number of bits in the first ticket. The driver reserves the top 8 of the 64 bits, and the
-/// remaining bit leaves space for tickets to increase.
+/// The number of bits in the first ticket (the id of a waiting request) after a start. The server
+/// reserves the top 8 of the 64 bits, and the remaining bit leaves space for tickets to increase.
 const FIRST_TICKET_BITS: u32 = 55;
 
 /// A request that waits for an event.
@@ -91,7 +91,7 @@ impl ForwardDedup {
     }
 }
 
-/// The waiting requests of one core, indexed by the ticket that the core assigned to each.
+/// The waiting requests of one core, indexed by ticket: an id that the core assigns to each.
 #[derive(Default)]
 pub(crate) struct WaiterTable {
     by_ticket: BTreeMap<RequestId, Waiter>,
@@ -99,8 +99,8 @@ pub(crate) struct WaiterTable {
 }
 
 impl WaiterTable {
-    /// Creates an empty table. The first ticket is derived from the random `boot_id`, so that
-    /// tickets differ between two starts of a core.
+    /// Creates an empty table. The first ticket (id of a waiting request) is derived from the
+    /// random `boot_id`, so that tickets differ between two starts of a core.
     pub(crate) const fn new(boot_id: u64) -> Self {
         Self {
             by_ticket: BTreeMap::new(),
@@ -108,7 +108,8 @@ impl WaiterTable {
         }
     }
 
-    /// Adds a waiter and returns its ticket. Returns the waiter as the error if the table is full.
+    /// Adds a waiting request and returns the id (ticket) assigned to it. Returns the waiter as the
+    /// error if the table is full.
     pub(crate) fn try_add(&mut self, waiter: Waiter) -> Result<RequestId, Box<Waiter>> {
         if self.by_ticket.len() >= WAITERS_MAX {
             return Err(Box::new(waiter));
@@ -116,7 +117,8 @@ impl WaiterTable {
         Ok(self.add(waiter))
     }
 
-    /// Adds a waiter and returns its ticket, even if the table is full.
+    /// Adds a waiting request and returns the id (ticket) assigned to it, even if the table is
+    /// full.
     pub(super) fn add(&mut self, waiter: Waiter) -> RequestId {
         self.last_ticket = self.last_ticket.saturating_add(1);
         self.by_ticket.insert(RequestId(self.last_ticket), waiter);
@@ -127,7 +129,7 @@ impl WaiterTable {
         self.by_ticket.get(&ticket)
     }
 
-    /// Reinserts a waiter under its previous ticket, so that it continues to wait.
+    /// Reinserts a request under its previous id (ticket), so that it continues to wait.
     pub(crate) fn put_back(&mut self, ticket: RequestId, waiter: Waiter) {
         self.by_ticket.insert(ticket, waiter);
     }

@@ -9,8 +9,8 @@ use crate::ids::{GroupId, KeyspaceId, ShardId};
 /// The coordinator's state for one attempt of a transaction over several shards.
 #[derive(Debug)]
 pub(crate) struct Coordination {
-    /// The origins that wait for the result: the client's request, and any retries that arrived
-    /// during the attempt.
+    /// The senders that wait for the result: that of the client's request, and those of any retries
+    /// that arrived during the attempt.
     pub(super) origins: Vec<Origin>,
     /// The time at which the client stops waiting.
     pub(super) deadline_ns: u64,
@@ -35,7 +35,7 @@ impl Coordinations {
         self.open.contains_key(&id)
     }
 
-    /// Removes an attempt from the table, and returns its state.
+    /// Removes a transaction attempt from the table, and returns its state.
     pub(super) fn close(&mut self, id: TransactionId) -> Option<Coordination> {
         let attempt = self.open.remove(&id)?;
         let transaction = &attempt.transaction;
@@ -44,7 +44,8 @@ impl Coordinations {
         Some(attempt)
     }
 
-    /// Removes all attempts after a store failure, and returns the origins that wait for them.
+    /// Removes all transaction attempts after a store failure, and returns the request senders that
+    /// wait for their results.
     pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
         let attempts = std::mem::take(self).open.into_values();
         attempts.flat_map(|attempt| attempt.origins).collect()

@@ -54,8 +54,8 @@ use crate::transactions::attempts::Coordination;
 const PREPARE_REDIRECTS_MAX: u32 = 3;
 
 impl Core {
-    /// Handles a transaction at the leader of its anchor shard. A single-shard transaction is
-    /// proposed as one entry; any other starts a two-phase commit.
+    /// Handles a transaction at the leader of the shard that coordinates it (its anchor shard). A
+    /// single-shard transaction is proposed as one log entry; any other starts a two-phase commit.
     pub(crate) fn handle_transaction(&mut self, routed: Routed, transaction: Transaction) {
         let needs_space = needs_disk_space(transaction.then.iter().chain(&transaction.otherwise));
         let can_begin = self.with_group(routed.group, |replica, node, tracker| {
@@ -93,9 +93,9 @@ impl Core {
         });
     }
 
-    /// Returns whether an earlier attempt with this op id has taken effect. If so, no participant
-    /// needs to be contacted. The response comes from an entry in the anchor's log, without the
-    /// original results, which are no longer known.
+    /// Returns whether an earlier attempt of the transaction with this op id (idempotency key) has
+    /// taken effect. If so, no participant needs to be contacted. The response comes from an entry
+    /// in the coordinating shard's log, without the original results, which are no longer known.
     fn is_repeated_transaction(&self, group: GroupId, op_id: OpId) -> bool {
         let shard = self.groups.group(group).and_then(Group::shard);
         let known = shard.map(|shard| shard.has_op_id(&*self.node.engine, op_id));
@@ -225,8 +225,9 @@ impl Core {
         self.abort_attempt(id, error);
     }
 
-    /// Proposes the decision once all votes have arrived. The outcome then depends on the anchor's
-    /// own part.
+    /// Proposes a transaction's decision to the coordinating shard's Raft log, once all
+    /// participants have voted. The outcome then depends on that shard's own part of the
+    /// transaction.
     fn propose_decision(&mut self, id: TransactionId) {
         self.tracker
             .observe_txn_stage(&self.node, id, Stage::Deciding);
@@ -279,8 +280,8 @@ impl Core {
         }
     }
 
-    /// Handles the result of a proposed decision. Either the entry has been applied and written, or
-    /// this node can no longer observe its outcome.
+    /// Handles the result of proposing a transaction's decision. Either the log entry has been
+    /// applied and written, or this node can no longer observe its outcome.
     pub(crate) fn handle_decision(
         &mut self,
         id: TransactionId,
@@ -348,8 +349,8 @@ impl Core {
         }
     }
 
-    /// Aborts an attempt without effect. No decision has been made, and none can be made
-    /// afterwards.
+    /// Aborts a transaction attempt, so that none of its writes take effect. No commit decision has
+    /// been made, and none can be made afterwards.
     fn abort_attempt(&mut self, id: TransactionId, error: Error) {
         if let Some(attempt) = self.coordinations.close(id) {
             self.finish_aborted_attempt(id, attempt, error);
@@ -383,8 +384,8 @@ impl Core {
         }
     }
 
-    /// Responds to the clients of attempts whose deadline has passed, and aborts those attempts
-    /// that have not proposed a decision.
+    /// Responds to the clients of transaction attempts whose deadline has passed, and aborts those
+    /// attempts whose commit decision has not been proposed.
     pub(crate) fn tick_coordinations(&mut self) {
         let expired = self.coordinations.open.iter().filter(|(_, attempt)| {
             attempt.deadline_ns <= self.node.now.mono_ns && !attempt.origins.is_empty()
@@ -406,8 +407,9 @@ impl Core {
         }
     }
 
-    /// Aborts the attempts of a group that this replica no longer leads, unless their decision has
-    /// been proposed. A proposed decision gets its response through its ticket.
+    /// Aborts the transaction attempts that a group coordinates, because this replica no longer
+    /// leads it. An attempt whose decision has been proposed is kept, and gets its response when
+    /// that proposal completes.
     pub(crate) fn drop_coordinations(&mut self, group: GroupId, leader: Option<NodeId>) {
         let aborted = self
             .coordinations
@@ -437,7 +439,8 @@ fn shard_timeout_error() -> Error {
     }
 }
 
-/// Merges the results of all shards, in the order of the actions of the branch that was executed.
+/// Merges a transaction's results from all shards, in the order of the actions in the branch that
+/// was executed (`then` or `otherwise`).
 fn merge_results(
     attempt: &Coordination,
     anchor: &TransactionResult,

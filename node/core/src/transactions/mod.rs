@@ -1,5 +1,5 @@
-//! Transactions over several shards, which use two-phase commit, and read-only views of entire
-//! keyspaces.
+//! Transactions over several shards, which use two-phase commit, and views: read-only snapshots of
+//! entire keyspaces.
 //!
 //! `split` validates a transaction and divides it by shard. `coordinator` runs the commit protocol
 //! for the attempts in `attempts`, and `recovery` completes transactions whose coordinator has

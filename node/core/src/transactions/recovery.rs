@@ -1,5 +1,6 @@
-//! Completes transactions independently of their coordinator: the anchor delivers its decisions to
-//! every participant, and a participant that receives no verdict queries the anchor.
+//! Completes multi-shard transactions independently of their coordinator. The anchor, the shard
+//! that stores a transaction's decision, delivers it to every participant, and a participant that
+//! receives no verdict queries the anchor.
 //!
 //! * The leader of an anchor shard resends each stored decision, whichever leader made it, until
 //!   all participants have logged it. The decision is then removed.
@@ -23,8 +24,8 @@ use crate::core::Core;
 use crate::ids::GroupId;
 
 impl Core {
-    /// Sends a group's transaction decisions that are due, and queries the outcome of prepared
-    /// parts that have waited too long.
+    /// Sends a group's commit decisions that are due to their participants, and queries the outcome
+    /// of transactions that have been prepared in the group for too long.
     pub(crate) fn tick_decisions(&mut self, id: GroupId) {
         let coordinations = &self.coordinations;
         let calls = self.groups.with_replica(id, |replica| {

@@ -18,7 +18,7 @@ struct AckedWrites(Vec<String>);
 
 impl AckedWrites {
     /// Writes one new key in each zone and records the acknowledged keys. A write that is rejected
-    /// because the keyspace is moving is not recorded.
+    /// with `KeyspaceMoving`, because an alter is switching over, is not recorded.
     fn write_in_each_zone(&mut self, world: &mut World) {
         for zone in 0..ZONES {
             let key = format!("z{zone}-{}", self.0.len());
@@ -114,8 +114,8 @@ fn overwrite_keys(world: &mut World) {
     }
 }
 
-/// Clients write throughout the alter. The period in which neither the old keyspace nor its
-/// successor accepts their writes must be very short.
+/// Clients write throughout a change of the keyspace's mode. The period in which neither the old
+/// keyspace nor the one that replaces it accepts their writes must be very short.
 #[test]
 fn alter_does_not_wait_for_overwritten_versions() {
     let mut world = World::new(1);
@@ -154,8 +154,9 @@ fn siblings_and_deletes_survive_an_alter() {
     assert_eq!(world.siblings(2, "deleted"), []);
 }
 
-/// Runs until sealing of the altered keyspace's old groups begins, then isolates the last zone so
-/// that the successor cannot take over the name. Returns the id of the old keyspace.
+/// Runs until an alter begins to stop writes to (seal) the old keyspace, then isolates the last
+/// zone so that the replacement keyspace cannot take over the name. Returns the id of the old
+/// keyspace.
 fn isolate_zone_while_sealing(world: &mut World) -> KeyspaceId {
     for _ in 0..400 {
         world.run(TICK_MS);
@@ -190,8 +191,9 @@ fn sealed_group_rejects_writes_and_views_until_the_round_is_abandoned() {
     world.write(0, "k", "v").unwrap();
 }
 
-/// The isolated zone keeps the successor from being filled. The home zone's partial copy is not a
-/// consistent cut, so no mirror may serve it.
+/// An alter to `snapshot` mode copies the data into a new keyspace, and an isolated zone keeps that
+/// copy from completing. The home zone's partial copy is not a consistent snapshot, so no mirror
+/// may serve it.
 #[test]
 fn mirror_does_not_serve_a_successor_before_it_takes_over() {
     let mut world = World::new(2);

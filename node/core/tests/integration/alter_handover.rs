@@ -1,4 +1,5 @@
-//! Tests that leases and transaction op ids survive an alter.
+//! Tests that leases and the op ids (idempotency keys) of transactions survive an alter, such as a
+//! change of a keyspace's mode.
 //!
 //! The cluster has three zones of one node, and messages are delivered without delay.
 
@@ -196,8 +197,8 @@ impl World {
         Ok(done.repeated)
     }
 
-    /// Returns the values of both keys in the second zone, which has a group in every mode that
-    /// these tests alter to.
+    /// Returns the values of both `KEYS` in the second zone, which can serve linearizable reads in
+    /// every mode that these tests switch to.
     fn values(&mut self) -> [Vec<Bytes>; 2] {
         KEYS.map(|key| self.get(1, key, ReadLevel::Linearizable).unwrap())
     }

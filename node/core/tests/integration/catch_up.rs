@@ -1,18 +1,18 @@
 //! Tests for a zone that catches up after a network partition.
 //!
-//! The zone must receive the complete backlog. Each turn may merge only a small part of it, so that
-//! concurrent client requests are not delayed for long.
+//! The zone must receive the complete backlog. Each turn (iteration of the event loop) may merge
+//! only a small part of it, so that concurrent client requests are not delayed for long.
 
 use meridian_core::limits::MERGE_TURN_BYTES;
 
 use crate::three_zones::World;
 
-/// The number of writes that the isolated zone misses. They fill several chunks and exceed the
-/// sender's in-memory effect cache.
+/// The number of writes that the isolated zone misses. They fill several replication messages, and
+/// exceed the sender's in-memory cache of recent writes.
 const MISSED_WRITES: usize = 4_000;
 
-/// An upper bound on the bytes that a turn writes per byte of an effect. It covers the log, the
-/// key's record, the outbox, the op id and the indexes.
+/// An upper bound on the bytes written to the store per byte of a replicated write. It covers the
+/// Raft log, the key's record, the replication backlog, the op id and the indexes.
 const WRITE_AMPLIFICATION_MAX: usize = 8;
 
 /// Returns a cluster in which zone 3 was isolated while the other zones wrote, and has just been
@@ -62,8 +62,8 @@ fn zone_accepts_and_replicates_writes_while_it_catches_up() {
     }
 }
 
-/// A zone of one node applies a proposal in the turn that proposes it (see the `single_replica`
-/// tests), so there is no work to defer to a later turn.
+/// A zone of one node applies a proposal in the same turn (iteration of the event loop) that
+/// proposes it, so there is no work to defer to a later turn. See the `single_replica` tests.
 #[test]
 fn local_write_and_replicated_write_that_arrive_together_share_one_turn() {
     let mut world = World::new(1);

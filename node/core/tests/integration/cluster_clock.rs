@@ -1,5 +1,5 @@
-//! A randomized test of `ClusterClock`: a node that is certain of the time must have the correct
-//! time.
+//! A randomized test of `ClusterClock`: a node that believes that a majority agrees on the time
+//! must have the correct time.
 //!
 //! Wall clocks fail one after another, but never two at the same time. Meanwhile nodes go down and
 //! restart, and their messages are delayed or lost.
@@ -76,8 +76,8 @@ impl World {
         }
     }
 
-    /// Advances the clock fault. When the current fault ends, its clock is corrected, and the next
-    /// fault starts either immediately or later.
+    /// Advances the simulated fault that makes one node's wall clock wrong. When the current fault
+    /// ends, that clock is corrected, and the next fault starts either immediately or later.
     fn step_clock_fault(&mut self) {
         let (faulty, until_ms) = self.clock_fault;
         if self.now_ms < until_ms {
@@ -176,8 +176,8 @@ impl World {
         }
     }
 
-    /// Returns the error of a node's agreed time, or `None` if the node is down or not certain of
-    /// the time.
+    /// Returns how far a node's cluster time is from the true time, or `None` if the node is down
+    /// or knows of no majority that agrees on the time.
     fn error_ms(&self, node: usize) -> Option<u64> {
         let machine = &self.machines[node];
         let is_certain = self.is_up(node) && machine.agreed.is_certain;

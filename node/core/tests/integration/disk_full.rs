@@ -21,7 +21,8 @@ fn set_condition(world: &mut World, condition: NodeCondition) {
     world.input(FULL, Input::NodeCondition { node, condition });
 }
 
-/// Resolves a conflict in the full zone by replacing all siblings of `key` with `value`.
+/// Resolves a conflict in the zone whose disk fills up, by replacing all siblings of `key` with
+/// `value`.
 fn resolve(world: &mut World, key: &str, value: &str) -> Result<Response, Error> {
     let key = Bytes::copy_from_slice(key.as_bytes());
     let query = Query::Get { key: key.clone() };

@@ -59,8 +59,8 @@ fn put_if_absent(world: &mut World, node: usize, key: &str) -> Result<Response, 
         .unwrap_or(Err(Error::NoQuorum))
 }
 
-/// Runs until the wiped node is admitted again, at which point reads in its zone fail with
-/// `DiskLost`.
+/// Runs until the cluster accepts the wiped node as a member again, at which point reads in its
+/// zone fail with `DiskLost`.
 fn run_until_admitted(world: &mut World) {
     for _ in 0..1_000 {
         world.run(TICK_MS);
@@ -168,8 +168,8 @@ fn can_replace_a_disk(world: &World) -> bool {
     is_fully_replicated(&core.catalog(), &reports)
 }
 
-/// The cluster starts at the old feature level, as it does for the hour after an upgrade or for as
-/// long as no operator finishes the upgrade.
+/// The cluster starts at the previous release's feature level (cluster version), as it does for the
+/// hour after an upgrade or for as long as no operator finishes the upgrade.
 #[test]
 fn two_node_zone_survives_each_disk_replacement_reported_as_safe_at_any_feature_level() {
     for lost in [0, 1] {
@@ -197,8 +197,8 @@ fn two_node_zone_survives_each_disk_replacement_reported_as_safe_at_any_feature_
     }
 }
 
-/// The leader has started a membership change that removes the other node, and cannot complete that
-/// change.
+/// A node fails permanently while it is being drained. The remaining node has started the Raft
+/// membership change that removes it, and cannot complete that change.
 #[test]
 fn permanently_lost_node_of_a_two_node_zone_can_be_drained() {
     for lost in [0, 1] {
@@ -265,7 +265,8 @@ fn repeated_disk_losses_do_not_slow_down_recovery() {
     }
 }
 
-/// The recovery of each group needs a view that another node keeps open.
+/// The recovery of each Raft group needs a store snapshot that another node keeps open, and this
+/// node has 120 groups to recover.
 #[test]
 fn node_with_many_groups_recovers_all_of_them_quickly() {
     let mut world = World::with_policy(120, sync_policy());

@@ -1,7 +1,7 @@
 //! Tests for key expiry across zones.
 //!
-//! If most clocks are ahead and two zones follow them, the zones disagree on whether a key has
-//! expired. They must converge again afterwards.
+//! If a majority of wall clocks is ahead, two zones may expire a key that is still live in the
+//! third. The zones must converge again afterwards.
 
 use meridian_causal::Sibling;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -68,14 +68,14 @@ fn key_expired_early_is_not_revived_after_its_expiry_time() {
 
 const SESSIONS: usize = 1_500;
 
-/// Returns the number of session keys for which a node has a record, whether live or not.
+/// Returns how many of the test's `session-N` keys a node has a record for, whether live or not.
 fn record_count(world: &World, node: usize) -> usize {
     let all = (0..SESSIONS).map(|number| world.siblings(node, &format!("session-{number}")));
     all.filter(|siblings| !siblings.is_empty()).count()
 }
 
-/// Returns a cluster in which all session keys have expired while a zone that may still have them
-/// live is isolated.
+/// Returns a cluster in which all `session-N` keys have expired, while the third zone is isolated
+/// and so may still consider them live.
 fn cluster_with_expired_keys(injected_bugs: InjectedBugs) -> World {
     let mut world = World::new(1);
     world.injected_bugs = injected_bugs;

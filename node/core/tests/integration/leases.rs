@@ -36,7 +36,7 @@ struct World {
     messages: VecDeque<(usize, usize, PeerMessage)>,
     isolated: [bool; NODES],
     responses: BTreeMap<u64, Outcome>,
-    /// The damage that nodes have reported. `None` if the test expects none.
+    /// The reports of corrupt data that nodes have made. `None` if the test expects none.
     damage_reports: Option<Vec<String>>,
 }
 
@@ -44,7 +44,8 @@ fn to_bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// Builds an acquire request whose op id consists of the owner and the attempt number.
+/// Builds a request to acquire a lease. Its op id (idempotency key) consists of the owner and the
+/// attempt number.
 fn attempt(name: &str, owner: u128, number: u64, wait: bool) -> LeaseAcquire {
     LeaseAcquire {
         keyspace: KeyspaceId::DEFAULT,

@@ -1,5 +1,5 @@
-//! Tests for a zone of one node that has lost its record of op ids and leases, because it lost its
-//! disk or restarted from an old copy of its store.
+//! Tests for a zone of one node that has lost its record of op ids (idempotency keys) and leases,
+//! because it lost its disk or restarted from an old copy of its store.
 //!
 //! Clients may still retry those operations or hold those leases. The cores use in-memory engines
 //! and simulated time.
@@ -311,8 +311,8 @@ fn lock_in_a_keyspace_missing_from_an_old_store_copy_is_not_granted_again() {
     );
 }
 
-/// If the old copy were mirrored, the writes acknowledged since the copy was taken would be lost
-/// from the mirrors too.
+/// The home zone restarts from an old copy of its store. If that copy were mirrored, the writes
+/// acknowledged since it was taken would be lost from the mirrors too.
 #[test]
 fn home_zone_on_an_old_store_copy_rejects_reads_and_leaves_its_mirrors_unchanged() {
     for is_snapshot_in_copy in [true, false] {

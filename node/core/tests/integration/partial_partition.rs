@@ -127,8 +127,8 @@ fn writes_of_a_partitioned_node_reach_every_zone_through_relays() {
     }
 }
 
-/// Neither of the two nodes can reach any node in the other's zone, so a message between them needs
-/// two relays.
+/// Two nodes in different zones can each reach only their own zone, so a message between them must
+/// be relayed by another node in each zone.
 #[test]
 fn two_partitioned_nodes_in_different_zones_reach_each_other() {
     let partition = |node, zones: [usize; 2]| -> Links {
@@ -155,8 +155,8 @@ fn mirroring_continues_when_a_home_or_mirror_node_is_partitioned() {
     }
 }
 
-/// Leaders may change in this test: a group either elects a leader that its other members can
-/// reach, or keeps its current one.
+/// Leaders may change in this test: when a node is partitioned, a Raft group either elects a leader
+/// that its other members can reach, or keeps its current one.
 #[test]
 fn sync_writes_reach_all_zones_whichever_node_is_partitioned() {
     for node in 0..ZONES * PER_ZONE {
@@ -194,8 +194,8 @@ fn fully_partitioned_zone_stays_isolated_and_keeps_its_leaders() {
     assert_eq!(missing_keys(&mut world, 1, &keys), [""; 0]);
 }
 
-/// A node with an empty disk has no catalog, and this one reaches the control group's leader only
-/// through relays.
+/// A node with an empty disk has no cluster metadata. This one is also cut off from the other
+/// zones, so it reaches the metadata group's leader only through nodes that relay its messages.
 #[test]
 fn partitioned_node_with_an_empty_disk_recovers_all_data() {
     for (node, joins) in nodes_of(0).flat_map(|node| [(node, false), (node, true)]) {
@@ -215,8 +215,8 @@ fn partitioned_node_with_an_empty_disk_recovers_all_data() {
     }
 }
 
-/// A third zone that reaches both zones does not relay their messages, so a partition between two
-/// zones remains a partition.
+/// When two zones are partitioned from each other, a third zone that reaches both does not relay
+/// their messages, so the partition remains.
 #[test]
 fn third_zone_does_not_relay_between_two_partitioned_zones() {
     let mut world = new_cluster(policy_for(Mode::Snapshot));

@@ -97,8 +97,8 @@ fn values(world: &World, node: usize, key: &str) -> Vec<String> {
     values
 }
 
-/// Returns the values of `key` that a client reads from a mirror. The mirror must already serve a
-/// generation.
+/// Returns the values of `key` that a client reads from a mirror. The mirror must already have
+/// received a snapshot.
 fn mirrored_values(world: &mut World, node: usize, key: &str) -> Vec<String> {
     let read = Request::Read(Read {
         keyspace: world.keyspace(node),
@@ -149,7 +149,8 @@ fn recovered_writes(world: &World, node: usize) -> Vec<(String, Vec<RecoveryOutc
     keys
 }
 
-/// Returns a cluster whose home zone is isolated and has accepted writes since its last cut.
+/// Returns a cluster whose home zone is isolated and has accepted writes since the last snapshot
+/// that it sent to its mirrors.
 fn cluster_with_lost_home() -> World {
     let mut world = mirrored_cluster();
     for key in [
@@ -253,8 +254,8 @@ fn returning_old_home_rejects_writes_even_after_a_restart() {
     assert_eq!(values(&world, NEW, "kept"), ["new"]);
 }
 
-/// Isolates the old home zone again after it has returned and its last writes were recovered, and
-/// sends it more writes.
+/// Promotes a mirror, lets the old home zone return and hand over its last writes, then isolates
+/// that zone again and sends it more writes.
 ///
 /// Returns the number of those writes that it acknowledges, and how many of them are missing after
 /// a failover to the third zone.

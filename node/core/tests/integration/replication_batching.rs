@@ -23,8 +23,8 @@ fn cluster_after_one_write(shards: u16) -> World {
     world
 }
 
-/// Runs zone 1's pending turns without an input. Returns the number of queued messages that carry
-/// effects, and the number of effects in them.
+/// Lets zone 1 do its pending work without a new input. Returns the number of queued messages that
+/// replicate writes, and the number of writes in them.
 fn count_sent(world: &mut World) -> (usize, usize) {
     world.run_turns(0, None);
     let mut counts = (0, 0);

@@ -87,8 +87,8 @@ fn send_batch(
     Ok(received)
 }
 
-/// Sends `effects` twice to every zone, and returns the counter up to which each zone has received
-/// them.
+/// Sends the backed-up writes `effects` twice to every zone, and returns the sequence number up to
+/// which each zone has received them.
 fn load_versions(
     world: &mut World,
     keyspace: KeyspaceId,

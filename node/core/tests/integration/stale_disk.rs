@@ -155,8 +155,8 @@ fn nodes_that_restart_together_validate_each_others_stores() {
     assert_eq!(store_validity(&world), StoreValidity::Valid);
 }
 
-/// A node of the previous release does not report which store is registered, only that it is not
-/// the node's original store.
+/// When a node starts from a replaced disk, a peer that runs the previous release does not report
+/// which store is registered for the node, only that it is not the node's original store.
 #[test]
 fn stale_disk_is_detected_from_a_response_of_the_previous_release() {
     let (mut world, old) = cluster_with_replaced_disk(1);

@@ -1,5 +1,6 @@
-//! Converts clients' transactions and validations to core requests. All API limits are checked
-//! here, before any work starts.
+//! Converts clients' transactions to core requests, and likewise their validation requests, which
+//! check that earlier reads are still current. All API limits are checked here, before any work
+//! starts.
 //!
 //! Each request is checked in isolation. The core evaluates the comparisons and tracks which keys
 //! are locked.
@@ -7,8 +8,8 @@
 //! Invariants: no action list writes a key twice, and the number of comparisons and actions and the
 //! size of a transaction are bounded.
 //!
-//! `clauses` converts comparisons and actions, `stamps` encodes the stamps that identify the
-//! versions that were read, and `response` builds the response.
+//! `clauses` converts comparisons and actions, `version_stamps` encodes the stamps that identify
+//! the versions that were read, and `response` builds the response.
 
 mod clauses;
 mod response;
@@ -30,7 +31,8 @@ use super::failure::ApiError;
 use super::scope::{ActionKeys, Prepared, Scope};
 use crate::access::Resource;
 
-/// The comparisons of a validation that belong to one shard.
+/// One shard's share of the comparisons in a validation request, which checks that a transaction's
+/// reads are still current.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ShardCompare {
     pub(crate) shard: ShardId,
@@ -38,8 +40,8 @@ pub(crate) struct ShardCompare {
 }
 
 impl Scope<'_> {
-    /// Validates and authorizes a transaction. `new_id` generates the op id if the client sent
-    /// none.
+    /// Validates and authorizes a transaction. `new_id` generates the op id (idempotency key) if
+    /// the client sent none.
     pub(crate) fn prepare_transaction(
         &self,
         transact: kv::Transact,
@@ -76,7 +78,8 @@ impl Scope<'_> {
         })
     }
 
-    /// Converts the comparisons of a validation request and groups them by shard.
+    /// Converts the comparisons of a validation request, which checks that a transaction's reads
+    /// are still current, and groups them by shard.
     pub(crate) fn split_validation(
         &self,
         validate: kv::Validate,
@@ -105,8 +108,8 @@ impl Scope<'_> {
         }
     }
 
-    /// Returns the read permissions that the comparisons need, because their outcomes reveal the
-    /// state of their keys and ranges.
+    /// Returns the read permissions that a transaction's comparisons need, because their outcomes
+    /// reveal the state of their keys and ranges.
     fn compare_accesses<'b>(
         &'b self,
         compare: &'b [Compare],
@@ -127,8 +130,8 @@ impl Scope<'_> {
             .map(move |comparison| (Permission::Read, resource(comparison)))
     }
 
-    /// Returns the permissions that an action needs. A write that is conditional or depends on the
-    /// current value reveals that value, so it also needs the read permission.
+    /// Returns the permissions that an action of a transaction needs. A write that is conditional
+    /// or depends on the current value reveals that value, so it also needs the read permission.
     fn action_accesses<'b>(
         &'b self,
         action: &'b Action,
@@ -144,7 +147,8 @@ impl Scope<'_> {
         permissions.filter_map(move |(permission, needed)| needed.then_some((permission, resource)))
     }
 
-    /// Authorizes and builds the read that checks whether one shard's comparisons hold.
+    /// Authorizes and builds the read that checks whether a transaction's comparisons on one shard
+    /// hold.
     pub(crate) fn prepare_validation(&self, part: ShardCompare) -> Result<Prepared, ApiError> {
         let ShardCompare { shard, compare } = part;
         let authorized = self

@@ -4,10 +4,11 @@
 //! A key's stamp is the byte 0 if the key has no record, or else the byte 1 followed by eight
 //! bytes. A range's stamp is 16 bytes.
 //!
-//! A stamp is meaningful only in the log that issued it. The log can be replaced between a read and
-//! the commit, if the keyspace is altered, or if the zone loses its disk and the group is
-//! bootstrapped again. Each stamp is therefore XORed with the incarnation of the issuing group. It
-//! then fails to match in any other group, and the transaction fails with a conflict.
+//! A stamp is meaningful only in the Raft log that issued it. The log can be replaced between a
+//! read and the commit, if the keyspace is altered, or if the zone loses its disk and the group is
+//! bootstrapped again. Each stamp is therefore XORed with the incarnation of the issuing group, an
+//! id that changes with its log. It then fails to match in any other group, and the transaction
+//! fails with a conflict.
 
 use bytes::Bytes;
 use meridian_causal::Incarnation;
@@ -21,7 +22,8 @@ use crate::convert::scope::Scope;
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
 
-/// Encodes the stamp of a key, masked with the incarnation `log` of the issuing group.
+/// Encodes a key's stamp (the log index of its last change), XORed with `log`, the id of the Raft
+/// log that issued it.
 pub(crate) fn key_to_wire(stamp: Stamp, log: Incarnation) -> Bytes {
     let Some(index) = stamp else {
         return Bytes::from_static(&[ABSENT]);
@@ -32,7 +34,8 @@ pub(crate) fn key_to_wire(stamp: Stamp, log: Incarnation) -> Bytes {
     bytes.into()
 }
 
-/// Returns the range of the shard's log during which the key had the value that was read.
+/// Returns the range of indexes in the shard's Raft log during which a key had the value that was
+/// read.
 ///
 /// Returns `None` for a key without a record, because such a key may have been written and
 /// garbage-collected in the meantime.
@@ -52,14 +55,15 @@ pub(crate) fn span_to_wire(
     stamp.filter(|from| *from <= through).map(span)
 }
 
-/// Encodes the stamp of a range, masked with the incarnation `log` of the issuing group.
+/// Encodes a key range's stamp (which identifies the version that was read), XORed with `log`, the
+/// id of the Raft log that issued it.
 pub(crate) fn range_to_wire(stamp: u128, log: Incarnation) -> Bytes {
     let masked = stamp ^ u128::from(log.raw());
     Bytes::copy_from_slice(&masked.to_be_bytes())
 }
 
-/// Decodes the stamp of a key. The result is the original stamp only if the group with the
-/// incarnation `log` issued it.
+/// Decodes a key's stamp (the log index of its last change). The result is the original stamp only
+/// if the Raft log with the id `log` issued it.
 pub(super) fn key_from_wire(bytes: &[u8], log: Incarnation) -> Result<Stamp, ApiError> {
     match bytes.split_first() {
         Some((&ABSENT, [])) => Ok(None),
@@ -71,8 +75,8 @@ pub(super) fn key_from_wire(bytes: &[u8], log: Incarnation) -> Result<Stamp, Api
     }
 }
 
-/// Decodes the stamp of a range. The result is the original stamp only if the group with the
-/// incarnation `log` issued it.
+/// Decodes a key range's stamp (which identifies the version that was read). The result is the
+/// original stamp only if the Raft log with the id `log` issued it.
 pub(super) fn range_from_wire(bytes: &[u8], log: Incarnation) -> Result<u128, ApiError> {
     match <[u8; 16]>::try_from(bytes) {
         Ok(masked) => Ok(u128::from_be_bytes(masked) ^ u128::from(log.raw())),
@@ -90,8 +94,8 @@ fn bad_stamp(kind: &str) -> ApiError {
     )
 }
 impl Scope<'_> {
-    /// Adds the key's stamp to a read response, together with the range of the log during which the
-    /// key was unchanged.
+    /// Adds a key's stamp (the log index of its last change) to a read response, together with the
+    /// range of log indexes during which the key was unchanged.
     pub(crate) fn add_stamp(
         &self,
         get: kv::GetResponse,

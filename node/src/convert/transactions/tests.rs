@@ -188,7 +188,8 @@ fn stamps_round_trip_and_malformed_stamps_are_rejected() {
     }
 }
 
-/// Returns a catalog with one group per shard in the zone, whose incarnations have the given nonce.
+/// Returns a catalog with one Raft group per shard in the zone. The groups' incarnations (the ids
+/// of their logs) are built from `nonce`.
 fn catalog_with_nonce(nonce: u64) -> Catalog {
     let mut catalog = catalog();
     for keyspace in catalog.keyspaces.values_mut() {
@@ -209,8 +210,8 @@ fn catalog_with_nonce(nonce: u64) -> Catalog {
     catalog
 }
 
-/// Encodes a key stamp (index 40) and a range stamp (77) under the incarnations in `issuer`, and
-/// returns the values that they decode to under those in `receiver`.
+/// Encodes a key's version stamp (index 40) and a range's (77) for the Raft logs in the catalog
+/// `issuer`, and returns the values that they decode to for the logs in `receiver`.
 fn decode_stamps(issuer: &Catalog, receiver: &Catalog) -> (Stamp, u128) {
     let scope = |catalog| {
         Scope::find(catalog, "", ZoneId(1), 0)
@@ -243,7 +244,7 @@ fn decode_stamps(issuer: &Catalog, receiver: &Catalog) -> (Stamp, u128) {
     (*stamp, *range)
 }
 
-/// The same index in another log refers to a different change.
+/// A stamp is a log index, and the same index in another Raft log refers to a different change.
 #[test]
 fn stamp_matches_only_in_the_incarnation_that_issued_it() {
     let [one, other] = [7, 8].map(catalog_with_nonce);

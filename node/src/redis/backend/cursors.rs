@@ -11,8 +11,8 @@ use meridian_proto::kv::v1 as kv;
 
 use crate::limits::REDIS_CURSORS_MAX;
 
-/// The number of random bits in the first cursor. Some clients cannot handle cursors of more than
-/// 53 bits.
+/// The number of random bits in the first `SCAN` cursor that a node issues. Some clients cannot
+/// handle cursors of more than 53 bits.
 const INITIAL_CURSOR_BITS: u32 = 48;
 
 /// The position of a scan: the request that returns its next page.

@@ -2,14 +2,15 @@
 //! validation, permissions, limits and metrics apply.
 //!
 //! This module retries an operation that had no effect and may succeed later. It also retries a
-//! write whose outcome is unknown, with the same op id, so that the write takes effect only once.
-//! Redis clients cannot do that: most of them resend a command that got no reply as a new command.
+//! write whose outcome is unknown, with the same op id (idempotency key), so that the write takes
+//! effect only once. Redis clients cannot do that: most of them resend a command that got no reply
+//! as a new command.
 //!
 //! | module | responsibility |
 //! |---|---|
 //! | `retries` | tracks the failed attempts of one operation |
-//! | `pipeline` | delivers the results of concurrent operations in request order |
-//! | `scan`, `cursors` | operations on all keys of a keyspace; the cursors of `SCAN` |
+//! | `reorder_buffer` | delivers the results of concurrent operations in request order |
+//! | `scan`, `scan_cursors` | operations on all keys of a keyspace; the cursors of `SCAN` |
 //! | `wait` | `WAIT` |
 
 pub(super) mod cursors;
@@ -33,11 +34,11 @@ use crate::service::{KvService, ShardOp, WireResponse};
 use pipeline::PipelineReplies;
 use retries::{Retries, retry_delay};
 
-/// The result of one operation.
+/// The result of one operation that was sent to the `KvService`.
 pub(super) type OpResult = Result<WireResponse, Box<kv::Error>>;
 
-/// A handle for calling the service on behalf of a client: the keyspace, the client's permissions,
-/// and the deadline of the current commands.
+/// A handle for calling the `KvService` on behalf of a Redis client. It holds the keyspace, the
+/// client's permissions, and the deadline of the current commands.
 #[derive(Debug)]
 pub(super) struct Backend<'a> {
     pub(super) service: &'a KvService,
@@ -85,7 +86,8 @@ impl<'a> Backend<'a> {
             })
     }
 
-    /// Returns whether every node of the cluster supports the feature level `level`.
+    /// Returns whether the cluster's feature level (its format version, which every node supports)
+    /// is at least `level`.
     pub(super) fn has_feature_level(&self, level: FeatureLevel) -> bool {
         self.service.calls.shared.catalog().level >= level
     }
@@ -102,8 +104,8 @@ impl<'a> Backend<'a> {
         results
     }
 
-    /// Like `execute_all`, but passes the results to `on_result` in order, each as soon as it is
-    /// final.
+    /// Executes the operations concurrently, with retries, and passes the results to `on_result` in
+    /// order, each as soon as it is final.
     pub(super) async fn execute_each(
         &self,
         ops: &[ShardOp],
@@ -181,8 +183,8 @@ fn is_retryable(result: &OpResult) -> bool {
         .is_err_and(|error| retry_delay(error).is_some())
 }
 
-/// Returns copies of the operations at `indexes` for a retry. Each copy has the op id of its
-/// earlier attempt.
+/// Returns copies of the operations at `indexes` for a retry. Each copy has the op id (idempotency
+/// key) of its earlier attempt.
 fn copies_for_retry<'a>(
     ops: &[ShardOp],
     indexes: &[usize],

@@ -21,9 +21,9 @@ impl<F: FnMut(OpResult)> PipelineReplies<F> {
         }
     }
 
-    /// Records a result, and delivers all results that are now ready. A result for which
-    /// `is_retryable` returns true may still be replaced, so it blocks the later results until
-    /// then.
+    /// Records the result of the operation at `index`, and delivers all results that are now ready.
+    /// A result for which `is_retryable` returns true blocks the later ones, because a retry may
+    /// still replace it.
     pub(in crate::redis) fn record(
         &mut self,
         index: usize,

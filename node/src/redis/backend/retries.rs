@@ -1,5 +1,5 @@
-//! Tracks the attempts of one operation that the front end sends to the service. The retry policy
-//! itself is in `meridian_proto::retry`.
+//! Tracks the attempts of one operation that the Redis front end sends to the `KvService`. The
+//! retry policy itself is in `meridian_proto::retry`.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const DRAINING: &str = "DRAINING";
 #[derive(Clone, Debug, Default)]
 pub(in crate::redis) struct Retries {
     attempts: Attempts,
-    /// The op id of the first attempt that was assigned one.
+    /// The op id (idempotency key) of the first attempt that was assigned one.
     op_id: Option<kv::OpId>,
 }
 
@@ -74,8 +74,8 @@ mod tests {
         }
     }
 
-    /// Returns the error code of the reply after these failed attempts, and whether the operation
-    /// is retried.
+    /// Returns the Redis error code that the client receives after attempts that failed with
+    /// `errors`, and whether the operation is retried.
     fn outcome_after(errors: Vec<kv::Error>, is_write: bool) -> (String, bool) {
         let mut retries = Retries::default();
         let mut last = kv::Error::default();

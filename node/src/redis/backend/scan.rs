@@ -17,8 +17,8 @@ use crate::redis::protocol::reply::Reply;
 use crate::service::CallContext;
 use crate::service::ShardOp;
 
-/// The number of keys per page for commands in which the client does not choose it. Also the
-/// maximum `COUNT` of a `SCAN`.
+/// The number of keys per page for commands such as `KEYS`, in which the client does not choose a
+/// page size. Also the maximum `COUNT` of a `SCAN`.
 const PAGE_KEYS: u32 = 1000;
 
 /// The default `COUNT` of a `SCAN`, as in Redis.
@@ -123,7 +123,8 @@ impl Backend<'_> {
         Ok(page)
     }
 
-    /// Reads one page of keys, including reserved keys. Each page has its own timeout.
+    /// Reads one page of keys, including the reserved keys that store Lua scripts. Each page has
+    /// its own timeout.
     pub(in crate::redis) async fn scan_page(
         &self,
         scan: &kv::Scan,
@@ -271,8 +272,8 @@ impl Backend<'_> {
         }
     }
 
-    /// Returns the number of keys with a TTL, without reserved keys, or `None` if the shards cannot
-    /// count them.
+    /// Returns the number of keys with a TTL, without the reserved keys that store Lua scripts, or
+    /// `None` if the shards cannot count them.
     pub(in crate::redis) async fn count_expiring_keys(&self) -> Option<u64> {
         let counted = self.read_with_retries(|timeout| {
             self.service.count_ttls(
@@ -303,7 +304,8 @@ impl Backend<'_> {
         }
     }
 
-    /// Deletes this zone's keys of the keyspace, page by page. Reserved keys are kept.
+    /// Deletes all keys that this zone has in the keyspace, page by page, except the reserved keys
+    /// that store Lua scripts.
     pub(in crate::redis) async fn flush(&self) -> Result<Reply, Reply> {
         let is_client_key = |key: &[u8]| !is_script_key(key);
         self.delete_matching(&[], is_client_key)

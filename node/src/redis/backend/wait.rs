@@ -1,9 +1,10 @@
 //! Implements `WAIT`, which returns the number of other zones that have the connection's last write
 //! on disk.
 //!
-//! A single write is resent with the same op id and the requested write level. It takes effect only
-//! once, and the response arrives when enough zones have it. Transactions have no write level, so
-//! after a transaction `WAIT` counts the zones that have all writes of the keyspace.
+//! A single write is resent with the same op id (idempotency key) and a write level that requires
+//! the requested number of zones. It takes effect only once, and the response arrives when enough
+//! zones have it. Transactions have no write level, so after a transaction `WAIT` counts the zones
+//! that have all writes of the keyspace.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +23,8 @@ const LAG_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The last write of a connection, which `WAIT` refers to.
 #[derive(Clone, Debug)]
 pub(in crate::redis) enum LastWrite {
-    /// A single operation that can be resent. It is stored with its op id and without its value.
+    /// A single write that `WAIT` can resend without applying it twice. It is stored with its op id
+    /// (idempotency key) and without its value.
     Operation(Box<ShardOp>),
     Untracked,
 }
@@ -55,8 +57,8 @@ pub(in crate::redis) fn parse_timeout(ms: i64) -> Result<Duration, Reply> {
 }
 
 impl Backend<'_> {
-    /// Waits until `min_zones` other zones have the last write or until the timeout, and returns
-    /// the number of other zones that have it.
+    /// Waits until `min_zones` other zones have the connection's last write or until the timeout,
+    /// and returns the number of other zones that have it.
     pub(in crate::redis) async fn wait(
         &self,
         last_write: Option<&LastWrite>,

@@ -23,10 +23,11 @@ pub(super) use args::{CommandArgs, KeySpec};
 pub(super) use hashes::field_pairs;
 pub(super) use set::{Condition, SetOptions};
 
-/// The implementation of a data command, which reads and changes its keys through the overlay.
+/// The implementation of a command that reads or writes keys. It accesses them through the
+/// transaction's private copy, the `TxnOverlay`.
 pub(super) type CommandFn = fn(&mut TxnOverlay, CommandArgs<'_>) -> Result<Reply, Reply>;
 
-/// Specifies which part of the front end executes a command.
+/// Specifies which part of the Redis front end executes a command.
 #[derive(Clone, Copy)]
 pub(super) enum Handler {
     /// A data command, whose outcome depends on the values of its keys: its key positions and its
@@ -124,7 +125,7 @@ impl StandaloneCommand {
     }
 }
 
-/// An entry in the command table.
+/// An entry in the table of supported Redis commands: a command's name, arity and handler.
 #[derive(Clone, Copy)]
 pub(super) struct CommandSpec {
     pub(super) name: &'static str,
@@ -266,7 +267,8 @@ pub(super) static ALL: &[CommandSpec] = &[
     other("watch", -2, Handler::Multi(MultiCommand::Watch)),
 ];
 
-/// The commands that never modify data: the data commands sorted by name, then `ping` and `time`.
+/// The commands that never modify data: those that read keys, sorted by name, then `ping` and
+/// `time`.
 const READ_ONLY: [&str; 23] = [
     "exists",
     "expiretime",

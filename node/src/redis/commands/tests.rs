@@ -1,5 +1,5 @@
-//! Tests of the replies and the effects of data commands, run on an in-memory overlay with a few
-//! keys.
+//! Tests of the replies of Redis data commands and of the changes that they make. The commands run
+//! on an in-memory `TxnOverlay` with a few keys.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::redis::protocol::reply::Reply;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
-/// Runs a sequence of commands on one overlay, starting from given key values.
+/// Runs a sequence of commands in one in-memory transaction, starting from given key values.
 struct Fixture {
     stored: BTreeMap<Bytes, StoredValue>,
     overlay: TxnOverlay,
@@ -403,8 +403,8 @@ fn only_changed_fields_are_written_and_increments_are_committed_as_adds() {
     assert_eq!(fixture.overlay.actions(true), [kv::Action { action }]);
 }
 
-/// Runs `lines` on an empty database, and returns a description of each action that would commit
-/// them.
+/// Runs the commands in `lines` as one transaction on an empty database, and returns a description
+/// of each write that its commit would send.
 fn commit_actions(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
     use meridian_proto::kv::v1::action::Action;
     let mut fixture = Fixture::new(&[]);

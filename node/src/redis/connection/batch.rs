@@ -1,4 +1,5 @@
-//! Batches of pipelined fast-path commands, whose operations are sent to the service together.
+//! Batches of pipelined commands that each map to a single operation (the fast path). A batch's
+//! operations are sent to the `KvService` together.
 
 use super::fast_path::ReplyFormat;
 use crate::service::ShardOp;
@@ -13,7 +14,7 @@ pub(in crate::redis) struct Batch {
 impl Batch {
     /// Returns whether `next` has to wait until this batch is complete.
     ///
-    /// The service preserves order only between writes to the same key. Any other pair of
+    /// The `KvService` preserves order only between writes to the same key. Any other pair of
     /// operations conflicts if both may access the same key and at least one is a write.
     pub(super) fn conflicts_with(&self, next: &ShardOp) -> bool {
         let is_key_write = |op: &ShardOp| op.is_write() && op.key().is_some();

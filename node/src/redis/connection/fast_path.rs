@@ -31,7 +31,8 @@ pub(in crate::redis) enum ReplyFormat {
     FieldSum,
     /// The number of hash fields that were added or removed.
     ChangedFields,
-    /// 1 if the comparison of a transaction succeeded, and 0 otherwise.
+    /// 1 if the comparison of the transaction that implements the command held (for `DEL`, if the
+    /// key existed), and 0 otherwise.
     Compared,
 }
 
@@ -42,8 +43,8 @@ pub(in crate::redis) struct FastCommand {
     pub(in crate::redis) format: ReplyFormat,
 }
 
-/// Translates a command into a single operation, or returns `None` if the command cannot use the
-/// fast path.
+/// Translates a Redis command into a single operation of the store, or returns `None` if the
+/// command needs its general implementation.
 pub(super) fn translate(
     args: &[Bytes],
     now_ms: u64,

@@ -10,9 +10,9 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `session` | the state of the connection, and command dispatch |
-//! | `fast_path`, `batch` | commands that map to one operation, and are executed in batches |
-//! | `multi_key` | splits commands with very many keys |
-//! | `hello`, `standalone_commands` | commands that act on the connection or on an entire keyspace |
+//! | `fast_path`, `fast_path_batch` | commands that map to one operation, and are executed in batches |
+//! | `key_chunks` | splits commands with very many keys |
+//! | `handshake_commands`, `standalone_commands` | commands that act on the connection or on an entire keyspace |
 //! | `reply_queue` | the replies that the client has not read yet |
 
 mod batch;
@@ -55,8 +55,8 @@ const LINGER: Duration = Duration::from_secs(1);
 const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
 
-/// The limits for an authenticated client. Declared lengths are accepted up to the limits of Redis,
-/// although the limits for stored arguments are lower.
+/// The command size limits for an authenticated client. A command that is within the limits of
+/// Redis but too large for Meridian is rejected without closing the connection.
 const AUTHENTICATED_LIMITS: ParseLimits = ParseLimits {
     arguments: 1 << 20,
     declared_bytes: 512 << 20,
@@ -64,7 +64,7 @@ const AUTHENTICATED_LIMITS: ParseLimits = ParseLimits {
     command_bytes: REQUEST_BYTES_MAX,
 };
 
-/// The limits for a client that must log in and has not done so yet.
+/// The command size limits for a client that must log in and has not done so yet.
 const UNAUTHENTICATED_LIMITS: ParseLimits = ParseLimits {
     arguments: 10,
     declared_bytes: 16 << 10,
@@ -116,7 +116,7 @@ struct CommandLoop<'a> {
     /// Reports whether this node is still a member of its cluster.
     store_validity: watch::Receiver<StoreValidity>,
     shutdown: watch::Receiver<bool>,
-    /// Notified when the half that writes replies has finished.
+    /// Notified when the half of the connection that writes replies has finished.
     writer_done: &'a Notify,
 }
 

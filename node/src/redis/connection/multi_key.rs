@@ -8,11 +8,12 @@ use bytes::Bytes;
 
 use crate::redis::protocol::reply::Reply;
 
-/// The maximum number of keys in a chunk. One transaction can hold this many keys together with
-/// their comparisons.
+/// The maximum number of keys in one chunk of a split command. One transaction can hold this many
+/// keys together with the comparisons that check that they are unchanged.
 const CHUNK_KEYS_MAX: usize = 1_000;
 
-/// The commands that may be split, each with a flag that is true if the command writes.
+/// The commands whose keys may be split into several transactions, each with a flag that is true if
+/// the command writes.
 const SPLITTABLE: [(&str, bool); 5] = [
     ("del", true),
     ("exists", false),
@@ -21,7 +22,8 @@ const SPLITTABLE: [(&str, bool); 5] = [
     ("unlink", true),
 ];
 
-/// Returns the arguments of each chunk, or `None` if the command cannot or need not be split.
+/// Splits a command's keys into chunks, and returns the argument list for each chunk. Returns
+/// `None` if the command cannot or need not be split.
 pub(super) fn split_into_chunks(name: &str, args: &[Bytes]) -> Option<Vec<Vec<Bytes>>> {
     let (command, keys) = args.split_first()?;
     let is_splittable = SPLITTABLE.iter().any(|(splittable, _)| *splittable == name);
@@ -30,7 +32,8 @@ pub(super) fn split_into_chunks(name: &str, args: &[Bytes]) -> Option<Vec<Vec<By
         .then(|| keys.chunks(CHUNK_KEYS_MAX).map(chunk).collect())
 }
 
-/// Combines the replies of all chunks into one reply, by summing integers and concatenating arrays.
+/// Combines the replies to the chunks of a split command into one reply, by summing integers and
+/// concatenating arrays.
 pub(super) fn merge_replies(replies: Vec<Reply>) -> Reply {
     let mut sum = 0_i64;
     let mut list = Vec::new();

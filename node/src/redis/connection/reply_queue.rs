@@ -24,7 +24,8 @@ use crate::redis::protocol::reply::{Protocol, Reply};
 /// A client that reads nothing for this many seconds is disconnected.
 const STALLED_SECONDS_MAX: u32 = 60;
 
-/// The output queue of one connection. A single task drains it and waits for free capacity in it.
+/// The replies and pub/sub messages that are waiting to be sent on one connection. The connection's
+/// task both drains the queue and waits for free capacity in it.
 #[derive(Debug, Default)]
 pub(in crate::redis) struct ReplyQueue {
     inner: Mutex<Inner>,

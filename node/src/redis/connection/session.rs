@@ -37,7 +37,8 @@ pub(in crate::redis) struct Session {
     pub(in crate::redis) frontend: Arc<RedisFrontend>,
     pub(in crate::redis) remote: RemoteInfo,
     pub(in crate::redis) id: u64,
-    /// The user that has logged in, or else the identity that the connection itself provides.
+    /// The user that has logged in, or else the identity that the connection itself provides, such
+    /// as that of its client certificate.
     pub(in crate::redis) principal: Principal,
     pub(in crate::redis) protocol: Protocol,
     pub(in crate::redis) name: Bytes,
@@ -48,8 +49,8 @@ pub(in crate::redis) struct Session {
     pub(in crate::redis) replies: Arc<ReplyQueue>,
     /// The connection's subscriptions, or `None` if it has none.
     pub(in crate::redis) subscriptions: Option<SessionSubscriptions>,
-    /// The average size of the values that the last batch read. The larger it is, the fewer reads
-    /// the next batch contains. The initial estimate assumes large values.
+    /// The average size of the values that the last batch of pipelined commands read. The larger it
+    /// is, the fewer reads the next batch contains. The initial estimate assumes large values.
     average_value_bytes: usize,
     /// Whether the client has sent `QUIT`.
     pub(super) has_quit: bool,
@@ -203,8 +204,8 @@ impl Session {
         self.check_subscriber_mode(spec).map(|()| spec)
     }
 
-    /// Executes or queues a command. Returns its reply, or `None` if the command has already sent
-    /// its own replies.
+    /// Executes a command, or queues it if the client is inside `MULTI`. Returns its reply, or
+    /// `None` if the command has already sent its own replies.
     async fn dispatch(
         &mut self,
         spec: &CommandSpec,

@@ -10,14 +10,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// The maximum time that `INFO` waits for a count in progress.
+/// The maximum time that `INFO` waits while a database's keys are being counted.
 const REFRESH_WAIT: Duration = Duration::from_millis(250);
 
-/// A count that finishes within this time has no cooldown, so every request starts a new one.
+/// If counting a database's keys takes at most this long, the result is not reused, so every `INFO`
+/// starts a new count.
 const FAST_COUNT: Duration = Duration::from_millis(20);
 
-/// After a slower count, the next one is delayed by this multiple of the time in excess of
-/// `FAST_COUNT`.
+/// If counting a database's keys takes longer than `FAST_COUNT`, the next count is delayed by this
+/// multiple of the excess time.
 const COOLDOWN_FACTOR: u32 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `server_commands` | the replies to `CONFIG GET`, `COMMAND`, `TIME` and `HELLO` |
 //! | `info`, `key_count_cache` | `INFO`, and the cache of the key counts that it reports |
-//! | `unique_times` | the distinct timestamps that `TIME` returns |
+//! | `unique_timestamps` | the distinct timestamps that `TIME` returns |
 
 mod info;
 pub(super) mod key_count_cache;

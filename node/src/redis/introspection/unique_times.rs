@@ -1,5 +1,5 @@
-//! Generates the timestamps that `TIME` returns. They are distinct on each node, because rate
-//! limiters use them as unique ids.
+//! Generates the timestamps that `TIME` returns. A node returns a different one for each call,
+//! because clients' rate limiters use them as unique ids.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

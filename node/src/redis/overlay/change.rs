@@ -1,4 +1,5 @@
-//! The buffered change to one key, and its conversion into an action of the commit.
+//! A transaction's buffered change to one key, and its conversion into a write of the commit
+//! request.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +53,7 @@ impl Change {
 }
 
 impl TtlChange {
-    /// Returns the expiry time in the form that the service expects, where 0 means none.
+    /// Returns the expiry time in the form that the `KvService` expects, where 0 means none.
     fn expires_at_ms(self) -> u64 {
         match self {
             Self::Keep => 0,
@@ -78,8 +79,8 @@ pub(in crate::redis) fn change_fields_op(
     }
 }
 
-/// Returns the action for a change. Expiry times are absolute, so the time that a commit takes does
-/// not extend them.
+/// Converts a buffered change to `key` into a write of the commit request. Expiry times are
+/// absolute, so the time that a commit takes does not extend them.
 pub(super) fn action(key: Bytes, change: Change) -> kv::action::Action {
     match change {
         Change::Put(Value {

@@ -1,5 +1,5 @@
-//! Reads and changes the fields of hashes in the overlay. Only changed fields are written, and an
-//! increment is committed as an add instead of a put.
+//! Reads and changes the fields of Redis hashes within a transaction. Only changed fields are
+//! written, and an increment is committed as an add instead of a put of the sum.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,8 +75,8 @@ impl TxnOverlay {
         Ok(sum)
     }
 
-    /// Buffers `changes` to a hash, which then consists of `fields`. The caller must already have
-    /// looked up the key.
+    /// Buffers `changes` to the hash at `key`. `fields` is the hash's complete content after the
+    /// changes. The caller must already have looked up the key.
     fn change_fields(
         &mut self,
         key: &Bytes,

@@ -1,4 +1,5 @@
-//! Tracks increments of numbers that the same transaction has put.
+//! Tracks increments of numbers that the same transaction has set earlier, as in `SET` followed by
+//! `INCR`.
 //!
 //! They are committed as a put of the initial number, followed by an add. A put of the sum would
 //! lose concurrent increments from other zones.
@@ -15,13 +16,14 @@ use super::change::{Change, FieldChange, TtlChange};
 /// value.
 type Slot = Option<Bytes>;
 
-/// The number that was put before the first increment, for each key and slot.
+/// For each key or hash field that a transaction has set and then incremented, its number before
+/// the first increment.
 #[derive(Debug, Default)]
 pub(super) struct Increments(BTreeMap<Bytes, BTreeMap<Slot, i64>>);
 
 impl Increments {
-    /// Records an increment of a number that the transaction has put. `before` is the number's
-    /// value before this increment.
+    /// Records an increment of a number that the transaction has set earlier. `before` is the
+    /// number's value before this increment.
     pub(super) fn record(&mut self, key: &Bytes, slot: Slot, before: i64) {
         let slots = self.0.entry(key.clone()).or_default();
         slots.entry(slot).or_insert(before);
@@ -39,8 +41,9 @@ impl Increments {
         }
     }
 
-    /// Turns the sums in `change` back into the initial numbers, and returns the add that must
-    /// follow it.
+    /// Splits a write of numbers that were set and then incremented into a put and an add. Rewrites
+    /// `change` to put the numbers as they were before the increments, and returns the add that
+    /// must follow it.
     pub(super) fn split(&self, key: &Bytes, change: &mut Change) -> Option<Change> {
         let (mut changes, ttl) = (BTreeMap::new(), TtlChange::Keep);
         for (slot, initial) in self.0.get(key)? {

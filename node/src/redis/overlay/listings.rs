@@ -40,8 +40,9 @@ impl TxnOverlay {
         Ok(self.listing(args, is_on_page)?.into_scan_reply())
     }
 
-    /// Returns the stored keys that the transaction has not changed, and the changed keys for which
-    /// `is_listed` returns true.
+    /// Returns the result of the `KEYS` or `SCAN` command `args` as the transaction sees it: the
+    /// keys from the store's result that it has not changed, and the keys that it has written for
+    /// which `is_listed` returns true.
     fn listing(
         &mut self,
         args: CommandArgs<'_>,

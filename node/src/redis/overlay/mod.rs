@@ -1,4 +1,4 @@
-//! A transaction's private copy of its keys: the values that it has read, overlaid with its
+//! A Redis transaction's private copy of its keys: the values that it has read, overlaid with its
 //! buffered changes.
 //!
 //! Commands run against the overlay first. Their changes are then committed atomically, provided
@@ -34,40 +34,42 @@ use super::protocol::errors;
 use super::protocol::reply::Reply;
 use super::pubsub::Publisher;
 
-/// The keys that one run of a transaction sees, with its buffered changes and its read
-/// dependencies.
+/// A Redis transaction's private copy of its keys during one attempt: the values that it has read,
+/// its buffered changes, and the keys that must be unchanged when it commits.
 #[derive(Debug, Default)]
 pub(super) struct TxnOverlay {
     pub(super) now_ms: u64,
-    /// The reply to `TIME` in the next script, in microseconds.
+    /// The time that `TIME` returns in the transaction's next Lua script, in Unix microseconds.
     pub(super) time_us: u64,
     values: BTreeMap<Bytes, StoredValue>,
     dependencies: BTreeSet<Bytes>,
-    /// The keys whose values were needed but have not been read.
+    /// The keys whose values a command needed but that have not been fetched from the store.
     missing_values: BTreeSet<Bytes>,
     changes: BTreeMap<Bytes, Change>,
     increments: Increments,
-    /// The results of `KEYS` and `SCAN` for scripts.
+    /// The results that were fetched from the store for the `KEYS` and `SCAN` calls of the
+    /// transaction's Lua scripts.
     listings: Arc<Listings>,
     /// The `KEYS` or `SCAN` command that a script has called and whose result has not been fetched
     /// yet.
     pub(super) missing_listing: Option<Vec<Bytes>>,
-    /// The total size of the values, key names and listings that were read or requested.
+    /// The total size of the values, key names and `KEYS` or `SCAN` results that the transaction
+    /// has read or requested.
     read_bytes: usize,
     /// The total size of the replies of the transaction's earlier scripts.
     pub(super) reply_bytes: usize,
     /// The total size of the keys and values in the buffered changes.
     written_bytes: usize,
-    /// The number of keys that commands accessed but that have not been read. If it is not 0, the
-    /// outcome of this run is speculative.
+    /// The number of keys that commands accessed but that have not been fetched from the store. If
+    /// it is not 0, the commands ran on incomplete data, so their outcome is provisional.
     unread_keys: usize,
     /// Whether keys may be incremented blindly, without reading their values first.
     pub(super) allows_blind_adds: bool,
-    /// The keys that were incremented blindly. For these keys, `values` holds only the sum of the
-    /// increments.
+    /// The keys that were incremented without reading their stored values (blindly). For these
+    /// keys, `values` holds only the sum of the increments.
     blind_keys: BTreeSet<Bytes>,
-    /// The key that the last command incremented blindly, if any. That command's reply must be
-    /// corrected after the commit.
+    /// The key that the last command incremented without reading its stored value, if any. That
+    /// command's reply must be corrected after the commit, which reveals the value.
     last_blind_key: Option<Bytes>,
     /// Buffers the published messages until the transaction has committed.
     pub(super) publisher: Option<Publisher>,
@@ -156,8 +158,8 @@ impl TxnOverlay {
         exists
     }
 
-    /// Returns the sum of the key's blind increments as a value, or `None` if the key was not
-    /// incremented blindly.
+    /// If the key was incremented without reading its stored value (blindly), returns the sum of
+    /// those increments as a value.
     pub(super) fn blind_value(&self, key: &Bytes) -> Option<Value> {
         match self.values.get(key) {
             Some(StoredValue::Present(value)) if self.blind_keys.contains(key) => {
@@ -167,8 +169,8 @@ impl TxnOverlay {
         }
     }
 
-    /// Takes the key that the last command incremented blindly. That command's reply does not yet
-    /// include the key's stored value.
+    /// Takes the key that the last command incremented without reading it (blindly). That command's
+    /// reply does not yet include the key's stored value.
     pub(super) const fn take_last_blind_key(&mut self) -> Option<Bytes> {
         self.last_blind_key.take()
     }
@@ -220,8 +222,8 @@ impl TxnOverlay {
         Ok(sum)
     }
 
-    /// Changes the expiry time of `found`, the key's current value. A time that has passed deletes
-    /// the key.
+    /// Changes the expiry time of a key whose current value is `found`. A time that has passed
+    /// deletes the key.
     pub(super) fn expire(&mut self, key: &Bytes, found: Value, expires_at_ms: Option<u64>) {
         if expires_at_ms.is_some_and(|at| at <= self.now_ms) {
             return self.record_change(key, StoredValue::Absent, Change::Delete);
@@ -269,7 +271,8 @@ impl TxnOverlay {
         self.written_bytes + self.publisher.as_ref().map_or(0, Publisher::size_bytes)
     }
 
-    /// Returns the number of bytes that the transaction keeps in memory outside of Lua.
+    /// Returns the number of bytes that the transaction keeps in memory, not counting the Lua
+    /// interpreter's memory.
     pub(super) fn retained_bytes(&self) -> usize {
         self.read_bytes + self.written_bytes() + self.reply_bytes
     }
@@ -292,8 +295,9 @@ impl TxnOverlay {
         &self.dependencies
     }
 
-    /// Returns the actions that commit the changes. If `may_put_then_add` is false, a number that
-    /// was put and then incremented is committed as a put of the sum.
+    /// Returns the writes that commit the buffered changes. A number that was set and then
+    /// incremented is committed as a put followed by an add, or as a put of the sum if
+    /// `may_put_then_add` is false.
     pub(super) fn actions(&self, may_put_then_add: bool) -> Vec<kv::Action> {
         let actions = self.changes.iter().flat_map(|(key, change)| {
             let mut change = change.clone();

@@ -16,10 +16,11 @@ pub(in crate::redis) struct Value {
     pub(in crate::redis) bytes: Bytes,
     /// The fields if the value is a hash, or `None` if it is a string.
     pub(in crate::redis) fields: Option<Arc<Fields>>,
-    /// The expiry time on the cluster clock, or `None` if the key has no TTL.
+    /// The expiry time in Unix milliseconds, according to the clock that the cluster's nodes agree
+    /// on, or `None` if the key has no TTL.
     pub(in crate::redis) expires_at_ms: Option<u64>,
-    /// Set if the value was not read: its length, or an upper bound for a hash. `bytes` and
-    /// `fields` are then empty.
+    /// If only the key's metadata was read, the length of its value, or an upper bound for a hash.
+    /// `bytes` and `fields` are then empty.
     pub(in crate::redis) omitted_bytes: Option<usize>,
 }
 

@@ -26,7 +26,8 @@ pub(in crate::redis) fn is_keyword(argument: &Bytes, name: &str) -> bool {
     argument.eq_ignore_ascii_case(name.as_bytes())
 }
 
-/// The unit and the origin of an expiry time argument.
+/// How to interpret an expiry time argument: in seconds or milliseconds, and from now or from the
+/// Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::redis) struct ExpiryUnit {
     pub(in crate::redis) ms: i64,

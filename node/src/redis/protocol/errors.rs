@@ -103,8 +103,8 @@ pub(in crate::redis) fn unknown_command(args: &[Bytes]) -> Reply {
     ))
 }
 
-/// Converts an error from the service, either a rejection or an unknown outcome, into an error
-/// reply.
+/// Converts an error from the `KvService`, either a rejection or an unknown outcome, into a Redis
+/// error reply.
 pub(in crate::redis) fn from_service(error: &kv::Error) -> Reply {
     let message = &error.message;
     let reason = &error.reason;

@@ -3,7 +3,7 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `resp_parser`, `inline` | parse received bytes into commands |
+//! | `resp_parser`, `inline_commands` | parse received bytes into commands |
 //! | `arguments` | parse integers, keywords and expiry times in arguments |
 //! | `reply`, `errors` | the reply types and their encoding; the error replies |
 //! | `output_buffer` | store encoded replies without copying large values |

@@ -6,10 +6,12 @@ use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 
-/// A value of at least this size is worth a separate write, so it is shared instead of copied.
+/// A value of at least this size is worth a separate write to the socket, so the buffer keeps a
+/// reference to it instead of a copy.
 const SHARED_BYTES_MIN: usize = 8 << 10;
 
-/// The maximum size of a chunk. Limiting it frees queue capacity gradually as the client reads.
+/// The maximum size of one chunk of the output buffer. Limiting it frees capacity in the reply
+/// queue gradually as the client reads.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 
 /// A queue of bytes to send, stored as a sequence of chunks.

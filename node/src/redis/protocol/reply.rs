@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::output_buffer::OutputBuffer;
 
-/// The protocol version that a client has selected.
+/// The version of the Redis protocol (RESP) that a client has selected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::redis) enum Protocol {
     #[default]
@@ -117,8 +117,8 @@ impl Reply {
     }
 }
 
-/// Writes an aggregate type. Its encoded length counts groups of `width` replies, such as the pairs
-/// of a map.
+/// Writes a RESP array, map, set or push message. Its encoded length counts groups of `width`
+/// replies, such as the pairs of a map.
 fn write_aggregate(
     out: &mut OutputBuffer,
     protocol: Protocol,

@@ -23,12 +23,14 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 pub(in crate::redis) struct ParseLimits {
     /// The maximum number of arguments. Exceeding it closes the connection.
     pub(in crate::redis) arguments: usize,
-    /// The maximum declared length of an argument. Exceeding it closes the connection.
+    /// The maximum length that a client may declare in an argument's length prefix. Exceeding it
+    /// closes the connection.
     pub(in crate::redis) declared_bytes: usize,
-    /// The maximum size of a stored argument. A longer argument is skipped, and its command is
-    /// rejected.
+    /// The maximum size of an argument that the parser keeps. A longer argument is skipped, and its
+    /// command is rejected.
     pub(in crate::redis) argument_bytes: usize,
-    /// Like `argument_bytes`, but for the total size of all arguments.
+    /// The maximum total size of the arguments that the parser keeps for one command. An argument
+    /// that would exceed it is skipped, and its command is rejected.
     pub(in crate::redis) command_bytes: usize,
 }
 

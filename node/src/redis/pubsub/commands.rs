@@ -44,8 +44,8 @@ impl Session {
         )))
     }
 
-    /// Subscribes to or unsubscribes from the names in `args`. Sends one confirmation per name, or
-    /// rejects the entire command.
+    /// Subscribes to or unsubscribes from the channels or patterns in `args`. Sends one
+    /// confirmation for each, or rejects the entire command.
     pub(in crate::redis) fn change_subscriptions(
         &mut self,
         command: SubscribeCommand,
@@ -147,8 +147,8 @@ impl Session {
     }
 
     /// Closes the connection with an error if the subscriber has lost its permission, or the node
-    /// has left the cluster. Otherwise the client could not distinguish that from a channel without
-    /// messages.
+    /// has left the cluster. Without the error, the client would assume that its channels merely
+    /// have no messages.
     pub(in crate::redis) fn recheck_subscriptions(&self) -> ControlFlow<()> {
         if let Some(reason) = self.frontend.service.calls.shared.invalid_store_reason() {
             self.send_reply(&Reply::error(format!("UNAVAILABLE {reason}")));
@@ -167,8 +167,8 @@ impl Session {
         ControlFlow::Continue(())
     }
 
-    /// Passes the session's current user and protocol version to its listener, which uses them to
-    /// authorize and encode messages.
+    /// Passes the connection's current user and protocol version to its `Listener`, which uses them
+    /// to authorize and encode the pub/sub messages that it delivers to the client.
     pub(in crate::redis) fn update_listener_login(&self) {
         if let Some(subscriptions) = &self.subscriptions {
             *subscriptions.listener.login() = (self.principal.clone(), self.protocol);

@@ -18,7 +18,8 @@ use crate::redis::backend::Backend;
 use crate::redis::protocol::reply::Reply;
 use crate::service::KvService;
 
-/// The interval at which a publisher checks whether the links are still congested.
+/// The interval at which a waiting publisher checks whether the links to other nodes are still
+/// congested.
 const CONGESTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The messages that a transaction attempt has published, and the permissions under which it may

@@ -18,8 +18,8 @@ use crate::redis::protocol::reply::{Protocol, Reply};
 #[derive(Debug)]
 pub(in crate::redis) struct SessionSubscriptions {
     pub(super) id: u64,
-    /// The subscribed channels and patterns, each with the number of the database in which it was
-    /// authorized.
+    /// The subscribed channels and patterns, each with the number of the Redis database for which
+    /// the subscription was authorized.
     pub(super) names: BTreeMap<(TopicKind, Bytes), usize>,
     pub(super) listener: Arc<Listener>,
 }

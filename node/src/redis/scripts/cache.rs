@@ -7,27 +7,30 @@ use std::time::{Duration, Instant};
 use super::source::Script;
 use crate::limits::{REDIS_SCRIPT_CACHE_BYTES_MAX, REDIS_SCRIPTS_SHARED_MAX};
 
-/// The interval after which a script that is still in use is shared again, which marks its files as
-/// recently used.
+/// The interval after which a script that is still in use is stored and sent to the other nodes
+/// again. This marks the script's file on each node as recently used.
 const RESHARE_INTERVAL: Duration = Duration::from_hours(12);
 
-/// The period to which the quota for sharing `EVAL` scripts applies.
+/// The period in which this node sends at most `REDIS_SCRIPTS_SHARED_MAX` scripts from `EVAL` to
+/// the other nodes.
 const QUOTA_PERIOD: Duration = Duration::from_hours(1);
 
 /// The command with which a client sent a script's source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SentBy {
-    /// `EVAL`. The client may never call the script by name, so sharing it counts against the
-    /// quota.
+    /// The source came with `EVAL`. The client may never call such a script by its SHA-1, so only a
+    /// limited number of them are sent to the other nodes in each `QUOTA_PERIOD`.
     Eval,
-    /// `SCRIPT LOAD`. The client is about to call the script by name, possibly at another node.
+    /// The source came with `SCRIPT LOAD`. The client is about to call the script by its SHA-1,
+    /// possibly at another node.
     Load,
 }
 
 #[derive(Debug)]
 struct CachedScript {
     script: Arc<Script>,
-    /// The value of the cache's use counter when this script was last used.
+    /// The script's rank for LRU eviction: the total number of cache accesses at the time of its
+    /// last use.
     last_used: u64,
     shared_at: Option<Instant>,
 }
@@ -43,14 +46,15 @@ struct CacheState {
     scripts: BTreeMap<String, CachedScript>,
     bytes: usize,
     uses: u64,
-    /// The start of the current quota period, and the number of `EVAL` scripts that were shared in
-    /// it.
+    /// The start of the current `QUOTA_PERIOD`, and the number of scripts from `EVAL` that were
+    /// sent to the other nodes since then.
     quota: Option<(Instant, usize)>,
-    /// The number of times that the script files had been flushed when the cache was last cleared.
+    /// The number of times that `SCRIPT FLUSH` had deleted this node's script files when the cache
+    /// was last cleared.
     flushes: u64,
 }
 
-/// The cache of compiled scripts, by name.
+/// The cache of compiled scripts, by name (the SHA-1 of the source).
 #[derive(Debug, Default)]
 pub(super) struct ScriptCache(Mutex<CacheState>);
 
@@ -59,8 +63,9 @@ impl ScriptCache {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the script `name`, if it is cached. First clears the cache if `flushes`, the flush
-    /// count of the script files, has increased.
+    /// Returns the script `name`, if it is cached. `flushes` is the number of times that
+    /// `SCRIPT FLUSH` has deleted this node's script files; if it has increased, the cache is
+    /// cleared first.
     pub(super) fn find(&self, name: &str, flushes: u64) -> Option<Arc<Script>> {
         let mut state = self.lock();
         if flushes > state.flushes {

@@ -41,8 +41,8 @@ impl Session {
         }
     }
 
-    /// Converts `EVAL script numkeys [key …] [argument …]`, or one of its variants, into a
-    /// transaction step.
+    /// Parses `EVAL script numkeys [key …] [argument …]`, or one of its variants, into a script
+    /// call that a transaction can run as one of its steps.
     async fn eval_step(
         &self,
         args: &[Bytes],
@@ -75,7 +75,7 @@ impl Session {
         })))
     }
 
-    /// Returns the script with this name, if any reachable node has it.
+    /// Returns the script whose SHA-1 is `name`, if any reachable node has it.
     async fn script_by_name(&self, name: &Bytes) -> Result<Option<Arc<Script>>, Reply> {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         let cached = self.cached_script(&name);

@@ -1,8 +1,9 @@
-//! Stores scripts as keys of a database, which is how nodes below feature level 11 share them.
+//! Stores Lua scripts as ordinary keys of a Redis database. Nodes share scripts this way while the
+//! cluster's feature level (its cluster-wide format version) is below 11.
 //!
 //! These keys are written until the cluster reaches that level. They are read for as long as any
-//! exist, because a restored backup may contain some. From that level on, a background task moves
-//! them into the script files.
+//! exist, because a restored backup may contain some. From that level on, each node stores scripts
+//! in files, and a background task moves the keys into those files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +20,11 @@ use crate::redis::protocol::reply::Reply;
 use crate::script_files::script_name;
 use crate::service::{ShardOp, WireResponse};
 
-/// The TTL of a script's key.
+/// The TTL of a key that stores a script.
 const TTL: Duration = Duration::from_hours(30 * 24);
 
-/// The delay after a complete migration, and the delay after a migration that could not start or
-/// finish.
+/// The delay before the next pass that moves scripts from keys into files. `MIGRATION_RETRY`
+/// applies instead if a pass could not start or finish.
 const MIGRATION_INTERVAL: Duration = Duration::from_hours(1);
 const MIGRATION_RETRY: Duration = Duration::from_secs(5);
 
@@ -32,8 +33,8 @@ fn script_key(name: &str) -> Bytes {
 }
 
 impl RedisFrontend {
-    /// Returns a backend with the node's own permissions for each database that accepts writes in
-    /// this zone. Scripts are written to the first one.
+    /// Returns a handle with full permissions for each Redis database (keyspace) that accepts
+    /// writes in this zone. Scripts that are stored as keys are written to the first one.
     fn writable_databases(&self) -> impl Iterator<Item = Backend<'_>> {
         let service = &self.service;
         let names = self.databases.iter();
@@ -94,7 +95,8 @@ impl RedisFrontend {
         }
     }
 
-    /// Moves scripts from keys into files, for as long as the node runs.
+    /// Periodically moves the scripts that earlier releases stored as keys into the nodes' script
+    /// files. Never returns.
     pub(in crate::redis) async fn migrate_script_keys(self: Arc<Self>) {
         loop {
             let mut is_complete = self.has_script_files();

@@ -1,14 +1,14 @@
-//! Runs the Lua scripts of clients. A script runs on this node against the values of its keys, in
-//! one transaction with any other commands of the same `MULTI`.
+//! Runs the Lua scripts of Redis clients. A script runs on this node against the values of its
+//! keys, in one transaction with any other commands of the same `MULTI`.
 //!
 //! | module | responsibility |
 //! |---|---|
 //! | `commands` | `EVAL`, its variants, and `SCRIPT` |
-//! | `source` | parsing the shebang line, and compilation |
+//! | `compilation` | parsing the shebang line, and compilation |
 //! | `cache`, `sharing`, `legacy_keys` | finding scripts by name: in memory, at other nodes, and in the keys that earlier releases used |
-//! | `pool`, `vm`, `run_state` | the threads, one run of a script, and its limits |
-//! | `redis_lib`, `values` | the `redis` table; conversion between Lua values and replies |
-//! | `bits`, `json`, `msgpack`, `struct_lib`, `random`, `patterns` | the Lua libraries of Redis, and the limit on pattern matching |
+//! | `thread_pool`, `vm`, `run_state` | the threads, one run of a script, and its limits |
+//! | `redis_lib`, `lua_values` | the `redis` table; conversion between Lua values and replies |
+//! | `bit_lib`, `json`, `msgpack`, `struct_lib`, `random`, `pattern_limits` | the Lua libraries of Redis, and the limit on pattern matching |
 //!
 //! The store is never called while a script runs. If a script accesses a key that has not been
 //! read, the key is read and the script runs again from the start. The new run sees the same clock
@@ -63,8 +63,9 @@ pub(super) struct ScriptCall {
     pub(super) keys: Vec<Bytes>,
     arguments: Vec<Bytes>,
     may_write: bool,
-    /// The seed of `math.random`. It differs between calls, but is the same in all runs of one
-    /// call. Otherwise each run might access different keys, and the call would never finish.
+    /// The seed of `math.random`. It differs between calls, but stays the same when the script is
+    /// rerun after its missing keys were read. Otherwise each run might access different keys, and
+    /// the call would never finish.
     seed: i32,
 }
 

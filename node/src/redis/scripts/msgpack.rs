@@ -49,8 +49,8 @@ pub(super) fn library(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     Ok(cmsgpack)
 }
 
-/// Writes a marker and `length`, in the smallest of the three widths (8, 16 or 32 bits) that has a
-/// marker and fits the length.
+/// Writes a MessagePack type marker and `length`, in the smallest width that fits. `markers` holds
+/// the type's markers for lengths of 8, 16 and 32 bits, or `None` where it has no such form.
 fn write_length(out: &mut Vec<u8>, length: usize, markers: [Option<u8>; 3]) {
     let bytes = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
     let widths = [(u8::MAX.into(), 1), (u16::MAX.into(), 2), (usize::MAX, 4)];
@@ -63,8 +63,8 @@ fn write_length(out: &mut Vec<u8>, length: usize, markers: [Option<u8>; 3]) {
     }
 }
 
-/// Writes a single byte that combines the marker and `length`, if `length` is at most `max`.
-/// Returns whether it wrote the byte.
+/// Writes a single byte that combines a MessagePack type marker and `length`, if `length` is at
+/// most `max`. Returns whether it wrote the byte.
 fn write_short_length(out: &mut Vec<u8>, length: usize, marker: u8, max: u8) -> bool {
     let length = u8::try_from(length).ok().filter(|length| *length <= max);
     out.extend(length.map(|length| marker | length));

@@ -8,13 +8,15 @@ use mlua::{Lua, LuaString};
 
 use crate::limits::REDIS_SCRIPT_MATCH_WORK_MAX;
 
-/// The factor by which a plain search compares bytes faster than a character class does.
+/// How many times faster a plain substring search compares bytes than a match against a character
+/// class does. Used to estimate the cost of a search.
 const PLAIN_SPEEDUP: usize = 16;
 
 /// The bytes that make `string.find` treat its argument as a pattern.
 const SPECIALS: &[u8] = b"^$*+?.([%-";
 
-/// Rejects a search whose single step could take too long.
+/// Rejects a Lua string search if a single match attempt, which the time limit cannot interrupt,
+/// could take too long.
 pub(super) fn check(
     _: &Lua,
     (text, pattern, is_find, is_plain): (LuaString, LuaString, bool, bool),

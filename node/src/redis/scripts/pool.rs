@@ -36,8 +36,8 @@ impl Default for ScriptPool {
 }
 
 impl ScriptPool {
-    /// Waits up to `time_left` for a free slot, then runs `work` on a new thread. `work` must
-    /// finish by the deadline that is passed to it.
+    /// Waits up to `time_left` until another script may run, then runs `work` on a new thread.
+    /// `work` must finish by the deadline that is passed to it.
     pub(in crate::redis) async fn run<T: Send + 'static>(
         &self,
         time_left: Duration,

@@ -9,7 +9,7 @@ const MULTIPLIER: u64 = 0x5_DEEC_E66D;
 const INCREMENT: u64 = 0xB;
 const STATE_MASK: u64 = (1 << 48) - 1;
 
-/// The state of the random number generator.
+/// The random number generator behind a script's `math.random`.
 #[derive(Debug, Default)]
 pub(super) struct Random(Cell<u64>);
 

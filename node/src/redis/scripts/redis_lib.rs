@@ -54,8 +54,8 @@ fn redis_table(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     Ok(redis)
 }
 
-/// Adds the functions and constants of the `redis` table that do not depend on the state of the
-/// run.
+/// Adds the functions and constants of the Lua table `redis` that do not depend on the state of the
+/// running script.
 fn add_stateless_members(lua: &Lua, redis: &Table) -> mlua::Result<()> {
     let status = |lua: &Lua, text: LuaString| lua.create_table_from([("ok", text)]);
     redis.raw_set("status_reply", lua.create_function(status)?)?;
@@ -101,7 +101,8 @@ fn log(_: &Lua, (level, texts): (i64, Variadic<LuaString>)) -> mlua::Result<()> 
     Ok(())
 }
 
-/// Returns a table of all libraries, by name.
+/// Returns a Lua table with all libraries that scripts can use (`redis`, `cjson` and so on), by
+/// name.
 pub(super) fn libraries(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     lua.create_table_from([
         ("bit", bits::library(lua)?),
@@ -112,7 +113,8 @@ pub(super) fn libraries(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     ])
 }
 
-/// Returns the functions and limits that are visible only to `prelude.lua`.
+/// Returns the functions and limits that only `prelude.lua`, which sets up a script's sandbox, can
+/// access.
 pub(super) fn internals(lua: &Lua, run: &Rc<ScriptRun>, seed: i32) -> mlua::Result<Table> {
     let internals = lua.create_table()?;
     internals.raw_set("arguments_max", REDIS_SCRIPT_ARGUMENTS_MAX)?;
@@ -167,7 +169,8 @@ fn copy_arguments(run: &ScriptRun, arguments: &MultiValue) -> Result<Vec<Bytes>,
 }
 
 impl ScriptRun {
-    /// Executes one command of a script on the overlay.
+    /// Executes one Redis command for a script, against the transaction's in-memory copy of its
+    /// keys (the overlay).
     fn execute_command(&self, args: &[Bytes]) -> Result<Reply, Reply> {
         let missing = "ERR Please specify at least one argument for this redis.call() call";
         let name = args.first().ok_or_else(|| Reply::error(missing))?;

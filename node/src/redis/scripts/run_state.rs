@@ -23,12 +23,13 @@ pub(super) struct ScriptRun {
     /// Whether the script has selected RESP3 with `redis.setresp`, which changes how values such as
     /// null are converted.
     pub(super) is_resp3: Cell<bool>,
-    /// The error of the last command that Redis might have accepted, but that Meridian does not
-    /// support in scripts.
+    /// The error message of the script's most recent call to a command that Meridian does not
+    /// support in scripts, although Redis might.
     pub(super) unsupported: RefCell<Option<String>>,
     deadline: Cell<Instant>,
     steps: Cell<u64>,
-    /// The reason why the run was aborted, if it was.
+    /// The reason why the script was aborted, such as an exceeded limit, or `None` if it may
+    /// continue.
     abort_reason: RefCell<Option<String>>,
 }
 
@@ -83,7 +84,8 @@ impl ScriptRun {
         self.step()
     }
 
-    /// Limits the Lua heap to the part of the memory budget that the transaction does not use.
+    /// Limits the Lua heap to the script's memory budget, minus the memory that the transaction's
+    /// keys, values and replies already use.
     pub(super) fn limit_heap(&self, lua: &Lua) -> mlua::Result<()> {
         let available =
             REDIS_SCRIPT_MEMORY_MAX.saturating_sub(self.overlay.borrow().retained_bytes());
@@ -91,10 +93,12 @@ impl ScriptRun {
         lua.set_memory_limit(available.max(1)).map(drop)
     }
 
-    /// Checks the overlay after a command, and aborts the run if the script has written too much.
+    /// Aborts the script if the command that it just called has taken it over the limit on written
+    /// bytes.
     ///
-    /// A run that has accessed an unread key is speculative. It may continue briefly to discover
-    /// more keys, but is aborted if it needs too many keys or the result of a `KEYS` or `SCAN`.
+    /// A script that has accessed a key which the node has not read yet will be rerun, so this run
+    /// is speculative. It may continue briefly to discover more keys, but is aborted if it needs
+    /// too many keys or the result of a `KEYS` or `SCAN`.
     pub(super) fn check_after_command(&self) {
         let overlay = self.overlay.borrow();
         if overlay.written_bytes() > TRANSACTION_BYTES_MAX {
@@ -113,8 +117,9 @@ impl ScriptRun {
         }
     }
 
-    /// Ends the run, and returns the overlay and the reply. If the run was aborted or failed at an
-    /// unsupported command, the overlay is marked so that the transaction has no effect.
+    /// Ends the script's run, and returns its reply and the overlay (the transaction's keys with
+    /// their buffered changes). If the run was aborted or failed at an unsupported command, the
+    /// overlay is marked so that the transaction has no effect.
     pub(super) fn finish(&self, reply: Reply) -> (TxnOverlay, Reply) {
         let mut overlay = self.overlay.take();
         // Redis would have run the unsupported command and the rest of the script. Committing only

@@ -24,7 +24,8 @@ const STORE_WAIT: Duration = Duration::from_millis(300);
 const FETCH_WAIT: Duration = Duration::from_secs(1);
 
 impl RedisFrontend {
-    /// Returns whether the feature level guarantees that all nodes store scripts in files.
+    /// Returns whether the cluster has been upgraded far enough that all nodes store scripts in
+    /// files rather than as keys.
     pub(super) fn has_script_files(&self) -> bool {
         self.service.calls.shared.catalog().level >= FeatureLevel::SCRIPT_FILES
     }
@@ -88,7 +89,8 @@ impl RedisFrontend {
         flushed.await.map(drop).map_err(failed)
     }
 
-    /// Sends `action` to all peers, and returns the script sources in their responses.
+    /// Asks all peers to store, fetch or delete scripts, as `action` specifies, and returns the
+    /// script sources in their responses.
     async fn send_to_peers(&self, action: &Action, time_limit: Duration) -> Vec<Bytes> {
         if !self.has_script_files() {
             return Vec::new();

@@ -9,11 +9,11 @@ use super::run_state::{Buffer, ScriptRun};
 use super::values::truncate_to_i64;
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 
-/// The maximum width of an integer in bytes, which is also the alignment that `!` selects without a
-/// number.
+/// The maximum width in bytes of an integer in a format string. It is also the alignment that the
+/// format option `!` selects if no number follows it.
 const WIDTH_MAX: usize = 8;
 
-/// The type of one item of a format.
+/// The data type of one item in a format string of `struct.pack` or `struct.unpack`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ItemKind {
     Signed,
@@ -22,13 +22,14 @@ enum ItemKind {
     Double,
     /// A string that ends with a zero byte.
     Terminated,
-    /// A string of the item's width. With width 0, `unpack` takes the length from the previous
-    /// value.
+    /// A fixed-length string (format letter `c`). If the length is 0, `unpack` takes it from the
+    /// previously unpacked value.
     Fixed,
     Padding,
 }
 
-/// One item of a format.
+/// One item in a format string of `struct.pack` or `struct.unpack`, such as `I2`, with its byte
+/// order and alignment.
 #[derive(Clone, Copy, Debug)]
 struct FormatItem {
     kind: ItemKind,
@@ -49,7 +50,7 @@ impl FormatItem {
         (alignment - (offset & (alignment - 1))) & (alignment - 1)
     }
 
-    /// Converts the first `width` bytes between little-endian order and the item's order.
+    /// Returns the first `width` bytes of `bytes`, reversed if this item is big-endian.
     fn reordered(self, bytes: &[u8]) -> Vec<u8> {
         let mut bytes: Vec<u8> = bytes.iter().take(self.width).copied().collect();
         if !self.is_little_endian {

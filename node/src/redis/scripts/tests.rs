@@ -1,4 +1,4 @@
-//! Tests that run scripts on an in-memory overlay with a few keys, without a store.
+//! Tests that run Lua scripts against a few in-memory keys, without a store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,8 +43,8 @@ fn run_call(call: &ScriptCall) -> (TxnOverlay, Reply) {
     run_call_with_timeout(call, Duration::from_millis(300))
 }
 
-/// Runs a script with the time limit `time`, on a thread with the same stack size as the pool's
-/// threads.
+/// Runs a script with the time limit `time`, on a thread with the same stack size that a node gives
+/// its script threads.
 fn run_call_with_timeout(call: &ScriptCall, time: Duration) -> (TxnOverlay, Reply) {
     let mut held = stored_values(&[("a", "1"), ("t", "text")]);
     held.insert(Bytes::from_static(b"n"), StoredValue::Absent);

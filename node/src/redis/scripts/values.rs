@@ -1,4 +1,4 @@
-//! Converts between Lua values and replies, with the same rules as Redis.
+//! Converts between Lua values and Redis replies, with the same rules as Redis.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -96,7 +96,8 @@ pub(super) fn lua_to_reply(lua: &Lua, run: &ScriptRun, value: &Value) -> mlua::R
     ReplyBuilder { lua, run }.build(value, DEPTH_MAX)
 }
 
-/// Copies a Lua value into a reply, and adds the size of the copy to the overlay's `reply_bytes`.
+/// Copies a Lua value into a Redis reply, and counts the size of the copy against the script's
+/// limits on reply size and memory.
 struct ReplyBuilder<'a> {
     lua: &'a Lua,
     run: &'a ScriptRun,

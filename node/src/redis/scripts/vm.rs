@@ -27,7 +27,8 @@ use crate::redis::protocol::reply::Reply;
 /// Lua's error message for a failed allocation.
 const NO_MEMORY: &str = "not enough memory";
 
-/// Runs a script on `overlay`, and returns the updated overlay and the script's reply.
+/// Runs a script against `overlay`, the transaction's in-memory copy of its keys. Returns the
+/// overlay with the script's changes, and the script's reply.
 pub(in crate::redis) fn run(
     call: &ScriptCall,
     overlay: TxnOverlay,

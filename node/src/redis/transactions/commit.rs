@@ -1,5 +1,5 @@
-//! Commits one attempt of a transaction: writes the overlay's changes, on condition that the keys
-//! that they depend on still have the same version stamps.
+//! Commits one attempt of a Redis transaction: writes its buffered changes, on condition that the
+//! keys that they depend on have not changed since they were read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::redis::protocol::reply::Reply;
 use crate::service::CallContext;
 use crate::service::{ShardOp, WireResponse};
 
-/// The outcome of a commit.
+/// The outcome of an attempt to commit a Redis transaction.
 pub(in crate::redis) enum CommitOutcome {
     /// The transaction committed. Holds the previous value of each counter that was incremented
     /// without being read.
@@ -123,7 +123,8 @@ impl Backend<'_> {
     }
 }
 
-/// Returns an action that reads the value of a key before the transaction changes it.
+/// Returns a get operation for the commit request, which reads the value of `key` before the
+/// transaction changes it.
 fn get_action(key: &Bytes) -> kv::Action {
     let get = kv::Get {
         key: key.clone(),
@@ -134,7 +135,8 @@ fn get_action(key: &Bytes) -> kv::Action {
     }
 }
 
-/// Returns the integer values that the transaction's read actions returned, by key.
+/// Returns, by key, the values that the incremented counters had before the commit, as reported in
+/// its `response`.
 fn previous_values(response: kv::TransactResponse) -> BTreeMap<Bytes, i64> {
     let results = response.results.into_iter();
     let number = |result: kv::ActionResult| match result.result {

@@ -1,8 +1,8 @@
-//! Runs data commands as one optimistic transaction in the local zone.
+//! Runs Redis data commands as one optimistic transaction in the local zone.
 //!
-//! An attempt reads the keys, runs the commands on an overlay of their values, and commits the
-//! changes if no other write has modified those keys in the meantime. Otherwise the transaction is
-//! retried from the start.
+//! An attempt reads the keys, runs the commands on an in-memory copy of their values (the overlay),
+//! and commits the changes if no other write has modified those keys in the meantime. Otherwise the
+//! transaction is retried from the start.
 //!
 //! The commands also run once before anything is read, which shows the keys that their outcome
 //! depends on. A script may need more keys in each run. A transaction that only increments counters
@@ -29,14 +29,14 @@ use crate::redis::protocol::arguments::is_keyword;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::pubsub::Publisher;
 
-/// The maximum delay between two attempts.
+/// The maximum delay before a transaction is retried after a conflict.
 const RETRY_DELAY_MS_MAX: u64 = 64;
 
-/// The outcome of a transaction: the replies of all steps (`None` if a watched key has changed),
-/// and whether anything was written.
+/// The outcome of a transaction: the replies to all its commands (`None` if a watched key has
+/// changed), and whether anything was written.
 pub(in crate::redis) type TxnOutcome = (Option<Vec<Reply>>, bool);
 
-/// The keys to read before the next run of the steps.
+/// The keys that must be read from the store before a transaction's commands run again.
 #[derive(Clone, Debug, Default)]
 struct KeysToRead {
     all: BTreeSet<Bytes>,
@@ -59,10 +59,11 @@ struct Transaction<'a> {
     frontend: &'a RedisFrontend,
     steps: Arc<[Step]>,
     watched: &'a WatchedKeys,
-    /// The valid keys that the steps name in their arguments. An invalid key is an error only if a
-    /// command uses it.
+    /// The keys that the transaction's commands name in their arguments, except for invalid ones
+    /// (empty, too long or reserved). An invalid key is an error only if a command uses it.
     declared_keys: Vec<Bytes>,
-    /// The keys that earlier runs depended on. A retry reads them before its first run.
+    /// The keys that the commands needed in earlier attempts. A retry reads them before it runs the
+    /// commands.
     needed_keys: KeysToRead,
     has_script: bool,
     allows_blind_adds: bool,
@@ -203,9 +204,9 @@ impl<'a> Transaction<'a> {
         )
     }
 
-    /// Returns the keys to read before the first run of an attempt: the keys that earlier attempts
-    /// needed, the watched keys, and the keys that scripts declare, because scripts usually read
-    /// those.
+    /// Returns the keys that an attempt reads before it first runs the commands: the keys that
+    /// earlier attempts needed, the watched keys, and the keys that scripts declare, because
+    /// scripts usually read those.
     fn initial_keys(&self, read_set: &ReadSet) -> KeysToRead {
         let mut to_read = self.needed_keys.clone();
         let script_keys = valid_keys(self.steps.iter().filter(|step| step.is_script()));
@@ -234,8 +235,8 @@ impl<'a> Transaction<'a> {
         guard.map(Some).ok_or_else(contended_error)
     }
 
-    /// Runs the steps on `overlay`. If they include a script, they run on a thread of the script
-    /// pool, so that they do not block other tasks.
+    /// Runs the transaction's commands against `overlay`, an in-memory copy of the keys. If they
+    /// include a script, they run on a dedicated thread, so that they do not block other tasks.
     async fn run_steps(&self, overlay: TxnOverlay) -> Result<Execution, Reply> {
         if !self.has_script {
             return Ok(steps::run_steps(&self.steps, overlay, Instant::now()));
@@ -249,8 +250,9 @@ impl<'a> Transaction<'a> {
             .await
     }
 
-    /// Returns the keys and values that a run needed but that have not been read. If there are any,
-    /// the other keys that the steps name are included, to avoid further runs.
+    /// Returns the keys and values that the commands tried to access but that have not been read
+    /// from the store yet. If there are any, all other keys in the commands' arguments are
+    /// included, to avoid further reruns.
     fn missing_keys(
         &mut self,
         overlay: &TxnOverlay,
@@ -295,7 +297,8 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// Returns the distinct keys that the steps name and that are valid in the store.
+/// Returns the distinct keys in the arguments of `steps`, except for those that are empty, too long
+/// or reserved.
 fn valid_keys<'s>(steps: impl Iterator<Item = &'s Step>) -> Vec<Bytes> {
     let is_valid = |key: &&Bytes| {
         (1..=KEY_SIZE_BYTES_MAX).contains(&key.len()) && check_unreserved(key).is_ok()

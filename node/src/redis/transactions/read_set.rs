@@ -1,5 +1,5 @@
-//! The keys that one attempt of a transaction has read, each with the version stamp that the commit
-//! uses to detect changes.
+//! The keys that one attempt of a transaction has read, each with its version stamp: an opaque
+//! token with which the commit detects whether the key has changed.
 //!
 //! A key's value is read only if a command needs it. For scripts, values are read in batches of
 //! bounded size.
@@ -23,17 +23,19 @@ use crate::service::{ShardOp, WireResponse};
 /// The version of a key that a client watches, or that a transaction has read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::redis) struct KeyVersion {
-    /// The key's version stamp. Empty if the key was read from a mirror.
+    /// An opaque token that changes when the key is written. Empty if the key was read from a
+    /// read-only mirror of the keyspace.
     pub(super) stamp: Bytes,
-    /// Whether the key exists. This is compared too, because an expired key keeps its stamp until
-    /// the expiry is logged.
+    /// Whether the key exists. This is compared in addition to `stamp`, which does not change when
+    /// a key expires until the expiry is written to the log.
     exists: bool,
 }
 
 /// The keys that a client watches, each with its version at the time of `WATCH`.
 pub(in crate::redis) type WatchedKeys = BTreeMap<Bytes, KeyVersion>;
 
-/// The keys that an attempt has read, each with its stored value and its version stamp.
+/// The keys that one attempt of a transaction has read, each with its stored value and its version
+/// stamp (a token with which the commit detects changes).
 #[derive(Debug, Default)]
 pub(in crate::redis) struct ReadSet(BTreeMap<Bytes, (StoredValue, Bytes)>);
 
@@ -106,7 +108,8 @@ impl ReadSet {
         Ok(())
     }
 
-    /// Returns the longest prefix of `keys` whose values fit into one batch, but at least one key.
+    /// Returns the longest prefix of `keys` whose unread values total at most
+    /// `REDIS_READ_BATCH_BYTES_MAX`, but at least one key.
     pub(super) fn first_batch<'k>(&self, keys: &'k [Bytes]) -> &'k [Bytes] {
         let mut bytes = 0;
         let fits = |key: &&Bytes| {
@@ -117,7 +120,7 @@ impl ReadSet {
         keys.get(..count.max(1)).unwrap_or(keys)
     }
 
-    /// Reads the keys that are not in the set yet, omitting long values.
+    /// Reads those of `keys` that are not in this read set yet, omitting long values.
     pub(super) async fn read_metadata(
         &mut self,
         backend: &Backend<'_>,
@@ -155,7 +158,8 @@ impl ReadSet {
     }
 }
 
-/// Reads `keys` concurrently, and returns the stored value and the version stamp of each.
+/// Reads `keys` concurrently, and returns each key's stored value and its version stamp (a token
+/// with which the commit detects changes).
 async fn read_keys(
     backend: &Backend<'_>,
     keys: &[Bytes],

@@ -33,11 +33,11 @@ type QueueKey = (String, BTreeSet<Bytes>);
 
 type Outcome = Result<TxnOutcome, Reply>;
 
-/// The message that wakes a waiting request.
+/// The message that wakes a script request which is queued behind another script on the same keys.
 enum Wakeup {
-    /// The request is now the leader and must run the next batch.
+    /// The woken request must now run the next batch of queued scripts, as its leader.
     Lead(LeaderGuard),
-    /// The request ran in another leader's batch, with this outcome.
+    /// Another request has run the woken request's scripts as part of a batch, with this outcome.
     Finished(Outcome),
 }
 
@@ -51,7 +51,8 @@ struct Waiter {
 #[derive(Default)]
 struct Queues {
     last_id: u64,
-    /// The requests that wait behind each leader. A queue exists only while it has a leader.
+    /// The script requests that wait for each set of keys. A queue exists only while some request
+    /// (its leader) is running scripts on those keys.
     by_key: BTreeMap<QueueKey, VecDeque<Waiter>>,
 }
 
@@ -64,8 +65,9 @@ impl ScriptBatcher {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes the caller the leader if the queue has none. Otherwise adds the caller to the queue,
-    /// and returns its waiter id and the receiver for its wakeup.
+    /// Makes the caller the leader, which runs the next batch of scripts on its keys, if no other
+    /// request is. Otherwise queues the caller, and returns its waiter id and the receiver for its
+    /// wakeup.
     fn enter(
         self: &Arc<Self>,
         place: &QueueKey,
@@ -102,7 +104,8 @@ impl ScriptBatcher {
     }
 }
 
-/// The leadership of one queue. Dropping the guard passes leadership to the next waiter.
+/// The exclusive right to run the next batch of scripts on one set of keys. Dropping the guard
+/// passes this right to the next queued request.
 struct LeaderGuard {
     batcher: Arc<ScriptBatcher>,
     queue_key: QueueKey,
@@ -118,8 +121,8 @@ impl LeaderGuard {
         }
     }
 
-    /// Dequeues the waiters that join the leader's batch: a bounded number of those that have the
-    /// same permissions as the leader.
+    /// Dequeues the requests that will run in one batch with the holder of this guard: a bounded
+    /// number of those that have the same `permissions` as the holder.
     fn take_followers(&self, permissions: &Permissions) -> Vec<Waiter> {
         let mut queues = self.batcher.lock();
         let Some(queue) = queues.by_key.get_mut(&self.queue_key) else {
@@ -205,8 +208,8 @@ impl Backend<'_> {
             .await
     }
 
-    /// Runs the leader's steps and those of its followers as one transaction, and sends each
-    /// follower its replies.
+    /// Runs this request's commands and those of `followers`, the requests that were queued for the
+    /// same keys, as one transaction. Sends each follower its replies.
     async fn run_batch(
         &self,
         own: Vec<Step>,
@@ -242,8 +245,8 @@ impl Backend<'_> {
         Ok(done)
     }
 
-    /// Runs each member of a failed batch as a separate transaction, so that an error caused by one
-    /// member does not affect the others.
+    /// Runs each request of a failed script batch as a separate transaction, so that an error
+    /// caused by one request does not affect the others.
     async fn run_separately(
         &self,
         own: Vec<Step>,

@@ -1,5 +1,5 @@
-//! The steps of a transaction. They run in order on one overlay, so each step sees the changes of
-//! the earlier steps.
+//! The steps (commands and script calls) of a Redis transaction. They run in order on one in-memory
+//! copy of the keys, the overlay, so each step sees the changes of the earlier steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl Step {
         }
     }
 
-    /// Returns the keys that the step names in its arguments.
+    /// Returns the keys in the arguments of this command or script call.
     pub(in crate::redis) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (data_keys, script_keys) = match self {
             Self::Data { args, keys, .. } => (Some(keys.extract(args)), &[][..]),
@@ -89,17 +89,20 @@ impl QueuedTransaction {
     }
 }
 
-/// The result of running the steps of a transaction, before the commit.
+/// The buffered changes and the replies that a transaction's commands have produced, before the
+/// commit.
 #[derive(Debug)]
 pub(in crate::redis) struct Execution {
     pub(in crate::redis) overlay: TxnOverlay,
     pub(in crate::redis) replies: Vec<Reply>,
-    /// The replies to blind increments, as pairs of reply index and key. Each of these replies does
-    /// not yet include the key's previous value.
+    /// The replies to blind increments (of counters that were not read first), as pairs of reply
+    /// index and key. These replies do not yet include the counter's previous value, which only the
+    /// commit returns.
     pub(super) blind_sums: Vec<(usize, Bytes)>,
 }
 
-/// Runs the steps in order. Stops early if a step aborts the entire transaction.
+/// Runs a transaction's commands in order, buffering their changes in `overlay`. Stops early if a
+/// command aborts the entire transaction.
 pub(super) fn run_steps(steps: &[Step], mut overlay: TxnOverlay, deadline: Instant) -> Execution {
     let mut replies = Vec::with_capacity(steps.len());
     let mut blind_sums = Vec::new();
@@ -123,8 +126,8 @@ pub(super) fn run_steps(steps: &[Step], mut overlay: TxnOverlay, deadline: Insta
 }
 
 impl Execution {
-    /// Returns the final replies, after adding each key's previous value from `previous` to the
-    /// replies to blind increments.
+    /// Returns the final replies. For each counter that was incremented without being read, its
+    /// value before the commit (from `previous`) is added to the reply.
     pub(super) fn into_replies(mut self, previous: &BTreeMap<Bytes, i64>) -> Vec<Reply> {
         for (index, key) in self.blind_sums {
             let base = previous.get(&key).copied().unwrap_or_default();

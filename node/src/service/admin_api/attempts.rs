@@ -1,9 +1,10 @@
-//! The outcome of a catalog change that a node sends to the control group more than once.
+//! Determines which error to report when a change of the cluster metadata was attempted several
+//! times, and an earlier attempt may have taken effect.
 
 use meridian_core::Error;
 use meridian_core::error::EffectStatus;
 
-/// The failed attempts of one catalog change so far.
+/// Tracks whether any failed attempt to change the cluster metadata may have taken effect.
 #[derive(Default)]
 pub(in crate::service) struct Attempts {
     may_have_effect: bool,

@@ -52,10 +52,10 @@ fn shard_requests(
 
 /// Builds the request that starts a restore.
 ///
-/// Nodes of earlier releases cannot restore into a last-writer-wins keyspace. While the feature
-/// level allows such nodes, the keyspace is created with the default conflict policy, and the
-/// response reports that policy. The restoring client then sets the requested policy once the
-/// keyspace has its final name.
+/// Nodes of earlier releases cannot restore into a last-writer-wins keyspace. While the cluster may
+/// still contain such nodes, according to its feature `level`, the keyspace is created with the
+/// default conflict policy, and the response reports that policy. The restoring client then sets
+/// the requested policy once the keyspace has its final name.
 fn restore_begin_request(
     level: FeatureLevel,
     create: KeyspaceCreate,
@@ -185,8 +185,8 @@ impl AdminService {
         }
     }
 
-    /// Completes or abandons a restore. Returns once this node's catalog has the change, so that
-    /// the next request to this node sees it.
+    /// Completes or abandons a restore. Returns once this node's copy of the cluster metadata has
+    /// the change, so that the next request to this node sees it.
     async fn end_restore(
         &self,
         request: pb::RestoreEndRequest,

@@ -13,12 +13,13 @@ use prost::Message as _;
 use crate::links::StatusProvider;
 use crate::service::AdminService;
 
-/// Timeout for querying the cores. The requesting node does not wait any longer.
+/// Timeout for querying this node's replicas for the status report. The node that requested the
+/// report does not wait any longer.
 const TIMEOUT: Duration = Duration::from_millis(400);
 
 impl AdminService {
-    /// Returns a callback that produces this node's report, for serving peers that request it over
-    /// a link.
+    /// Returns a callback that produces this node's status report, which other nodes request for
+    /// their web consoles.
     pub(crate) fn status_provider(&self) -> StatusProvider {
         let service = self.clone();
         StatusProvider(Arc::new(move || {
@@ -57,8 +58,9 @@ impl AdminService {
     }
 }
 
-/// Sums the key counts of the shards that a node leads, by keyspace lineage. The lineage is the id
-/// by which clients know a keyspace; an alter gives the keyspace's groups a new id.
+/// Sums the key counts of the shards that a node leads, per keyspace. The sums are reported by
+/// lineage: the keyspace's original id, by which clients know it even after an alteration has given
+/// it a new internal id.
 fn sum_by_lineage(
     catalog: &Catalog,
     led: impl Iterator<Item = (KeyspaceId, ShardCounts)>,

@@ -1,8 +1,9 @@
 //! The admin API: the services of `admin.v1`, which operators call.
 //!
 //! This file implements the `Admin` service and the helpers that all admin services share. The
-//! `Admin` RPCs delegate to `status`, `peer_status`, `mirrors`, `recovered_writes`, `unlock` and
-//! `faults`. The other services are in `nodes`, `users` and `backups`.
+//! `Admin` RPCs delegate to `status`, `peer_status`, `mirrors`, `recovered_writes`,
+//! `keyspace_unlock` and `fault_injection`. The other services are in `nodes`, `users` and
+//! `backups`.
 
 mod attempts;
 mod backups;
@@ -47,7 +48,8 @@ use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
 use attempts::Attempts;
 
-/// Timeout of a call that does not specify one. It is long because a digest reads all data.
+/// Timeout of an admin call that does not specify one. It is long because the `Digest` RPC reads
+/// and hashes all data.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout of one attempt to alter a keyspace, after which the request is sent again.
@@ -204,11 +206,11 @@ impl AdminService {
         }
     }
 
-    /// Sends an alter request to the control group, and retries until it gets a result or the
-    /// timeout expires.
+    /// Sends a change of a keyspace's settings to the control group (the Raft group that stores the
+    /// cluster metadata), and retries until it gets a result or the timeout expires.
     ///
-    /// The control group's leader may have been lost in the very failure that the alter responds
-    /// to. Retrying is safe because the request is idempotent.
+    /// The operator may be altering the keyspace because of an outage that also took down that
+    /// group's leader. Retrying is safe because the request is idempotent.
     async fn send_alter(
         &self,
         alter: &KeyspaceAlter,
@@ -241,8 +243,8 @@ impl AdminService {
         }
     }
 
-    /// Waits until this node's catalog contains the keyspace, and returns it. The next request to
-    /// this node is then certain to find the keyspace.
+    /// Waits until this node's copy of the cluster metadata contains the keyspace, and returns the
+    /// keyspace. The next request to this node is then certain to find it.
     async fn await_keyspace(
         &self,
         id: KeyspaceId,
@@ -255,8 +257,8 @@ impl AdminService {
         keyspace.ok_or_else(ApiError::unexpected_response)
     }
 
-    /// Waits until a committed change has reached this node's catalog, as determined by
-    /// `is_applied`, and returns that catalog.
+    /// Waits until a committed change has reached this node's catalog (its copy of the cluster
+    /// metadata), as determined by `is_applied`, and returns that catalog.
     pub(super) async fn await_catalog(
         &self,
         timeout: Duration,
@@ -272,8 +274,8 @@ impl AdminService {
         }
     }
 
-    /// Raises the cluster's feature level, and returns the new level once this node's catalog has
-    /// it.
+    /// Completes an upgrade by raising the cluster's feature level (the cluster-wide version that
+    /// enables new formats). Returns the new level once this node has learned of it.
     async fn finish_upgrade(&self, (authorized, timeout): AdminCtx) -> Result<u32, ApiError> {
         let call = control_call(CoreRequest::UpgradeFinish, authorized);
         let result = self.calls.call(call, timeout).await;

@@ -24,11 +24,12 @@ use crate::service::AdminService;
 /// Delay between two attempts of the same request.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Timeout of one attempt. A leader that has not responded by then may have died with the request,
-/// and a retry reaches its successor.
+/// Timeout of one attempt of a membership change. A Raft leader that has not responded by then may
+/// have crashed, and a retry reaches the newly elected leader.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The store validity that peers report to a node that has been removed from the cluster.
+/// The validity status of this node's store once peers have reported that the node was removed from
+/// the cluster.
 const REMOVED: StoreValidity = StoreValidity::Rejected(StoreRejection::Removed);
 
 const OUTCOME_UNKNOWN: Error = Error::DeadlineExceeded {
@@ -52,8 +53,8 @@ fn checked_address(field: &'static str, address: String) -> Result<String, ApiEr
 }
 
 impl AdminService {
-    /// Sends a membership change to the control group, and returns once this node's catalog has the
-    /// change.
+    /// Submits a change to the cluster's nodes or zones, and returns once this node's copy of the
+    /// cluster metadata has the change.
     pub(crate) async fn change_nodes(
         &self,
         change: NodeRequest,
@@ -79,11 +80,11 @@ impl AdminService {
         Ok(result)
     }
 
-    /// Sends a membership change to the control group, and retries after a timeout for as long as
-    /// the call's deadline allows.
+    /// Sends a membership change to the control group (the Raft group that stores the cluster
+    /// metadata), and retries after a timeout for as long as the call's deadline allows.
     ///
-    /// The control group's leader may be the very node that is being removed, in which case it
-    /// never responds. Retrying is safe because the request is idempotent.
+    /// That group's leader may be the very node that is being removed, in which case it never
+    /// responds. Retrying is safe because the request is idempotent.
     async fn send_node_request(
         &self,
         change: &NodeRequest,
@@ -132,11 +133,12 @@ impl AdminService {
     }
 }
 
-/// Returns whether the control group's leader rejected the request because it has no node or zone
-/// of that name. A removal treats this as success: it is a retry by a client that missed the
-/// response to an earlier attempt.
+/// Returns whether a request was rejected because the cluster has no node or zone of that name. A
+/// removal treats this as success: it is a retry by a client that missed the response to an earlier
+/// attempt.
 ///
-/// This node's own catalog cannot decide this, because it may be stale or not exist yet.
+/// Only the rejection by the metadata's Raft leader can decide this, because this node's own copy
+/// of the metadata may be stale or not exist yet.
 fn is_already_removed<T>(result: &Result<T, Status>) -> bool {
     let error = result.as_ref().err();
     error.is_some_and(|error| {

@@ -12,8 +12,8 @@ use meridian_proto::admin::v1 as pb;
 
 use crate::core_client::{CoreClient, millis};
 
-/// Timeout for querying the cores for their backlog, so that a slow core does not hold up the rest
-/// of the status.
+/// Timeout for querying this node's shards for their replication backlog, so that a slow shard does
+/// not hold up the rest of the status report.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the status of every other node as this node observes it.
@@ -41,8 +41,9 @@ pub(crate) fn peer_statuses(calls: &CoreClient, catalog: &Catalog) -> Vec<pb::Pe
         .collect()
 }
 
-/// Returns, for each zone, the writes of the groups led by this node that the zone has not
-/// received. Shards for which the zone has not reported its progress are counted separately.
+/// Returns each zone's replication backlog: the writes that it has not yet received from the shards
+/// that this node leads. Shards for which the zone has not reported its progress are counted
+/// separately.
 pub(super) async fn zone_backlogs(
     calls: &CoreClient,
     catalog: &Catalog,

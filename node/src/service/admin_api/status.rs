@@ -114,8 +114,8 @@ fn replica_health_to_wire(catalog: &Catalog, replicas: &ReplicaHealth) -> pb::Co
     }
 }
 
-/// Returns the nodes whose clocks are skewed. The list is empty until there is a catalog, which has
-/// the nodes' names.
+/// Returns the nodes whose clocks are skewed. The list is empty until this node has the cluster
+/// metadata, which contains the nodes' names.
 fn skewed_clocks(shared: &NodeState) -> Vec<pb::ClockStatus> {
     let to_wire = |(node, ahead_ms)| {
         let known = shared.served_by_node(node)?;
@@ -187,7 +187,7 @@ fn keyspace_status(
     }
 }
 
-/// Returns the names of the zones in which a group of the keyspace has lost its data.
+/// Returns the names of the zones in which a shard of the keyspace has lost its data.
 fn disk_lost_zones(catalog: &Catalog, keyspace: &Keyspace) -> Vec<String> {
     let lost = keyspace.groups.iter().filter(|group| group.disk_lost);
     let zones: BTreeSet<_> = lost.map(|group| group.id.zone).collect();
@@ -195,8 +195,9 @@ fn disk_lost_zones(catalog: &Catalog, keyspace: &Keyspace) -> Vec<String> {
     names.cloned().collect()
 }
 
-/// Returns the names of the zones that groups led by this node currently do not wait for. Only
-/// leaders are considered, because followers learn of a change slightly later.
+/// Returns the names of the unavailable zones for which writes with `ack = all` currently do not
+/// wait. Only the Raft groups that this node leads are considered, because followers learn of a
+/// change slightly later.
 fn degraded_zones<'a>(
     catalog: &Catalog,
     groups: impl Iterator<Item = &'a GroupStatus>,

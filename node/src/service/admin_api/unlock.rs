@@ -1,5 +1,7 @@
-//! The `KeyspaceUnlock` RPC, for a zone that lost its lease records together with its disks. The
-//! operator confirms that no client still holds a lock, and the zone resumes granting locks.
+//! The `KeyspaceUnlock` RPC, which lets a zone grant locks again after a disk loss.
+//!
+//! A zone that has lost its disks no longer knows who holds its locks, so it stops granting them.
+//! With this RPC, the operator confirms that no client still holds one.
 
 use meridian_causal::ZoneId;
 use meridian_core::api::request::{AlterRequest, KeyspaceAlter, Request, Response};
@@ -11,7 +13,8 @@ use crate::convert::ApiError;
 use crate::service::AdminService;
 
 impl AdminService {
-    /// Resumes granting locks in a keyspace, and returns the names of the affected zones.
+    /// Resumes granting locks in a keyspace after a disk loss has suspended them, and returns the
+    /// names of the affected zones.
     pub(super) async fn unlock_keyspace(
         &self,
         request: pb::KeyspaceUnlockRequest,
@@ -51,8 +54,8 @@ fn optional_zone_id(catalog: &Catalog, name: &str) -> Result<Option<ZoneId>, Api
     Ok(Some(*found.0))
 }
 
-/// Returns the names of the `freed` zones. A group that spans zones represents all zones that store
-/// the keyspace.
+/// Returns the names of the `freed` zones, which grant locks again. `ZoneId::GLOBAL` stands for all
+/// zones that store the keyspace.
 fn freed_zone_names(catalog: &Catalog, keyspace: &str, freed: &[ZoneId]) -> Vec<String> {
     let keyspace = catalog.keyspace_named(keyspace);
     let all = keyspace.map_or(&[][..], |keyspace| &keyspace.policy.zones);

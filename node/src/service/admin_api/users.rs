@@ -22,15 +22,15 @@ use crate::service::AdminService;
 /// Time reserved from a call's deadline for sending the response after a change is committed.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
-/// Timeout of one attempt of a change, after which the request is sent again.
+/// Timeout of one attempt to change a user or role, after which the request is sent again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Delay between two attempts of a change.
+/// Delay between two attempts to change a user or role.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
-/// The principal that requests a change, and the context of the authorized call.
+/// The principal that requests a change to users or roles, and the context of the authorized call.
 type ChangeCtx = (Option<Principal>, AdminCtx);
 
 fn authorize_change<T>(request: &Request<T>) -> Result<ChangeCtx, Status> {
@@ -130,8 +130,8 @@ impl AdminService {
         self.apply_user_change(change, ctx).await
     }
 
-    /// Applies a change without the lockout check, and returns once every reachable node enforces
-    /// it.
+    /// Applies a change to users or roles, and returns once every reachable node enforces it. Does
+    /// not check whether the caller would lose their own permission to manage users.
     async fn apply_user_change(
         &self,
         change: UsersRequest,
@@ -159,9 +159,9 @@ impl AdminService {
         }))
     }
 
-    /// Sends a change to the control group, and retries until it gets a result or the timeout
-    /// expires, because the group's leader may just have been lost. Retrying is safe because the
-    /// request is idempotent.
+    /// Sends a change to users or roles to the control group (the Raft group that stores the
+    /// cluster metadata). Retries until it gets a result or the timeout expires, because the
+    /// group's leader may just have been lost. Retrying is safe because the request is idempotent.
     async fn send_user_change(
         &self,
         change: &UsersRequest,
@@ -398,8 +398,8 @@ mod tests {
         }
     }
 
-    /// Returns whether alice, after being imported with `roles`, may manage users with a
-    /// certificate that has revocation number 1.
+    /// Imports the user alice with `roles`, and returns whether a certificate that she had before
+    /// the import allows her to manage users.
     fn can_manage_users(roles: &[&str]) -> bool {
         let users = Users::default();
         let changes = user_import::import_requests(None, exported_user(roles)).unwrap();

@@ -1,5 +1,5 @@
-//! Prepares operations for submission to the cores, and encodes the cores' results. The `Operate`
-//! stream and the unary RPCs share this code.
+//! Prepares client operations for the cores (the state machines that run this node's replicas), and
+//! encodes their results. The `Operate` stream and the unary RPCs share this code.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -32,8 +32,8 @@ pub(crate) enum WireResponse {
     Validate(kv::ValidateResponse),
 }
 
-/// How a response is delivered. On a stream, the enclosing message has the serving node and the
-/// timestamp once for all its responses.
+/// Whether a response answers a unary call or is sent on the `Operate` stream. On the stream, the
+/// serving node and the timestamp are sent once per message rather than in each response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::service) enum ResponseMode {
     Unary,
@@ -44,7 +44,8 @@ pub(in crate::service) enum ResponseMode {
 #[derive(Clone, Debug)]
 pub(crate) enum ShardOp {
     Get(kv::Get),
-    /// A stamped get that omits long values and the fields of maps.
+    /// A get that returns the key's version stamp (a token with which a transaction detects
+    /// changes), but omits long values and the fields of maps.
     Metadata(kv::Get),
     Put(kv::Put),
     Delete(kv::Delete),
@@ -52,7 +53,8 @@ pub(crate) enum ShardOp {
     Expire(kv::Expire),
     ChangeFields(kv::ChangeFields),
     Transact(kv::Transact),
-    /// Comparisons whose keys all belong to one shard.
+    /// Checks the conditions of a transaction without writing anything. All their keys belong to
+    /// one shard.
     Validate(ShardCompare),
     /// A write whose kind is missing, or unknown to this node.
     Unknown,
@@ -85,7 +87,8 @@ pub(in crate::service) struct ReplySlot<'a> {
 
 impl KvService {
     /// Checks that the node accepts client requests. Fails while the node is shutting down or
-    /// bootstrapping, or may not serve from its store.
+    /// bootstrapping, or while its store is not valid, for example after its removal from the
+    /// cluster.
     pub(crate) fn admit(&self) -> Result<(), ApiError> {
         let shared = &self.calls.shared;
         if shared.is_draining() {
@@ -100,7 +103,8 @@ impl KvService {
         reason.map_or(Ok(()), |reason| Err(ApiError::not_admitted(reason)))
     }
 
-    /// Validates and authorizes an operation, and returns it ready for submission to its core.
+    /// Validates and authorizes a client operation, and converts it to a request for the core
+    /// (replica thread) that runs its shard.
     pub(super) fn prepare_submission(
         &self,
         scope: &Scope<'_>,
@@ -164,7 +168,7 @@ impl KvService {
         Ok(Submission { request, ticket })
     }
 
-    /// Encodes a core's result as a response message.
+    /// Encodes the result of a completed operation as a `kv.v1` response message.
     pub(super) fn encode_result(
         &self,
         catalog: &Catalog,
@@ -283,8 +287,9 @@ impl KvService {
 }
 
 impl KvService {
-    /// Returns the metadata of a response, including which node served it and when. On a stream,
-    /// the enclosing message has most of this once for all its responses.
+    /// Returns the metadata of a response, including which node served it and when. On the
+    /// `Operate` stream, the timestamp and this node's identity are omitted, because each message
+    /// carries them once for all its responses.
     fn served_metadata(
         &self,
         server: Option<NodeId>,
@@ -310,8 +315,8 @@ impl KvService {
     }
 }
 
-/// Returns the updated session token for a response. The token is empty if the request had no
-/// session.
+/// Returns the client's session token (its record of the writes that it has made or read), updated
+/// with this response. The token is empty if the request had no session.
 fn session_after(
     scope: &Scope<'_>,
     ticket: &Ticket,
@@ -327,8 +332,8 @@ fn session_after(
     }
 }
 
-/// Splits a mirror's response into the read result and the mirror's stamp. Other responses are
-/// returned unchanged.
+/// Splits the response of a read-only mirror into the read result and a stamp that gives the number
+/// and age of the snapshot that was read. Other responses are returned unchanged.
 fn split_mirror_stamp(response: Response) -> (Response, Option<MirrorStamp>) {
     if let Response::Read(ReadResult::Mirrored(result, stamp)) = response {
         (Response::Read(*result), Some(stamp))
@@ -337,11 +342,11 @@ fn split_mirror_stamp(response: Response) -> (Response, Option<MirrorStamp>) {
     }
 }
 
-/// Number of bits of an op id that hold the per-process sequence number. A process cannot exhaust
-/// them.
+/// Number of bits of a generated op id (idempotency key) that hold the per-process sequence number.
+/// A process cannot exhaust them.
 const SEQUENCE_BITS: u32 = 48;
 
-/// Generates an op id for a write whose client did not supply one.
+/// Generates an op id (idempotency key) for a write whose client did not supply one.
 ///
 /// The id has the same layout as those of Meridian's own clients: ten bytes that identify the
 /// process, then a sequence number. Records with such ids compress well when they are sent

@@ -1,5 +1,5 @@
-//! Helpers for the Redis front end, which calls `KvService` in process and needs more than single
-//! operations.
+//! Additional `KvService` and `ShardOp` methods for the Redis front end, which calls the service in
+//! process: scans, checks of transaction conditions, replication status, and retries of writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,8 +37,8 @@ impl ShardOp {
         !matches!(self, Self::Get(_) | Self::Metadata(_) | Self::Validate(_))
     }
 
-    /// Returns a copy of the operation with the given op id, so that it takes effect only once if
-    /// it is retried. Reads are unchanged.
+    /// Returns a copy of the operation with the given op id (idempotency key), so that it takes
+    /// effect only once if it is retried. Reads are unchanged.
     pub(crate) fn with_op_id(&self, op_id: Option<kv::OpId>) -> Self {
         let mut op = self.clone();
         match &mut op {
@@ -56,9 +56,9 @@ impl ShardOp {
     /// Returns the operation without its value, for repeating a write that has already been
     /// applied.
     ///
-    /// A shard that applied the write recognizes it by the op id alone. If the shard no longer
-    /// remembers the op id, the operation has no effect, because it is conditional on a value that
-    /// no key has.
+    /// A shard that applied the write recognizes it by the op id (idempotency key) alone. If the
+    /// shard no longer remembers the op id, the operation has no effect, because it is conditional
+    /// on a value that no key has.
     pub(crate) fn without_value(mut self) -> Self {
         if let Self::ChangeFields(change) = self {
             let (key, op_id) = (change.key, change.op_id);
@@ -139,8 +139,8 @@ impl KvService {
             .count()
     }
 
-    /// Returns one page of a scan. If `dir_len` is set, the page lists the entries of a directory
-    /// whose name is that many bytes long.
+    /// Returns one page of a scan. If `dir_len` is set, keys are grouped like a directory listing,
+    /// with `/` and `:` as separators, below a key prefix of that many bytes.
     pub(crate) async fn scan_keys(
         &self,
         keyspace: &str,
@@ -162,8 +162,9 @@ impl KvService {
         page.await
     }
 
-    /// Returns whether all comparisons hold. They may span any number of shards. Each shard
-    /// evaluates its comparisons at a single point in time after this call started.
+    /// Returns whether all conditions in `compare` hold, such as that a key is unchanged. They may
+    /// span any number of shards. Each shard evaluates its conditions at a single point in time
+    /// after this call started.
     pub(crate) async fn comparisons_hold(
         &self,
         keyspace: &str,

@@ -153,8 +153,8 @@ impl KvService {
         Ok(leases::lease_get_response(name, lease, served_by))
     }
 
-    /// Returns whether the shard's group has lost its records of leases that clients may still
-    /// hold.
+    /// Returns whether the shard has lost its records of leases in a disk failure, while clients
+    /// may still hold those leases.
     fn has_lost_leases(&self, (keyspace, shard, _): LeaseTarget) -> bool {
         let catalog = self.calls.shared.catalog();
         let group = catalog.serving_group(keyspace, shard, self.calls.shared.zone);
@@ -173,8 +173,8 @@ impl KvService {
         ))
     }
 
-    /// Checks that the node is serving, looks up the named keyspace, and calls `act` with its
-    /// scope.
+    /// Checks that the node is serving, looks up the named keyspace, and calls `act` with the
+    /// request's context: the keyspace, this zone, the current time and the caller's permissions.
     fn with_scope<T>(
         &self,
         keyspace: &str,
@@ -192,8 +192,8 @@ impl KvService {
         .with_permissions(permissions))
     }
 
-    /// Checks that the caller has `permission` on the lease called `name`, and returns the lease's
-    /// location.
+    /// Checks that the caller has `permission` on the lease called `name`, and returns the keyspace
+    /// and shard that store the lease.
     fn lease_target(
         &self,
         keyspace: &str,

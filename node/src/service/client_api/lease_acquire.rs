@@ -23,11 +23,12 @@ use crate::cores::RequestKind;
 
 type AcquireResult = Result<Response, Error>;
 
-/// Timeout of one cancellation request.
+/// Timeout of one request to cancel an attempt to acquire a lease.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of requests to release the lease of one attempt. Retries cover leader changes. If
-/// all of them fail, the lease expires at the end of its TTL.
+/// Maximum number of requests to release a lease that may have been granted without the client
+/// knowing. Retries cover leader changes. If all of them fail, the lease expires at the end of its
+/// TTL.
 const RELEASE_ATTEMPTS: u32 = 4;
 
 /// Delay between two requests to release the lease.
@@ -37,10 +38,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// cancels the attempt.
 pub(in crate::service) struct AcquireAttempt {
     call: AcquireCall,
-    /// The op id with the client's original stamp. The request to the core carries the attempt
-    /// number in place of the stamp, but errors must identify the operation as the client did.
+    /// The op id (idempotency key) as the client sent it, which errors must report. In the request
+    /// to the shard, the id's timestamp is replaced by a number that identifies this attempt.
     op_id: OpId,
-    /// The task that waits for the core's response. `None` once the result has been received.
+    /// The task that waits for the shard's response. `None` once the result has been received.
     task: Option<JoinHandle<AcquireResult>>,
 }
 
@@ -148,15 +149,15 @@ impl AcquireCall {
     }
 }
 
-/// Returns whether an attempt with this result may hold the lease.
+/// Returns whether the lease may have been granted, given the `result` of an attempt to acquire it.
 fn may_hold_lease(result: &AcquireResult) -> bool {
     result
         .as_ref()
         .map_or_else(|error| error.effect() != EffectStatus::None, |_| true)
 }
 
-/// Returns a random number that distinguishes the attempts of one acquisition, even if different
-/// nodes handle them.
+/// Returns a random number that distinguishes a client's attempts to acquire the same lease, even
+/// if different nodes handle them.
 fn attempt_number(calls: &CoreClient) -> u64 {
     getrandom::u64().unwrap_or_else(|_| calls.shared.clock.mono_ns())
 }

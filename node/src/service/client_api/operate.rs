@@ -1,8 +1,9 @@
-//! The `Operate` stream, which keeps many operations in flight and returns each outcome as soon as
-//! it is ready. Outcomes that are ready together share one message.
+//! The bidirectional `Operate` stream, on which a client keeps many operations in flight. The
+//! outcome of each is returned as soon as it is ready, and outcomes that are ready together share
+//! one message.
 //!
 //! A reader task receives the request messages and submits the operations of each as one batch. The
-//! response side encodes all results that the cores have produced since it was last polled.
+//! response side encodes all results that the shards have produced since it was last polled.
 //!
 //! Backpressure: the reader task stops reading while the number of operations in flight is at its
 //! limit.
@@ -35,7 +36,8 @@ use crate::task::AbortOnDrop;
 pub(in crate::service) type OperateStream =
     Pin<Box<dyn Stream<Item = Result<kv::OperateResponse, Status>> + Send>>;
 
-/// The state that the reader task and the response side of a stream share.
+/// The state of one `Operate` stream, shared by the task that reads its requests and the side that
+/// sends its responses.
 #[derive(Debug, Default)]
 struct StreamState {
     /// The size in bytes of the largest response that the client accepts.
@@ -45,14 +47,14 @@ struct StreamState {
     /// The principal that opened the stream.
     principal: Option<Principal>,
     replies: Arc<ResponseQueue>,
-    /// Outcomes that are ready to send, because they needed no core or a separate task has encoded
-    /// them.
+    /// Results that are already encoded and ready to send: errors of operations that were rejected
+    /// before submission, and results of operations that ran in a separate task, such as scans.
     encoded: Mutex<Vec<kv::Outcome>>,
     /// The number of operations whose outcome has not been sent yet.
     in_flight: AtomicUsize,
     capacity_freed: Notify,
-    /// Set when the client must be sent a fresh timestamp. A message without operations requests
-    /// one.
+    /// Set when the client must be sent the node's current time, from which it timestamps its op
+    /// ids (idempotency keys). The client requests this with a message without operations.
     stamp_needed: AtomicBool,
     /// Set when the client has stopped sending: `Some(Ok)` after a clean end, `Some(Err)` after an
     /// invalid message.
@@ -106,7 +108,8 @@ impl StreamState {
 }
 
 impl KvService {
-    /// Spawns the reader task of an `Operate` call, and returns the stream of responses.
+    /// Serves an `Operate` call: spawns the task that reads the client's requests, and returns the
+    /// stream of responses.
     pub(super) fn serve_operate(
         &self,
         request: Request<Streaming<kv::OperateRequest>>,
@@ -150,7 +153,8 @@ impl KvService {
         ))
     }
 
-    /// Validates the operations of one request message, and submits them to the cores as a batch.
+    /// Validates the operations of one request message, and submits them as one batch to the
+    /// threads that run their shards.
     fn accept_message(&self, message: kv::OperateRequest, state: &Arc<StreamState>) {
         let count = message.operations.len();
         if count == 0 {
@@ -191,8 +195,9 @@ impl KvService {
         self.calls.cores.submit(batch);
     }
 
-    /// Prepares one operation for submission to a core. Returns `None` if the operation runs in a
-    /// separate task instead.
+    /// Converts one operation from the stream into a request for its shard. Returns `None` if the
+    /// operation is a scan or a check of conditions on several shards, which runs in a separate
+    /// task instead.
     fn accept_operation(
         &self,
         scope: &Scope<'_>,
@@ -235,8 +240,8 @@ impl KvService {
         self.prepare_submission(scope, op, &slot).map(Some)
     }
 
-    /// Runs a scan in a separate task, because it sends requests to many cores and waits for all of
-    /// them.
+    /// Runs a scan in a separate task, because it sends a request to every shard and waits for all
+    /// of them.
     fn spawn_scan(
         &self,
         scope: &Scope<'_>,
@@ -266,8 +271,8 @@ impl KvService {
         });
     }
 
-    /// Runs a validation that does not involve exactly one shard in a separate task. Like a scan,
-    /// it waits for all its shards.
+    /// Checks a transaction's conditions in a separate task. Used unless they involve exactly one
+    /// shard, because the check has to wait for all its shards, like a scan.
     fn spawn_validation(
         &self,
         scope: &Scope<'_>,
@@ -338,9 +343,9 @@ struct Responder {
     backlog: VecDeque<(kv::Outcome, usize)>,
     node_closing: watch::Receiver<bool>,
     conn_closing: Option<watch::Receiver<bool>>,
-    /// Signals a jump of the clock, after which the client is sent a new timestamp immediately. The
-    /// client may stay idle for hours, and would otherwise stamp its next op id from an outdated
-    /// time.
+    /// Signals a jump of the node's clock, after which the client is sent the new time immediately.
+    /// The client may stay idle for hours, and would otherwise timestamp its next op id
+    /// (idempotency key) from an outdated time.
     stamp_jumps: watch::Receiver<()>,
     finished: bool,
     _reader: AbortOnDrop,
@@ -372,8 +377,8 @@ impl Responder {
         }
     }
 
-    /// Encodes the results that the cores have produced, and moves all ready outcomes to the
-    /// backlog.
+    /// Encodes the results of the operations that have completed, and appends all results that are
+    /// ready to `backlog`, the queue of results to send.
     fn collect_ready(&mut self) {
         let mut outcomes = Vec::new();
         let ready = self.state.replies.take_ready();
@@ -407,7 +412,8 @@ impl Responder {
         self.backlog.extend(sized);
     }
 
-    /// Removes as many outcomes from the backlog as fit in one message, and returns that message.
+    /// Builds the next response message from as many of the unsent results in `backlog` as fit, and
+    /// removes them from it.
     fn build_message(&mut self) -> kv::OperateResponse {
         let mut outcomes = Vec::with_capacity(self.backlog.len());
         let mut page = PageBudget::new(self.state.size_limit, 0);

@@ -49,8 +49,8 @@ pub(in crate::service) struct PageOptions {
     pub(in crate::service) forward: bool,
     /// The size in bytes of the largest response that the caller accepts.
     pub(in crate::service) size_limit: usize,
-    /// If set, the scan lists the directory whose name is this many bytes long. Subdirectories are
-    /// returned as entries without siblings.
+    /// If set, keys are grouped like a directory listing, with `/` and `:` as separators, below a
+    /// key prefix of this many bytes. Each subdirectory is returned as one entry without values.
     pub(super) dir_len: Option<usize>,
 }
 
@@ -64,23 +64,26 @@ struct ScanPlan {
     filter: Filter,
     keys_only: bool,
     session: Bytes,
-    /// The read level as the request specified it.
+    /// The read level (required consistency) as the request specified it, before any default is
+    /// applied.
     level: Option<kv::ReadLevel>,
-    /// The scan parameters to which page tokens are bound.
+    /// A hash of the scan's range and options, which makes its page tokens valid only for this
+    /// scan.
     fingerprint: ScanFingerprint,
     /// Proof that the caller may read the entire range. The permission is checked again for every
     /// page.
     authorized: Authorized,
 }
 
-/// The state that a scan reads.
+/// Which state of the shards a scan reads: the current one, or a snapshot.
 #[derive(Clone, Debug)]
 enum ScanSource {
-    /// The current state of the shards, at this read level.
+    /// The current state of the shards, read with this consistency level.
     Level(ReadLevel),
-    /// The current state of the shards, with the version stamps that a transaction needs.
+    /// The current state of the shards, together with stamps: tokens with which a transaction later
+    /// checks that the scanned range has not changed.
     Stamped,
-    /// The snapshot of an open view.
+    /// A read-only snapshot of the keyspace (a view) that the client opened earlier.
     View(OpenView),
 }
 
@@ -119,7 +122,8 @@ struct MergedPage {
     entries: Vec<kv::Entry>,
     next: Option<Bytes>,
     range_stamps: Vec<kv::RangeStamp>,
-    /// The writes that each shard had received, if the read requested this information.
+    /// For each shard, the version vector of the writes that its replica had received, if the read
+    /// requested it. Used to update the client's session token.
     seen: Vec<(ShardId, VersionVector)>,
     /// The staleness of the most stale replica that was read, or `None` if it is unknown.
     age_ms: Option<u64>,
@@ -207,8 +211,8 @@ impl ScanPlan {
         }
     }
 
-    /// Returns the stamp of the range that was read from one shard's log, from the start of the
-    /// page to `end`.
+    /// Builds the token with which a transaction later checks that the keys scanned in `shard`,
+    /// from the start of the page to `end`, have not changed.
     fn range_stamp(
         &self,
         shard: ShardId,
@@ -226,8 +230,9 @@ impl ScanPlan {
 }
 
 impl ScanPlan {
-    /// Returns the rule that decides which siblings count as one version. A keys-only scan has no
-    /// values, so it can only compare operations.
+    /// Returns the rule by which duplicate siblings are reported as one version. Siblings are
+    /// normally compared by content. A keys-only scan has no values, so it can only check whether
+    /// they came from the same operation.
     const fn sibling_dedup(&self) -> SiblingDedup {
         if self.keys_only {
             SiblingDedup::Operation
@@ -236,8 +241,8 @@ impl ScanPlan {
         }
     }
 
-    /// Returns the rule that decides which siblings count as one version in a last-writer-wins
-    /// keyspace.
+    /// Returns the rule by which duplicate siblings count as one version in a last-writer-wins
+    /// keyspace: equal values, or the same originating operation if the scan reads only keys.
     const fn lww_dedup(&self) -> SiblingDedup {
         if self.keys_only {
             SiblingDedup::Operation
@@ -246,8 +251,8 @@ impl ScanPlan {
         }
     }
 
-    /// Returns the position to store in a page token: the next key, preceded by the generation if
-    /// the scan reads a mirror.
+    /// Returns the position to store in a page token: the next key. If the scan reads a mirror, the
+    /// key is preceded by the generation (the number of the mirror's snapshot that is being read).
     fn token_position(&self, next: &[u8]) -> Vec<u8> {
         match self.source {
             ScanSource::Level(ReadLevel::Mirror { generation }) => {
@@ -257,8 +262,9 @@ impl ScanPlan {
         }
     }
 
-    /// Pins the scan to one generation of a mirror: the current generation on the first page, and
-    /// the one in the page token afterwards. Fails if the mirror is too stale for a bounded read.
+    /// Makes all pages of a scan read the same generation (numbered snapshot) of a mirror: the
+    /// current one on the first page, and the one in the page token afterwards. Fails if the mirror
+    /// is older than the read's staleness bound.
     fn pin_generation(
         &mut self,
         stamp: MirrorStamp,
@@ -291,8 +297,9 @@ impl ScanPlan {
 }
 
 impl KvService {
-    /// Pins the scan to one generation for all its pages, if this zone mirrors the keyspace and the
-    /// scan can be served by a mirror. Returns the stamp of that generation.
+    /// Makes all pages of a scan read the same snapshot of a mirror, if this zone mirrors the
+    /// keyspace and a mirror can serve the scan. Returns that snapshot's generation number, with
+    /// the mirror's age.
     async fn pin_to_mirror(
         &self,
         scope: &Scope<'_>,

@@ -1,5 +1,5 @@
-//! Transactions, validations and views: builds their requests to the cores and combines the
-//! results.
+//! Serves transactions, checks of their conditions, and the opening and closing of views (read-only
+//! snapshots of a keyspace).
 
 use std::time::Duration;
 
@@ -20,10 +20,11 @@ use crate::cores::RequestKind;
 use crate::service::CallContext;
 use crate::service::KvService;
 
-/// The core that receives all requests to close a view. It notifies the other cores.
+/// The index of the core (replica thread) that receives all requests to close a view, which is a
+/// read-only snapshot. It notifies the other cores.
 const CLOSING_CORE: usize = 0;
 
-/// Builds the request that checks whether one shard's comparisons hold.
+/// Builds the request that checks whether a transaction's conditions on one shard hold.
 pub(super) fn validation_call(scope: &Scope<'_>, part: ShardCompare) -> Result<CoreCall, ApiError> {
     let prepared = scope.prepare_validation(part)?;
     Ok(CoreCall {
@@ -36,7 +37,8 @@ pub(super) fn validation_call(scope: &Scope<'_>, part: ShardCompare) -> Result<C
 }
 
 impl KvService {
-    /// Sends validation requests to their shards, and returns whether all comparisons hold.
+    /// Sends each shard its request to check a transaction's conditions, and returns whether all
+    /// conditions hold.
     pub(super) async fn validate_shards(
         &self,
         requests: Vec<CoreCall>,
@@ -54,7 +56,8 @@ impl KvService {
         Ok(all)
     }
 
-    /// Executes the one-shot transaction of a unary call.
+    /// Executes a transaction that a client sent as a single unary request, with its conditions and
+    /// its operations.
     pub(super) async fn transact_once(
         &self,
         keyspace: &str,
@@ -73,7 +76,8 @@ impl KvService {
         }
     }
 
-    /// Opens a view of a keyspace. The cores coordinate new views in round-robin order.
+    /// Opens a view (a read-only snapshot) of a keyspace. The node's replica threads take turns
+    /// coordinating new views.
     pub(in crate::service) async fn open_view(
         &self,
         keyspace: &str,
@@ -107,7 +111,7 @@ impl KvService {
         })
     }
 
-    /// Closes a view on all nodes that hold it.
+    /// Closes a view (a read-only snapshot of a keyspace) on all nodes that hold it.
     pub(super) async fn close_view(
         &self,
         token: &[u8],

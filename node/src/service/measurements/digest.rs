@@ -1,8 +1,8 @@
 //! Computes a digest (a hash) of the data that this zone stores for a keyspace.
 //!
-//! If the keyspace's groups span zones, this zone's own replicas are read, once they have all
-//! writes that were acknowledged before the call. A leader in another zone would return the digest
-//! of its own copy instead.
+//! In a `sync` keyspace, whose Raft groups span zones, this zone's own replicas are read, once they
+//! have all writes that were acknowledged before the call. A leader in another zone would return
+//! the digest of its own copy instead.
 
 use meridian_causal::VersionVector;
 use meridian_core::Error;
@@ -55,8 +55,8 @@ impl AdminService {
         }])
     }
 
-    /// Builds the digest reads for the zone's leaders, or for the current generation if the zone
-    /// has a mirror.
+    /// Builds the reads that hash each shard of an `async` or `snapshot` keyspace. They go to this
+    /// zone's shard leaders, or to the current snapshot if this zone has only a mirror.
     async fn zone_digest_reads(&self, target: &Target) -> Result<Vec<Read>, Error> {
         let keyspace = target.catalog.keyspaces.get(&target.id);
         let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
@@ -71,7 +71,7 @@ impl AdminService {
         Ok(target.shards().map(read).collect())
     }
 
-    /// Builds the digest reads for this zone's replicas of a `sync` keyspace. Each read waits until
+    /// Builds the reads that hash this zone's replicas of a `sync` keyspace. Each read waits until
     /// the replica has all writes that its leader has now.
     async fn replica_digest_reads(&self, target: &Target) -> Result<Vec<Read>, Error> {
         let empty_read = |shard| Read {
@@ -163,7 +163,8 @@ fn digest_read(
     }
 }
 
-/// Returns a session that makes a read wait until the replica has all writes in `after`.
+/// Returns a session (a read's requirement on how recent the data must be) that makes the read wait
+/// until the replica has all writes in `after`.
 fn session_waiting_for(after: VersionVector) -> Session {
     Session {
         after,

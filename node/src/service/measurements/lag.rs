@@ -14,8 +14,8 @@ use crate::convert::ApiError;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 
-/// Timeout of one attempt. A leader that does not respond within this time is considered
-/// unreachable, and another one may have been elected.
+/// Timeout of one attempt to query the shard leaders for their lag. A leader that does not respond
+/// within this time is considered unreachable, and another one may have been elected.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl AdminService {

@@ -1,4 +1,5 @@
-//! Measurements over all shards of a keyspace: replication lag and digests.
+//! Measurements over all shards of a keyspace: replication lag, and digests (hashes of the stored
+//! data).
 //!
 //! A zone reports only on the keyspaces in which it participates. Each keyspace is measured
 //! independently. A keyspace that is being created or altered is looked up again until it can be
@@ -20,18 +21,19 @@ use super::admin_api::AdminCtx;
 use crate::access::Authorized;
 use crate::convert::ApiError;
 
-/// How long a failing measurement is retried. A failure that lasts longer is not caused by the
-/// creation or alteration of the keyspace, or by a leader election.
+/// How long a failing measurement of a keyspace's lag or digest is retried. This covers transient
+/// causes: the creation or alteration of the keyspace, and leader elections.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Delay between two attempts to measure a keyspace.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Maximum number of keyspaces that are measured concurrently. It is limited because a digest reads
-/// all data.
+/// Maximum number of keyspaces that are measured concurrently. It is limited because computing a
+/// digest (a hash of a keyspace) reads all its data.
 const CONCURRENCY: usize = 8;
 
-/// The keyspace to measure, as of the catalog at the start of an attempt.
+/// A keyspace whose lag or digest is being measured, with the settings that it had at the start of
+/// the attempt.
 struct Target {
     catalog: Arc<Catalog>,
     id: KeyspaceId,
@@ -61,7 +63,8 @@ impl Target {
 }
 
 impl AdminService {
-    /// Measures the named keyspace, or all keyspaces if `name` is empty, and returns the rows.
+    /// Applies `measure` to the named keyspace, or to all keyspaces if `name` is empty, and returns
+    /// the concatenated results.
     async fn measure_keyspaces<T, F>(
         &self,
         name: &str,
@@ -131,7 +134,8 @@ impl AdminService {
     }
 }
 
-/// Returns whether a newer catalog or a new leader may resolve `error`.
+/// Returns whether a retry may resolve `error`, once this node has newer cluster metadata or a new
+/// leader is elected.
 const fn is_transient(error: &Error) -> bool {
     let is_stale_catalog = matches!(
         error,
@@ -140,7 +144,7 @@ const fn is_transient(error: &Error) -> bool {
     is_stale_catalog || error.is_retryable()
 }
 
-/// Returns the error for a core response whose type does not match the request.
+/// Returns the error for a shard's response whose type does not match the request.
 fn unexpected_response() -> Error {
     Error::Corruption {
         detail: "internal error: the response type does not match the request".to_owned(),

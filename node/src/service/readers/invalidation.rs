@@ -86,9 +86,9 @@ fn shards(scope: &Scope<'_>) -> impl Iterator<Item = ShardId> + use<> {
     (0..scope.keyspace.shards).map(ShardId)
 }
 
-/// Encodes a cache revision: one byte for the conflict policy, followed by a watch revision. A
-/// change of the policy invalidates the revision, because it can change the result of reading any
-/// key.
+/// Encodes the token that records up to which change a client's cache is current: one byte for the
+/// keyspace's conflict policy, followed by `positions` in the format of a watch's resume token. A
+/// change of the policy invalidates the token, because it can change the result of reading any key.
 fn encode_revision(scope: &Scope<'_>, positions: &Positions) -> Bytes {
     let policy_byte = [u8::from(scope.conflict_policy().is_lww())];
     [
@@ -119,8 +119,8 @@ async fn wait_for_change(
     }
 }
 
-/// Returns once a local replica has advanced past its position in `after`. If this node would not
-/// be notified of every change, returns after a short delay instead.
+/// Waits until a replica on this node has a change later than its shard's entry in `after`. If this
+/// node would not be notified of every change, returns after a short delay instead.
 async fn wait_for_local_change(service: &KvService, scope: &Scope<'_>, after: &Positions) {
     let (keyspace, all): (_, BTreeSet<ShardId>) = (scope.keyspace.id, shards(scope).collect());
     let groups = service.serving_groups(scope.catalog, keyspace, &all);
@@ -178,8 +178,9 @@ fn shard_requests(
         .collect()
 }
 
-/// Merges the changed keys of all shards into one response. If a shard cannot list its keys, or the
-/// keys do not fit in one message, the response invalidates everything.
+/// Merges the changed keys of all shards into one response. If a shard cannot list its changed
+/// keys, or the keys do not fit in one message, the response tells the client to discard everything
+/// that it has cached.
 fn merge_results(
     scope: &Scope<'_>,
     ctx: &ReaderCall,

@@ -1,12 +1,12 @@
-//! The `Readers` service of `kv.v1`: parallel reads of a keyspace in parts, and invalidation of
-//! client caches.
+//! The `Readers` service of `kv.v1`: parallel reads (scans of a keyspace that are split into parts,
+//! which clients read concurrently), and invalidation of client caches.
 //!
 //! The service keeps no state per reader. A reader sends all its state with each call, so it can
 //! call any node of its zone.
 //!
 //! See `docs/internals/parallel-reads-and-caches.md`. `read_point` fixes the point in time at which
-//! all parts are read, `page` reads one page of a part, `rate_limit` limits the load from parallel
-//! reads, and `invalidation` serves caches.
+//! all parts are read, `shard_page` reads one page of a part, `rate_limit` limits the load from
+//! parallel reads, and `cache_invalidation` serves caches.
 
 mod invalidation;
 mod page;
@@ -24,7 +24,8 @@ use super::{KvService, size_limit};
 use rate_limit::RateLimiter;
 use reader_call::ReaderCall;
 
-/// Implements the `Readers` service of `kv.v1`.
+/// Implements the `Readers` service of `kv.v1`, which serves parallel scans of a keyspace and the
+/// invalidation of client caches.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadersService {
     kv: KvService,

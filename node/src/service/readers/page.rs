@@ -1,5 +1,6 @@
-//! Reads one page of one shard for a parallel read. The rows have the same data as a scan, without
-//! the metadata that only writers need.
+//! Reads one page of keys from one shard, for a client that scans the shards of a keyspace in
+//! parallel. The rows have the same data as an ordinary scan, without the metadata that only
+//! writers need.
 
 use bytes::Bytes;
 use meridian_causal::{SiblingDedup, SiblingSet, Version};

@@ -22,7 +22,7 @@ pub(super) struct RateLimiter {
     next_allowed: Mutex<Instant>,
 }
 
-/// A permit to read one page.
+/// A permit from the rate limiter to read one page of a parallel scan.
 pub(super) struct Permit<'a> {
     limiter: &'a RateLimiter,
     started: Instant,

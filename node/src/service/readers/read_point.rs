@@ -1,5 +1,6 @@
-//! The read point (`kv::Moment`) at which all parts of a parallel read are read: a view, a
-//! generation of a mirror, or whichever state a replica currently has.
+//! The read point (`kv::Moment`): the point in time at which all parts of a parallel scan are read.
+//! It is a snapshot opened for the scan (a view), a numbered snapshot of a mirror (a generation),
+//! or whichever state a replica currently has.
 //!
 //! Invariant: a page reflects the point in time that the request specifies, or the request fails
 //! with `VIEW_LOST`.
@@ -105,8 +106,8 @@ fn nearest_node(
         .map(|node| node.name.clone())
 }
 
-/// Renews the read point's view on every core that holds a part of it, by sending each shard an
-/// empty read as backups do.
+/// Keeps the snapshot that a parallel scan reads from expiring, by sending each shard an empty
+/// read, as backups do.
 pub(super) async fn renew(
     service: &KvService,
     ctx: &ReaderCall,
@@ -152,8 +153,8 @@ pub(super) async fn renew(
     Ok(kv::PartsKeepResponse {})
 }
 
-/// Returns the read level that reads `shard` at the read point `moment`. Fails if the read point
-/// does not match the keyspace or this zone.
+/// Returns the read level that reads `shard` as of `moment`, the point in time that was fixed when
+/// the parallel scan began. Fails if `moment` does not match the keyspace or this zone.
 pub(super) fn read_level_at(
     scope: &Scope<'_>,
     moment: &kv::Moment,

@@ -28,7 +28,8 @@ impl ReaderCall {
         }
     }
 
-    /// Looks up a keyspace, and returns its scope on this node with the caller's permissions.
+    /// Looks up the named keyspace, and returns the context for a request to it: the keyspace, this
+    /// node's zone, the current time and the caller's permissions.
     pub(super) fn scope<'a>(
         &'a self,
         service: &KvService,

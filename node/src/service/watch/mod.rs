@@ -5,10 +5,11 @@
 //! bounded queue. The task stops reading while the queue is full, and ends the watch if the client
 //! consumes nothing for too long.
 //!
-//! Writes never wait for a watcher. Core threads only signal which shards have changed.
+//! Writes never wait for a watcher. The threads that apply them only signal which shards have
+//! changed.
 //!
-//! Positions are the same on every replica, so a client can resume on another node where it left
-//! off. See `docs/internals/watch.md` and `meridian_core::reads::watch`.
+//! Every replica of a shard numbers its changes in the same way, so a client can resume on another
+//! node where it left off. See `docs/internals/watch.md` and `meridian_core::reads::watch`.
 
 mod queue;
 
@@ -57,7 +58,7 @@ const PAGE_LIMITS: PageLimits = PageLimits {
     bytes: WATCH_PAGE_BYTES,
 };
 
-/// The state of one watcher's task.
+/// The state of the task that streams changes to one watching client.
 struct WatchTask {
     service: KvService,
     catalog: Arc<Catalog>,
@@ -67,7 +68,8 @@ struct WatchTask {
     positions: Positions,
     registration: Registration,
     sender: EventSender,
-    /// The number of changes to unwatched keys since the client was last sent a revision.
+    /// The number of changes to unwatched keys since the client was last sent a revision (the token
+    /// from which it can resume the watch).
     skipped: u64,
 }
 
@@ -121,7 +123,7 @@ impl KvService {
         Ok(while_authorized(principal, stream, check))
     }
 
-    /// Returns the group that serves each of `shards` in this zone.
+    /// Returns the Raft group that serves each of `shards` in this zone.
     pub(super) fn serving_groups(
         &self,
         catalog: &Catalog,
@@ -137,7 +139,8 @@ impl KvService {
         shards.iter().map(group).collect()
     }
 
-    /// Returns the current position of each shard's local replica.
+    /// Returns, for each shard, the position of the latest change that this node's replica has
+    /// applied.
     pub(super) async fn current_positions(
         &self,
         groups: BTreeMap<ShardId, GroupId>,
@@ -202,9 +205,9 @@ impl WatchTask {
 
     /// Waits for changes, and returns the shards to read.
     ///
-    /// If nothing changes for `idle_timeout`, this sends the client its current revision, unless
-    /// the queue is full. It then returns all shards, so that a missed notification cannot hide a
-    /// change for long.
+    /// If nothing changes for `idle_timeout`, this sends the client its current revision (resume
+    /// token), unless the queue to the client is full. It then returns all shards, so that a missed
+    /// notification cannot hide a change for long.
     async fn wait_for_changes(&mut self, idle_timeout: Duration) -> BTreeSet<ShardId> {
         if let Ok(changed) =
             tokio::time::timeout(idle_timeout, self.registration.wait_for_change()).await
@@ -217,8 +220,8 @@ impl WatchTask {
         self.groups.keys().copied().collect()
     }
 
-    /// Switches to the latest catalog, in which the keyspace may have been deleted or a group
-    /// recreated.
+    /// Switches the watch to the latest cluster metadata, in which the keyspace may have been
+    /// deleted or a shard's Raft group recreated.
     fn refresh_catalog(&mut self) -> Result<(), ApiError> {
         let catalog = self.service.calls.shared.catalog();
         if catalog.revision == self.catalog.revision {
@@ -292,8 +295,8 @@ impl WatchTask {
         }
     }
 
-    /// Converts one shard's changes to events and advances the shard's position. Each event carries
-    /// the revision that follows it.
+    /// Converts one shard's changes to watch events, and advances the watch past them. Each event
+    /// carries the revision (resume token) from which a watch continues after it.
     fn emit_events(
         &mut self,
         shard: ShardId,

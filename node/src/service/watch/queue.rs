@@ -13,13 +13,13 @@ use super::WatchStream;
 use crate::convert::ApiError;
 use crate::task::AbortOnDrop;
 
-/// The sending half of the queue, which the watcher's task owns.
+/// The sending half of a watch's response queue. It is owned by the task that reads the changes.
 pub(super) struct EventSender {
     messages: mpsc::Sender<kv::WatchResponse>,
     timeout: Duration,
 }
 
-/// The receiving half of the queue, which becomes the response stream.
+/// The receiving half of a watch's response queue, which becomes the gRPC response stream.
 pub(super) struct EventReceiver {
     messages: mpsc::Receiver<kv::WatchResponse>,
 }

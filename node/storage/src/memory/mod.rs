@@ -71,8 +71,9 @@ impl MemoryEngine {
 
     /// Makes the next write fail with `error`.
     ///
-    /// With [`StorageError::DiskFull`] the write has no effect. Any other error poisons the engine,
-    /// and the next [`MemoryEngine::crash`] determines whether the batch reached the disk.
+    /// With [`StorageError::DiskFull`] the write has no effect. Any other error makes all
+    /// operations fail until the next [`MemoryEngine::crash`], which determines whether the batch
+    /// reached the disk.
     pub fn fail_next_write(&self, error: StorageError) {
         self.write_disk().fail_next_write = Some(error);
     }
@@ -121,7 +122,7 @@ impl MemoryEngine {
         self.disk.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a snapshot to scan. The scan holds no lock, so its visitor may use the engine.
+    /// Returns a snapshot to scan. The scan holds no lock, so its callback may use the engine.
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
         self.read_disk().snapshot()
     }

@@ -1,5 +1,5 @@
-//! The state of the memory engine: the live map, the undo log of unsynced writes, and the injected
-//! faults.
+//! The simulated disk of the memory engine: its current contents, the undo log of unsynced writes,
+//! and the injected faults.
 
 use std::ops::Bound;
 
@@ -8,7 +8,8 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::{Batch, Durability, Op, Read, StorageError, View, Visitor};
 
-/// The reserve that a `DiskFull` error reports. The value is arbitrary.
+/// The amount of reserved disk space that a simulated `DiskFull` error reports. The value is
+/// arbitrary.
 const RESERVE_BYTES: u64 = 1 << 20;
 
 /// An entry of the undo log: a key and its value before the change.
@@ -200,7 +201,8 @@ impl Disk {
     }
 }
 
-/// An immutable state of a disk. It shares its tree with the disk from which it was taken.
+/// An immutable snapshot of a simulated disk. It is cheap, because it shares the nodes of its
+/// persistent map with that disk.
 #[derive(Debug)]
 pub(super) struct Snapshot {
     map: OrdMap<Bytes, Bytes>,

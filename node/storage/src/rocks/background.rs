@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use crate::StorageError;
 
-/// The minimum interval between two log lines of one task. A failed task is retried every second.
+/// The minimum interval between two logged failures of one background task, which may be retried as
+/// often as every second.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Starts a named thread.

@@ -2,12 +2,13 @@
 
 use crate::LOG_FAMILY_FIRST;
 
-/// A column family. The variants are in key order.
+/// One of the two RocksDB column families of the store. The variants are in key order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
-    /// Keys that sort before the log family.
+    /// Long-lived records: all keys whose first byte is below `LOG_FAMILY_FIRST`.
     State,
-    /// Keys whose first byte is at least [`LOG_FAMILY_FIRST`].
+    /// Short-lived records such as the Raft log: all keys whose first byte is at least
+    /// [`LOG_FAMILY_FIRST`].
     Log,
 }
 

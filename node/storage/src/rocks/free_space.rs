@@ -14,8 +14,8 @@ use super::errors;
 use super::options::RESERVE_DIVISOR;
 use crate::{Batch, StorageError};
 
-/// The maximum number of bytes that may be written between two queries of the free space. Other
-/// writers use the disk too.
+/// The maximum number of bytes that may be written between two queries of the free space. It is
+/// limited because other writers may fill the disk in the meantime.
 const CREDIT_BYTES_MAX: u64 = 4 << 20;
 /// The assumed disk usage per byte of a batch. It covers the WAL, the SST file and the compaction
 /// of that file.
@@ -23,8 +23,9 @@ pub(super) const AMPLIFICATION: u64 = 8;
 /// The approximate disk usage of a record in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: u64 = 32;
 
-/// Garbage collection of the value log aims to keep the file system's size divided by this number
-/// free. That is more than the 10 % below which operators are alerted.
+/// Sets the free-space target of the garbage collection of large values: it aims to keep
+/// 1/`HEADROOM_DIVISOR` of the file system free. That is more than the 10 % below which operators
+/// are alerted.
 const HEADROOM_DIVISOR: u64 = 8;
 
 /// The directory in which earlier releases kept hard links to the database's files. Each link
@@ -61,22 +62,23 @@ impl FreeSpace {
         })
     }
 
-    /// Returns the effective reserve: the `requested` reserve, limited to a fraction of this file
-    /// system.
+    /// Returns the disk space that writes must leave free: the `requested` amount, limited to a
+    /// fraction of this file system.
     fn effective_reserve(self, requested: u64) -> u64 {
         requested.min(self.total_bytes / RESERVE_DIVISOR)
     }
 
-    /// Returns `true` if the free space is less than three times the reserve. Client writes are
-    /// rejected slightly above twice the reserve, and are accepted again when a quarter more is
-    /// free.
+    /// Returns `true` if the free space is less than three times the reserve (the space kept free
+    /// for flushes and compactions). Client writes are rejected slightly above twice the reserve,
+    /// and are accepted again when a quarter more is free.
     pub(super) fn is_low(self, reserve_bytes: u64) -> bool {
         self.free_bytes < self.effective_reserve(reserve_bytes).saturating_mul(3)
     }
 
-    /// Returns `true` if garbage collection must free the space of dead values.
+    /// Returns `true` if free space is so low that garbage collection must reclaim the space of
+    /// deleted and overwritten large values.
     ///
-    /// Dead values may fill the disk up to this threshold and keep it there. The database's
+    /// Such values may fill the disk up to this threshold and keep it there. The database's
     /// temporary space (a compaction, the WAL) must therefore fit between this threshold and the
     /// point at which writes are rejected.
     pub(super) fn is_below_headroom(self, reserve_bytes: u64) -> bool {
@@ -84,7 +86,8 @@ impl FreeSpace {
     }
 }
 
-/// Admits writes to one directory as long as they leave the reserve of disk space free.
+/// Admits writes to one directory as long as they leave a configured amount of disk space (the
+/// reserve) free.
 #[derive(Debug)]
 pub(super) struct SpaceBudget {
     path: PathBuf,
@@ -104,7 +107,7 @@ impl SpaceBudget {
         }
     }
 
-    /// Returns the configured reserve.
+    /// Returns the configured amount of disk space that writes must leave free.
     pub(super) const fn reserve_bytes(&self) -> u64 {
         self.reserve_bytes
     }
@@ -142,8 +145,8 @@ impl SpaceBudget {
     }
 }
 
-/// Returns the credit that remains after a write of `bytes`, or `DiskFull` if the write does not
-/// fit.
+/// Returns how many more bytes may be written, after a write of `bytes`, before the free space must
+/// be queried again. Returns `DiskFull` if the write does not fit.
 fn grant_credit(
     disk: FreeSpace,
     reserve_bytes: u64,

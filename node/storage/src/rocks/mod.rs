@@ -1,7 +1,7 @@
 //! The on-disk engine: RocksDB with two column families and one write-ahead log (WAL).
 //!
-//! RocksDB's transactions, merge operators and compaction filters are not used. The core alone
-//! determines the stored data, so the bytes of a replica depend only on its Raft log.
+//! RocksDB's transactions, merge operators and compaction filters are not used. The engine's caller
+//! alone determines the stored data, so the bytes of a replica depend only on its Raft log.
 //!
 //! Invariants:
 //! * Every batch goes through the single WAL. A batch is therefore atomic across the column
@@ -12,7 +12,7 @@
 //! * A write is rejected with `DiskFull` before it has any effect, while there is still space for
 //!   RocksDB's background work (`free_space.rs`). If RocksDB itself runs out of space, the engine
 //!   is poisoned.
-//! * The directory stays locked until the engine and all of its views are dropped.
+//! * The directory stays locked until the engine and all of its views (snapshots) are dropped.
 
 mod background;
 mod column_family;
@@ -62,14 +62,15 @@ pub struct RocksEngine {
     inner: Arc<SharedDb>,
 }
 
-/// The state that the engine shares with its views. Fields are dropped in order, so the database is
-/// closed before the directory lock is released.
+/// The RocksDB handle and the related state that the engine shares with its snapshots. Fields are
+/// dropped in order, so the database is closed before the directory lock is released.
 struct SharedDb {
     db: Db,
     path: PathBuf,
     poisoned: AtomicBool,
-    /// The sequence number up to which all writes are durable. Every batch records this number in
-    /// the WAL as its sync mark.
+    /// The RocksDB sequence number up to which all writes are durable. Every batch records this
+    /// number in the WAL (its sync mark), so that recovery can tell lost synced writes from a torn
+    /// tail.
     synced_to: AtomicU64,
     space: SpaceBudget,
     point_read: ReadOptions,
@@ -201,8 +202,8 @@ impl SharedDb {
         Ok(())
     }
 
-    /// Converts the result of a RocksDB write. Any failure has an unknown outcome, and poisons the
-    /// engine.
+    /// Converts the result of a RocksDB write. A failure has an unknown outcome, so it poisons the
+    /// engine: all later reads and writes fail.
     fn poison_on_error(&self, result: Result<(), rocksdb::Error>) -> Result<(), StorageError> {
         result.map_err(|error| {
             self.poisoned.store(true, Ordering::Release);

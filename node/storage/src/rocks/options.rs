@@ -9,11 +9,12 @@ use super::column_family::Family;
 
 const MIB: u64 = 1 << 20;
 
-/// The free-space reserve is at most the size of the file system divided by this number.
+/// The disk space that is kept free for flushes and compactions (the reserve) is at most the size
+/// of the file system divided by this number.
 pub(super) const RESERVE_DIVISOR: u64 = 8;
 /// On a small file system, one write buffer is limited to the file system's size divided by this
 /// number, and the WAL to the size divided by `WAL_DIVISOR`. All buffers of both column families
-/// then fit into the reserve, which is an eighth of the file system.
+/// then fit into the space that is kept free for flushes, which is an eighth of the file system.
 const WRITE_BUFFER_DIVISOR: u64 = 128;
 const WAL_DIVISOR: u64 = 16;
 /// The maximum size of one compaction. Larger compactions would delay reads and writes.
@@ -29,8 +30,8 @@ const WRITE_BUFFERS: i32 = 4;
 /// The limiter adjusts its rate to the demand every 100 periods. The period is short, so that a
 /// burst of flushes gets a higher rate within a second or two.
 const REFILL_PERIOD_US: i64 = 1_000;
-/// The rate limiter's fairness: compactions are served before flushes once in this many times, so
-/// that they do not starve.
+/// The fairness setting of RocksDB's rate limiter: compactions are served before flushes once in
+/// this many times, so that they do not starve.
 const RATE_LIMITER_FAIRNESS: i32 = 10;
 
 /// The RocksDB settings that an operator can tune. The defaults suit a node with 1 GiB of spare
@@ -74,9 +75,9 @@ impl RocksOptions {
     /// its sockets.
     pub const TABLES_OPEN_MAX: usize = 256;
 
-    /// Returns these options scaled to a file system of `total_bytes`. On a small file system the
-    /// reserve shrinks, and so does the data that must fit into it: all write buffers of both
-    /// column families.
+    /// Returns these options scaled to a file system of `total_bytes`. On a small file system, less
+    /// space is kept free for flushes, so the write buffers, which must all fit into that space,
+    /// shrink too.
     #[must_use]
     pub(super) fn scaled_to_disk(&self, total_bytes: u64) -> Self {
         let mut scaled = self.clone();
@@ -88,8 +89,9 @@ impl RocksOptions {
         scaled
     }
 
-    /// Returns the approximate maximum output size of one compaction. A full disk has only the
-    /// reserve left, and needs compactions to free space.
+    /// Returns the approximate maximum output size of one compaction. It depends on
+    /// `reserve_bytes`, because a full disk has only that much space left, and needs compactions to
+    /// free more.
     fn compaction_bytes(&self) -> u64 {
         let bytes_min = 8 * self.write_buffer_bytes;
         self.reserve_bytes.min(COMPACTION_BYTES_MAX).max(bytes_min)
@@ -183,8 +185,9 @@ pub(super) fn family_descriptors(
 /// compaction takes so long that the p99 latency of writes between zones rises by 50 %.
 const L0_COMPACTION_TRIGGER: i32 = 6;
 
-/// The length of the key prefix that identifies a record kind and a shard. In the log family, the
-/// longer prefix `ACTOR_BYTES` also identifies an actor in that shard.
+/// The length of the key prefix that identifies a record kind and a shard. In the log column
+/// family, the longer prefix `ACTOR_BYTES` also identifies an actor (the Raft group instance that
+/// issued a write) in that shard.
 const KIND_AND_SHARD_BYTES: usize = 7;
 const ACTOR_BYTES: usize = KIND_AND_SHARD_BYTES + 8;
 
@@ -192,8 +195,8 @@ const ACTOR_BYTES: usize = KIND_AND_SHARD_BYTES + 8;
 /// `prefix_bytes`-byte prefix.
 ///
 /// Batches are sorted, so that position is close. A search from the top of the skip list visits
-/// about a dozen uncached records, and would take a fifth of a core's time. Keys that are shorter
-/// than the prefix are still searched from the top.
+/// about a dozen uncached records, and would take a fifth of the writing thread's time. Keys that
+/// are shorter than the prefix are still searched from the top.
 fn with_insert_hint(prefix_bytes: usize) -> Options {
     with_option(&format!(
         "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.{prefix_bytes}"
@@ -212,8 +215,8 @@ fn with_option(option: &str) -> Options {
         .expect("RocksDB must accept the option string")
 }
 
-/// Returns the options of the state family, whose records are long-lived and read at random. It
-/// uses bloom filters, compression, and blocks of a few records.
+/// Returns the options of the `state` column family, whose records are long-lived and read at
+/// random. It uses bloom filters, compression, and blocks of a few records.
 fn state_family_options(options: &RocksOptions, cache: &Cache) -> Options {
     let mut table = table_options(cache);
     table.set_bloom_filter(10.0, false);
@@ -236,8 +239,8 @@ fn state_family_options(options: &RocksOptions, cache: &Cache) -> Options {
     family
 }
 
-/// Returns the options of the log family, whose records are written once, read in order and soon
-/// deleted.
+/// Returns the options of the `log` column family, whose records are written once, read in order
+/// and soon deleted.
 ///
 /// Two write buffers are merged before a flush, so that most records are deleted in memory and
 /// never reach an SST file.

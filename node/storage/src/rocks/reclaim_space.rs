@@ -28,14 +28,17 @@ use super::free_space::FreeSpace;
 use super::{SharedDb, options};
 use crate::StorageError;
 
-/// The interval at which the thread checks for space to reclaim.
+/// The interval at which a background thread checks for deleted data whose disk space a compaction
+/// could free.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// After a compaction, the thread pauses for this multiple of the compaction's duration.
+/// After a manual compaction, the thread that reclaims disk space pauses for this multiple of the
+/// compaction's duration.
 const PAUSE_FACTOR: u32 = 4;
-/// The minimum estimated gain that justifies a compaction.
+/// The minimum number of bytes that a manual compaction must be expected to free.
 const GAIN_BYTES_MIN: u64 = 4 << 20;
 
-/// A handle to the thread that reclaims space. Dropping the handle stops the thread.
+/// A handle to the background thread that frees the disk space of deleted data by compaction.
+/// Dropping the handle stops the thread.
 #[derive(Debug)]
 pub(super) struct SpaceReclaimer {
     inner: Weak<SharedDb>,
@@ -91,8 +94,8 @@ fn run(inner: &Weak<SharedDb>, stopped: &Receiver<()>) {
 }
 
 impl SharedDb {
-    /// In each column family, compacts the range that frees the most space, if any range is worth
-    /// it. Returns `true` if disk space is low.
+    /// In each column family, compacts the key range that frees the most space, if any range would
+    /// free enough. Returns `true` if disk space is low.
     pub(super) fn reclaim_space(&self) -> Result<bool, StorageError> {
         let disk = FreeSpace::measure(&self.path)?;
         let is_low_on_space = disk.is_low(self.space.reserve_bytes());
@@ -155,7 +158,7 @@ struct TableStats {
     level: i32,
     /// The file number. In level 0, a file with a larger number was written later.
     number: u64,
-    /// The first key. `to` is the last key.
+    /// The smallest key in the SST file. `to` is the largest.
     from: Vec<u8>,
     to: Vec<u8>,
     bytes: u64,
@@ -173,8 +176,9 @@ impl TableStats {
     }
 }
 
-/// A run of adjacent bottom-level tables, with the estimated bytes that compacting it with all
-/// tables above would free and keep.
+/// A key range that is a candidate for manual compaction. It covers adjacent bottom-level SST
+/// files, and has estimates of the bytes that compacting them with the levels above would free and
+/// keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CompactionRange {
     from: Vec<u8>,
@@ -183,8 +187,8 @@ struct CompactionRange {
     kept_bytes: u64,
 }
 
-/// Returns the run of adjacent tables whose compaction would free the most space. Every table in
-/// the run must be worth compacting by itself.
+/// Returns the key range of adjacent bottom-level SST files whose compaction would free the most
+/// space. Every file in the range must be worth compacting by itself.
 fn pick_range(
     tables: &[TableStats],
     is_low_on_space: bool,
@@ -225,8 +229,9 @@ fn pick_range(
     runs.into_iter().max_by_key(|run| run.freed_bytes)
 }
 
-/// Returns the number of records and bytes that are above each table in `below`. A table that is
-/// above several of them is assumed to be spread evenly over those tables.
+/// Estimates, for each SST file in `below`, the number and total size of the records in newer files
+/// that overlap it. A newer file that overlaps several of them is assumed to be spread evenly over
+/// those files.
 fn estimate_overlap<'a>(
     tables: &'a [TableStats],
     below: &'a [&TableStats],
@@ -250,8 +255,8 @@ fn estimate_overlap<'a>(
 }
 
 /// Estimates the bytes that a compaction would free in `table`, or returns `None` if the compaction
-/// is not worth it. `entries` and `bytes` describe the records above the table, each of which is
-/// assumed to replace one record.
+/// is not worth it. `entries` and `bytes` describe the newer records that overlap the table, each
+/// of which is assumed to replace one of its records.
 fn estimate_gain(
     table: &TableStats,
     entries: u64,

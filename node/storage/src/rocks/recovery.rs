@@ -68,8 +68,8 @@ fn check_families(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Fails if a directory without `CURRENT` contains data, because RocksDB would create a new
-/// database in it.
+/// Fails if a directory that lacks RocksDB's `CURRENT` file contains WAL or SST data. RocksDB would
+/// treat it as empty, and create a new database in it.
 fn check_no_data(path: &Path) -> Result<(), StorageError> {
     let has_data = |name: &Path, len| {
         len > 0 && (is_wal_file(name) || name.extension().is_some_and(|ext| ext == "sst"))

@@ -19,31 +19,34 @@ use crate::{
     View, Visitor,
 };
 
-/// The minimum size of a value in the value log. A shorter value is cheaper to read with its record
-/// than separately.
+/// The minimum size of a value that is stored in the value log (separate files for large values). A
+/// shorter value is cheaper to read with its record than separately.
 const VALUE_BYTES_MIN: usize = 4 << 10;
-/// The minimum total size of the new values that one write stores in the value log. The value log
-/// costs an extra fsync, and for fewer bytes the WAL is equally fast.
+/// The minimum total size of a write's new large values for them to go to the value log (separate
+/// files) rather than into RocksDB. The value log costs an extra fsync, and for fewer bytes the WAL
+/// is equally fast.
 const WRITE_BYTES_MIN: usize = 32 << 10;
-/// The minimum size at which a write's only new value goes to the value log. A single client then
-/// waits for two fsyncs instead of one. From this size on, writing the value to the WAL takes
-/// longer than the second fsync.
+/// The minimum size at which a write's only new value goes to the value log (separate files) rather
+/// than into RocksDB. A single client then waits for two fsyncs instead of one. From this size on,
+/// writing the value to the WAL takes longer than the second fsync.
 const SINGLE_VALUE_BYTES_MIN: usize = 256 << 10;
-/// The size of a value file. Collecting a file temporarily needs up to this much free space.
+/// The size of each file that stores large values. Garbage-collecting a file temporarily needs up
+/// to this much free space.
 const FILE_BYTES: u64 = 64 << 20;
-/// On a small file system, a value file is limited to the file system's size divided by this
-/// number.
+/// On a small file system, each file that stores large values is limited to the file system's size
+/// divided by this number.
 const FILE_DIVISOR: u64 = 64;
 
 /// The interval at which the garbage collection (GC) thread checks for work while it is idle.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum pause between two files. Without it, when space is low and nothing can be freed, the
-/// checks would occupy a CPU for as long as clients write.
+/// The minimum pause between the garbage collection of two value files. Without it, when space is
+/// low and nothing can be freed, the collector would occupy a CPU for as long as clients write.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// After each unit of work, the GC thread pauses for this multiple of the work's duration.
 const PAUSE_FACTOR: u32 = 3;
 
-/// The production [`Engine`]: RocksDB with a value log, which stores each large value only once.
+/// The production [`Engine`]: RocksDB for records, and separate files (the value log) that store
+/// each large value only once.
 pub struct DiskEngine {
     _gc_thread: GcThread,
     engine: Arc<ValueLogEngine>,
@@ -152,7 +155,8 @@ impl Engine for DiskEngine {
     }
 }
 
-/// A handle to the thread that garbage-collects value files. Dropping the handle stops the thread.
+/// A handle to the thread that garbage-collects the files of large values. Dropping the handle
+/// stops the thread.
 struct GcThread {
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,

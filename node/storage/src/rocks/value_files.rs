@@ -1,4 +1,5 @@
-//! Value files on disk, in a subdirectory of the database: `STORE/values/000012.values`.
+//! Stores the value files (append-only files that hold large values) on disk, in a subdirectory of
+//! the database: `STORE/values/000012.values`.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -11,7 +12,7 @@ use super::errors;
 use super::free_space::SpaceBudget;
 use crate::{FileBackend, StorageError};
 
-/// The name of the subdirectory, within the database's directory.
+/// The name of the subdirectory of the database that holds the value files.
 const DIR_NAME: &str = "values";
 const EXTENSION: &str = "values";
 
@@ -33,13 +34,13 @@ pub(super) struct DiskFiles {
     space: SpaceBudget,
     /// An LRU cache of open files. The most recently used file is last.
     open: Mutex<VecDeque<(u32, Arc<File>)>>,
-    /// The most recently created files, oldest first.
+    /// Open handles to the most recently created files, oldest first.
     created: Mutex<VecDeque<(u32, Arc<File>)>>,
 }
 
 impl DiskFiles {
-    /// Creates the backend for the store in the directory `store`. A missing value directory is
-    /// treated as empty until [`DiskFiles::create_dir`] is called.
+    /// Creates the backend for the value files of the database in the directory `store`. A missing
+    /// value directory is treated as empty until [`DiskValueFiles::create_dir`] is called.
     pub(super) fn new(store: &Path, reserve_bytes: u64) -> Self {
         let dir = store.join(DIR_NAME);
         Self {
@@ -50,14 +51,14 @@ impl DiskFiles {
         }
     }
 
-    /// Creates the directory if it is missing.
+    /// Creates the directory of the value files if it is missing.
     pub(super) fn create_dir(&self) -> Result<(), StorageError> {
         crate::create_dir_durably(&self.dir)
             .map_err(|error| self.write_error("create", &self.dir, &error))
     }
 
-    /// Converts the error of a write whose bytes no record points to yet. If the disk is full, such
-    /// a write has had no effect, so it fails with `DiskFull`.
+    /// Converts an I/O error from creating or appending to a value file. No record points to the
+    /// new bytes yet, so a write to a full disk has had no effect and fails with `DiskFull`.
     fn write_error(&self, action: &str, path: &Path, error: &std::io::Error) -> StorageError {
         if matches!(
             error.kind(),

@@ -1,5 +1,5 @@
-//! Views of the RocksDB engine. A RocksDB snapshot borrows its database, so a view stores the
-//! snapshot together with a shared reference to the database.
+//! Views (read-only snapshots) of the RocksDB engine. A RocksDB snapshot borrows its database, so a
+//! view stores the snapshot together with a shared reference to the database.
 
 use std::sync::Arc;
 

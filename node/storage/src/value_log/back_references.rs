@@ -15,16 +15,17 @@ use super::ValueLogEngine;
 use super::pointer::{ExternalValue, corruption_error};
 use crate::{Batch, Durability, StorageError};
 
-/// The first byte of every index key. Callers of the engine do not use such keys, and reads do not
-/// return them.
+/// The first byte of every key in the index from value files to records. Callers of the engine do
+/// not use such keys, and reads do not return them.
 const INDEX_TAG: u8 = 0xff;
 const PREFIX_BYTES: usize = 1 + 4;
 
 /// For each value file, the concatenated, length-prefixed keys of the records that point to it.
 pub(super) type KeysByFile = BTreeMap<u32, Vec<u8>>;
 
-/// Assigns sequence numbers to index entries. The numbers restart at zero whenever the engine is
-/// opened, because a file gets entries only during the run that created it.
+/// Writes the entries of the index from value files to records, and assigns each a sequence number.
+/// The numbers restart at zero whenever the engine is opened, because a file gets entries only
+/// during the run that created it.
 #[derive(Debug, Default)]
 pub(super) struct BackReferences {
     next_sequence: AtomicU64,
@@ -34,7 +35,7 @@ pub(super) fn is_index_key(key: &[u8]) -> bool {
     key.first() == Some(&INDEX_TAG)
 }
 
-/// Adds `key` to `keys_by_file` for each file that contains one of the record's external values.
+/// Adds a record's `key` to `keys_by_file`, once for each value file that holds one of its values.
 pub(super) fn add_record(keys_by_file: &mut KeysByFile, key: &[u8], externals: &[ExternalValue]) {
     let files: BTreeSet<u32> = externals
         .iter()
@@ -48,7 +49,8 @@ pub(super) fn add_record(keys_by_file: &mut KeysByFile, key: &[u8], externals: &
 }
 
 impl BackReferences {
-    /// Adds one index entry per file to the batch that writes the records.
+    /// Adds to `batch` one index entry per value file, which lists the keys of the batch's records
+    /// that point to that file.
     pub(super) fn add_to_batch(&self, keys_by_file: KeysByFile, batch: &mut Batch) {
         for (file, keys) in keys_by_file {
             let mut key = file_prefix(file);
@@ -94,7 +96,8 @@ impl ValueLogEngine {
         )))
     }
 
-    /// Deletes the index entries of `file`.
+    /// Deletes the back references of `file`: the index entries that list the records that have
+    /// pointed to it.
     pub(super) fn delete_back_refs(&self, file: u32) -> Result<(), StorageError> {
         let (from, mut batch) = (file_prefix(file), Batch::new());
         let to = crate::prefix_end(&from);
@@ -105,7 +108,7 @@ impl ValueLogEngine {
         self.records.write(&batch, Durability::Buffered)
     }
 
-    /// Checks, at startup, the files that are in the index but not on disk.
+    /// Checks at startup for value files that records have pointed to, but that are not on disk.
     ///
     /// A crash can leave behind the index entries of a garbage-collected file, and such entries are
     /// deleted. If a record still refers to a missing file, this fails without writing anything, so
@@ -128,7 +131,7 @@ impl ValueLogEngine {
             .try_for_each(|file| self.delete_back_refs(*file))
     }
 
-    /// Returns the numbers of the files that have index entries.
+    /// Returns the numbers of the value files that appear in the index from files to records.
     fn indexed_files(&self) -> Result<Vec<u32>, StorageError> {
         let (mut files, mut next) = (Vec::new(), Some(0));
         let end = crate::prefix_end(&[INDEX_TAG]);

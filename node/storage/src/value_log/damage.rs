@@ -12,17 +12,17 @@ use bytes::Bytes;
 
 use crate::StorageError;
 
-/// The maximum number of listed records. A lost file can affect thousands of records; the others
-/// are listed once the list has capacity again.
+/// The maximum number of damaged records in the list. A lost file can affect thousands of records;
+/// the others are listed once the list has capacity again.
 const RECORDS_MAX: usize = 1024;
 
-/// A record that refers to a damaged value.
+/// A record that points to a value that is corrupt or missing in its value file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DamagedRecord {
     /// The key of the record.
     pub key: Bytes,
-    /// The number of the value file.
+    /// The number of the value file that holds the damaged value.
     pub file: u32,
     /// The error that reading the value returned.
     pub error: StorageError,
@@ -67,13 +67,14 @@ impl DamageList {
         self.state().records.values().cloned().collect()
     }
 
-    /// Returns `true` if a listed record refers to a damaged value in `file`.
+    /// Returns `true` if any record in the list points to a damaged value in `file`.
     pub(super) fn has_file(&self, file: u32) -> bool {
         let state = self.state();
         state.records.values().any(|record| record.file == file)
     }
 
-    /// Returns the next listed keys in round-robin order, at most `count` of them.
+    /// Returns the keys of up to `count` damaged records to read again. Successive calls cycle
+    /// through the whole list.
     pub(super) fn next_keys(&self, count: usize) -> Vec<Bytes> {
         let mut state = self.state();
         let from = state

@@ -1,20 +1,22 @@
 //! A cache of recently written values, which lets several records share one stored copy.
 //!
-//! The value in a Raft log entry is written again in the key's version and in the outbox entry for
-//! other zones. The cache holds a bounded number of pointers, and never the values themselves.
+//! The value in a Raft log entry is written again in the key's version, and in the entry that is
+//! queued for replication to other zones. The cache holds a bounded number of pointers into value
+//! files, and never the values themselves.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::pointer::ValuePointer;
 
-/// The maximum number of cached pointers. The cache can be small, because a Raft entry is applied
-/// soon after it is logged.
+/// The maximum number of cached pointers. The cache can be small, because a value is written again
+/// when its Raft entry is applied, which happens soon after the entry is logged.
 const ENTRIES_MAX: usize = 1 << 12;
 
 /// The checksum and the length of a value.
 type Fingerprint = (u32, u32);
 
-/// A FIFO cache that maps the fingerprints of recently written values to their pointers.
+/// A FIFO cache that maps the checksum and length of each recently written value to its location in
+/// a value file.
 #[derive(Debug, Default)]
 pub(super) struct DedupCache {
     pointers: BTreeMap<Fingerprint, ValuePointer>,

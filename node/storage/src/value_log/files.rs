@@ -1,10 +1,12 @@
-//! The set of value files. A value file is append-only, and is only ever deleted as a unit.
+//! The set of value files, which hold the large values of records. A value file is append-only, and
+//! is only ever deleted as a unit.
 //!
 //! Invariants:
-//! * The active file was created since the engine was opened, so no value is ever appended after a
-//!   write that a crash has torn.
+//! * The active file (the one that receives new values) was created since the engine was opened, so
+//!   no value is ever appended after a write that a crash has torn.
 //! * After a failed fsync, no later fsync succeeds.
-//! * A file is deleted only when no record points to it and no reader has it pinned.
+//! * A file is deleted only when no record points to it and no reader has it pinned (holds a handle
+//!   to it).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,13 +35,13 @@ pub trait FileBackend: Send + Sync + 'static {
     /// Fills `into` with the bytes at `offset`. A short read is an error.
     fn read(&self, number: u32, offset: u64, into: &mut [u8]) -> Result<(), StorageError>;
 
-    /// Removes a file if it exists. The implementation reports a failure itself, and the file is
-    /// then garbage-collected after the next restart.
+    /// Removes a file if it exists. If that fails, the implementation reports the error itself, and
+    /// the file is garbage-collected after the next restart.
     fn remove(&self, number: u32);
 }
 
-/// A handle to one value file. If the file is obsolete, it is deleted when the last reference to
-/// the handle is dropped.
+/// A handle to one value file. Once garbage collection has marked the file as obsolete, it is
+/// deleted when the last reference to the handle is dropped.
 pub(super) struct ValueFile {
     dir: Arc<dyn FileBackend>,
     number: u32,
@@ -79,7 +81,7 @@ impl ValueFile {
 /// set is alive.
 pub(super) type PinnedFiles = Arc<BTreeMap<u32, Arc<ValueFile>>>;
 
-/// Reads a value from one of the pinned files, and verifies its checksum.
+/// Reads the value at `pointer` from the set of files `pinned`, and verifies its checksum.
 pub(super) fn read_value(
     pinned: &PinnedFiles,
     pointer: ValuePointer,
@@ -92,10 +94,10 @@ pub(super) fn read_value(
         .read(pointer, into)
 }
 
-/// The outcome of the fsyncs so far.
+/// How much of a value file is known to be durable, and whether any fsync has failed.
 #[derive(Debug, Default)]
 struct SyncState {
-    /// A file, and the number of its bytes that are known to be durable.
+    /// The number of a value file, and how many of its leading bytes are known to be durable.
     durable_prefix: Option<(u32, u64)>,
     /// The error of the first fsync that failed.
     failure: Option<StorageError>,
@@ -112,12 +114,12 @@ impl SyncState {
 /// The state of the active file, to which new values are appended.
 #[derive(Debug, Default)]
 struct ActiveFile {
-    /// The number of the active file, or `None` if no file has been created since the engine was
-    /// opened.
+    /// The number of the file that receives new values, or `None` if no file has been created since
+    /// the engine was opened.
     number: Option<u32>,
     len: u64,
-    /// The number of the next file to create. Numbers are not reused, because a reader may still
-    /// have the old file pinned.
+    /// The number of the next file to create. Numbers are not reused, because a reader may still be
+    /// using the old file with that number.
     next_number: u32,
 }
 
@@ -166,8 +168,8 @@ impl ValueFiles {
         })
     }
 
-    /// Pins the current files, and runs `action` while no file can be added or removed. Returns the
-    /// pinned files and the result of `action`.
+    /// Pins the current files (prevents their deletion), and runs `action` while no file can be
+    /// added or removed. Returns the pinned files and the result of `action`.
     pub(super) fn pin_while<T>(&self, action: impl FnOnce() -> T) -> (PinnedFiles, T) {
         let files = self.files.read().unwrap_or_else(PoisonError::into_inner);
         (Arc::clone(&files), action())
@@ -177,8 +179,8 @@ impl ValueFiles {
         self.pin_while(|| ()).0
     }
 
-    /// Returns the number and length of each sealed file, that is, of every file except the active
-    /// one.
+    /// Returns the number and length of each sealed file, that is, of every file except the one
+    /// that receives new values.
     pub(super) fn list_sealed(&self) -> Result<Vec<(u32, u64)>, StorageError> {
         // Pin before reading the active file's number, so that a file created in between is not
         // mistaken for a sealed file.
@@ -204,7 +206,7 @@ impl ValueFiles {
         is_same.then_some(pointer)
     }
 
-    /// Reads a value from one of the current files.
+    /// Reads the value at `pointer` into a new buffer, and verifies its checksum.
     pub(super) fn load_value(&self, pointer: ValuePointer) -> Result<Vec<u8>, StorageError> {
         let mut value = vec![0; usize::try_from(pointer.len).unwrap_or(usize::MAX)];
         read_value(&self.pin(), pointer, &mut value)?;
@@ -236,8 +238,8 @@ impl ValueFiles {
         Ok(pointers)
     }
 
-    /// Returns the number of the active file. Creates a new active file first if there is none, or
-    /// if the current one is full.
+    /// Returns the number of the file that receives new values. Creates a new file first if there
+    /// is none, or if the current one is full.
     fn ensure_active_file(&self, active: &mut ActiveFile) -> Result<u32, StorageError> {
         if let Some(number) = active.number.filter(|_| active.len < self.file_bytes) {
             return Ok(number);
@@ -256,8 +258,8 @@ impl ValueFiles {
         Ok(number)
     }
 
-    /// Makes the given values durable, and then adds them to the dedup cache so that later writes
-    /// can point to them.
+    /// Makes the given values durable, and then adds them to the cache of recently written values,
+    /// so that later writes can share them.
     pub(super) fn sync(&self, pointers: &[ValuePointer]) -> Result<(), StorageError> {
         for in_file in pointers.chunk_by(|a, b| a.file == b.file) {
             in_file
@@ -292,13 +294,14 @@ impl ValueFiles {
         outcome
     }
 
-    /// Evicts a file's values from the dedup cache, so that no new record points to the file.
+    /// Evicts a file's values from the cache of recently written values, so that no new record
+    /// points to the file.
     pub(super) fn evict_from_dedup(&self, number: u32) {
         lock(&self.dedup).evict_file(number);
     }
 
     /// Marks a file as obsolete. No record may point to it any more. The file is deleted when its
-    /// last pin is released.
+    /// last reader releases it.
     pub(super) fn remove(&self, number: u32) {
         let mut files = self.files.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(file) = Arc::make_mut(&mut files).remove(&number) {

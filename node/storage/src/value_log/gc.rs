@@ -31,34 +31,36 @@ use super::pointer::{self, ExternalValue, ValuePointer};
 use super::{ValueLogEngine, back_references};
 use crate::{Batch, Durability, Read, StorageError};
 
-/// The number of newest sealed files that are collected only when they contain no live data. Logs
-/// still point to many of their values, so copying those values would be wasted work.
+/// How many of the newest full value files are collected only when they contain no live data. Log
+/// entries, which are soon deleted, still point to many of their values, so copying those values
+/// would be wasted work.
 const YOUNG_FILES: usize = 3;
 
 /// The target bound on the ratio of total file size to live data, not counting a few of the newest
-/// files. A lower bound would cause values to be copied more often.
+/// files. A tighter bound would cause values to be copied more often.
 const SPACE_AMPLIFICATION_MAX: u64 = 2;
 
 /// The maximum number of records that are sampled to estimate the live data of a file.
 const SAMPLE_RECORDS_MAX: usize = 256;
 
-/// The number of records that are relocated at a time. Concurrent writes to these records are not
-/// blocked.
+/// The number of records whose values GC moves to another file at a time. Concurrent writes to
+/// these records are not blocked.
 const RELOCATE_CHUNK_RECORDS: usize = 64;
 
-/// The maximum number of damaged records that one GC call reads again. Each record can hold
-/// megabytes.
+/// The maximum number of damaged records that one GC call reads again to see whether they were
+/// repaired. Each record can hold megabytes.
 const RECHECK_RECORDS_MAX: usize = 32;
 
 /// An estimate of the live data in one value file.
 #[derive(Clone, Copy, Debug, Default)]
 struct LiveEstimate {
     live_bytes: u64,
-    /// The engine's write count when the estimate was made.
+    /// The number of writes that the engine had received when the estimate was made.
     write_count: u64,
 }
 
-/// The latest live-data estimate of each sealed value file, by file number.
+/// The latest estimate of the live data in each value file that no longer receives values, by file
+/// number.
 #[derive(Debug, Default)]
 pub(super) struct GcEstimates {
     files: Mutex<BTreeMap<u32, LiveEstimate>>,
@@ -67,9 +69,9 @@ pub(super) struct GcEstimates {
 impl ValueLogEngine {
     /// Runs one GC step, and returns `true` if there may be more work.
     ///
-    /// The step refreshes the oldest estimate, and then collects the file with the least live data
-    /// if a collection is due. With `is_low_on_space`, a collection is due whenever it frees space.
-    /// `pause` is called between chunks of work.
+    /// The step estimates the live data of the file whose estimate is oldest, and then collects the
+    /// file with the least live data if a collection is due. With `is_low_on_space`, a collection
+    /// is due whenever it frees space. `pause` is called between chunks of work.
     ///
     /// # Errors
     /// Returns disk errors. Work that was completed before the error remains valid.
@@ -93,7 +95,8 @@ impl ValueLogEngine {
         Ok(victim.is_some() || (is_low_on_space && has_estimated))
     }
 
-    /// Removes the records that are now readable or deleted from the damage list.
+    /// Reads some of the records that are listed as damaged again, and removes those that are now
+    /// readable or deleted from the list.
     fn recheck_damage(&self) -> Result<(), StorageError> {
         for key in self.damage.next_keys(RECHECK_RECORDS_MAX) {
             match self.get(&key) {
@@ -105,8 +108,9 @@ impl ValueLogEngine {
         Ok(())
     }
 
-    /// Refreshes the oldest estimate among the `sealed` files. Returns `false` if nothing has been
-    /// written since all of them were estimated.
+    /// Estimates the live data of the file whose estimate is oldest, among the `sealed` files
+    /// (those that no longer receive values). Returns `false` if nothing has been written since all
+    /// of them were estimated.
     fn refresh_oldest_estimate(&self, sealed: &[(u32, u64)]) -> Result<bool, StorageError> {
         let write_count = self.write_count.load(Ordering::Relaxed);
         let mut estimates = self.lock_estimates();
@@ -157,8 +161,8 @@ impl ValueLogEngine {
         (is_worth_it && live_bytes(emptiest) < emptiest.1 / 8 * 7).then_some(emptiest.0)
     }
 
-    /// Estimates how many bytes of `file` are still referenced, from a sample of its back
-    /// references.
+    /// Estimates how many bytes of `file` are still referenced, from a sample of the records that
+    /// have ever pointed to it.
     fn estimate_live_bytes(&self, file: u32) -> Result<u64, StorageError> {
         let referencing = self.referencing_keys(file)?;
         let step = referencing.len().div_ceil(SAMPLE_RECORDS_MAX).max(1);
@@ -173,8 +177,8 @@ impl ValueLogEngine {
         Ok(bytes.saturating_mul(u64::try_from(step).unwrap_or(u64::MAX)))
     }
 
-    /// Reads the stored record of `key`, and returns it with those of its external values that are
-    /// in `file`. The record is `None` if it does not exist or has no pointer header.
+    /// Reads the stored record of `key`, and returns it with the locations of its values in `file`.
+    /// The record is `None` if it does not exist or is stored without pointers to value files.
     pub(super) fn read_values_in_file(
         &self,
         key: &[u8],
@@ -213,8 +217,8 @@ impl ValueLogEngine {
         Ok(())
     }
 
-    /// Copies the values that the records of `keys` have in `file` to the active file, and returns
-    /// those records with updated pointers.
+    /// Copies the values that the records of `keys` have in `file` to the newest value file, and
+    /// returns those records with updated pointers.
     ///
     /// `relocated` maps the old pointer of each value that was already handled to its new pointer,
     /// or to `None` if the value is damaged and stays where it is.
@@ -263,8 +267,8 @@ impl ValueLogEngine {
         rewritten.collect()
     }
 
-    /// Copies a value of the record `key` to the end of the active file, and returns its new
-    /// pointer. If the value is damaged, adds the record to the damage list and returns `None`.
+    /// Copies a value of the record `key` to the end of the newest value file, and returns its new
+    /// pointer. If the value is damaged, lists the record as damaged and returns `None`.
     fn copy_value(
         &self,
         key: &[u8],

@@ -1,11 +1,11 @@
 //! The value log: stores each large value once in an append-only file, however many records contain
 //! it.
 //!
-//! A value appears in three records: the Raft log entry, the key's version, and the outbox entry
-//! for other zones. The underlying engine would write each copy to its WAL, and again in every
-//! compaction. This engine wraps the underlying engine: it appends a large value to a value file,
-//! fsyncs the file, and then writes the records with a pointer in place of the value. Reads return
-//! complete records.
+//! A value appears in three records: the Raft log entry, the key's version, and the entry that is
+//! queued for replication to other zones (the outbox entry). The underlying engine would write each
+//! copy to its WAL, and again in every compaction. This engine wraps the underlying engine: it
+//! appends a large value to a value file, fsyncs the file, and then writes the records with a
+//! pointer in place of the value. Reads return complete records.
 //!
 //! ```text
 //! write  append values to a file -> fsync -> write records with pointers -> fsync
@@ -15,7 +15,7 @@
 //! ```
 //!
 //! This module does not parse records. The caller supplies a function that finds the large values
-//! in a record ([`ValueOptions::locate`]).
+//! in a record ([`ValueLogOptions::locate`]).
 //!
 //! Invariants:
 //! * A record is on disk only if every value that it points to is on disk.
@@ -73,24 +73,25 @@ pub struct ValueOptions {
     /// The minimum total size of the new values in one write. Below this size the values stay
     /// inline, because they do not justify a second fsync.
     pub write_bytes_min: usize,
-    /// Replaces `write_bytes_min` for a write with only one new value. Such a write has a single
-    /// client, which waits for each fsync.
+    /// The minimum size at which a value goes to a value file if it is the only new value in its
+    /// write. It applies instead of `write_bytes_min`, because such a write has a single client,
+    /// which waits for each fsync.
     pub single_value_bytes_min: usize,
-    /// The size at which a value file is sealed and a new file is started.
+    /// The size at which a value file stops receiving values and a new file is started.
     pub file_bytes: u64,
-    /// Bugs to inject in order to test the checkers. Production enables none.
+    /// Deliberate bugs that verify that the tests detect them. Production enables none.
     pub injected_bugs: InjectedValueBugs,
 }
 
-/// Faults of this engine that were put in on purpose.
+/// Switches for deliberate bugs in the value log, which verify that the tests detect them.
 ///
 /// A switch can only be turned on in builds with the Cargo feature `injected-bugs`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct InjectedValueBugs {
     /// Writes records before the values that they point to are on disk.
     pub record_before_value: BugSwitch,
-    /// Records back references only for the first record of a batch that points to a value file, so
-    /// that GC overlooks the other records.
+    /// Adds only a batch's first record with pointers to the index from value files to keys (the
+    /// back references), so that garbage collection overlooks the other records.
     pub skip_back_refs: BugSwitch,
 }
 
@@ -101,7 +102,7 @@ pub struct ValueLogEngine {
     options: ValueOptions,
     is_enabled: AtomicBool,
     /// Set when the state on disk is unknown, for example because the fsync of a value file failed.
-    /// The engine is then poisoned.
+    /// All later reads and writes then fail with `Poisoned`.
     has_failed: AtomicBool,
     relocation: RelocationTracker,
     back_refs: BackReferences,
@@ -173,7 +174,8 @@ impl ValueLogEngine {
         }
     }
 
-    /// Takes a snapshot of the records, and pins the value files that they point to.
+    /// Takes a snapshot of the records. The value files that they point to are not deleted while
+    /// the snapshot exists.
     fn take_view(&self) -> Result<ValueLogView, StorageError> {
         self.check_failed()?;
         let (pinned, records) = self.files.pin_while(|| self.records.view());
@@ -223,11 +225,12 @@ impl ValueLogEngine {
         }
     }
 
-    /// Returns a resolver for one scan of the latest state.
+    /// Returns a function that reads the values of records from the value files, for one scan of
+    /// the latest state.
     ///
     /// Every file that a scanned record points to either exists before the scan begins, or was
-    /// created before the scan returns its first record. The resolver therefore pins the files at
-    /// both points.
+    /// created before the scan returns its first record. The function therefore pins the files
+    /// (prevents their deletion) at both points.
     fn scan_resolver(&self) -> Result<impl ResolveFn, StorageError> {
         self.check_failed()?;
         let (pinned_before, pinned_after) = (self.files.pin(), OnceCell::new());
@@ -243,7 +246,8 @@ impl ValueLogEngine {
         })
     }
 
-    /// Writes the large values of a batch, then its records.
+    /// Writes the large values of a batch to value files, and then writes its records with pointers
+    /// to them.
     fn write_separated(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
         let separated = self.separate_values(batch, durability)?;
         // Another thread's fsync may have failed while this one appended its values.
@@ -253,14 +257,14 @@ impl ValueLogEngine {
     }
 }
 
-/// A function that reads the external values of a record with a pointer header, given the record's
-/// key and stored bytes.
+/// A function that takes the key and stored bytes of a record that points into value files, and
+/// returns the record with those values filled in.
 trait ResolveFn: Fn(&[u8], &[u8]) -> Result<ResolvedRecord, StorageError> {}
 
 impl<T: Fn(&[u8], &[u8]) -> Result<ResolvedRecord, StorageError>> ResolveFn for T {}
 
-/// Runs a scan of the underlying engine, and visits each record with its values filled in. Damaged
-/// values are replaced by stand-ins.
+/// Runs a scan of the underlying engine, and visits each record with its values filled in from the
+/// value files. Damaged values are replaced by placeholder bytes.
 fn visit_partial(
     visit: &mut PartialVisitor<'_>,
     resolve: impl ResolveFn,
@@ -287,7 +291,8 @@ fn visit_partial(
     outcome
 }
 
-/// Like [`visit_partial`], but a damaged value ends the scan with an error.
+/// Runs a scan and visits each record with its values filled in. Unlike in [`visit_partial`], a
+/// damaged value ends the scan with an error.
 fn visit_intact(
     visit: &mut Visitor<'_>,
     resolve: impl ResolveFn,
@@ -389,7 +394,8 @@ impl Engine for ValueLogEngine {
     }
 }
 
-/// A snapshot of a [`ValueLogEngine`]. It pins the value files that its records point to.
+/// A snapshot of a [`ValueLogEngine`]. It prevents the deletion of the value files that its records
+/// point to.
 struct ValueLogView {
     records: Box<dyn View>,
     pinned: PinnedFiles,

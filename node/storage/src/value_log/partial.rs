@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::files::ValueFile;
 use super::pointer::{ExternalValue, ValuePointer};
 
-/// Computes the checksum that protects values (CRC-32C).
+/// Computes the checksum (CRC-32C) that detects corruption of a value in a value file.
 pub fn checksum(bytes: &[u8]) -> u32 {
     crc32c::crc32c(bytes)
 }
@@ -23,7 +23,8 @@ pub fn checksum(bytes: &[u8]) -> u32 {
 #[derive(Clone, Debug)]
 pub struct DamagedValue {
     pub(super) external: ExternalValue,
-    /// Keeps the file on disk until the record is written back. `None` if the file is missing.
+    /// A handle that keeps the value's file from being deleted while a writer may still store a
+    /// record that points to it. `None` if the file is missing.
     pub(super) file: Option<Arc<ValueFile>>,
 }
 
@@ -36,7 +37,7 @@ impl PartialEq for DamagedValue {
 impl Eq for DamagedValue {}
 
 impl DamagedValue {
-    /// Returns the byte range of the stand-in within the record.
+    /// Returns the byte range in the record of the placeholder bytes that replace this value.
     pub fn range(&self) -> Range<usize> {
         self.external.range().unwrap_or_default()
     }
@@ -60,7 +61,7 @@ impl DamagedValue {
 /// length).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartialRecord {
-    /// The bytes of the record, including the stand-ins.
+    /// The bytes of the record, with placeholder bytes in place of each damaged value.
     pub bytes: Bytes,
     /// The damaged values, in ascending order of position. Empty if the record is intact.
     pub damaged: Vec<DamagedValue>,
@@ -75,7 +76,7 @@ impl PartialRecord {
         }
     }
 
-    /// Returns the [`checksum`] that the record would have with its original values.
+    /// Returns the [`checksum`] that the record would have if none of its values were damaged.
     pub fn checksum(&self) -> u32 {
         let (mut sum, mut from) = (0, 0);
         for value in &self.damaged {
@@ -88,9 +89,9 @@ impl PartialRecord {
         crc32c::crc32c_append(sum, self.bytes.get(from..).unwrap_or_default())
     }
 
-    /// Replaces the stand-ins of values that are readable again, for example because their file was
-    /// restored. Garbage collection may have moved such a value in the meantime, so its old pointer
-    /// must not be written back.
+    /// Returns a copy in which the damaged values that are readable again, for example because
+    /// their file was restored, replace their placeholders. Garbage collection may have moved such
+    /// a value in the meantime, so its old pointer must not be written back.
     pub(super) fn with_restored_values(&self) -> Self {
         let mut bytes = self.bytes.to_vec();
         let mut damaged = self.damaged.clone();
@@ -107,7 +108,8 @@ impl PartialRecord {
     }
 }
 
-/// Fills `into` with the stand-in for a value: `0xff` bytes, then its checksum.
+/// Fills `into` with the stand-in (placeholder) for an unreadable value: `0xff` bytes, then the
+/// value's checksum.
 pub(super) fn write_stand_in(pointer: ValuePointer, into: &mut [u8]) {
     into.fill(0xff);
     write_checksum(pointer, into);

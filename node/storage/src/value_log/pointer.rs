@@ -16,13 +16,15 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::StorageError;
 
-/// The first byte of a pointer header. No record that the core writes begins with this byte.
+/// The first byte of a stored record that begins with pointers into value files. No record that the
+/// node passes to the engine begins with this byte.
 const MARKER: u8 = 0xff;
 const FORMAT: u8 = 1;
 const HEADER_PREFIX_BYTES: usize = 1 + 1 + 2;
 const ENTRY_BYTES: usize = 5 * 4;
 
-/// The maximum number of external values in one record. Any further values stay inline.
+/// The maximum number of values of one record that are stored in value files. Any further values
+/// stay inline.
 pub(super) const EXTERNAL_VALUES_MAX: usize = 1 << 12;
 
 /// The location, length and checksum of a value in a value file.
@@ -43,19 +45,21 @@ pub(super) struct ExternalValue {
 }
 
 impl ExternalValue {
-    /// Returns the byte range of the value in the complete record.
+    /// Returns the byte range that the value occupies in its record once all values are filled in.
     pub(super) fn range(self) -> Option<Range<usize>> {
         let start = usize::try_from(self.start).ok()?;
         Some(start..start.checked_add(usize::try_from(self.pointer.len).ok()?)?)
     }
 }
 
-/// Returns `true` if a record begins with the marker byte of a pointer header.
+/// Returns `true` if a stored record begins with a pointer header (the list of its values that are
+/// in value files), judging by its first byte.
 pub(super) fn has_header(record: &[u8]) -> bool {
     record.first() == Some(&MARKER)
 }
 
-/// Encodes a pointer header into a buffer that has capacity for `inline_len` more bytes.
+/// Encodes a record's pointer header (the list of its values that are in value files) into a buffer
+/// that has capacity for `inline_len` more bytes.
 fn encode_header(externals: &[ExternalValue], inline_len: usize) -> Vec<u8> {
     let mut record =
         Vec::with_capacity(HEADER_PREFIX_BYTES + externals.len() * ENTRY_BYTES + inline_len);
@@ -76,15 +80,16 @@ fn encode_header(externals: &[ExternalValue], inline_len: usize) -> Vec<u8> {
     record
 }
 
-/// Encodes a stored record from its external values and its inline bytes.
+/// Encodes a stored record from the pointers to its values in value files, and the bytes that stay
+/// inline.
 pub(super) fn encode(externals: &[ExternalValue], inline_bytes: &[u8]) -> Bytes {
     let mut record = encode_header(externals, inline_bytes.len());
     record.extend_from_slice(inline_bytes);
     Bytes::from(record)
 }
 
-/// Encodes a complete record, replacing `externals` by pointers. The external values must be in
-/// ascending order and must not overlap.
+/// Returns the stored form of `record`, in which each value in `externals` is replaced by a pointer
+/// into its value file. The values must be in ascending order and must not overlap.
 pub(super) fn strip_values(record: &[u8], externals: &[ExternalValue]) -> Bytes {
     let ranges = || externals.iter().filter_map(|external| external.range());
     let external_bytes: usize = ranges().map(|range| range.len()).sum();
@@ -98,7 +103,8 @@ pub(super) fn strip_values(record: &[u8], externals: &[ExternalValue]) -> Bytes 
     Bytes::from(stripped)
 }
 
-/// Decodes a record with a pointer header into its external values and its inline bytes.
+/// Splits a stored record that begins with pointers into value files into those pointers and its
+/// inline bytes.
 pub(super) fn decode(record: &[u8]) -> Result<(Vec<ExternalValue>, &[u8]), StorageError> {
     let damaged = || {
         corruption_error(
@@ -128,8 +134,8 @@ pub(super) fn decode(record: &[u8]) -> Result<(Vec<ExternalValue>, &[u8]), Stora
     Ok((externals.collect(), inline_bytes))
 }
 
-/// Rebuilds the complete record from a record with a pointer header. `read` fills in each external
-/// value.
+/// Rebuilds the original record from a stored record that points into value files. `read` fills in
+/// each value that it points to.
 pub(super) fn reassemble(
     record: &[u8],
     mut read: impl FnMut(ExternalValue, &mut [u8]) -> Result<(), StorageError>,
@@ -172,8 +178,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Splits a record at the offsets in `cuts`, and returns every second piece as an external
-    /// value.
+    /// Splits a record at the offsets in `cuts`, and describes every second piece as a value that
+    /// is stored in a value file.
     fn split_into_externals(record: &[u8], mut cuts: Vec<usize>) -> Vec<ExternalValue> {
         for cut in &mut cuts {
             *cut %= record.len() + 1;

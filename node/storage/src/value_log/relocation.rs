@@ -20,8 +20,8 @@ use bytes::Bytes;
 
 use crate::{Batch, Op};
 
-/// Tracks the in-flight writes, and the records that have not changed since GC began to relocate
-/// them.
+/// Tracks the in-flight writes, and which records are unchanged since garbage collection (GC) began
+/// to move their values to another file.
 #[derive(Debug, Default)]
 pub(super) struct RelocationTracker {
     state: Mutex<State>,
@@ -30,11 +30,13 @@ pub(super) struct RelocationTracker {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Selects the counter in `in_flight` that newly started writes increment.
+    /// Selects the counter in `in_flight` that newly started writes increment. A thread that waits
+    /// for earlier writes flips it, and then waits for the other counter to reach zero.
     epoch: bool,
-    /// The number of in-flight writes in each of the two epochs.
+    /// The number of in-flight writes that started under each value of `epoch`.
     in_flight: [usize; 2],
-    /// The keys of the records that are being relocated and that no write has changed.
+    /// The keys of the records whose values GC is moving, except those that a write has changed
+    /// since.
     unchanged: BTreeSet<Bytes>,
 }
 
@@ -82,8 +84,8 @@ impl RelocationTracker {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers the start of a write, and excludes the keys that `batch` changes from the current
-    /// relocation.
+    /// Registers the start of a write, and keeps GC from rewriting the keys that `batch` changes
+    /// with their old contents.
     pub(super) fn begin_write(&self, batch: &Batch) -> WriteGuard<'_> {
         let mut state = self.state();
         if !state.unchanged.is_empty() {
@@ -117,8 +119,8 @@ impl RelocationTracker {
         self.wait_for_writes();
     }
 
-    /// Ends the relocation by calling `write` with the registered keys that no write has changed.
-    /// No other write can start until `write` returns.
+    /// Calls `write` with the keys from `begin_relocation` that no write has changed since, so that
+    /// GC can rewrite their records. No other write can start until `write` returns.
     pub(super) fn finish_relocation<T>(&self, write: impl FnOnce(&BTreeSet<Bytes>) -> T) -> T {
         let mut state = self.state();
         let result = write(&state.unchanged);

@@ -1,5 +1,5 @@
 //! Resolves the pointers of a stored record by reading its values from the value files. Records
-//! with damaged values are added to the damage list.
+//! with unreadable values are added to the engine's list of damaged records.
 
 use bytes::Bytes;
 
@@ -9,15 +9,16 @@ use super::partial::{DamagedValue, PartialRecord, write_checksum, write_stand_in
 use super::pointer;
 use crate::StorageError;
 
-/// Reads the external values of records from a fixed set of pinned files.
+/// Reads the values that records point to from a fixed set of value files, which cannot be deleted
+/// meanwhile.
 #[derive(Clone, Copy)]
 pub(super) struct Resolver<'a> {
     pub(super) files: &'a PinnedFiles,
     pub(super) damage: &'a DamageList,
 }
 
-/// A record with its values filled in. If values are damaged, it contains stand-ins and the error
-/// of the first damaged value.
+/// A record with its values filled in from the value files. If values are damaged, it contains
+/// placeholder bytes for them, and the error of the first one.
 pub(super) struct ResolvedRecord {
     pub(super) record: PartialRecord,
     error: Option<StorageError>,
@@ -39,16 +40,15 @@ impl ResolvedRecord {
 }
 
 impl Resolver<'_> {
-    /// Returns `true` if every file that `record` points to is in the pinned set. The record must
-    /// have a pointer header.
+    /// Returns `true` if this resolver has every value file that `record` points to. The record
+    /// must begin with a header of pointers.
     pub(super) fn has_all_files(self, record: &[u8]) -> Result<bool, StorageError> {
         let (externals, _) = pointer::decode(record)?;
         let mut files = externals.iter().map(|external| external.pointer.file);
         Ok(files.all(|file| self.files.contains_key(&file)))
     }
 
-    /// Reads the external values of a record with a pointer header, and returns the complete
-    /// record.
+    /// Reads the values that a stored record points to, and returns the record with them filled in.
     pub(super) fn resolve(self, key: &[u8], record: &[u8]) -> Result<ResolvedRecord, StorageError> {
         let (mut damaged, mut first_error) = (Vec::new(), None);
         let bytes = pointer::reassemble(record, |external, into| {
@@ -72,7 +72,8 @@ impl Resolver<'_> {
     }
 }
 
-/// Returns a stored record with a stand-in for each value that is in a value file.
+/// Expands a stored record without reading any value file: each value in such a file is replaced by
+/// placeholder bytes of the same length.
 pub(super) fn with_stand_ins(record: Bytes) -> Result<Bytes, StorageError> {
     if !pointer::has_header(&record) {
         return Ok(record);

@@ -11,7 +11,7 @@ use super::pointer::{self, EXTERNAL_VALUES_MAX, ExternalValue, ValuePointer};
 use super::{DamagedValue, ValueLogEngine, back_references};
 use crate::{Batch, Durability, Op, StorageError};
 
-/// A large value within a record.
+/// A value within a record that is large enough to be stored in a value file.
 struct LargeValue {
     range: Range<usize>,
     checksum: u32,
@@ -19,7 +19,8 @@ struct LargeValue {
     pointer: Option<ValuePointer>,
 }
 
-/// A record that may need a pointer header, with its index in the batch and its large values.
+/// A record that may have to be stored with pointers into value files, with its index in the batch
+/// and its large values.
 struct LargeRecord<'a> {
     op_index: usize,
     record: &'a Bytes,
@@ -44,8 +45,9 @@ impl<'a> LargeRecord<'a> {
     }
 }
 
-/// Returns a copy of the batch in which the damaged values of partial records are restored if they
-/// are readable again. Returns `None` if the batch has no partial record.
+/// Returns a copy of the batch in which damaged values that are readable again replace their
+/// placeholder bytes. Returns `None` if the batch writes no partial record (a record with such
+/// placeholders).
 pub(super) fn with_restored_values(batch: &Batch) -> Option<Batch> {
     if !batch.iter().any(|op| matches!(op, Op::PutPartial { .. })) {
         return None;
@@ -76,8 +78,9 @@ fn as_put(op: &Op) -> Option<(&Bytes, &Bytes, &[DamagedValue])> {
 }
 
 impl ValueLogEngine {
-    /// Returns the records of a batch that have large or damaged values, or that begin with the
-    /// marker byte of a pointer header.
+    /// Returns the records of a batch that may need a header of pointers into value files: those
+    /// with large or damaged values, and those whose first byte would be mistaken for such a
+    /// header.
     fn find_large_records<'a>(&self, batch: &'a Batch) -> Vec<LargeRecord<'a>> {
         let is_enabled = self.is_enabled.load(Ordering::Acquire);
         let mut found = Vec::new();
@@ -154,8 +157,8 @@ impl ValueLogEngine {
         Ok(())
     }
 
-    /// Makes appended values durable. A failure poisons the engine, because the contents of the
-    /// file are then unknown.
+    /// Makes appended values durable. After a failure the engine rejects all operations, because
+    /// the contents of the file are then unknown.
     pub(super) fn sync_values(&self, pointers: &[ValuePointer]) -> Result<(), StorageError> {
         let result = self.files.sync(pointers);
         if result.is_err() {
@@ -164,8 +167,8 @@ impl ValueLogEngine {
         result
     }
 
-    /// Returns a copy of the batch in which large values are replaced by pointers, or `None` if the
-    /// batch needs no change.
+    /// Returns a copy of the batch in which large values are replaced by pointers into value files,
+    /// or `None` if the batch needs no change.
     pub(super) fn separate_values(
         &self,
         batch: &Batch,

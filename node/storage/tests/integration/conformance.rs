@@ -268,8 +268,8 @@ enum Change {
     DeleteRange(Vec<u8>, Vec<u8>),
 }
 
-/// Generates keys from a small set, so that they often collide, on both sides of the column family
-/// boundary.
+/// Generates keys from a small set, so that they often collide. The keys fall into both of the
+/// RocksDB engine's column families.
 fn arb_key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(
         prop::sample::select(vec![0x00, 0x41, 0x7f, 0x80, 0x81, 0xfe]),

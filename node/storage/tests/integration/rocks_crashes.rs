@@ -21,7 +21,8 @@ fn options() -> RocksOptions {
     }
 }
 
-/// Writes a batch to both column families. The value in the log family has `bytes` bytes.
+/// Writes a batch with one key in each column family. The value in the `log` column family has
+/// `bytes` bytes.
 fn write(engine: &RocksEngine, index: u8, bytes: usize, durability: Durability) {
     let mut batch = Batch::new();
     batch.put(vec![b'k', index], vec![index + 1; 600]);
@@ -101,9 +102,10 @@ fn count_recovered(engine: &RocksEngine, total: u8) -> u8 {
 
 #[derive(Debug, PartialEq)]
 enum OpenOutcome {
-    /// The engine opens with this many batches.
+    /// The engine opens, and has recovered this many batches.
     Recovered(u8),
-    /// The engine opens only with `accept_torn_log`, and then has this many batches.
+    /// The engine opens only with the option `accept_torn_log`, and has then recovered this many
+    /// batches.
     Ambiguous(u8),
     /// The engine fails to open with a corruption error.
     Corrupt,
@@ -241,12 +243,12 @@ struct TwoWalStore {
     dir: TempDir,
     batches: u8,
     older_wal: PathBuf,
-    /// The offset at which the last batch of the older file begins.
+    /// The offset at which the last batch of the older WAL file begins.
     last_batch_offset: u64,
 }
 
-/// Returns a store with two WAL files, by filling one write buffer of the log family. RocksDB syncs
-/// the older file only when it flushes the second buffer.
+/// Returns a store with two WAL files, by filling one write buffer of the `log` column family.
+/// RocksDB syncs the older file only when it flushes the second buffer.
 fn two_wal_store(durability: Durability) -> TwoWalStore {
     let origin = tempfile::tempdir().unwrap();
     let small = RocksOptions {
@@ -330,8 +332,8 @@ fn torn_manifest_edit_is_discarded() {
     }
 }
 
-/// The previous release wrote no sync marks. Its WAL still opens, and a torn tail is truncated, but
-/// the cause of any other fault is ambiguous.
+/// The previous release did not record in each batch how far the WAL had been synced. Its WAL still
+/// opens, and a torn tail is truncated, but any other damage could be either a crash or corruption.
 #[test]
 fn wal_without_sync_marks_from_the_previous_release_opens() {
     let cases: &[(WalMutation, OpenOutcome)] = &[

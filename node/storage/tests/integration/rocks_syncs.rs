@@ -34,9 +34,9 @@ fn wal_count_and_manifest_bytes(dir: &Path) -> (usize, u64) {
     (wal_count, manifest_bytes)
 }
 
-/// RocksDB starts a new WAL file with each write buffer. The log family flushes two buffers at a
-/// time, so the previous WAL file stays for a long time. Writes during that time must not each sync
-/// the previous file and record the sync in the manifest.
+/// Writes must not each sync the previous WAL file and record that sync in the manifest. RocksDB
+/// starts a new WAL file with each write buffer, and the `log` column family flushes two buffers at
+/// a time, so the previous file stays for a long time.
 #[test]
 fn full_wal_file_is_synced_once_and_not_with_every_write() {
     let dir = tempfile::tempdir().unwrap();

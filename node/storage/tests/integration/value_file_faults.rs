@@ -21,7 +21,7 @@ fn try_put(engine: &ValueLogEngine, key: u8, value: &[u8]) -> Result<(), Storage
     engine.write(&batch, Durability::Synced)
 }
 
-/// Writes a record that fills one file.
+/// Writes and syncs a record. With a 12-byte `value`, it fills exactly one value file.
 fn put(engine: &ValueLogEngine, key: u8, value: &[u8]) {
     try_put(engine, key, value).unwrap();
 }
@@ -117,7 +117,7 @@ fn gc_skips_and_reports_a_damaged_file_until_the_record_is_replaced() {
 }
 
 /// Returns a store in which the first half of the record of key 1 is damaged, together with that
-/// partial record.
+/// record as read with placeholder bytes for the damaged half.
 fn half_damaged_store() -> (Disk, ValueLogEngine, PartialRecord) {
     let disk = Disk::default();
     let engine = open(&disk);

@@ -21,7 +21,7 @@ enum Step {
     /// the write is synced.
     Write(Vec<(u8, Option<Vec<u8>>)>, bool),
     Collect(bool),
-    /// Crashes the disk, keeping this many unsynced writes.
+    /// Simulates a power loss that this many unsynced writes survive.
     Crash(usize),
 }
 
@@ -194,8 +194,9 @@ fn view_keeps_collected_files_readable_until_it_is_dropped() {
     assert_ne!(oldest_file().0, 0);
 }
 
-/// Files 0 and 1 hold two values each, and one record points into both. After a restart, garbage
-/// collection moves the record's value out of one file, and then collects the other file.
+/// A record points into two value files, which hold two values each. After a restart, garbage
+/// collection moves the record's value out of one file, and must still find the record when it
+/// collects the other file.
 #[test]
 fn back_references_survive_a_restart_and_a_relocation() {
     let disk = Disk::default();

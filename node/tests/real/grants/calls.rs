@@ -60,13 +60,14 @@ pub(super) enum Needs {
     AnyGrant,
     /// Permission to read at least some part of the keyspace `orders`.
     ReadAny,
-    /// Permission to read a key of `orders` with the prefix `eu/`, or a range of such keys.
+    /// Permission to read a key with the prefix `eu/` in the keyspace `orders`, or a range of such
+    /// keys.
     Read,
     Write,
     ReadAndWrite,
-    /// Permission to read all of `orders`.
+    /// Permission to read the whole keyspace `orders`.
     ReadAll,
-    /// Permission to administer `orders` or the cluster.
+    /// Permission to administer the keyspace `orders` or the cluster.
     Admin,
     /// A node certificate.
     Node,
@@ -135,7 +136,8 @@ pub(super) fn transact(stamp: Bytes) -> kv::TransactRequest {
 /// An RPC's path, an encoded request, and the permission that the request requires.
 type CallCase = (&'static str, Vec<u8>, Needs);
 
-/// Returns the lease RPCs on `orders`. A lease's name is authorized like a key.
+/// Returns test cases for the lease RPCs on the keyspace `orders`. A lease's name is authorized
+/// like a key.
 fn lease_calls() -> Vec<CallCase> {
     let acquire = kv::LeaseAcquireRequest {
         keyspace: orders(),
@@ -210,8 +212,8 @@ fn update_calls() -> Vec<CallCase> {
     ]
 }
 
-/// Returns the remaining key-value and admin RPCs on `orders`. RPCs that name no keyspace are in
-/// `EMPTY_CALLS`.
+/// Returns test cases for the basic key-value RPCs and the admin RPCs on the keyspace `orders`.
+/// RPCs that name no keyspace are in `EMPTY_CALLS`.
 fn keyspace_calls() -> Vec<CallCase> {
     let get = kv::Get {
         key: key(),

@@ -1,5 +1,5 @@
-//! Role-based access control: every RPC with every kind of user, and changes to permissions and
-//! passwords.
+//! Tests of role-based access control: every RPC with every kind of user, and changes to
+//! permissions and passwords.
 
 mod calls;
 
@@ -87,7 +87,7 @@ impl Operator {
         self.users.role_create(create).await.unwrap();
     }
 
-    /// Creates a role with `permissions` on `scope`.
+    /// Creates a role that has `permissions` on `scope` (a keyspace and a key prefix).
     async fn create_role(&mut self, role: &str, permissions: &[&str], scope: pb::Scope) {
         let role = role.to_owned();
         let create = pb::RoleCreateRequest { role: role.clone() };
@@ -136,7 +136,8 @@ impl Operator {
     }
 }
 
-/// Returns the requirements that `caller` meets, which determine the RPCs that it may call.
+/// Returns the permissions that the test user `caller` has, which determine the RPCs that it may
+/// call.
 fn met_requirements(caller: &str) -> BTreeSet<Needs> {
     let mut needs = vec![Needs::Nothing, Needs::Identity];
     if !matches!(caller, "nobody" | "revoked" | "again") {

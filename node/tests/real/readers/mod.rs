@@ -1,5 +1,5 @@
-//! Read-heavy workloads through the Rust client: parallel reads of a keyspace in parts, and
-//! client-side caches.
+//! Tests of read-heavy workloads through the Rust client: splitting a keyspace into parts that are
+//! read in parallel, and client-side caches.
 
 mod caches;
 mod parts;

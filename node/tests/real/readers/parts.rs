@@ -21,8 +21,9 @@ async fn open_parts(keyspace: &Keyspace, moment: Moment) -> Parts {
     keyspace.parts(&query).await.unwrap()
 }
 
-/// Reads all parts and asserts that no key appears twice. Returns the number of keys with each
-/// value, and whether all pages came from the same point in time.
+/// Reads all `parts` (the pieces into which a keyspace was split for parallel reading), and asserts
+/// that no key appears twice. Returns the number of keys with each value, and whether all pages
+/// came from the same point in time.
 async fn read_parts(
     keyspace: &Keyspace,
     parts: &Parts,

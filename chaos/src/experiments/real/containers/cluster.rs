@@ -60,7 +60,8 @@ pub(super) fn cluster_dir() -> Result<PathBuf, String> {
 }
 
 impl Cluster {
-    /// Finds the cluster, whether or not its containers are healthy.
+    /// Finds the container cluster that `make up` started, whether or not its containers are
+    /// healthy.
     pub(super) fn find() -> Result<Self, String> {
         let dir = cluster_dir()?;
         let not_running = "no container cluster is running; start one with `make up`";

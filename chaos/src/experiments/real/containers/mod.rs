@@ -9,7 +9,7 @@
 //! relies only on that log.
 //!
 //! * `cluster`: finds the cluster and connects to it;
-//! * `engine`: runs Docker commands on the containers;
+//! * `docker_cli`: runs Docker commands on the containers;
 //! * `compatibility`: determines which experiments the cluster can run.
 
 mod cluster;
@@ -37,8 +37,8 @@ use undo_log::UndoLog;
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Trial<'_> {
-    /// Runs the trial on the existing container cluster, and then restores the cluster's previous
-    /// state.
+    /// Runs the experiment for this keyspace on the existing container cluster, and then restores
+    /// the cluster's previous state.
     pub(in crate::experiments) fn run_on_containers(&self) -> Result<Run, String> {
         let steps = schedule_steps(&self.experiment.faults)?;
         undo::restore_containers()?;

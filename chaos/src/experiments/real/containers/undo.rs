@@ -14,8 +14,9 @@ use super::{ADMIN_TIMEOUT, KEYSPACE, error_text, retry, until_interrupted};
 use crate::experiments::real::keyspace::OWNER_KEY;
 use crate::experiments::real::orphans;
 
-/// Restores the cluster if there is an undo log, and returns whether there was one. Fails if the
-/// log belongs to another process that is still running.
+/// Undoes the changes that an experiment made to the container cluster, if it left an undo log, and
+/// returns whether there was one. Fails if the log belongs to another process that is still
+/// running.
 pub(in crate::experiments) fn restore_containers() -> Result<bool, String> {
     let dir = cluster_dir()?;
     let Some(undo_log) = UndoLog::read(&dir)? else {
@@ -163,8 +164,9 @@ pub(super) async fn has_keyspace(admin: &Admin) -> Result<bool, String> {
     }
 }
 
-/// Returns whether the keyspace's owner key contains `owner` in any zone. Every zone is checked
-/// because a mirror may not have received the key yet.
+/// Returns whether the process with the id `owner` created the experiment's keyspace, according to
+/// the id stored under `OWNER_KEY`. Every zone is checked because a mirror may not have received
+/// that key yet.
 async fn is_created_by(cluster: &Cluster, owner: u32) -> Result<bool, String> {
     let owner = owner.to_string();
     let mut read_error = None;

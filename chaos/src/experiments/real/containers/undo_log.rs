@@ -24,7 +24,8 @@ pub(super) struct UndoLog {
     pub(super) faults: Option<Vec<Link>>,
 }
 
-/// The state of the link from one zone to another before the experiment.
+/// The injected faults (block, delay and loss) that the link from one zone to another already had
+/// before the experiment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Link {
     pub(super) from: String,

@@ -1,5 +1,8 @@
-//! Detects the layout of a JSON file from its first object or, if the file has only one object,
-//! from the names of all of its fields.
+//! Detects where the records are in a JSON file: one per line, in an array, or as the members of
+//! one object.
+//!
+//! The decision is based on the file's first object or, if the file has only one object, on the
+//! names of all of its fields.
 
 use std::ops::ControlFlow;
 
@@ -48,17 +51,18 @@ pub(in crate::transfer::source) fn detect(
     Ok(with_layout(Some(outline.choose_layout(&rules, input)?)))
 }
 
-/// The structure of the first, or only, object of a JSON document.
+/// A summary of the top-level fields of a JSON document, from which the location of its records is
+/// detected.
 #[derive(Default)]
 struct Outline {
-    /// The layout, if the document's structure determines it conclusively.
+    /// The location of the records in the document, if its structure leaves no doubt about it.
     certain_layout: Option<Layout>,
-    /// Whether a field name occurs twice, which means that there are several objects and each is a
-    /// record.
+    /// Whether the same top-level field name occurs twice in the document. If so, the document is
+    /// taken to be a sequence of objects, each of which is one record.
     has_duplicate_name: bool,
-    /// The name of the first field that contains an object or an array.
+    /// The name of the first top-level field whose value is an object or an array.
     nested_field: Option<String>,
-    /// The name of the first field that contains an array of objects.
+    /// The name of the first top-level field whose value is an array of objects.
     array_field: Option<String>,
     has_etcd_header: bool,
 }

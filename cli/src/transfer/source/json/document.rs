@@ -21,7 +21,7 @@ pub(in crate::transfer) enum Layout {
     Values,
     /// The records are in the `kvs` array of an etcd response.
     Kvs,
-    /// Each member of an object is a record.
+    /// Each `"KEY": VALUE` member of an object is one record.
     Map,
     /// The records are in the array or object in the top-level field with this name. Other
     /// top-level fields are ignored.
@@ -36,8 +36,8 @@ pub(super) struct Element<'a> {
 
 type ElementSink<'s> = dyn FnMut(Element<'_>) -> ControlFlow<()> + 's;
 
-/// Passes each element that `layout` selects to `sink`, until the text ends or `sink` returns
-/// `Break`.
+/// Parses a JSON document incrementally, and passes each array element or object member at the
+/// location given by `layout` to `sink`. Stops when the text ends or `sink` returns `Break`.
 pub(super) fn walk(
     text: impl BufRead,
     layout: &Layout,
@@ -89,7 +89,7 @@ fn to_io_error(error: serde_json::Error) -> io::Error {
     io::Error::other(format!("invalid JSON: {error}"))
 }
 
-/// A reader that fails if a single element exceeds `RECORD_BYTES_MAX`.
+/// A reader that fails if a single element of a JSON document exceeds `RECORD_BYTES_MAX`.
 struct BoundedReader<'l, R> {
     text: R,
     remaining: &'l Cell<usize>,
@@ -132,7 +132,8 @@ struct DocumentVisitor<'s, 't> {
     sink: &'s mut ElementSink<'t>,
     remaining: &'s Cell<usize>,
     is_stopped: bool,
-    /// Whether the field that contains the records has been found.
+    /// Whether the visitor has reached the top-level field that contains the records: etcd's `kvs`,
+    /// or the field named with `--under`.
     found_records: bool,
 }
 

@@ -30,7 +30,8 @@ use crate::transfer::records::Record;
 /// is stored in resume files that must keep working across releases. Do not rename them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transfer) struct Json {
-    /// The layout of a JSON document, or `None` for JSON Lines (one object per line).
+    /// Where the records are within the JSON document, or `None` for JSON Lines (one object per
+    /// line).
     layout: Option<Layout>,
     rules: Rules,
 }
@@ -47,7 +48,8 @@ impl Json {
         }
     }
 
-    /// Returns the value of `--format` that selects this layout.
+    /// Returns the value of `--format` that selects this kind of JSON file: `jsonl`, `json` or
+    /// `map`.
     pub(super) const fn format_name(&self) -> &'static str {
         match self.layout {
             None => "jsonl",
@@ -167,7 +169,7 @@ impl Json {
         })
     }
 
-    /// Parses a member of a JSON object as a record whose key is the member's name.
+    /// Parses a `"KEY": VALUE` member of a JSON object as a record.
     fn parse_member(&self, name: &str, element: &Element<'_>) -> RecordResult {
         let json = element.value.get();
         let redis_value = Object::parse(json).ok().filter(Object::is_redis_value);
@@ -186,8 +188,8 @@ impl Json {
         record.map_err(|ambiguity| ParseError::File(ambiguity.at(format!("{name:?}"))))
     }
 
-    /// Parses each member of an object that is an array element as a record, and passes it to
-    /// `emit`.
+    /// Parses an array element of the form `{"KEY": VALUE, ...}` into one record per member, and
+    /// passes each record to `emit`.
     fn parse_members(
         &self,
         element: &Element<'_>,

@@ -47,13 +47,15 @@ impl<'a> Object<'a> {
         self.0.iter().map(|(name, _)| name.as_str())
     }
 
-    /// Converts the object into a record. Returns `None` if the options exclude the record.
+    /// Converts the object into a record. Returns `None` if the import options skip the record,
+    /// because it is marked as deleted or has a null value.
     pub(super) fn to_record(&self, rules: &Rules) -> Result<Option<Record>, Ambiguity> {
         self.to_record_with_key(None, rules)
     }
 
-    /// Like `to_record`, but accepts the key separately, for an object that is the value of a
-    /// member named after the key.
+    /// Converts the object into a record like `to_record`, but uses `key` as the record's key if it
+    /// is given. This is for files of the form `{"KEY": {...}}`, where the key is outside the
+    /// object.
     pub(super) fn to_record_with_key(
         &self,
         key: Option<&'a str>,

@@ -30,8 +30,8 @@ pub(in crate::transfer::source) fn is_json(sample: &[u8], is_table: bool) -> boo
     }
 }
 
-/// Returns whether the first line is a complete record. If so, the import of a stream can start
-/// before the stream ends.
+/// Returns whether the first line of `sample` is a complete JSON object that can be imported as a
+/// record. If so, the import of a stream can start before the stream ends.
 pub(in crate::transfer::source) fn starts_with_record(sample: &[u8], rules: &Rules) -> bool {
     let line = std::str::from_utf8(first_line(sample)).unwrap_or_default();
     Object::parse(line).is_ok_and(|object| has_key(object.names(), rules))

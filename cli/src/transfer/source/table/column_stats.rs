@@ -15,8 +15,8 @@ const SAMPLE_ROWS: usize = 20;
 pub(super) struct TableStats {
     pub(super) first_rows: Vec<Row>,
     pub(super) rows: u64,
-    /// The line number and field count of the first row whose field count differs from that of the
-    /// first row.
+    /// The line number and field count of the earliest row that has a different number of fields
+    /// than row 1.
     pub(super) width_mismatch: Option<(u64, usize)>,
     /// The line number and error message of the first misplaced quote.
     pub(super) quote_error: Option<(u64, String)>,
@@ -25,7 +25,7 @@ pub(super) struct TableStats {
     pub(super) second_table: Option<(u64, u64)>,
     /// Whether the first row looks like a header.
     starts_with_header: bool,
-    /// Whether a field starts with a quote that was parsed as a literal character.
+    /// Whether any field starts with a double quote that was parsed as data and not as CSV quoting.
     pub(super) has_literal_quote: bool,
     pub(super) has_doubled_quote: bool,
     pub(super) backslashes: BackslashUsage,
@@ -39,7 +39,8 @@ pub(super) struct ColumnStats {
     pub(super) filled: u64,
     /// The number of non-blank fields that start with a space.
     padded: u64,
-    /// The number of non-blank fields that are enclosed in quotes that CSV does not recognize.
+    /// The number of non-blank fields that are enclosed in single or typographic quotes, which CSV
+    /// does not treat as quoting.
     enclosed: u64,
 }
 
@@ -79,8 +80,9 @@ impl ColumnStats {
 }
 
 impl TableStats {
-    /// Parses the available text with `syntax`, and collects the statistics. Stops at the first
-    /// malformed row unless `continue_on_error` is true.
+    /// Parses the input as a table with the delimiter and quoting in `syntax`, and collects
+    /// statistics about its rows. Stops at the first malformed row unless `continue_on_error` is
+    /// true.
     pub(super) fn collect(
         input: &RewindableInput,
         syntax: Writing,
@@ -111,8 +113,8 @@ impl TableStats {
         self.columns.len() >= 2 && !self.has_error()
     }
 
-    /// Returns the field count of the first row or of the first row that differs from it, whichever
-    /// is larger.
+    /// Returns the number of fields in row 1, or in the earliest row with a different number of
+    /// fields if that row has more.
     pub(super) fn width(&self) -> usize {
         let mismatched = self.width_mismatch.map_or(0, |(_, fields)| fields);
         self.columns.len().max(mismatched)

@@ -18,8 +18,8 @@ pub(super) struct Column {
     pub(super) role: Role,
 }
 
-/// The columns of a table and, if the value extends to the end of the row, the index of its first
-/// column.
+/// The columns of a table with their roles. The second element is the index of the column at which
+/// the value starts, if the value includes all following columns (as with `--value 2-`).
 pub(super) type Columns = (Vec<Column>, Option<usize>);
 
 pub(super) fn has_name(field: &Field, name: &str) -> bool {

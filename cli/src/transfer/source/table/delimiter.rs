@@ -14,12 +14,13 @@ use crate::transfer::source::rewindable::RewindableInput;
 pub(super) struct DelimiterCandidate {
     pub(super) syntax: Writing,
     pub(super) stats: TableStats,
-    /// Whether it is undecided if quotes enclose fields or are literal characters.
+    /// Whether the rows leave it open if double quotes enclose fields or are part of the data.
     pub(super) is_quoting_unclear: bool,
 }
 
-/// Returns the delimiters to try. If neither an option nor a `sep=` line specifies one, these are
-/// the comma, the tab and the semicolon, which is common in Europe.
+/// Returns the candidate column delimiters of a table. Unless a command-line option or an Excel
+/// `sep=` line specifies one, these are the comma, the tab and the semicolon, which is common in
+/// Europe.
 pub(super) fn delimiters_to_try(
     input: &mut RewindableInput,
     reading: &ParseArgs,
@@ -154,8 +155,9 @@ const NO_DELIMITER: &str = "cannot detect the file format because no line has tw
     the delimiter and whether there is a header line, for example `--delimiter '=' --header no` for KEY=VALUE \
     lines";
 
-/// Returns the index of the header among the first rows. The header is the row that contains the
-/// column names given with `--key` and `--value`, or by default `key` and `value`.
+/// Searches the first rows of a table for the header, and returns its index. The header is the row
+/// that contains the column names given with `--key` and `--value`, or by default `key` and
+/// `value`.
 pub(super) fn find_header_row(stats: &TableStats, reading: &ParseArgs) -> Option<usize> {
     let mut names = columns::selected_names(reading);
     if names.is_empty() {

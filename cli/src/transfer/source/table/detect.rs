@@ -204,9 +204,11 @@ fn detect_header(
     }
 }
 
-/// Determines whether backslashes start escape sequences. Without an option, that is certain only
-/// for files with the end marker of `kv export`. Files from other programs may contain literal text
-/// such as `CORP\nora`.
+/// Determines whether backslashes in a table start escape sequences such as `\n`, and fails if the
+/// user must decide with `--escapes`.
+///
+/// Without an option, escapes are certain only in files that end with the marker that `kv export`
+/// appends. Files from other programs may contain literal text such as `CORP\nora`.
 fn detect_escapes(candidate: &DelimiterCandidate, reading: &ParseArgs) -> Result<bool, Ambiguity> {
     let is_tsv = reading.format == Some(ImportFormat::Tsv);
     if let Some(explicit) = reading.escapes.or(is_tsv.then_some(true)) {

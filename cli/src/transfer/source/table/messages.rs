@@ -1,10 +1,12 @@
-//! Formats option values, error messages and suggestions for tables.
+//! Formats the error messages and suggested command-line options for CSV and TSV files that cannot
+//! be imported.
 
 use std::borrow::Cow;
 
 use crate::transfer::source::ambiguity::Ambiguity;
 
-/// The option that reports malformed rows and imports the others.
+/// The command-line option that makes an import report malformed rows and store the others. Errors
+/// about such rows suggest it.
 pub(super) const ALLOW_FAILURES: &[&str] = &["--max-failures", "1000"];
 
 /// Returns the value of `--delimiter` that selects `delimiter`.
@@ -50,8 +52,11 @@ pub(super) fn field_count_error(found: usize, width: usize, delimited_by: u8) ->
     .or(ALLOW_FAILURES)
 }
 
-/// Adds suggestions for a file in which none of the usual delimiters separates columns: other
-/// delimiters that occur in the first line, and `--format turns`.
+/// Adds suggested options to the error for a file in which no comma, semicolon or tab separates
+/// columns.
+///
+/// The suggestions are other delimiters that occur in the first line, and `--format turns` (keys
+/// and values on alternating lines).
 pub(super) fn suggest_other_delimiters(ambiguity: Ambiguity, sample: &[u8]) -> Ambiguity {
     let line = sample
         .trim_ascii_start()

@@ -43,14 +43,16 @@ pub(in crate::transfer) struct Table {
     trims: bool,
     /// Whether the value `\N` means null.
     has_nulls: bool,
-    /// Whether `="007"` is read as `007`. `None` if `--formulas` was not given.
+    /// Whether a spreadsheet formula such as `="007"` is imported as its text, `007`. `None` if
+    /// `--formulas` was not given.
     formulas: Option<bool>,
     /// Whether keys and values may contain arbitrary bytes instead of only UTF-8.
     takes_bytes: bool,
     /// Whether the first row contains the column names.
     has_header: bool,
     columns: Vec<Column>,
-    /// If set, the value extends from the column with this index to the end of the row.
+    /// The index of the column at which the value starts, if the value includes all following
+    /// columns (as with `--value 2-`).
     rest: Option<usize>,
     rules: Rules,
 }

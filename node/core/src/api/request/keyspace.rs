@@ -79,7 +79,7 @@ impl KeyspaceConflicts {
 pub enum AlterRequest {
     /// Changes the replication policy.
     Change(PolicyChange),
-    /// Cancels an alter or a promotion that is in progress.
+    /// Cancels a change of the replication policy, or a promotion of a mirror, that is in progress.
     Cancel,
     /// Promotes the mirror in a zone to be the home zone, without the cooperation of the old home
     /// zone.
@@ -89,15 +89,15 @@ pub enum AlterRequest {
         /// Whether to promote even if the old home zone is not known to have stopped.
         force: bool,
     },
-    /// Stops waiting for the last writes of a deposed home zone. Writes that have not been
-    /// recovered yet are lost.
+    /// Stops waiting for the last writes of a former home zone, after a mirror was promoted in its
+    /// place. Writes that have not been recovered yet are lost.
     AbandonRecovery,
-    /// Ends the grace period of groups that lost their lease records, so that they grant leases
-    /// again. The operator asserts that no client holds one of those leases. The response is
+    /// Ends the grace period during which groups that lost their lease records grant no leases. The
+    /// operator asserts that no client holds one of the lost leases. The response is
     /// [`Response::LeasesFreed`](super::Response::LeasesFreed).
     FreeLeases {
-        /// The zone to which the assertion applies. Not needed if only one zone is in a grace
-        /// period.
+        /// The zone in which no client holds a lost lease, according to the operator. Not needed if
+        /// only one zone is in a grace period.
         zone: Option<ZoneId>,
     },
 }

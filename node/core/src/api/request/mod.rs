@@ -1,4 +1,4 @@
-//! The requests that a driver sends to a core, and their responses.
+//! The requests that a driver (the server or the simulator) sends to a core, and their responses.
 //!
 //! [`Request`] is a flat enum. The position of a variant is its tag on the wire, also between nodes
 //! of different releases, so new variants must be added at the end.
@@ -46,8 +46,8 @@ pub enum Request {
     KeyspaceCreate(Box<KeyspaceCreate>),
     /// Changes how a keyspace is replicated. Handled by the control group.
     KeyspaceAlter(Box<KeyspaceAlter>),
-    /// A group's progress report to the control group, for example during an alter. Sent only
-    /// between cores, never by a driver.
+    /// A Raft group's progress report to the control group, which stores the cluster's metadata,
+    /// for example while a keyspace is altered. Sent only between cores, never by a driver.
     AlterReport {
         /// The reporting group.
         group: GroupId,
@@ -71,31 +71,34 @@ pub enum Request {
     },
     /// Returns the status of the groups on this core. Handled immediately and never forwarded.
     Groups,
-    /// Requests a new incarnation for a quarantined group. Handled by the control group. Sent only
-    /// between cores, never by a driver.
+    /// Requests a new incarnation (the id under which writes are numbered) for a group that has
+    /// quarantined itself because its store was rolled back. Handled by the control group. Sent
+    /// only between cores, never by a driver.
     Reincarnate {
         /// The group.
         group: GroupId,
-        /// The incarnation to replace. The request has no effect if the catalog already has a
-        /// different one.
+        /// The group's current writer id, which is to be replaced. The request has no effect if the
+        /// catalog already has a different one.
         incarnation: Incarnation,
         /// Whether a node that does not lead the control group has already forwarded the request.
         forwarded: bool,
     },
-    /// A transaction. It is routed to its anchor shard ([`Transaction::anchor`]).
+    /// A transaction. It is routed to the shard that decides it ([`Transaction::anchor`]).
     Transact(Box<Transaction>),
-    /// Opens a view of all shards of a keyspace at one point in time. The view covers only the
-    /// shards of this zone. The receiving core handles the request and never forwards it.
+    /// Opens a view: a read-only snapshot of all shards of a keyspace at one point in time. The
+    /// view covers only the shards of this zone. The receiving core handles the request and never
+    /// forwards it.
     ViewOpen {
         /// The keyspace.
         keyspace: KeyspaceId,
     },
-    /// Closes a view. This request never fails. A view that is not closed explicitly times out.
+    /// Closes a view (a snapshot that `ViewOpen` opened). This request never fails. A view that is
+    /// not closed explicitly times out.
     ViewClose {
-        /// The view.
+        /// The snapshot to close.
         view: OpenView,
     },
-    /// A request that is sent only between cores, never by a driver.
+    /// A request that is sent only between cores, never by the server or simulator that runs them.
     Internal(Box<InternalRequest>),
     /// Acquires a lease, optionally waiting for it until shortly before the deadline.
     LeaseAcquire(LeaseAcquire),
@@ -156,8 +159,8 @@ pub enum Request {
 }
 
 impl Request {
-    /// Returns the feature level that this request requires. Nodes of earlier releases would not
-    /// understand the request.
+    /// Returns the lowest feature level (cluster-wide format version) that supports this request.
+    /// Nodes of earlier releases would not understand the request.
     pub(crate) fn required_level(&self) -> FeatureLevel {
         if let Self::Nodes(request) = self {
             return request.required_level();

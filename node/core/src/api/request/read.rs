@@ -32,26 +32,26 @@ pub enum ReadLevel {
     /// Reflects every write that the zone acknowledged before the read started.
     Linearizable,
     /// Reads the current state of the local replica, however old it is. In a mirror zone, reads the
-    /// generation that the zone serves.
+    /// snapshot that the zone serves.
     Eventual,
-    /// Reads exactly the given generation of a mirror zone.
+    /// Reads exactly the given generation (numbered snapshot copy) of a mirror zone.
     Mirror {
-        /// The number of the generation in that zone.
+        /// The number of the snapshot copy in the mirror zone.
         generation: u64,
     },
-    /// Reads a view that was opened earlier.
+    /// Reads from a view (a point-in-time snapshot of the keyspace) that was opened earlier.
     View {
-        /// The id of the view.
+        /// The id of the snapshot.
         id: u64,
-        /// The node that pinned this shard for the view.
+        /// The node that retains this shard's state for the snapshot.
         node: NodeId,
     },
     /// Reads from any replica that has received the writes in [`Read::session`]. Returns
     /// [`ReadResult::Annotated`](super::ReadResult::Annotated).
     Session,
     /// Reads from any replica that is known to have every write that any zone acknowledged more
-    /// than `max_age_ms` ago. In a mirror zone, reads the mirror if its cut is not older than that.
-    /// Returns [`ReadResult::Annotated`](super::ReadResult::Annotated).
+    /// than `max_age_ms` ago. In a mirror zone, reads the mirror if its snapshot is not older than
+    /// that. Returns [`ReadResult::Annotated`](super::ReadResult::Annotated).
     Bounded {
         /// The maximum staleness, in milliseconds.
         max_age_ms: u64,
@@ -106,14 +106,16 @@ pub enum Query {
         /// The shard.
         shard: ShardId,
     },
-    /// Reads one key with its stamp, with which a transaction can check that the key has not
-    /// changed. Returns [`ReadResult::StampedKey`](super::ReadResult::StampedKey).
+    /// Reads one key with its stamp (the log index of its last change), with which a transaction
+    /// can check that the key has not changed. Returns
+    /// [`ReadResult::StampedKey`](super::ReadResult::StampedKey).
     StampedGet {
         /// The key.
         key: Bytes,
     },
-    /// Reads the live keys of a range of one shard in order, with one stamp for all of them.
-    /// Returns [`ReadResult::Range`](super::ReadResult::Range).
+    /// Reads the live keys of a range of one shard in order, with one hash by which a transaction
+    /// can check that the range has not changed. Returns
+    /// [`ReadResult::Range`](super::ReadResult::Range).
     Range {
         /// The shard.
         shard: ShardId,
@@ -139,16 +141,16 @@ pub enum Query {
         /// The names of the leases.
         names: Vec<Bytes>,
     },
-    /// Lists the writes that one shard has recovered from a deposed home zone. Returns
-    /// [`ReadResult::RecoveredWrites`](super::ReadResult::RecoveredWrites).
+    /// Lists the writes that one shard has recovered from a former home zone after a failover.
+    /// Returns [`ReadResult::RecoveredWrites`](super::ReadResult::RecoveredWrites).
     RecoveredWrites {
         /// The shard.
         shard: ShardId,
         /// The first key of the page.
         from: Bytes,
     },
-    /// Reads the changes to one shard since an earlier view. Valid only in a read of a view.
-    /// Returns [`ReadResult::BackupDelta`](super::ReadResult::BackupDelta).
+    /// Reads the changes to one shard since an earlier backup. Valid only in a read from a view (an
+    /// open snapshot). Returns [`ReadResult::BackupDelta`](super::ReadResult::BackupDelta).
     BackupDelta(BackupQuery),
     /// Counts the keys or the expiry times in one shard. Mirrors do not support this query, because
     /// they keep no counts. Returns [`ReadResult::Count`](super::ReadResult::Count).
@@ -158,7 +160,7 @@ pub enum Query {
         /// The kind of item to count.
         kind: CountKind,
     },
-    /// Lists the keys of one shard that may have changed. Returns
+    /// Lists the keys of one shard that may have changed, for a client-side cache. Returns
     /// [`ReadResult::Invalidation`](super::ReadResult::Invalidation).
     Invalidation(Invalidation),
     /// Like [`Query::StampedGet`], but omits long values and the fields of maps (see

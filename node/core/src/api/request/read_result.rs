@@ -27,27 +27,29 @@ pub enum ReadResult {
     },
     /// The shard's digest.
     Digest(ShardDigest),
-    /// The sibling set of a key, with the stamp that a transaction can validate.
+    /// The sibling set of a key, with its stamp (the log index of its last change), which a
+    /// transaction can validate.
     StampedKey {
         /// The sibling set. Empty if the key is absent.
         set: SiblingSet,
-        /// The key's stamp.
+        /// The log index of the key's last change, or `None` if the key has no record.
         stamp: Stamp,
-        /// A log index up to which the key is known to be unchanged since its stamp. 0 gives no
-        /// guarantee.
+        /// A log index up to which the key is known to be unchanged since the log index in `stamp`.
+        /// 0 gives no guarantee.
         ///
-        /// If no stamp of several keys of one shard exceeds the smallest of their indexes, all
-        /// those keys had the returned states at the same time.
+        /// For several keys of one shard: if no `stamp` exceeds the smallest `unchanged_through`,
+        /// all those keys had the returned states at the same time.
         unchanged_through: u64,
     },
-    /// The live keys of a range in sorted order, with the stamp of `[from, end)`.
+    /// The live keys of a range in sorted order, with a hash by which a transaction can check that
+    /// `[from, end)` has not changed.
     Range {
         /// The keys and their sibling sets.
         keys: Vec<(Bytes, SiblingSet)>,
         /// The end of the range that was read (exclusive). Empty if the query extended to the end
         /// of the shard and reached it.
         end: Bytes,
-        /// A hash of the keys and their stamps.
+        /// A hash of the keys and the log indexes of their last changes.
         stamp: u128,
         /// Whether more keys may follow before the requested end.
         more: bool,
@@ -56,7 +58,8 @@ pub enum ReadResult {
     Validated(bool),
     /// For each requested name, the lease if it is held.
     Leases(Vec<Option<LeaseRecord>>),
-    /// One page of the keys that have recovered writes.
+    /// One page of the keys with writes that were recovered from a former home zone after a
+    /// failover.
     RecoveredWrites {
         /// The totals for the entire shard.
         counts: RecoveredCounts,
@@ -67,7 +70,7 @@ pub enum ReadResult {
     },
     /// A result with metadata about the state from which it was read.
     Annotated(Box<AnnotatedRead>),
-    /// A result that a mirror served, with the generation from which it was read.
+    /// A result that a mirror served, with the snapshot from which it was read.
     Mirrored(Box<ReadResult>, MirrorStamp),
     /// One page of the changes to a shard, for a backup.
     BackupDelta(Box<BackupPage>),
@@ -77,7 +80,7 @@ pub enum ReadResult {
     Invalidation(InvalidatedKeys),
 }
 
-/// A key with the writes to it that were recovered from a deposed home zone.
+/// A key with the writes to it that were recovered from a former home zone after a failover.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RecoveredRow {
     /// The key.

@@ -17,16 +17,18 @@ use crate::ids::{KeyspaceId, NodeId};
 pub enum Response {
     /// The write is committed.
     Written(Receipt),
-    /// The result of a forwarded read, which the core served itself. For a read from its own
-    /// driver, the core outputs a [`ReleasedRead`](crate::api::output::ReleasedRead) instead.
+    /// The result of a read that another core forwarded, and that this core served itself. For a
+    /// read from its own server or simulator, the core outputs a
+    /// [`ReleasedRead`](crate::api::inputs_outputs::ReleasedRead) instead.
     Read(ReadResult),
     /// The keyspace was created.
     KeyspaceCreated(KeyspaceId),
-    /// The alter is recorded in the log.
+    /// The change to the keyspace is recorded in the log of the cluster's metadata.
     KeyspaceAltered {
         /// The id of the current keyspace.
         keyspace: KeyspaceId,
-        /// The keyspace that takes over in the background, if the change needs a successor.
+        /// The new keyspace that replaces this one in the background, if the change needs new Raft
+        /// groups.
         successor: Option<KeyspaceId>,
     },
     /// The keyspace was deleted.
@@ -37,11 +39,11 @@ pub enum Response {
     Groups(Vec<GroupStatus>),
     /// The transaction is committed.
     Transacted(Box<TransactionResult>),
-    /// The view is open.
+    /// The requested view (a point-in-time snapshot of the keyspace) is open.
     ViewOpened(OpenView),
-    /// The view is closed, or never existed.
+    /// The view (a point-in-time snapshot of the keyspace) is closed, or never existed.
     ViewClosed,
-    /// A response that is sent only between cores, never to a driver.
+    /// A response that is sent only between cores, never to the server or simulator that runs them.
     Internal(Box<InternalResponse>),
     /// The lease is held, and is valid for its full TTL from now.
     LeaseHeld(LeaseGrant),
@@ -49,7 +51,7 @@ pub enum Response {
     LeaseEnded,
     /// The status of a keyspace's mirrors.
     Mirror(Box<MirrorStatus>),
-    /// The generation that this node serves of a mirrored keyspace, or `None` if the node serves
+    /// The snapshot copy that this node serves of a mirrored keyspace, or `None` if the node serves
     /// the keyspace itself rather than a mirror.
     MirrorGeneration(Option<MirrorStamp>),
     /// The requested change to the node is complete or in progress.
@@ -64,8 +66,8 @@ pub enum Response {
     UsersChanged(u64),
     /// The receipt of a counter increment, with the counter's new value. Used only between nodes.
     CounterWritten(Receipt, i64),
-    /// The zones that now grant leases again. Empty if no zone was in a grace period.
-    /// [`ZoneId::GLOBAL`] denotes the groups that span all zones.
+    /// The zones that now grant leases again. Empty if no zone was waiting for lost leases to
+    /// expire. [`ZoneId::GLOBAL`] denotes the groups that span all zones.
     LeasesFreed(Vec<ZoneId>),
 }
 
@@ -96,7 +98,7 @@ impl Response {
 /// The acknowledgment of a write.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The dot that was assigned to the write.
+    /// The unique id that was assigned to the write.
     pub dot: Dot,
     /// The causal context that the client can use for its next write.
     pub context: CausalContext,

@@ -11,18 +11,19 @@ use crate::ids::NodeId;
 pub struct ZoneLag {
     /// The zone that is behind.
     pub to: ZoneId,
-    /// The age in milliseconds of this zone's oldest effect that the other zone has not
+    /// The age in milliseconds of this zone's oldest write that the other zone has not
     /// acknowledged. 0 if it has acknowledged all.
     pub lag_ms: u64,
-    /// The number of this zone's effects that the other zone has not acknowledged.
+    /// The number of this zone's writes that the other zone has not acknowledged.
     pub entries: u64,
-    /// The total size of those effects.
+    /// The total size of this zone's writes that the other zone has not acknowledged.
     pub bytes: u64,
 }
 
 impl ZoneLag {
-    /// The value of `bytes` that marks the lag as unreported. No effect is this small, and nodes of
-    /// earlier releases read the value as an ordinary size.
+    /// The value of `bytes` which marks that the other zone has not reported its progress. No
+    /// replicated write is this small, and nodes of earlier releases read the value as an ordinary
+    /// size.
     const UNREPORTED_BYTES: u64 = 1;
 
     /// Marks the lag as an upper bound, because the other zone has not reported its progress since
@@ -65,9 +66,9 @@ pub struct GroupStatus {
     pub log_entries: u64,
     /// The total size of the retained log entries.
     pub log_bytes: u64,
-    /// The total size of the effects in the outbox, which are kept for other zones.
+    /// The total size of the writes that the group keeps until the other zones have received them.
     pub outbox_bytes: u64,
-    /// The number of stored op ids.
+    /// The number of stored op ids (idempotency keys of past writes).
     pub op_ids: u64,
     /// Whether the shard is catching up by anti-entropy.
     pub in_anti_entropy: bool,
@@ -76,14 +77,14 @@ pub struct GroupStatus {
     pub disk_lost: bool,
     /// The zones for which `ack = all` currently does not wait.
     pub degraded: Vec<ZoneId>,
-    /// The age of the oldest effect that some zone is missing. Set only while the age exceeds the
+    /// The age of the oldest write that some zone is missing. Set only while the age exceeds the
     /// keyspace's maximum lag and this node leads the group.
     pub breach_ms: Option<u64>,
     /// The reasons for which this node would reject a client's writes or reads. Never sent to
     /// another node.
     #[serde(skip)]
     pub rejections: RejectReasons,
-    /// The time of the cut of the last complete backup, in milliseconds since 1970, or 0 if none is
+    /// The snapshot time of the last complete backup, in milliseconds since 1970, or 0 if none is
     /// known. Never sent to another node.
     #[serde(skip)]
     pub backup_ms: u64,
@@ -97,7 +98,7 @@ pub struct GroupStatus {
     pub lease_grace_until_ms: Option<u64>,
 }
 
-/// The key and write counts of a shard.
+/// The numbers of live keys, conflicting keys and accepted writes of one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardCounts {
     /// The number of live keys.

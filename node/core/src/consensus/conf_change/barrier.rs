@@ -16,14 +16,15 @@ use crate::consensus::Group;
 /// The position of the empty entry that the leader appends after the last membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::consensus) struct ConfChangeBarrier {
-    /// The term in which this replica proposed the barrier.
+    /// The term in which this replica proposed the empty barrier entry.
     term: u64,
     index: u64,
 }
 
 impl Group {
     /// Returns whether the group has the `target` members, and will keep them after any failure.
-    /// Proposes the barrier if this term has none yet. Called on each tick.
+    /// That requires a committed barrier (an empty entry after the last membership change), which
+    /// this proposes if the current term has none yet. Called on each tick.
     pub(crate) fn confirm_members(&mut self, target: &TargetMembers) -> bool {
         if !self.has_committed_in_term() || !self.has_members(target) {
             self.conf_change_barrier = None;
@@ -44,8 +45,8 @@ impl Group {
         false
     }
 
-    /// Whether the group has the `target` members and the barrier is committed. Unlike
-    /// `confirm_members`, this proposes nothing.
+    /// Whether the group has the `target` members and the barrier (an empty entry after the last
+    /// membership change) is committed. Unlike `confirm_members`, this proposes nothing.
     pub(crate) fn has_confirmed_members(&self, target: &TargetMembers) -> bool {
         self.has_committed_in_term() && self.has_members(target) && self.is_barrier_committed()
     }

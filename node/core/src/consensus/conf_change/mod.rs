@@ -7,9 +7,9 @@
 //! is leaving first transfers leadership, and the next leader ends the joint consensus.
 //!
 //! A leader with an outdated catalog changes nothing. It detects this because the log records the
-//! last catalog revision that changed the members (`ShardMeta::members_revision`). Without this check, it
-//! could add back a replica that is being erased because the control group has recorded its
-//! removal, and rely on that replica's acknowledgments.
+//! last catalog revision that changed the members (`ShardMeta::members_revision`). Without this
+//! check, it could add back a replica that is being erased because the control group has recorded
+//! its removal, and rely on that replica's acknowledgments.
 //!
 //! Below feature level `MEMBERS`, voters are added and removed one at a time, as earlier releases
 //! expect. The new replica of a wiped node then becomes a voter before the old one is removed
@@ -202,7 +202,8 @@ impl Group {
         !conf.voters.contains(&self.replica.0)
     }
 
-    /// Returns the feature level of this group's log.
+    /// Returns the feature level (the version of stored formats and behavior) up to which this
+    /// group's log has been raised.
     fn log_feature_level(&self) -> FeatureLevel {
         match &self.machine {
             StateMachine::Data(shard) => shard.meta().feature_level,
@@ -248,8 +249,8 @@ impl Group {
             .or_else(|| self.completeness_marker(target))
     }
 
-    /// Returns the voters after the next change: the target voters that have caught up, plus one
-    /// outgoing voter for each that has not.
+    /// Returns the voters after the next membership change: the target voters that have caught up,
+    /// plus one outgoing voter for each that has not.
     ///
     /// Returns the current voters if that set would have the wrong size, two voters in one zone, or
     /// no responsive quorum.
@@ -350,8 +351,8 @@ impl Group {
         members.filter(|member| member.node() == node).max()
     }
 
-    /// Injected bug: commits an entry once a quorum-sized set of members has it, even if some of
-    /// them are learners.
+    /// Injects a deliberate bug for tests, if enabled: commits an entry once a quorum-sized set of
+    /// members has it, even if some of them are learners.
     pub(super) fn inject_learner_commit(&mut self) {
         if !self.bug_counts_learners.is_on() || !self.has_committed_in_term() {
             return;

@@ -61,8 +61,9 @@ impl Group {
         is_zone_local && self.voters().count() == 2 && !self.has_complete_voters(initial_voters)
     }
 
-    /// Returns a no-op change that ends the group's fragile state, if it is fragile. The change
-    /// removes an initial voter that has already left.
+    /// Returns a no-op membership change if this two-voter group could not yet survive the loss of
+    /// one disk (`is_fragile`). A voter that stores the change is known to have every committed
+    /// entry. The change removes an initial voter that has already left.
     pub(super) fn completeness_marker(&self, target: &TargetMembers) -> Option<MemberChange> {
         let mut initial_voters = target.initial_voters.iter().copied();
         let former_voter = initial_voters.find(|voter| !is_member(self.log().conf(), voter.0))?;

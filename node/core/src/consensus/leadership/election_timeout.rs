@@ -20,8 +20,8 @@
 use crate::consensus::Group;
 use crate::ids::ReplicaId;
 
-/// Ticks that the first candidate waits in addition to the election timeout. The ticks of two nodes
-/// are not aligned, and a tick may be late.
+/// Ticks that the voter with the shortest timeout waits in addition to the base election timeout.
+/// The ticks of two nodes are not aligned, and a tick may be late.
 const TICK_SKEW_MARGIN: usize = 2;
 
 impl Group {
@@ -47,13 +47,15 @@ impl Group {
     }
 }
 
-/// Maps a timeout between one and two election timeouts to the later half of that range. The result
-/// stays random, because several voters may be delayed.
+/// Delays the election timeout of a voter that should not lead: maps `drawn`, which is between one
+/// and two base timeouts, to the later half of that range. The result stays random, because several
+/// voters may be delayed.
 const fn delayed_timeout(drawn: usize, election_ticks: usize) -> usize {
     usize::midpoint(drawn, 2 * election_ticks)
 }
 
-/// Returns the timeout of the voter at position `rank` among `count` possible candidates.
+/// Returns the election timeout, in ticks, of the voter that should campaign at position `rank`
+/// among `count` possible candidates.
 fn staggered_timeout(rank: usize, count: usize, election_ticks: usize) -> usize {
     let last = election_ticks.saturating_mul(2).saturating_sub(1);
     let first = election_ticks.saturating_add(TICK_SKEW_MARGIN).min(last);

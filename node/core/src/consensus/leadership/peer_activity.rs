@@ -26,7 +26,7 @@ impl PeerActivity {
         self.ticks_since_message.insert(from, 0);
     }
 
-    /// Counts one tick for every replica.
+    /// Adds one tick to the time since each replica's last message.
     pub(in crate::consensus) fn tick(&mut self) {
         for ticks in self.ticks_since_message.values_mut() {
             *ticks = ticks.saturating_add(1);

@@ -15,8 +15,8 @@ use crate::api::node_condition::NodeCondition;
 use crate::consensus::Group;
 use crate::ids::{NodeId, ReplicaId};
 
-/// Maximum number of entries by which a successor may trail. Nothing can be proposed until it has
-/// caught up.
+/// Maximum number of log entries by which the target of a leadership transfer may trail. Nothing
+/// can be proposed until it has caught up.
 pub(super) const SUCCESSOR_LAG_MAX: u64 = 64;
 
 /// Election timeouts between two transfer attempts. Raft aborts an attempt after one election
@@ -28,7 +28,7 @@ const RETRY_TIMEOUTS: usize = 4;
 pub(in crate::consensus) struct LeaderTransfer {
     /// Ticks for which the leader has waited for its in-flight proposals.
     drain_ticks: usize,
-    /// Ticks until the next attempt is allowed.
+    /// Ticks until the next attempt to transfer leadership is allowed.
     retry_ticks: usize,
     /// Whether this replica is being removed from the voters.
     pub(in crate::consensus) is_leaving: bool,
@@ -77,8 +77,8 @@ impl Group {
         })
     }
 
-    /// Chooses a successor among the voters that are ready to lead, preferring the home zone. The
-    /// choice varies by shard, to spread the load.
+    /// Chooses the next leader among the voters that are ready to lead, preferring the keyspace's
+    /// home zone. The choice varies by shard, to spread the load.
     ///
     /// A replica that is leaving the group must transfer leadership, so it may also choose a voter
     /// on an ineligible node, such as one that is draining.
@@ -112,9 +112,10 @@ impl Group {
         pool.get(position).copied()
     }
 
-    /// Returns a fallback successor on a node that is also damaged, but probably in other records.
-    /// If this replica needs a Raft snapshot, any up-to-date voter qualifies. Voters are chosen in
-    /// cyclic order of their ids, so that leadership reaches each of them.
+    /// Chooses the next leader when this replica's store is corrupt and no healthy voter is ready:
+    /// a voter whose store is also corrupt, but probably in other records. If this replica needs a
+    /// Raft snapshot, any up-to-date voter qualifies. Voters are chosen in cyclic order of their
+    /// ids, so that leadership reaches each of them.
     fn next_damaged_voter(&self) -> Option<ReplicaId> {
         let may_lead = |voter: &ReplicaId| {
             let is_damaged =
@@ -126,13 +127,13 @@ impl Group {
     }
 
     /// Whether another voter could lead immediately: it is responsive, has nearly all of the log,
-    /// and its node is eligible.
+    /// and its node has no reason to avoid leadership, such as a full disk.
     pub(in crate::consensus) fn is_ready_to_lead(&self, voter: ReplicaId) -> bool {
         self.is_eligible(voter.node()) && self.is_up_to_date_peer(voter)
     }
 
-    /// Whether `voter` is another replica that is responsive and has nearly all of the log,
-    /// regardless of its node's condition.
+    /// Whether `voter` is another replica that is responsive and has nearly all of the log, even if
+    /// its node is unfit to lead.
     fn is_up_to_date_peer(&self, voter: ReplicaId) -> bool {
         let matched = self.matched_index(voter);
         let matched_term = self.raft.raft.raft_log.term(matched);

@@ -30,7 +30,8 @@ impl Group {
         Some(self.unreachable_zones()).filter(|missing| !missing.is_empty())
     }
 
-    /// Returns the zones for which the log has relaxed `ack = all`.
+    /// Returns the degraded zones: those that writes do not wait for despite `ack = all`, because
+    /// the log records them as unreachable or still catching up.
     pub(crate) fn degraded_zones(&self) -> Vec<ZoneId> {
         let zones = self.shard().map(|shard| &shard.meta().degraded_zones);
         zones.map_or_else(Vec::new, |zones| zones.iter().copied().collect())
@@ -57,8 +58,8 @@ impl Group {
         self.enqueue(Op::Degrade { zones: target });
     }
 
-    /// Returns the zones for which `ack = all` should be relaxed: the unreachable zones, and the
-    /// degraded zones that have not caught up yet.
+    /// Returns the zones that writes should not wait for despite `ack = all`: the unreachable
+    /// zones, and those that were unreachable and have not caught up yet.
     fn target_degraded_zones(&self) -> Vec<ZoneId> {
         let may_degrade = self.multi_zone.as_ref().is_some_and(|multi_zone| {
             multi_zone.ack == Ack::All && multi_zone.on_zone_loss == OnZoneLoss::Degrade
@@ -79,8 +80,8 @@ impl Group {
         zones
     }
 
-    /// Whether responses currently wait for all zones: the policy is `ack = all` and the group is
-    /// not degraded.
+    /// Whether responses currently wait for all zones: the keyspace's policy is `ack = all`, and it
+    /// is not suspended because a zone was unreachable.
     pub(crate) fn is_ack_all_enforced(&self) -> bool {
         let is_ack_all = self
             .multi_zone

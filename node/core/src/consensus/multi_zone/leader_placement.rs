@@ -20,7 +20,7 @@ use crate::consensus::Group;
 use crate::ids::ReplicaId;
 use crate::node_context::NodeContext;
 
-/// Election timeouts after which the write counts are halved.
+/// Number of election timeouts after which a leader halves its counts of the writes from each zone.
 const DECAY_TIMEOUTS: usize = 10;
 
 /// Election timeouts that a leader waits before it transfers leadership to a zone with more writes.
@@ -33,7 +33,8 @@ const HOME_TRANSFER_TIMEOUTS: usize = 4;
 /// Minimum write count for a zone to attract leadership. Smaller counts are not significant.
 const WRITES_MIN: u64 = 32;
 
-/// Factor by which another zone's write count must exceed that of the leader's zone.
+/// Factor by which another zone's write count must exceed that of the leader's zone before
+/// leadership moves there.
 const WRITE_RATIO_MIN: u64 = 2;
 
 /// Decaying counts of the writes that a leader has received from each zone.
@@ -43,7 +44,7 @@ pub(crate) struct WriteLoadByZone {
     /// Ticks since this replica became leader, or since it last tried to move leadership to another
     /// zone.
     tenure_ticks: usize,
-    /// Ticks since the counts were halved.
+    /// Ticks since the per-zone write counts were last halved.
     ticks_since_decay: usize,
 }
 

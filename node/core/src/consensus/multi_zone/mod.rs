@@ -10,8 +10,8 @@
 //! This state is volatile and useful only to the leader, which learns from the followers'
 //! acknowledgments which entries are durable in other zones.
 //!
-//! Submodules: `acks` decides when a response waits for all zones, `leader_placement` chooses the
-//! leader's zone, and `zone_lag` reports how far each zone trails.
+//! Submodules: `ack_all` decides when a response waits for all zones, `leader_placement` chooses
+//! the leader's zone, and `zone_lag` reports how far each zone trails.
 //!
 //! Invariants:
 //! * a zone-local group has none of this state;
@@ -44,13 +44,14 @@ pub(crate) struct MultiZoneState {
     pub(super) ack: Ack,
     pub(super) on_zone_loss: OnZoneLoss,
     pub(super) home: Option<ZoneId>,
-    /// Ticks until a change of the degraded zones may be proposed again.
+    /// Ticks until the leader may again propose to change the set of degraded zones, which are
+    /// those that `ack = all` writes do not wait for.
     pub(super) degrade_retry_ticks: usize,
     pub(super) write_load: WriteLoadByZone,
-    /// The index and term of each entry in the batch that is being written. Used only for
-    /// observations.
+    /// The index and term of each log entry in the batch that is being written. Used only to tell
+    /// the simulator's checkers when the entries are durable.
     unreported_entries: Vec<(u64, u64)>,
-    /// Injected bug: commits do not wait for other zones.
+    /// Enables a deliberate bug for tests: commits do not wait for other zones.
     commit_in_one_zone: BugSwitch,
 }
 
@@ -98,7 +99,8 @@ impl Group {
         self.assign_commit_groups();
     }
 
-    /// Sets each replica's Raft commit group to its zone (protocol rule 19).
+    /// Sets each replica's raft-rs commit group to its zone, so that a commit needs acknowledgments
+    /// from two zones (protocol rule 19).
     pub(super) fn assign_commit_groups(&mut self) {
         let Some(multi_zone) = &self.multi_zone else {
             return;
@@ -118,8 +120,8 @@ impl Group {
         }
     }
 
-    /// Resets the write load and reassigns the commit groups after this replica gained or lost
-    /// leadership.
+    /// Resets the per-zone write counts, and tells Raft each replica's zone again, after this
+    /// replica gained or lost leadership.
     pub(super) fn reset_multi_zone_state(&mut self) {
         if let Some(multi_zone) = &mut self.multi_zone {
             multi_zone.write_load = WriteLoadByZone::default();
@@ -172,7 +174,8 @@ impl Group {
             .collect()
     }
 
-    /// Injected bug: commits entries as soon as they are durable on this replica.
+    /// Injects a deliberate bug for tests, if enabled: commits entries as soon as they are durable
+    /// on this replica.
     pub(super) fn inject_local_commit(&mut self) {
         let is_injected = self
             .multi_zone
@@ -196,7 +199,8 @@ impl MultiZoneState {
         self.unreported_entries.extend(positions);
     }
 
-    /// Reports the recorded entries to the observers as durable. Called once the batch is written.
+    /// Tells the simulator's checkers that the log entries passed to `record_entries` are durable.
+    /// Called once their write batch is written.
     pub(super) fn report_durable(&mut self, group: GroupId, out: &mut Outputs) {
         let entries = std::mem::take(&mut self.unreported_entries).into_iter();
         let durable = entries.map(|(index, term)| Observation::Durable { group, index, term });

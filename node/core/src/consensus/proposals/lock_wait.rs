@@ -5,20 +5,20 @@ use crate::consensus::{Group, Outcome};
 use crate::log::command::{Op, WriteOp, WriteOutcome};
 use crate::shard::ResolvedPart;
 
-/// Maximum number of blocked writes per group. Further writes are rejected, and their clients must
-/// retry.
+/// Maximum number of writes per group that may wait for keys locked by prepared transactions.
+/// Further writes are rejected, and their clients must retry.
 const BLOCKED_WRITES_MAX: usize = 4096;
 
 impl Group {
-    /// Drops the queued commit decisions after this replica has lost leadership. They must not be
-    /// proposed if it becomes leader again.
+    /// Drops the transaction commit decisions that are queued but not yet proposed, after this
+    /// replica has lost leadership. They must not be proposed if it becomes leader again.
     pub(crate) fn drop_queued_decisions(&mut self) {
         self.queue.retain(|op| !matches!(op, Op::Decide(_)));
     }
 
-    /// Keeps writes that a prepared transaction has blocked until a transaction is resolved. A
-    /// write gets the outcome `Locked` instead if it does not belong to this leader or the list is
-    /// full.
+    /// Holds writes whose keys are locked by a prepared transaction, until a transaction commits or
+    /// aborts. A write gets the outcome `Locked` instead if its request is not waiting at this
+    /// leader, or if too many writes are held.
     pub(in crate::consensus) fn park_blocked_writes(&mut self, blocked: Vec<WriteOp>) {
         for op in blocked {
             let is_own_request = op.waiter.node == self.replica.node() && self.is_leader();
@@ -31,8 +31,9 @@ impl Group {
         }
     }
 
-    /// Returns the transaction parts that were resolved in the turn just written. If there are any,
-    /// queues the blocked writes to be proposed again.
+    /// Returns this shard's parts of prepared transactions that were committed or aborted in the
+    /// batch just written. If there are any, queues the writes that were waiting for locks to be
+    /// proposed again.
     pub(in crate::consensus) fn take_resolved(&mut self) -> Vec<ResolvedPart> {
         let resolved = std::mem::take(&mut self.resolved);
         let blocked = if resolved.is_empty() && self.is_leader() {

@@ -1,14 +1,15 @@
-//! Queues the effects received from other zones, and releases them to the log in small batches. A
-//! client write therefore waits behind only a few of them, however many arrived together.
+//! Queues the effects (committed writes) received from other zones, and releases them to the log in
+//! small batches of merge operations. A client write therefore waits behind only a few of them,
+//! however many arrived together.
 //!
-//! Client operations are never delayed in favor of merges. In return, each turn takes at least a
-//! given number of bytes of merges, and at least a multiple of the bytes that clients wrote. A
-//! steady load in all zones therefore builds no growing backlog.
+//! Client operations are never delayed in favor of merges. In return, each event loop turn takes at
+//! least a given number of bytes of merges, and at least a multiple of the bytes that clients
+//! wrote. A steady load in all zones therefore builds no growing backlog.
 //!
 //! The queue has no size limit of its own. It is bounded by the send windows of the other zones.
 //!
-//! Invariants: the merges of one incarnation keep their order, and the effects of one transaction
-//! are never split.
+//! Invariants: the merges of one incarnation (the id under which a zone's group numbers its writes)
+//! keep their order, and the effects of one transaction are never split.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,23 +18,27 @@ use meridian_causal::Incarnation;
 use crate::api::write::Effect;
 use crate::log::command::Op;
 
-/// The effects from other zones that are waiting to be proposed.
+/// The effects (committed writes) that were received from other zones and are waiting to be
+/// proposed to the local log.
 #[derive(Debug, Default)]
 pub(crate) struct MergeQueue {
-    /// The queued chunks of each incarnation, oldest first. No list is empty.
+    /// The queued writes, oldest first, by incarnation (the id under which the originating group
+    /// numbered them). No list is empty.
     chunks: BTreeMap<Incarnation, VecDeque<Chunk>>,
 }
 
-/// A run of effects with consecutive counters. Never empty.
+/// A run of effects (writes replicated from another zone) with consecutive sequence numbers. Never
+/// empty.
 #[derive(Debug)]
 struct Chunk {
-    /// The counter of the first effect.
+    /// The sequence number of the first write in the chunk.
     first: u64,
     effects: VecDeque<Effect>,
 }
 
 impl MergeQueue {
-    /// Queues consecutive effects of `incarnation`, starting at the counter `first`.
+    /// Queues consecutive writes that another zone's group made under the id `incarnation`,
+    /// starting at the sequence number `first`.
     pub(crate) fn push(&mut self, incarnation: Incarnation, first: u64, effects: Vec<Effect>) {
         if !effects.is_empty() {
             let effects = VecDeque::from(effects);
@@ -50,10 +55,11 @@ impl MergeQueue {
         self.chunks.clear();
     }
 
-    /// Removes about `bytes_max` bytes of the oldest effects, and returns them as merge operations.
+    /// Removes about `bytes_max` bytes of the oldest queued writes, and returns them as merge
+    /// operations.
     ///
-    /// The incarnations share the budget equally. Each contributes at least one effect, together
-    /// with the rest of that effect's transaction.
+    /// The originating groups (incarnations) share the budget equally. Each contributes at least
+    /// one write, together with the rest of that write's transaction.
     pub(crate) fn take(&mut self, bytes_max: usize) -> Vec<Op> {
         let share = bytes_max / self.chunks.len().max(1);
         let mut taken = Vec::new();
@@ -77,7 +83,7 @@ impl MergeQueue {
 }
 
 impl Chunk {
-    /// Removes the first `count` effects, and returns them as a merge operation.
+    /// Removes the first `count` replicated writes, and returns the log operation that merges them.
     fn take(&mut self, incarnation: Incarnation, count: usize) -> Op {
         let effects: Vec<Effect> = self.effects.drain(..count).collect();
         let first = self.first;
@@ -90,8 +96,8 @@ impl Chunk {
     }
 }
 
-/// Returns the number and total size of the leading effects that fit in `bytes_max`. Always
-/// includes the first effect, and never splits a transaction.
+/// Returns the number and total size of the leading `effects` (replicated writes) that fit in
+/// `bytes_max`. Always includes the first one, and never splits a transaction.
 fn fitting_prefix(effects: &VecDeque<Effect>, bytes_max: usize) -> (usize, usize) {
     let (mut count, mut bytes) = (0, 0_usize);
     let mut previous: Option<&Effect> = None;
@@ -137,8 +143,8 @@ mod tests {
         merges
     }
 
-    /// Drains the queue, and returns the first counter and the number of effects of each merge
-    /// operation.
+    /// Drains the queue, and returns the first sequence number and the number of writes of each
+    /// resulting merge operation.
     fn drain_parts(mut merges: MergeQueue, bytes_max: usize) -> Vec<(u64, usize)> {
         let mut parts = Vec::new();
         while !merges.is_empty() {

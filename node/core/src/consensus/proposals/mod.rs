@@ -1,7 +1,7 @@
 //! The queues and caches that hold operations before they are applied.
 //!
 //! * `proposer`: the handle through which other components queue operations.
-//! * `merge_queue`: effects received from other zones, which are proposed gradually.
+//! * `merge_queue`: writes replicated from other zones, which are proposed gradually.
 //! * `lock_wait`: writes that are blocked by a prepared transaction.
 //! * `cache`: proposed commands, kept so that the leader does not have to decode its own entries.
 

@@ -1,4 +1,5 @@
-//! The handle through which the components that are built on a group queue work for it.
+//! The handle through which components such as leases and replication queue operations for a Raft
+//! group.
 
 use meridian_causal::Incarnation;
 
@@ -14,11 +15,11 @@ use crate::time::op_id_clock::StampTime;
 use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::{RequestTracker, Routed};
 
-/// Write access to a group's queues, and read access to its state.
+/// A handle that can queue operations for a Raft group, and read the group's state.
 ///
 /// A component that holds it cannot step Raft, change the members or apply entries. Queued
-/// operations are proposed in the next turn; the caller of the component marks the group as active
-/// for that.
+/// operations are proposed in the next event loop turn; the caller of the component marks the group
+/// as active for that.
 pub(crate) struct Proposer<'a> {
     group: &'a mut Group,
 }
@@ -65,23 +66,25 @@ impl Proposer<'_> {
         self.group.has_applied_in_term()
     }
 
-    /// Returns the number of operations that are queued and not yet proposed, excluding merges.
+    /// Returns the number of operations that are queued and not yet proposed, excluding writes
+    /// replicated from other zones.
     pub(crate) fn queued_ops(&self) -> usize {
         self.group.queued_ops()
     }
 
-    /// Queues an operation for the next turn.
+    /// Queues an operation to be proposed in the next event loop turn.
     pub(crate) fn enqueue(&mut self, op: Op) {
         self.group.queue.push(op);
     }
 
-    /// Queues a command of the control group for the next turn.
+    /// Queues a change to the cluster metadata, to be proposed to the control group in the next
+    /// event loop turn.
     pub(crate) fn enqueue_control(&mut self, command: ControlCommand) {
         self.group.control_queue.push(command);
     }
 
-    /// Queues effects of another incarnation, starting at the counter `first`, to be merged over
-    /// the next turns.
+    /// Queues writes that another group made under the id `incarnation`, starting at the sequence
+    /// number `first`. They are merged into this shard over the next event loop turns.
     pub(crate) fn enqueue_merge(
         &mut self,
         incarnation: Incarnation,
@@ -103,18 +106,20 @@ impl Proposer<'_> {
         }
     }
 
-    /// Queues the entry that marks older op ids as possibly lost. See [`Group::mark_op_ids_lost`].
+    /// Queues a log entry which records that the group may have forgotten the op ids (idempotency
+    /// keys) of earlier operations. See [`Group::mark_op_ids_lost`].
     pub(crate) fn mark_op_ids_lost(&mut self, op_id_time: StampTime) -> bool {
         self.group.mark_op_ids_lost(op_id_time)
     }
 
-    /// Returns whether the group is confirmed to have the `target` members, and proposes the
-    /// barrier entry if needed. See [`Group::confirm_members`].
+    /// Returns whether the group irreversibly has the `target` members. If needed, proposes the
+    /// empty log entry that makes the last membership change irreversible. See
+    /// [`Group::confirm_members`].
     pub(crate) fn confirm_members(&mut self, target: &TargetMembers) -> bool {
         self.group.confirm_members(target)
     }
 
-    /// Ends the group's quiescence, so that the next tick visits it.
+    /// Stops this idle group from skipping ticks, so that the next tick visits it.
     pub(crate) fn wake(&mut self) {
         self.group.wake();
     }
@@ -125,8 +130,9 @@ impl Proposer<'_> {
         &mut self.group.rollback_detector
     }
 
-    /// Records that the writes of `incarnation` up to `counter` are being sent to another zone. Has
-    /// no effect unless it is the group's own incarnation.
+    /// Records, for rollback detection, that the writes up to the sequence number `counter` are
+    /// being sent to another zone. Has no effect unless `incarnation` is the id under which this
+    /// group numbers its own writes.
     pub(crate) fn record_sent(&mut self, incarnation: Incarnation, counter: u64) {
         let own = self.shard().map(|shard| shard.meta().incarnation);
         if own == Some(incarnation) {

@@ -45,7 +45,7 @@ struct SnapshotReceiver {
     records: Vec<(Bytes, Bytes)>,
     is_first_write: bool,
     done: bool,
-    /// Whether the last page is in the current turn's batch.
+    /// Whether the snapshot's last page has been added to the current write batch.
     written: bool,
 }
 
@@ -132,7 +132,7 @@ impl SnapshotDownload {
             .is_some_and(|receiver| receiver.done || !receiver.records.is_empty())
     }
 
-    /// Whether the last page is in the batch that is being written.
+    /// Whether the snapshot's last page is in the storage batch that is being written.
     pub(crate) fn is_last_page_written(&self) -> bool {
         self.receiver
             .as_ref()
@@ -146,8 +146,8 @@ impl Group {
         self.log().is_snapshot_requested() && !self.log().is_installing()
     }
 
-    /// Gives Raft a snapshot of the currently written state, which is kept open as the view with
-    /// the id `snapshot`.
+    /// Gives Raft a snapshot of the currently written state. `snapshot` is the id of the open
+    /// storage view from which followers fetch that state.
     pub(crate) fn offer_snapshot(&mut self, snapshot: u64) {
         let Some(position) = self.applied_position() else {
             return;
@@ -176,8 +176,8 @@ impl Group {
         })
     }
 
-    /// Withdraws the snapshot after its view was closed. Followers that were receiving it start
-    /// over.
+    /// Withdraws the snapshot that was offered to Raft, after the storage view that held its data
+    /// was closed. Followers that were receiving it start over.
     pub(crate) fn withdraw_snapshot(&mut self) {
         self.raft.mut_store().offer_snapshot(None);
         let waiting: Vec<u64> = self
@@ -252,8 +252,8 @@ impl Group {
         self.download.request_page(self.id, now)
     }
 
-    /// Adds the received pages to the turn's batch. The last page makes the stored state complete
-    /// again.
+    /// Adds the received snapshot pages to the current write batch. The replica's stored state is
+    /// incomplete from the first page until the last one is written.
     pub(crate) fn write_snapshot_pages(&mut self, work: &mut Workspace<'_>) -> Result<(), Error> {
         let applied = self.machine.applied();
         let Some(receiver) = self.download.receiver.as_mut() else {
@@ -308,7 +308,8 @@ impl Group {
         self.machine.applied()
     }
 
-    /// Whether this replica applies no entry until it has installed a Raft snapshot.
+    /// Whether this replica must install a Raft snapshot before it applies more entries, because an
+    /// installation is unfinished or its store is corrupt.
     pub(in crate::consensus) fn needs_snapshot(&self) -> bool {
         self.log().is_installing() || self.damage.is_stalled()
     }

@@ -1,5 +1,5 @@
-//! Serves Raft snapshots: the leaders on this core keep storage views open, from which followers
-//! fetch pages.
+//! Serves Raft snapshots: the leaders on this core keep point-in-time views of the storage engine
+//! open, from which followers fetch pages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -19,7 +19,7 @@ use crate::store::keys;
 use crate::time::Now;
 use crate::tracker::RequestTracker;
 
-/// The open snapshot views of a core, by snapshot id.
+/// The Raft snapshots that the leaders on one core are serving to followers, by snapshot id.
 #[derive(Default)]
 pub(crate) struct SnapshotSenders {
     open: BTreeMap<u64, OpenSnapshot>,
@@ -70,10 +70,11 @@ impl SnapshotSenders {
         self.requested.clone()
     }
 
-    /// Opens a view for a group and offers it to Raft. Returns false if no view can be opened now.
+    /// Opens a point-in-time view of the storage engine, and offers it to the group's Raft as a
+    /// snapshot. Returns false if no view can be opened now.
     ///
-    /// Must be called before a turn applies anything, so that the view is the state at the applied
-    /// index.
+    /// Must be called before the current event loop turn applies anything, so that the view is the
+    /// state at the applied index.
     pub(crate) fn open_view(
         &mut self,
         node: &NodeContext,
@@ -99,7 +100,8 @@ impl SnapshotSenders {
         true
     }
 
-    /// Closes idle views. Returns their groups, which must withdraw their snapshots.
+    /// Closes the storage views of snapshots that no follower has read recently. Returns their
+    /// groups, which must withdraw those snapshots from Raft.
     pub(crate) fn close_idle(&mut self, now: Now) -> Vec<GroupId> {
         let idle = |_: &u64, snapshot: &mut OpenSnapshot| snapshot.is_idle(now);
         let closed = self.open.extract_if(.., idle);
@@ -107,7 +109,7 @@ impl SnapshotSenders {
     }
 
     /// Handles a snapshot message: a follower's page request, or a leader's response to one.
-    /// Returns whether the group needs a turn.
+    /// Returns whether the group has work for the next event loop turn.
     ///
     /// `group` is `None` if the group `id` is not on this core.
     pub(crate) fn handle_message(

@@ -1,15 +1,15 @@
-//! Handles damage in a replica's own store: the replica transfers leadership, and stops applying if
-//! an entry needs a damaged value.
+//! Handles corrupt data in a replica's own store: the replica transfers leadership, and stops
+//! applying if an entry needs a damaged value.
 //!
 //! Before a leader proposes an operation, it checks that it can read the values that the operation
 //! needs (`requests::damaged_reads`). A follower's copy may still be damaged. Skipping or failing
 //! the operation there would make the replicas diverge, so the replica *stalls*: it discards the
-//! entries that it applied in this turn, keeps serving its earlier state, and requests a Raft
-//! snapshot. A stall is not persisted. If no snapshot arrives, the entry is retried later, which
-//! succeeds if the value file was restored.
+//! entries that it applied in this event loop turn, keeps serving its earlier state, and requests a
+//! Raft snapshot. A stall is not persisted. If no snapshot arrives, the entry is retried later,
+//! which succeeds if the value file was restored.
 //!
 //! A group's only voter has no other replica from which to get a snapshot. In that case the error
-//! poisons the core.
+//! is fatal for the core.
 
 use raft::eraftpb::EntryType;
 
@@ -22,24 +22,28 @@ use crate::ids::RequestId;
 use crate::shard::Shard;
 use crate::store::keys;
 
-/// Election timeouts for which a leader tries to transfer leadership after a failed read.
+/// Number of election timeouts for which a leader tries to transfer leadership after a read found
+/// corrupt data.
 const TRANSFER_TIMEOUTS: usize = 3;
 
-/// Election timeouts until a failed read may cause the next transfer. Without this pause,
-/// leadership would rotate for as long as clients read a key that is damaged on every replica.
+/// Number of election timeouts until another read of corrupt data may cause a leadership transfer.
+/// Without this pause, leadership would rotate for as long as clients read a key that is damaged on
+/// every replica.
 const PAUSE_TIMEOUTS: usize = 60;
 
-/// Election timeouts until a stalled replica retries the entry that it could not apply.
+/// Number of election timeouts until a replica retries a log entry that it could not apply because
+/// of corrupt data.
 const STALL_TIMEOUTS: usize = 20;
 
-/// The timers and deferred reads with which a replica handles damage in its store.
+/// The timers and deferred reads with which a replica handles corrupt data in its store.
 #[derive(Debug, Default)]
 pub(crate) struct DamageState {
     /// No entry is applied for this many ticks, unless a Raft snapshot is installed.
     stall_ticks: usize,
     transfer_ticks: usize,
     pause_ticks: usize,
-    /// Failed reads that wait for the next leader. Each has a ticket, which bounds their number.
+    /// Reads that found corrupt data and wait to be sent to the next leader. Each is registered in
+    /// the request tracker, which bounds their number.
     pub(crate) reads: Vec<(RequestId, Read)>,
 }
 
@@ -79,7 +83,8 @@ impl Group {
         }
     }
 
-    /// Applies the committed entries, or stalls if one of them needs damaged data.
+    /// Applies the committed entries. If one of them needs corrupt data, discards the changes of
+    /// this event loop turn and stops applying until a Raft snapshot arrives or a retry is due.
     pub(in crate::consensus) fn apply_or_stall(
         &mut self,
         context: &mut TurnContext<'_, '_>,

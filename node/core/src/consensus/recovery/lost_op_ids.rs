@@ -2,8 +2,9 @@
 //! on empty disks or its store is an old copy.
 //!
 //! A retry of such an operation may already have taken effect. Before the group accepts any write,
-//! it therefore logs a *loss marker* ([`Op::MarkOpIdsLost`]) with the op id timestamp up to which
-//! its memory is incomplete. Forgotten leases are handled in `leader::leases::grace_period`.
+//! it therefore logs a *loss marker* ([`Op::MarkOpIdsLost`]) with the timestamp up to which its
+//! record of op ids (the clients' idempotency keys) is incomplete. Forgotten leases are handled in
+//! `leader::leases::grace_period`.
 
 use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::Group;
@@ -12,8 +13,9 @@ use crate::shard::Shard;
 use crate::time::MS;
 use crate::time::op_id_clock::StampTime;
 
-/// Time after which a node has received the op id clocks of the other nodes, which send them once a
-/// second. The wait ends earlier if a majority of the nodes agrees on the time.
+/// Time after which a node can assume that it has received the clocks that the other nodes use to
+/// timestamp op ids (idempotency keys). Nodes send them once a second. The wait ends earlier if a
+/// majority of the nodes agrees on the time.
 const OP_ID_CLOCK_SYNC_MS: u64 = 2_000;
 
 impl Group {
@@ -24,7 +26,8 @@ impl Group {
         self.needs_loss_marker && !self.shard().is_some_and(has_marker)
     }
 
-    /// Queues the loss marker if it is pending and this leader can propose it now. Returns whether
+    /// Queues the loss marker (a log entry which records that earlier operations may have been
+    /// forgotten), if the group still needs one and this leader can propose it now. Returns whether
     /// it was queued.
     pub(in crate::consensus) fn enqueue_loss_marker(&mut self, op_id_time: StampTime) -> bool {
         let is_due =
@@ -32,8 +35,9 @@ impl Group {
         is_due && self.mark_op_ids_lost(op_id_time)
     }
 
-    /// Queues a loss marker for all operations from before this process opened the group. The group
-    /// then knows those operations only if another zone reports them.
+    /// Queues a log entry which records that all operations from before this process opened the
+    /// group may have been forgotten. The group then knows those operations only if another zone
+    /// reports them.
     ///
     /// Returns false and queues nothing if the boundary timestamp cannot be determined yet, or if
     /// the log's feature level is too low.

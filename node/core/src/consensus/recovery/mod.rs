@@ -1,6 +1,6 @@
 //! Detects and handles a store that is damaged, lost or rolled back.
 //!
-//! * `damage`: a stored value cannot be read.
+//! * `damaged_store`: a stored value cannot be read.
 //! * `rollback_detection`: the store was restored from an old copy.
 //! * `lost_op_ids`: the group no longer remembers operations that it may have executed.
 

@@ -15,32 +15,36 @@ use meridian_causal::{Incarnation, ZoneId};
 use crate::consensus::{Group, StateMachine};
 use crate::time::Now;
 
-/// Minimum time between two requests for a new incarnation.
+/// Minimum time between two requests of a rolled-back group for a new incarnation (the id under
+/// which it numbers its writes).
 const REQUEST_INTERVAL_MS: u64 = 1_000;
 
-/// Maximum time after the start for which the group delays sending its own writes, while it waits
-/// for every other zone to report which of them it has. An unreachable zone must not delay the
-/// others for longer.
+/// Maximum time after startup for which the group delays sending its own writes, while it waits for
+/// every other zone to report which of them it has. An unreachable zone must not delay the others
+/// for longer.
 const STARTUP_HOLD_MS: u64 = 3_000;
 
 /// Tracks how many of this group's writes other zones can have, in order to detect a rolled-back
 /// store.
 #[derive(Default)]
 pub(crate) struct RollbackDetector {
-    /// The last log index at the start.
+    /// The last index of the Raft log when this detector was created, normally at startup.
     log_end: u64,
-    /// The counter of the group's last own write at the time when `log_end` was applied.
+    /// The sequence number of the group's last own write once the log that it had at startup (up to
+    /// `log_end`) was applied.
     start_counter: Option<u64>,
-    /// The highest own counter that was sent to another zone since the start.
+    /// The highest sequence number of the group's own writes that was sent to another zone since
+    /// startup.
     sent_counter: u64,
-    /// The zones that have reported which writes they have.
+    /// The zones that have reported, since startup, which of this group's writes they have.
     reported_zones: BTreeSet<ZoneId>,
     /// The time of this leader's first tick.
     first_tick: Option<Now>,
     /// Whether the store is known to be an old copy, for example because another zone has more of
     /// this group's writes than it could have received.
     pub(crate) is_rolled_back: bool,
-    /// The incarnation for which the core must request a replacement from the control group.
+    /// The incarnation (the id under which the group numbers its writes) that the core must ask the
+    /// control group to replace.
     to_replace: Option<Incarnation>,
     requested_at: Option<Now>,
     attempts: usize,
@@ -57,8 +61,8 @@ impl RollbackDetector {
         detector
     }
 
-    /// Creates a detector for a group that has just switched to a new incarnation, of which no
-    /// other zone has any writes yet.
+    /// Creates a detector for a group that has just switched to a new incarnation (the id under
+    /// which it numbers its writes). No other zone has any writes with that id yet.
     pub(in crate::consensus) fn for_new_incarnation() -> Self {
         Self {
             start_counter: Some(0),
@@ -66,8 +70,8 @@ impl RollbackDetector {
         }
     }
 
-    /// Records the start counter once the state machine has reached `log_end`. Called after each
-    /// applied entry.
+    /// Records the sequence number of the group's last own write, once the state machine has
+    /// applied the whole log that the group had at startup. Called after each applied entry.
     pub(in crate::consensus) fn record_applied(&mut self, machine: &StateMachine) {
         if let StateMachine::Data(shard) = machine
             && self.start_counter.is_none()
@@ -78,13 +82,14 @@ impl RollbackDetector {
         }
     }
 
-    /// Returns the counter of the group's last own write at the start, or `None` while the initial
-    /// log is still being applied.
+    /// Returns the sequence number of the group's last own write before startup, or `None` while
+    /// the initial log is still being applied.
     pub(crate) const fn start_counter(&self) -> Option<u64> {
         self.start_counter
     }
 
-    /// Returns the highest counter of this group's writes that another zone can legitimately have.
+    /// Returns the highest sequence number of this group's writes that another zone can have,
+    /// unless this store was rolled back.
     pub(crate) fn max_sent_counter(&self) -> Option<u64> {
         self.start_counter
             .map(|counter| counter.max(self.sent_counter))
@@ -102,8 +107,8 @@ impl RollbackDetector {
         self.first_tick.get_or_insert(now);
     }
 
-    /// Whether the group may send its own writes: all `zones` have reported which writes they have,
-    /// or the startup hold has expired.
+    /// Whether the group may send its own writes to other zones: all `zones` have reported which
+    /// writes they have, or `STARTUP_HOLD_MS` has passed.
     pub(crate) fn can_send(&self, mut zones: impl Iterator<Item = ZoneId>, now: Now) -> bool {
         let has_timed_out = self
             .first_tick
@@ -111,8 +116,9 @@ impl RollbackDetector {
         has_timed_out || zones.all(|zone| self.reported_zones.contains(&zone))
     }
 
-    /// Schedules a request to replace `incarnation`. Repeated calls schedule at most one request
-    /// per `REQUEST_INTERVAL_MS`.
+    /// Schedules a request to the control group to replace `incarnation`, the id under which this
+    /// group numbers its writes. Repeated calls schedule at most one request per
+    /// `REQUEST_INTERVAL_MS`.
     pub(crate) fn request_new_incarnation(&mut self, incarnation: Incarnation, now: Now) {
         if self
             .requested_at
@@ -124,7 +130,8 @@ impl RollbackDetector {
         }
     }
 
-    /// Takes the scheduled request: the incarnation to replace, and the number of attempts so far.
+    /// Takes the request that `request_new_incarnation` scheduled, if any. Returns the incarnation
+    /// to replace, and the number of attempts so far.
     pub(crate) fn take_incarnation_request(&mut self) -> Option<(Incarnation, usize)> {
         Some((self.to_replace.take()?, self.attempts))
     }

@@ -105,13 +105,14 @@ impl Replica {
         self.group.finish_turn(&mut out);
     }
 
-    /// Delivers a positive response from the voter `from`, and runs a turn.
+    /// Delivers a successful Raft response of type `kind` from the voter `from`, and runs one event
+    /// loop turn.
     fn receive_and_turn(&mut self, from: u64, kind: MessageType) {
         self.receive(from, kind);
         self.turn();
     }
 
-    /// Delivers a positive response from the voter `from`.
+    /// Delivers a successful Raft response of type `kind` from the voter `from`.
     fn receive(&mut self, from: u64, kind: MessageType) {
         let is_pre_vote = kind == MessageType::MsgRequestPreVoteResponse;
         let mut message = Message {
@@ -133,8 +134,8 @@ fn voters(voters: &[u64]) -> ConfState {
     }
 }
 
-/// The first change makes the leader send a message to the new voter, and the second ends its
-/// leadership. Both are applied in one turn.
+/// The log has two membership changes that are applied together. The first makes the leader send a
+/// message to a new voter, and the second ends its leadership.
 #[test]
 fn leader_removed_by_its_own_log_sends_no_more_leader_messages() {
     let joint = MemberChange::EnterJoint {
@@ -156,8 +157,9 @@ fn leader_removed_by_its_own_log_sends_no_more_leader_messages() {
     replica.turn();
 }
 
-/// Otherwise the other groups of the core would be blocked, because a response-only turn runs only
-/// the groups that claim to have responses.
+/// A leader that is installing a snapshot must not claim that it can respond without an fsync. That
+/// would block the core's other groups, because the event loop then runs only the groups that make
+/// this claim.
 #[test]
 fn leader_responds_without_sync_unless_it_is_installing_a_snapshot() {
     for is_installing in [false, true] {

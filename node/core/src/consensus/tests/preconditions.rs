@@ -1,4 +1,5 @@
-//! Tests which reason is reported when several preconditions fail at the same time.
+//! Tests which reason a group reports when it has several reasons to reject a read or write at the
+//! same time.
 
 use std::collections::BTreeMap;
 

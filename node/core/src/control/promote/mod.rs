@@ -1,16 +1,18 @@
-//! Promotion: makes a mirror the home zone without the cooperation of the old home zone (protocol
-//! rules 25 and 27).
+//! Promotion: makes a mirror (a read-only copy of a `snapshot` keyspace) the home zone, without the
+//! cooperation of the old home zone (protocol rules 25 and 27).
 //!
-//! Like a planned failover, a promotion creates a successor keyspace, but its stages differ:
+//! Like a planned failover, a promotion creates a *successor* keyspace that replaces the old one,
+//! but its stages differ:
 //!
-//! 1. *Stopping.* The mirror's zone freezes the mirror and reports its generation.
+//! 1. *Stopping.* The mirror's zone freezes the mirror and reports its generation (the number of
+//!    the snapshot that it serves).
 //! 2. *Filling.* The successor's groups load that generation.
 //! 3. The name is transferred, which fences the old home zone. A node with this catalog no longer
-//!    serves the old keyspace as its home, and the old groups seal as soon as they receive the
-//!    catalog.
+//!    serves the old keyspace as its home, and the old groups stop accepting writes as soon as they
+//!    receive the catalog.
 //! 4. When the old home zone returns, its groups report their last writes, and the successor's
-//!    groups fetch those that they are missing (`shard::recovered_writes` lists them). Until then
-//!    the old keyspace stays in the catalog, marked as deposed.
+//!    groups fetch those that they are missing (`shard::replication::recovered_writes` lists them).
+//!    Until then the old keyspace stays in the catalog, marked as *deposed*.
 //!
 //! Invariants:
 //! * the successor opens with exactly one complete generation of the mirror, and nothing newer;
@@ -26,7 +28,7 @@ use crate::error::Error;
 use crate::ids::KeyspaceId;
 use meridian_causal::ZoneId;
 
-/// Starts promoting the mirror in `zone`.
+/// Starts making the mirror in `zone` the home zone of the `snapshot` keyspace `old`.
 pub(super) fn promote(
     catalog: &mut Catalog,
     old: &Keyspace,
@@ -105,8 +107,8 @@ fn check_promotable(catalog: &Catalog, old: &Keyspace, zone: ZoneId) -> Result<(
     Ok(())
 }
 
-/// Stops waiting for the deposed predecessors of `current`. Their groups are removed, and the
-/// writes that they have not handed over are lost.
+/// Stops waiting for the former home zones of `current`, which were replaced by promoting a mirror.
+/// Their groups are removed, and the writes that they have not replicated are lost.
 pub(super) fn abandon_recovery(
     catalog: &mut Catalog,
     current: &Keyspace,

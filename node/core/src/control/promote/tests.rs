@@ -58,8 +58,8 @@ fn groups(catalog: &Catalog, id: KeyspaceId) -> Vec<GroupId> {
     groups.map(|group| group.id).collect()
 }
 
-/// Reports that the mirror is frozen at `generation` and that all groups of the successor are
-/// filled, which opens the successor.
+/// Advances a promotion until the replacement keyspace `new` serves clients: reports that the
+/// mirror is frozen at the snapshot numbered `generation`, and that all new groups have loaded it.
 fn open_successor(catalog: &mut Catalog, new: KeyspaceId, generation: u64) {
     let new_groups = groups(catalog, new);
     let point = PromotionPoint {
@@ -72,8 +72,8 @@ fn open_successor(catalog: &mut Catalog, new: KeyspaceId, generation: u64) {
     }
 }
 
-/// Reports that the old groups have returned with their final writes, and that the new groups have
-/// received them.
+/// Simulates the return of the former home zone: reports the final writes of the groups of `old`,
+/// and that the groups of `new` have received them.
 fn hand_over(catalog: &mut Catalog, old: KeyspaceId, new: KeyspaceId) {
     let round = catalog.keyspaces[&old].alter.as_ref().unwrap().sealing;
     for group in groups(catalog, old) {
@@ -200,9 +200,9 @@ fn second_home_can_be_lost_before_the_first_returns() {
     );
 }
 
-/// The first home zone has returned and handed over all writes, but does not mirror the second home
-/// yet. When the second home is also lost, no zone will ever mirror it, so the first home's groups
-/// are dropped.
+/// A keyspace's home zone is lost twice in a row. The first home has returned and handed over all
+/// writes, and its groups are kept until it mirrors the second home. When the second home is also
+/// lost, no zone will ever mirror it, so those groups are dropped.
 #[test]
 fn old_home_waiting_to_mirror_a_lost_home_is_dropped() {
     let mut catalog = catalog(Mode::Snapshot);

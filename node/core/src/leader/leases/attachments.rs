@@ -1,7 +1,7 @@
 //! Finds the leases to which keys of this shard are attached, and proposes the removal of the keys
 //! whose lease has ended.
 //!
-//! `leases::attachment_checks` sends the queries to each lease's home shard, which is the shard
+//! `leases::attached_key_checks` sends the queries to each lease's home shard, which is the shard
 //! that stores the lease.
 
 use std::ops::ControlFlow;
@@ -21,12 +21,13 @@ use crate::node_context::NodeContext;
 use crate::store::keys::{LeasedKey, ShardPrefix};
 use crate::tracker::wait_reason::LeaseCheck;
 
-/// The interval between two rounds of lease checks.
+/// The interval at which a leader asks other shards whether the leases to which its keys are
+/// attached have ended.
 const CHECK_INTERVAL_MS: u64 = 1_000;
 
 impl LeaseTable {
-    /// Returns the checks for the next batch of leases that have attached keys in this shard. Empty
-    /// if no round is due.
+    /// Returns the queries that ask whether leases have ended, for the next batch of leases to
+    /// which keys of this shard are attached. Empty if no batch is due.
     pub(crate) fn leases_to_check(&mut self, group: &Group, node: &NodeContext) -> Vec<LeaseCheck> {
         if self.check_due_ns > node.now.mono_ns || is_adopting(group, node) {
             return Vec::new();
@@ -40,8 +41,8 @@ impl LeaseTable {
     }
 }
 
-/// Handles a home shard's response to a lease check, and proposes `RemoteLeaseEnded` for each lease that
-/// has ended.
+/// Handles another shard's response to a query about its leases, and proposes `RemoteLeaseEnded`
+/// for each lease that has ended.
 pub(crate) fn handle_check_response(
     proposer: &mut Proposer<'_>,
     check: LeaseCheck,
@@ -103,7 +104,8 @@ impl NodeContext {
         leases
     }
 
-    /// Groups `leases` into one check per home shard.
+    /// Groups `leases` by the shard that stores them, and returns one query for each of those
+    /// shards.
     fn lease_checks_by_home(&self, requester: GroupId, leases: Vec<LeaseRef>) -> Vec<LeaseCheck> {
         let mut checks: Vec<LeaseCheck> = Vec::new();
         for lease in leases {

@@ -18,7 +18,8 @@ use crate::time::{MS, Now};
 /// leases. After this time the lease is granted anyway, so that a partitioned zone stays available.
 const FIRST_LEASE_WAIT_MS: u64 = 1_000;
 
-/// The minimum interval between two reports to the control group.
+/// The minimum interval between two reports to the control group that a grace period has ended or
+/// that a keyspace's first lease was requested.
 const REPORT_INTERVAL_MS: u64 = 300;
 
 /// The reason why a group cannot grant leases now.
@@ -30,11 +31,11 @@ pub(crate) enum GrantBlocker {
     GracePeriod(u64),
 }
 
-/// A leader's timers for the grace period, and for registering the first lease of a keyspace in the
-/// catalog.
+/// A leader's timers that delay lease grants: until leases that were lost with a disk have expired,
+/// and until the catalog has recorded a keyspace's first lease.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseGracePeriod {
-    /// The time at which this leader started the grace period.
+    /// The time at which this leader started to wait for lost leases to expire.
     started_at: Option<Now>,
     /// The time at which a client first requested the keyspace's first lease.
     first_requested_at: Option<Now>,
@@ -65,15 +66,15 @@ impl LeaseGracePeriod {
         self.first_requested_at.get_or_insert(now);
     }
 
-    /// Returns whether the first lease has waited long enough for the catalog, or `None` if no
-    /// client has requested it.
+    /// Returns whether the keyspace's first lease request has waited `FIRST_LEASE_WAIT_MS` for the
+    /// catalog to record that the keyspace uses leases. `None` if there has been no such request.
     fn has_first_waited(&self, now: Now) -> Option<bool> {
         let requested_at = self.first_requested_at?;
         Some(now.mono_ns >= requested_at.after_ms(FIRST_LEASE_WAIT_MS))
     }
 
-    /// Returns the attempt number if a report to the control group is due, and schedules the next
-    /// one.
+    /// If it is time to send or resend a lease report to the control group, schedules the next
+    /// attempt and returns the number of this one.
     fn next_report_attempt(&mut self, now: Now) -> Option<usize> {
         let is_due = now.mono_ns >= self.report_due_ns;
         is_due.then(|| {
@@ -83,8 +84,9 @@ impl LeaseGracePeriod {
         })
     }
 
-    /// Returns the report that is due to the control group, if any, with its attempt number. Also
-    /// returns whether the group may grant leases.
+    /// Returns the report that is due to the control group, if any, with its attempt number: that
+    /// the grace period has ended, or that the keyspace's first lease was requested. Also returns
+    /// whether the group may grant leases.
     pub(crate) fn poll_report(
         &mut self,
         group: &Group,

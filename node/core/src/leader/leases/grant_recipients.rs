@@ -1,19 +1,21 @@
-//! Tracks which attempts of an acquisition have been notified that the lease was granted.
+//! Tracks which attempts (the original request and its retries) to acquire a lease have been
+//! notified that the lease was granted.
 //!
-//! A client that misses the response retries with the same op id, through any node, and receives
-//! the same lease. The lease of an attempt whose client has disconnected may therefore be revoked
-//! only if no other attempt has received the grant.
+//! A client that misses the response retries with the same op id (idempotency key), through any
+//! node, and receives the same lease. The lease of an attempt whose client has disconnected may
+//! therefore be revoked only if no other attempt has received the grant.
 
-/// The attempts of an acquisition to which a lease's grant has been sent, as far as the leader
-/// knows.
+/// The attempts (the original request and its retries) to acquire a lease that have been told of
+/// its grant, as far as the leader knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::leader) enum GrantRecipients {
-    /// This leader granted the lease, and has not sent the grant to any attempt yet.
+    /// This leader granted the lease, and has not yet told the original request or any retry.
     Empty,
-    /// Only the attempt with this number has received the grant.
+    /// Only one attempt to acquire the lease has been told of the grant. The value is the timestamp
+    /// that identifies that attempt.
     Single(u64),
-    /// Several attempts have received the grant, the holder has renewed the lease, or an earlier
-    /// leader may have sent the grant to any attempt.
+    /// Several attempts to acquire the lease have been told of the grant, the holder has renewed
+    /// the lease, or an earlier leader may have told any attempt.
     ManyOrUnknown,
 }
 
@@ -28,7 +30,8 @@ impl GrantRecipients {
         }
     }
 
-    /// Returns whether no attempt other than `attempt` can have received the grant.
+    /// Returns whether no attempt to acquire the lease, other than `attempt`, can have been told of
+    /// the grant.
     pub(super) fn is_limited_to(self, attempt: u64) -> bool {
         match self {
             Self::Empty => true,

@@ -13,7 +13,7 @@
 //! * nothing in the table outlives the leadership.
 //!
 //! `requests` and `withdrawal` handle client requests, with the help of `grant_recipients`.
-//! `timers` expires leases and versions, `attachments` removes the keys of ended leases, and
+//! `timers` expires leases and versions, `attached_keys` removes the keys of ended leases, and
 //! `grace_period` delays grants after a loss of data.
 
 pub(crate) mod attachments;
@@ -55,7 +55,8 @@ struct ActiveLease {
     recipients: GrantRecipients,
 }
 
-/// An acquisition that waits for a lease, or is about to be proposed.
+/// A request to acquire a lease, which is queued until the lease is free or is about to be
+/// proposed.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingAcquire {
     pub(crate) origin: Origin,
@@ -73,18 +74,21 @@ pub(crate) struct LeaseTable {
     /// A FIFO queue of acquisitions for each lease name. No queue is empty.
     queues: BTreeMap<Bytes, VecDeque<PendingAcquire>>,
     waiter_count: usize,
-    /// The names of the leases that have ended in the current turn.
+    /// The names of the leases that have ended and have not yet been offered to a waiting request.
     freed: Vec<Bytes>,
-    /// The names that were offered to their first waiter, each with the time at which it may be
-    /// offered to the next waiter if it is still free.
+    /// The names of free leases for which the first queued request is being proposed. Each has the
+    /// time at which the next request may be proposed if the lease is still free.
     offered: BTreeMap<Bytes, u64>,
-    /// The time at which the next round of checks with other shards is due.
+    /// The next time to ask other shards whether their leases, to which keys of this shard are
+    /// attached, have ended.
     pub(super) check_due_ns: u64,
-    /// The last lease of the previous round of checks, if the next round must continue after it.
+    /// The last lease that was checked for expiry with the shard that stores it, if the next batch
+    /// of checks must continue after that lease.
     pub(super) last_checked: Option<LeaseRef>,
     /// The time at which the next scan for expired versions is due.
     pub(super) expire_due_ns: u64,
-    /// The wait for leases that were granted before the group lost its disks.
+    /// Delays new grants until any leases that were granted before the group lost its disks have
+    /// expired.
     pub(crate) grace_period: LeaseGracePeriod,
 }
 
@@ -179,8 +183,8 @@ impl LeaseTable {
         true
     }
 
-    /// Returns whether `lease` is active and no attempt other than `attempt` can have received its
-    /// grant.
+    /// Returns whether `lease` is active and no retry of its acquire request other than `attempt`
+    /// can have been told of the grant.
     pub(super) fn is_known_only_to(&self, lease: &LeaseRef, attempt: u64) -> bool {
         let active = self.active.get(&lease.name);
         active.is_some_and(|active| {
@@ -242,7 +246,7 @@ impl LeaseTable {
         Ok(None)
     }
 
-    /// Removes a withdrawn attempt from its queue, and returns it.
+    /// Removes a cancelled acquire request from its lease's queue, and returns it.
     pub(super) fn remove_waiter(&mut self, attempt: &LeaseAcquire) -> Option<PendingAcquire> {
         let queue = self.queues.get_mut(&attempt.name)?;
         let position = queue
@@ -277,8 +281,8 @@ impl LeaseTable {
         std::mem::take(&mut self.freed)
     }
 
-    /// Returns the names that have waiters but neither a holder nor a recent offer. This happens if
-    /// the acquisition to which the lease was offered has failed.
+    /// Returns the names of leases that have queued requests, but neither a holder nor a recently
+    /// proposed request. This happens if the proposal of the first queued request has failed.
     pub(crate) fn free_names_with_waiters(&mut self, now: Now) -> Vec<Bytes> {
         self.offered.retain(|_, due_ns| *due_ns > now.mono_ns);
         let free = self
@@ -304,7 +308,7 @@ impl LeaseTable {
         timed_out
     }
 
-    /// Returns the origins of all queued acquisitions.
+    /// Returns the senders of all queued acquire requests.
     pub(super) fn into_origins(self) -> impl Iterator<Item = Origin> {
         let queues = self.queues.into_values().flatten();
         queues.map(|pending| pending.origin)

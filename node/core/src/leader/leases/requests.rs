@@ -20,9 +20,9 @@ use crate::tracker::waiters::Waiter;
 use crate::tracker::{RequestTracker, Routed};
 
 impl LeaseTable {
-    /// Handles an acquisition or its withdrawal. Returns the acquisition if the caller should
-    /// propose it, provided that the group may grant leases now. Returns `None` if the request was
-    /// rejected, queued or a withdrawal.
+    /// Handles a request to acquire a lease, or the cancellation of one. Returns the request if the
+    /// caller should propose it, provided that the group may grant leases now. Returns `None` if
+    /// the request was rejected or queued, or was a cancellation.
     pub(crate) fn handle_acquire(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -84,8 +84,8 @@ impl LeaseTable {
         Ok(())
     }
 
-    /// Queues a request until its lease is free. Responds to the attempt that it replaces, or to
-    /// the request itself if the queue is full.
+    /// Queues an acquire request until its lease is free. If it is a retry of a queued request, it
+    /// replaces that one, which gets an error. If the queue is full, the new request gets an error.
     pub(crate) fn queue_acquire(&mut self, tracker: &mut RequestTracker, pending: PendingAcquire) {
         match self.push_waiter(pending) {
             Ok(earlier) => {
@@ -226,7 +226,8 @@ pub(crate) fn propose_acquire(
 }
 
 impl NodeContext {
-    /// Returns whether the stored lease is owned by this acquisition's op id.
+    /// Returns whether the stored lease was granted to this acquire request or to an earlier
+    /// attempt with the same op id (idempotency key).
     pub(crate) fn is_lease_owner(&self, group: GroupId, acquire: &LeaseAcquire) -> bool {
         let record = leases::load(&*self.engine, group.into(), &acquire.name);
         let record = self.ok_or_report(record).flatten();

@@ -11,7 +11,8 @@ use crate::tracker::RequestTracker;
 /// The interval between two scans for expired versions.
 const EXPIRY_SCAN_MS: u64 = 1_000;
 
-/// The shorter interval after a scan that reached its limit.
+/// The interval until the next scan for expired versions, if the last scan stopped at its key
+/// limit.
 const BACKLOG_SCAN_MS: u64 = 100;
 
 impl LeaseTable {
@@ -89,9 +90,9 @@ impl LeaseTable {
     }
 }
 
-/// Returns whether this is a successor group that has not opened. Its leases are incomplete and the
-/// old groups may renew them, so it must neither expire them nor search for keys whose lease has
-/// ended.
+/// Returns whether a keyspace alter is still copying leases to this group, which does not serve
+/// clients yet. Its leases are incomplete and the old groups may renew them, so it must neither
+/// expire them nor search for keys whose lease has ended.
 pub(super) fn is_adopting(group: &Group, node: &NodeContext) -> bool {
     node.catalog.handover_source(group.id.keyspace).is_some()
 }

@@ -1,4 +1,5 @@
-//! Withdraws acquisitions whose client has stopped, disconnected or given up.
+//! Withdraws acquisitions (requests to acquire a lease) whose client has stopped, disconnected or
+//! given up.
 //!
 //! The node that accepted the acquisition sends the withdrawal. The leader removes the acquisition
 //! from its queue. If the lease was granted to it in the meantime, the lease ends immediately and
@@ -17,8 +18,9 @@ use crate::shard::leases;
 use crate::tracker::{RequestTracker, Routed};
 
 impl LeaseTable {
-    /// Withdraws an attempt. The response is that of a release, so it is `LEASE_LOST` if there is
-    /// no lease to end.
+    /// Cancels one attempt to acquire a lease: removes it from the queue, or ends the lease if only
+    /// this attempt was granted it. The response is that of a release, so it is `LEASE_LOST` if
+    /// there is no lease to end.
     pub(super) fn withdraw(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -36,7 +38,8 @@ impl LeaseTable {
         }
     }
 
-    /// Returns the lease that was granted to `attempt`, if no other attempt can know of the grant.
+    /// Returns the lease that was granted to the acquire request `attempt`, if no retry of that
+    /// request can know of the grant.
     fn revocable_lease(
         &self,
         group: &Group,

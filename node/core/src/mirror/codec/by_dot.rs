@@ -1,9 +1,10 @@
-//! The section of an encoded page that is sorted by dot. It delta-encodes the fields that increase
-//! from one write to the next.
+//! The section of an encoded mirror page that is sorted by dot (write id), and thus in write order.
+//! It delta-encodes the fields that increase from one write to the next.
 //!
-//! The log entry takes one byte if it is the same as the previous write's, or if it is the next
-//! entry and is from the same millisecond or shortly after. An op id's stamp and number take one
-//! byte each if they are close to those of the same client's previous write.
+//! The index and time of a write's log entry take one byte if the entry is the same as the previous
+//! write's, or if it is the next entry and is from the same millisecond or shortly after. The
+//! timestamp and sequence number of an op id (idempotency key) take one byte each if they are close
+//! to those of the same client's previous write.
 
 use std::collections::BTreeMap;
 
@@ -22,25 +23,28 @@ const ENTRY_MASK: u8 = 0x7f;
 const NEXT_ENTRY_MAX: u8 = 0x7e;
 const EXPLICIT_DELTAS: u8 = 0x7f;
 
-/// Set in a write's first byte if its op id is from a different client than the previous one.
+/// Set in a write's first byte if its op id (idempotency key) is from a different client than the
+/// previous one.
 const NEW_CLIENT: u8 = 0x80;
 
-/// The number of low bits of an op id that contain the client's sequence number.
+/// The number of low bits of an op id (a write's idempotency key) that contain the client's
+/// sequence number.
 const NUMBER_BITS: u32 = 48;
 const NUMBER_MASK: u128 = (1 << NUMBER_BITS) - 1;
 
-/// The number of high bytes of an op id that identify the client.
+/// The number of high bytes of an op id (a write's idempotency key) that identify the client.
 const CLIENT_BYTES: usize = 10;
 
 /// The fields of the previous write, against which the next write is delta-encoded.
 #[derive(Default)]
 struct PreviousWrite {
     header: Header,
-    /// The client's index in `clients` plus one, or 0 for none.
+    /// The index in `clients` of the client that made the previous write, plus one, or 0 for none.
     client: usize,
-    /// The stamp of the last op id whose client is not in `clients`.
+    /// The timestamp of the last op id (idempotency key) whose client is not in `clients`.
     stamp_ms: u64,
-    /// For each client, its id and the stamp and number of its last op id.
+    /// For each client with several writes in the page: its id, and the timestamp and sequence
+    /// number of its last op id (idempotency key).
     clients: Vec<(u128, u64, u64)>,
     transaction: Option<TransactionTag>,
 }
@@ -53,7 +57,8 @@ fn sequence_number(op_id: OpId) -> u64 {
     u64::try_from(op_id.id & NUMBER_MASK).unwrap_or(u64::MAX)
 }
 
-/// Encodes the section of a page that is sorted by dot.
+/// Encodes the section of a mirror page that is sorted by dot (write id), which holds each write's
+/// log position, op id and transaction.
 pub(super) struct DotWriter {
     previous: PreviousWrite,
     client_indexes: BTreeMap<u128, usize>,
@@ -89,7 +94,7 @@ impl DotWriter {
         }
     }
 
-    /// Appends the log entry, op id and transaction tag of one write.
+    /// Appends one write's log index and time, op id (idempotency key) and transaction tag.
     pub(super) fn write(&mut self, simple: &SimpleRecord, out: &mut Vec<u8>) {
         let client = simple.op_id.map_or(self.previous.client, |op_id| {
             let index = self.client_indexes.get(&client_id(op_id));
@@ -142,7 +147,8 @@ impl DotWriter {
     }
 }
 
-/// Returns the log entry code for a write's first byte, without the `NEW_CLIENT` flag.
+/// Returns the code that describes a write's log index and time relative to the previous write. It
+/// forms the write's first byte, without the `NEW_CLIENT` flag.
 fn entry_code(previous: Header, current: Header) -> u8 {
     if current == previous {
         return 0;
@@ -154,7 +160,8 @@ fn entry_code(previous: Header, current: Header) -> u8 {
         .unwrap_or(EXPLICIT_DELTAS)
 }
 
-/// Decodes the section of a page that is sorted by dot.
+/// Decodes the section of a mirror page that is sorted by dot (write id), which holds each write's
+/// log position, op id and transaction.
 pub(super) struct DotReader {
     previous: PreviousWrite,
 }

@@ -11,7 +11,7 @@ use crate::limits::SUBKEY_SIZE_BYTES_MAX;
 use crate::store::record::{Header, RecordError};
 
 /// The bits of a record's first byte that contain the length of the prefix shared with the previous
-/// key. The other two bits indicate that a new shape or new lengths follow.
+/// key. The other two bits indicate that new `shape` flags or new key and value lengths follow.
 const PREFIX_LEN_MASK: u8 = 0x3f;
 const NEW_SHAPE: u8 = 0x40;
 const NEW_LENGTHS: u8 = 0x80;
@@ -25,14 +25,17 @@ mod shape {
     /// The version's write time differs from the time of the log entry that last changed the
     /// record.
     pub(super) const OTHER_TIME: u8 = 1 << 4;
-    /// The key's context contains other incarnations than the dot's.
+    /// The key's causal context has entries for other incarnations (writer ids) than the one that
+    /// wrote this version.
     pub(super) const CONTEXT: u8 = 1 << 5;
-    /// The dot's incarnation is not the first one in the page's table.
+    /// The incarnation (writer id) that wrote this version is not the first one in the page's
+    /// incarnation table.
     pub(super) const OTHER_INCARNATION: u8 = 1 << 6;
     pub(super) const VERBATIM: u8 = 1 << 7;
 }
 
-/// Encodes the section of a page that is sorted by key. The fields describe the previous record.
+/// Encodes the section of a page that is sorted by key. The struct's fields describe the previous
+/// record.
 #[derive(Default)]
 pub(super) struct KeyWriter {
     key: Vec<u8>,
@@ -131,7 +134,8 @@ fn put_simple(
     }
 }
 
-/// Decodes the section of a page that is sorted by key. The fields describe the previous record.
+/// Decodes the section of a page that is sorted by key. The struct's fields describe the previous
+/// record.
 #[derive(Default)]
 pub(super) struct KeyReader {
     key: Vec<u8>,
@@ -140,8 +144,8 @@ pub(super) struct KeyReader {
 }
 
 impl KeyReader {
-    /// Decodes the next key and record. The fields that are in the by-dot section contain
-    /// placeholders.
+    /// Decodes the next key and record. The record's header, op id and transaction tag are
+    /// placeholders, because they are in the page's other section.
     pub(super) fn read(
         &mut self,
         reader: &mut Reader<'_>,

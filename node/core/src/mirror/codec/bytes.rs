@@ -30,7 +30,7 @@ pub(super) fn put_delta(out: &mut Vec<u8>, previous: u64, value: u64) {
     put_varint(out, ((delta << 1) ^ (delta >> 63)).cast_unsigned());
 }
 
-/// A bounds-checked reader for the encodings of this module.
+/// A bounds-checked reader of the bytes, varints and deltas in an encoded mirror page.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
     len: usize,

@@ -1,8 +1,8 @@
 //! Splits the most common kind of record into fields for compact encoding.
 //!
-//! A record is *simple* if it has one sibling, and that sibling's dot is the newest of its
-//! incarnation in the key's context. Other records, such as conflicts and contexts with gaps, are
-//! sent verbatim.
+//! A record is *simple* if it has one sibling, and that sibling's dot (write id) is the newest of
+//! its incarnation (writer) in the key's causal context. Other records, such as conflicts and
+//! contexts with gaps, are sent verbatim.
 //!
 //! Invariant: [`SimpleRecord::to_bytes`] returns the bytes that [`SimpleRecord::parse`] was given.
 
@@ -15,12 +15,13 @@ use meridian_causal::{
 use crate::store::keys::VersionKey;
 use crate::store::record::Header;
 
-/// The fields of a record that has exactly one sibling and a context without gaps.
+/// The fields of a record that has exactly one sibling and a causal context without gaps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SimpleRecord {
     pub(super) header: Header,
     pub(super) dot: Dot,
-    /// The context's entries for incarnations other than the dot's, in ascending order.
+    /// The entries of the key's causal context for all incarnations (writer ids) except the one in
+    /// `dot`, in ascending order.
     pub(super) other_incarnations: Vec<(Incarnation, u64)>,
     /// The version's write time, if it differs from the time of the log entry that last changed the
     /// record.
@@ -32,7 +33,8 @@ pub(super) struct SimpleRecord {
 }
 
 impl SimpleRecord {
-    /// Splits a stored record into fields. Returns `None` if the record is not simple.
+    /// Splits a stored record into fields. Returns `None` unless it has exactly one sibling, which
+    /// is a plain value or a tombstone, and a causal context without gaps.
     pub(super) fn parse(record: &Bytes) -> Option<Self> {
         let (header, set) = VersionKey::decode_record(&[], record).ok()?;
         let [sibling] = set.siblings() else {

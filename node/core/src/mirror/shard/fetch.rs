@@ -1,5 +1,4 @@
-//! Fetches a shard's pages one at a time, from the home zone node that the cut names, until the
-//! generation is complete.
+//! Fetches a snapshot of one shard, a page at a time, from the node in the home zone that holds it.
 
 use super::{MirrorShard, ReceivedPage};
 use crate::api::internal::{InternalRequest, InternalResponse, MirrorFetch};
@@ -150,7 +149,7 @@ impl MirrorShard {
     }
 
     /// Records a failed page request and schedules a retry. After too many consecutive failures,
-    /// the cut is reported as lost.
+    /// the snapshot being fetched is reported to the coordinator as unreadable.
     fn record_failure(&mut self, now: Now) {
         self.failures += 1;
         self.retry_ns = now.after_ms(RETRY_MS);

@@ -1,5 +1,5 @@
-//! Garbage collection for a mirrored shard. Removes abandoned partial generations, and versions
-//! that no retained generation needs.
+//! Garbage collection for a mirrored shard. Removes abandoned partial generations (stored
+//! snapshots), and versions that no retained generation needs.
 //!
 //! Both are found through the stored list of keys that each generation changed.
 
@@ -18,8 +18,8 @@ use crate::store::keys::{
 use crate::store::workspace::Workspace;
 
 impl MirrorShard {
-    /// Deletes the received records of an abandoned generation, up to one turn's limit. Returns the
-    /// new shard state.
+    /// Deletes the records of a partly received snapshot that was abandoned, up to a limit per
+    /// call. Returns the new shard state.
     pub(super) fn roll_back_partial(
         &self,
         place: ShardPrefix,
@@ -38,8 +38,8 @@ impl MirrorShard {
         Ok(Some(state))
     }
 
-    /// Drops the generations older than the one before the current generation, and the versions
-    /// that only they needed.
+    /// Drops the generations (stored snapshots) that are older than the one before the currently
+    /// served one, and the versions that only they needed.
     ///
     /// Tombstones that must be kept are listed as changes of generation 0, so that a later pass
     /// finds them once they can be dropped.
@@ -77,12 +77,12 @@ impl MirrorShard {
     }
 }
 
-/// An entry of a generation's list of changed keys: its storage key, the generation and the user
-/// key.
+/// An entry in the stored list of keys that a generation (mirrored snapshot) changed: the entry's
+/// storage key, the generation number and the user key.
 type ChangeEntry = (Vec<u8>, u64, Vec<u8>);
 
-/// Returns the first changed-key entries of the generations `first` to `last`, as many as one turn
-/// may process.
+/// Lists the keys that the generations (stored snapshots) `first` to `last` changed, up to the
+/// limit for one cleanup step.
 fn load_changes(
     read: &dyn Read,
     place: ShardPrefix,
@@ -103,8 +103,9 @@ fn load_changes(
     outcome.map(|()| changes)
 }
 
-/// Deletes all versions of a key up to generation `floor` except the newest. If the newest has no
-/// effect on reads, returns its storage key so that the caller can delete it too.
+/// Deletes all versions of a key up to the generation (snapshot) number `floor`, except the newest.
+/// If the newest has no effect on reads, returns its storage key so that the caller can delete it
+/// too.
 fn prune_versions(
     place: ShardPrefix,
     key: &[u8],

@@ -1,5 +1,5 @@
-//! One shard of a mirror. It receives and stores the pages of a generation, which is complete once
-//! its last page is durable.
+//! One shard of a mirror. It receives and stores the pages of a generation (a numbered copy of one
+//! snapshot, or cut), which is complete once its last page is durable.
 //!
 //! A page and the position of the next page are written in one batch, so a node resumes at the
 //! right position after a crash. A partial generation from a different cut is rolled back before a
@@ -44,29 +44,31 @@ const MOVED_SHARD_GRACE_MS: u64 = 5_000;
 #[derive(Default)]
 pub(super) struct MirrorShard {
     state: MirrorShardRecord,
-    /// The generation and cut that the coordinator has ordered this shard to receive.
+    /// The snapshot that the mirror's coordinator has told this shard to receive, with the
+    /// generation number to store it under.
     order: Option<ReceiveOrder>,
-    /// The generation that the zone currently serves.
+    /// The number of the generation (stored snapshot) that the zone currently serves.
     current_generation: u64,
     is_fetching: bool,
     retry_ns: u64,
     failures: u32,
-    /// The id of a view in the home zone that can no longer be read.
+    /// The id of a snapshot in the home zone that can no longer be read.
     lost_view: Option<u64>,
-    /// This node's data from the predecessor keyspace. `sent_hashes` has the hashes of its ranges
-    /// that were sent with the last page request.
+    /// This node's copy of the shard in the keyspace that this one replaced. `sent_hashes` has the
+    /// hashes of its key ranges that were sent with the last page request.
     base: Option<DeltaBase>,
     sent_hashes: RangeHashes,
-    /// A received page that has not yet been added to a batch.
+    /// A page received from the home zone that has not yet been added to a storage write batch.
     page: Option<ReceivedPage>,
     /// The state that the store will have once the current batch is written.
     writing: Option<MirrorShardRecord>,
-    /// Whether garbage collection must keep keys that have only tombstones. A deposed home zone may
-    /// still hand over writes that are concurrent with those deletes, and if this mirror is
-    /// promoted, the new keyspace must know of the deletes.
+    /// Whether garbage collection must keep keys that have only tombstones. A former home zone that
+    /// was replaced in a failover may still deliver writes that are concurrent with those deletes,
+    /// and if this mirror is promoted, the new keyspace must know of the deletes.
     pub(super) keeps_tombstones: bool,
-    /// Whether this shard's newest generation was older than the zone's current one when the order
-    /// arrived. The home zone may have dropped tombstones since then, so a delta is not enough.
+    /// Whether the next snapshot must be fetched in full, because this shard had missed the one
+    /// that the zone was serving when it was told to fetch. The home zone may have dropped
+    /// tombstones since then, so a delta is not enough.
     needs_full_copy: bool,
     /// When this node noticed that the shard has moved to another node.
     moved_at: Option<Now>,
@@ -96,7 +98,8 @@ impl MirrorShard {
         self.state.complete.last()
     }
 
-    /// Returns the order if it is neither fulfilled nor for a lost view.
+    /// Returns the coordinator's order to receive a snapshot, unless the shard already has that
+    /// snapshot or the home zone can no longer serve it.
     fn pending_order(&self) -> Option<&ReceiveOrder> {
         let newest = self.newest().map_or(0, |stored| stored.generation);
         self.order
@@ -104,17 +107,18 @@ impl MirrorShard {
             .filter(|order| order.generation > newest && self.lost_view != Some(order.cut.view))
     }
 
-    /// Returns whether the order's generation number is unavailable on this shard, because a
-    /// different cut got it before the coordinator learned of that. Such an order can never
-    /// complete. The next order gets a number above those of all shards.
+    /// Returns whether the generation number under which `order` would store a snapshot is
+    /// unavailable on this shard, because a different snapshot got it before the coordinator
+    /// learned of that. Such an order can never complete. The next order gets a number above those
+    /// of all shards.
     fn is_number_taken(&self, order: &ReceiveOrder) -> bool {
         let newest = self.newest().map_or(0, |stored| stored.generation);
         let stored = self.generation(order.generation);
         order.generation <= newest && stored.is_none_or(|stored| stored.view != order.cut.view)
     }
 
-    /// Returns whether the partially received generation belongs to a different cut than the
-    /// ordered one.
+    /// Returns whether the shard holds part of a different snapshot than the one that it has now
+    /// been told to receive.
     fn has_stale_partial(&self) -> bool {
         match (&self.state.partial, self.pending_order()) {
             (Some(partial), Some(order)) => {
@@ -140,8 +144,8 @@ impl MirrorShard {
         }
     }
 
-    /// Returns the oldest generation that must be kept, which is the one before the current
-    /// generation.
+    /// Returns the number of the oldest generation (stored snapshot) that must be kept, which is
+    /// the one before the generation that the zone serves.
     fn oldest_retained(&self) -> u64 {
         let mut served = self.state.complete.iter().rev();
         let mut served = served
@@ -198,8 +202,8 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Handles the coordinator's `MirrorReceive` request, which contains the order and the current
-    /// generation. Returns the shard's progress.
+    /// Handles the coordinator's `MirrorReceive` request, which says which snapshot to receive and
+    /// which one the zone serves. Returns the shard's progress.
     pub(crate) fn handle_receive_order(
         &mut self,
         node: &NodeContext,
@@ -224,7 +228,7 @@ impl Mirrors {
     }
 
     /// Returns the keyspace id of each shard that this core should mirror but has no complete
-    /// generation of.
+    /// snapshot of.
     pub(crate) fn unfilled_shards(&self, node: &NodeContext) -> Vec<KeyspaceId> {
         let (catalog, zone) = (&node.catalog, node.zone());
         let open = catalog.open_keyspaces();
@@ -292,8 +296,8 @@ impl Mirrors {
         Ok(sync)
     }
 
-    /// Updates the shards' state after the turn's batch is written. Returns the requests for their
-    /// next pages.
+    /// Updates the mirrored shards' in-memory state after their writes have reached the store.
+    /// Returns the requests for their next pages.
     pub(super) fn on_shards_written(
         &mut self,
         node: &NodeContext,

@@ -1,5 +1,5 @@
-//! Writes a received page to the store: the versions, and the list of keys that the generation
-//! changed.
+//! Writes a page of snapshot data from the home zone to the store: the keys' versions, and the list
+//! of keys that this snapshot changed.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -22,8 +22,9 @@ use crate::store::record::Header;
 use crate::store::workspace::Workspace;
 
 impl MirrorShard {
-    /// Adds this turn's writes for the shard to the batch: a page, a rollback or garbage
-    /// collection. Returns the resulting state, or `None` if there is nothing to write.
+    /// Adds the shard's next writes to the storage batch: a received page, the rollback of an
+    /// abandoned snapshot, or garbage collection. Returns the resulting state, or `None` if there
+    /// is nothing to write.
     pub(in crate::mirror) fn write_turn(
         &self,
         place: ShardPrefix,
@@ -37,8 +38,8 @@ impl MirrorShard {
         }
     }
 
-    /// Writes a page on top of the earlier generations. Writing the same page twice has the same
-    /// effect as writing it once.
+    /// Writes a page on top of the snapshots that the shard has already stored. Writing the same
+    /// page twice has the same effect as writing it once.
     fn write_page(
         &self,
         place: ShardPrefix,
@@ -95,8 +96,8 @@ impl MirrorShard {
         Ok(Some(state))
     }
 
-    /// Reads the local records of the ranges that the page lists as equal. Returns `None` if a
-    /// range no longer matches the hash that was sent.
+    /// Reads from local data the key ranges that the home zone omitted from the page because their
+    /// hashes matched. Returns `None` if a range no longer matches the hash that was sent.
     fn read_equal_ranges(
         &self,
         page: &MirrorPage,
@@ -119,8 +120,8 @@ impl MirrorShard {
         Ok(Some(all))
     }
 
-    /// Marks as absent every existing key in the range of a full page that the page does not
-    /// contain.
+    /// For a page that is a full copy and not a delta, marks as absent every stored key in the
+    /// page's range that the page does not contain.
     fn mark_absent_keys(
         &self,
         place: ShardPrefix,

@@ -3,10 +3,11 @@
 //! * `session`: the read waits until a replica has received every write that its session has seen.
 //!   The check applies on its own or in addition to another level (`session`, protocol rule 28).
 //! * `bounded`: the replica measures the age of its own data and compares it with the read's bound
-//!   (`bounded`, `staleness`, protocol rule 29).
-//! * `zones(n)`: the read combines the state of a key from several zones (`zones`, `zone_state`).
+//!   (`bounded_staleness`, `staleness_probes`, protocol rule 29).
+//! * `zones(n)`: the read combines the state of a key from several zones (`multi_zone`,
+//!   `zone_key_state`).
 //! * Bounded lag: writes are throttled or rejected while other zones are too far behind
-//!   (`backpressure`).
+//!   (`lag_throttling`).
 //!
 //! No state in this module is durable, and none of it affects the stored data. All of it can be
 //! derived again from version vectors.
@@ -14,7 +15,7 @@
 //! Invariants:
 //! * a response never has a weaker guarantee than its level specifies, and an unknown condition
 //!   counts as not met;
-//! * every request that waits here has a ticket in the
+//! * every request that waits here has an entry in the
 //!   [`WaiterTable`](crate::tracker::waiters::WaiterTable), so it has a deadline and the number of
 //!   such requests is bounded;
 //! * an age is the difference between two readings of one monotonic clock, never between the clocks
@@ -109,8 +110,9 @@ impl Core {
         }
     }
 
-    /// Ends the wait of `ticket` if its condition is met. A request from another zone gets its
-    /// response here. A client's read is returned for the caller to serve.
+    /// Ends the wait of the request with the id `ticket`, if the replica has now caught up enough
+    /// for it. A request from another zone gets its response here. A client's read is returned for
+    /// the caller to serve.
     fn release_waiting_read(&mut self, id: GroupId, ticket: RequestId) -> Option<(Waiter, Read)> {
         let replica = self.groups.get_mut(&id)?;
         let (node, tracker) = (&self.node, &mut self.tracker);
@@ -151,8 +153,8 @@ impl Core {
         self.dispatch(routed, Request::Read(read));
     }
 
-    /// Runs the periodic work of the read levels: measures ages, times out multi-zone reads, serves
-    /// waiting reads and updates backpressure.
+    /// Runs the periodic work of the read levels: measures the replicas' staleness, times out
+    /// multi-zone reads, serves waiting reads and throttles writes by replication lag.
     pub(crate) fn tick_read_levels(&mut self, awake: &[GroupId]) {
         for replica in self.groups.values_mut() {
             replica.waiting_reads.remove_finished(&self.tracker);
@@ -172,8 +174,8 @@ impl Core {
         waiting.map(|replica| replica.group.id).collect()
     }
 
-    /// Returns the metadata to attach to the result of `read`. Only reads with a session or with
-    /// one of this module's levels get metadata.
+    /// Returns the metadata (serving node and staleness) to attach to the result of `read`. Only
+    /// reads with a session or with one of this module's levels get metadata.
     pub(crate) fn read_metadata(&self, read: &Read) -> Option<ReadMetadata> {
         if read.session.is_none() && !read.level.needs_level_check() {
             return None;
@@ -200,7 +202,8 @@ impl Core {
         self.groups.get(&id)?.age_ms(&self.node)
     }
 
-    /// Returns the error for a waiter whose awaited result will not arrive.
+    /// Returns the error to send to a waiting request that has timed out or can no longer get its
+    /// result.
     pub(crate) fn error_for_unresolved_wait(&mut self, waiter: &Waiter) -> Error {
         if let WaitReason::Level(wait) = &waiter.reason {
             Error::Stale {

@@ -15,28 +15,30 @@
 use crate::core::Core;
 use crate::ids::GroupId;
 
-/// Interval between probes while no read is waiting, in milliseconds. A replica that is suddenly
-/// partitioned can misjudge its age by this much. The probes amount to a tenth of the traffic of
-/// idle replication.
+/// Interval between staleness probes while no read is waiting, in milliseconds. A replica that is
+/// suddenly partitioned can misjudge the age of its data by this much. The probes amount to a tenth
+/// of the traffic of idle replication.
 const IDLE_PROBE_MS: u64 = 1_000;
 
-/// Maximum number of replicas per core that send idle probes in one second. On a core with more
-/// replicas, each one probes less often, unless it has received a `bounded` read.
+/// Maximum number of replicas per core that send staleness probes in one second while no read is
+/// waiting. On a core with more replicas, each one probes less often, unless it has received a
+/// `bounded` read.
 const IDLE_PROBES_PER_S_MAX: u64 = 128;
 
-/// Returns the interval between a replica's idle probes on a core with `groups` replicas.
+/// Returns the interval between a replica's staleness probes while no read is waiting, on a core
+/// with `groups` replicas.
 fn idle_probe_interval_ms(groups: usize) -> u64 {
     let groups = u64::try_from(groups).unwrap_or(u64::MAX);
     IDLE_PROBE_MS.max(IDLE_PROBE_MS.saturating_mul(groups) / IDLE_PROBES_PER_S_MAX)
 }
 
-/// Minimum interval between two probes to one origin, in milliseconds, regardless of how many reads
-/// are waiting.
+/// Minimum interval between two staleness probes to the same group's leader, in milliseconds,
+/// regardless of how many reads are waiting.
 pub(super) const PROBE_INTERVAL_MS_MIN: u64 = 10;
 
 impl Core {
-    /// Sends a probe from the replica of group `id` to every origin that has no probe in flight and
-    /// was not probed in the last `after_ms`.
+    /// Sends staleness probes from the replica of group `id` to the leaders that it measures itself
+    /// against. Skips any that has a probe in flight or was probed in the last `after_ms`.
     pub(super) fn probe_staleness(&mut self, id: GroupId, after_ms: u64) {
         let calls = self.with_group(id, |replica, node, _| {
             replica
@@ -46,8 +48,8 @@ impl Core {
         self.send_all_internal(calls);
     }
 
-    /// Sends the probes that are due: frequently for groups with waiting reads, and at the idle
-    /// interval for other awake groups, to prepare for future reads.
+    /// Sends the staleness probes that are due: frequently for groups with waiting reads, and less
+    /// often for the other non-idle groups (`awake`), to prepare for future reads.
     pub(super) fn send_due_staleness_probes(&mut self, awake: &[GroupId]) {
         for group in self.groups_with_waiting_reads() {
             self.probe_staleness(group, PROBE_INTERVAL_MS_MIN);

@@ -7,7 +7,7 @@
 //! followers learn of a commit later than the leader. If a partitioned replica has an entry that a
 //! majority does not have, the entry is never applied, and that zone does not respond.
 //!
-//! Invariant: of two responses, the one with the higher rank comes from a later point in the log.
+//! Invariant: of two responses, the one with the higher `rank` comes from a later point in the log.
 //! It contains every version in the other response, or a version that superseded it. The reader can
 //! therefore choose one response instead of merging them.
 
@@ -31,7 +31,7 @@ use crate::tracker::wait_reason::LevelWait;
 
 impl Core {
     /// Handles another zone's request for this node's state of a key. On a mirror, an empty key
-    /// requests only the current cut.
+    /// asks only which snapshot the mirror serves.
     pub(crate) fn handle_key_state_request(
         &mut self,
         Requester {
@@ -88,7 +88,7 @@ impl Core {
         });
     }
 
-    /// Responds with the state of the key in the mirror's current generation.
+    /// Responds with the state of the key in the snapshot that the mirror currently serves.
     fn read_key_state_from_mirror(
         &mut self,
         Requester {
@@ -148,8 +148,9 @@ pub(super) fn key_state_response(
 }
 
 impl ZoneKeyState {
-    /// Converts the result of a mirror read, ranked by the timestamp of its cut. Returns `None` for
-    /// any other kind of result.
+    /// Converts the result of a mirror read. Its `rank`, which orders the zones' responses by
+    /// recency, is the timestamp of the mirror's snapshot. Returns `None` for any other kind of
+    /// result.
     pub(crate) fn from_mirror(result: ReadResult) -> Option<Self> {
         let ReadResult::Mirrored(result, stamp) = result else {
             return None;
@@ -165,8 +166,8 @@ impl ZoneKeyState {
         })
     }
 
-    /// Wraps a state that was read through a group's leader. It has the highest rank, because the
-    /// home zone is never behind its mirrors.
+    /// Wraps a state that was read through a group's leader. It ranks as the most recent of all
+    /// zones' responses, because the home zone is never behind its mirrors.
     pub(crate) fn from_home(set: SiblingSet, seen: VersionVector) -> Self {
         Self {
             rank: u64::MAX,

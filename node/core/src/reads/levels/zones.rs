@@ -5,7 +5,7 @@
 //!   are merged with a CRDT join, so a version that any of those zones knows to be superseded does
 //!   not reappear.
 //! * `sync` and `snapshot`: all zones follow one log. Each zone returns the state that it has
-//!   (`zone_state`), except that the home zone of a `snapshot` keyspace uses a read index. The
+//!   (`zone_key_state`), except that the home zone of a `snapshot` keyspace uses a read index. The
 //!   response from the latest point in the log is returned. A version that only an earlier response
 //!   contains has been superseded or dropped.
 //!
@@ -114,7 +114,7 @@ impl ZoneRead {
 
 impl ZoneReads {
     /// Cancels the reads that were routed to `group`, which is being removed from this core.
-    /// Returns their origins so that the caller can respond.
+    /// Returns their requesters so that the caller can respond.
     pub(crate) fn cancel_for_group(&mut self, group: GroupId) -> Vec<Origin> {
         let cancelled = self
             .reads
@@ -122,7 +122,7 @@ impl ZoneReads {
         cancelled.map(|(_, pending)| pending.origin).collect()
     }
 
-    /// Cancels all reads because the core has stopped serving requests. Returns their origins so
+    /// Cancels all reads because the core has stopped serving requests. Returns their requesters so
     /// that the caller can respond.
     pub(crate) fn cancel_all(&mut self) -> impl Iterator<Item = Origin> {
         let cancelled = std::mem::take(&mut self.reads);
@@ -333,8 +333,8 @@ fn latest_response(responses: &ZoneResponses) -> Option<&ZoneKeyState> {
     responses.values().max_by_key(|state| state.rank)
 }
 
-/// Returns the version vector of the responses that make up the result: the latest one with a
-/// single log, and otherwise the join of all.
+/// Returns the version vector of the responses that make up the result: that of the latest response
+/// if all zones follow one log, and otherwise the join of all.
 fn combined_vector(responses: &ZoneResponses, single_log: bool) -> VersionVector {
     if single_log {
         return latest_response(responses)
@@ -347,8 +347,8 @@ fn combined_vector(responses: &ZoneResponses, single_log: bool) -> VersionVector
     seen
 }
 
-/// Combines the zones' responses into one result. With a single log, the latest response is used.
-/// Otherwise all responses are joined.
+/// Combines the zones' responses into one result. If all zones follow one log, the latest response
+/// is used. Otherwise all responses are joined.
 fn combine_responses(responses: ZoneResponses, single_log: bool, by: NodeId) -> AnnotatedRead {
     let seen = combined_vector(&responses, single_log);
     let mut set = SiblingSet::new();

@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use crate::catalog::Catalog;
 use crate::ids::ReplicationSide;
 
-/// For each peer, the catalog revision at which the last completed round with it started.
+/// The anti-entropy rounds that this leader has completed: for each peer, the revision of the
+/// catalog (the cluster metadata) at which the last one started.
 #[derive(Default)]
 pub(in crate::replication) struct CompletedRounds {
     by_peer: BTreeMap<ReplicationSide, u64>,
-    /// The catalog revision at which the current round started.
+    /// The revision of the catalog (the cluster metadata) at which the current anti-entropy round
+    /// started.
     start_revision: u64,
 }
 

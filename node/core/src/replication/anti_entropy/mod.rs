@@ -1,8 +1,8 @@
-//! Anti-entropy: a group catches up by comparing key ranges with a peer, when the peer's outbox no
-//! longer has the missing effects (rule 11).
+//! Anti-entropy: a group catches up by comparing key ranges with a peer in another zone, when the
+//! peer's replication backlog (its outbox) no longer has the missing writes (rule 11).
 //!
-//! `receiver` drives a round, `sender` responds from a view of its shard, and `completed` records
-//! the rounds that have finished.
+//! `receiver` drives a round, `sender` responds from a read-only snapshot of its shard, and
+//! `completed_rounds` records the rounds that have finished.
 
 mod completed;
 mod receiver;

@@ -1,17 +1,19 @@
-//! The receiving side of anti-entropy, by which a group catches up when the sender's outbox no
-//! longer has the missing effects (rule 11).
+//! The receiving side of anti-entropy, by which a group catches up when the sender's replication
+//! backlog (its outbox) no longer has the missing writes (rule 11).
 //!
 //! The receiver drives a round:
 //!
-//! 1. It opens a view at the sender, with version vector S, and logs `CompareBegin(S)`.
+//! 1. It opens a view (a read-only snapshot) at the sender, with version vector S, and logs
+//!    `AntiEntropyBegin(S)`.
 //! 2. It compares the hashes of the view's key ranges with its own, and fetches and joins the key
 //!    states of the ranges that differ.
-//! 3. It fetches the op ids that the view stores for the missing effects.
-//! 4. It logs `CompareEnd(S)`, which raises its vector to the maximum of both vectors.
+//! 3. It fetches the op ids (idempotency keys) that the view stores for the missing writes.
+//! 4. It logs `AntiEntropyEnd(S)`, which raises its vector to the maximum of both vectors.
 //!
-//! Until the round ends, the shard merges no ordered effects of an incarnation in which S is ahead.
-//! If the view is lost or the receiver's leader changes, the round restarts with a new view.
-//! Completed joins are kept, because joins are idempotent and commutative.
+//! Until the round ends, the shard merges no individually replicated writes of an incarnation (a
+//! zone's write sequence) in which S is ahead. If the view is lost or the receiver's leader
+//! changes, the round restarts with a new view. Completed joins are kept, because joins are
+//! idempotent and commutative.
 
 use std::collections::VecDeque;
 
@@ -40,7 +42,8 @@ use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
 /// A request that has no response after this long is sent again.
 const RETRY_MS: u64 = 1_000;
 
-/// If a proposed step has not been applied after this long, the round restarts.
+/// If the proposed start or end of an anti-entropy round has not been applied after this long, the
+/// round restarts.
 const APPLY_TIMEOUT_MS: u64 = 10_000;
 
 /// The number of times that a request is sent before the round restarts.
@@ -67,7 +70,8 @@ struct AntiEntropyRound {
     attempts: u32,
 }
 
-/// The complete key states that the sender returned for the range `[from, to)`.
+/// The keys and encoded sibling sets that the sender returned for the range `[from, to)`. No key of
+/// that range is missing.
 struct FetchedStates {
     from: Bytes,
     to: Bytes,
@@ -90,15 +94,15 @@ impl AntiEntropyRound {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Phase {
-    /// Waiting for the sender to open a view.
+    /// Waiting for the sender to open a read-only snapshot of its shard.
     Opening,
     /// Waiting for the proposed `AntiEntropyBegin` to be applied.
     Beginning(VersionVector),
     /// Waiting for the hashes of the ranges that start at this key.
     FetchingHashes(Bytes),
-    /// Waiting for the key states of this range.
+    /// Waiting for the keys and sibling sets in this key range.
     FetchingStates(Bytes, Bytes),
-    /// Waiting for the op ids that the view stores, starting at this position.
+    /// Waiting for a page of the sender's op ids (idempotency keys), starting at this position.
     FetchingOpIds(Bytes),
     /// Waiting for the proposed `AntiEntropyEnd` to be applied.
     Ending,
@@ -115,7 +119,8 @@ impl AntiEntropy {
         self.round = None;
     }
 
-    /// Starts the round that a successor group needs for its initial data, if any.
+    /// Starts an anti-entropy round if this is a new group of an altered keyspace that still has to
+    /// copy its initial data.
     pub(in crate::replication) fn start_seeding(
         &mut self,
         group: &Group,
@@ -128,8 +133,8 @@ impl AntiEntropy {
         }
     }
 
-    /// Starts a round with a zone that may still have versions that expired here too early, if
-    /// there is one.
+    /// Starts an anti-entropy round to recover versions that expired here too early because of a
+    /// wrong clock, if there is a zone that may still have them.
     pub(in crate::replication) fn start_expiry_repair(
         &mut self,
         group: &Group,
@@ -281,8 +286,9 @@ impl AntiEntropy {
         }
     }
 
-    /// Handles the messages that start a round (`NeedsAntiEntropy`) or show that it is unnecessary (a
-    /// mirror's view that this group already holds). Returns whether the message was one of these.
+    /// Handles the messages that start a round (`NeedsAntiEntropy`) or show that it is unnecessary
+    /// (a mirror offers a snapshot whose writes this group already holds). Returns whether the
+    /// message was one of these.
     fn try_start_or_skip(
         &mut self,
         group: &Group,
@@ -307,8 +313,8 @@ impl AntiEntropy {
         is_unnecessary
     }
 
-    /// Proposes to join the fetched key states, and continues with the rest of the range or with
-    /// the next ranges.
+    /// Proposes to merge the fetched sibling sets into the shard, and continues with the rest of
+    /// the key range or with the next ranges.
     fn propose_join(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -359,9 +365,9 @@ impl AntiEntropy {
         }
     }
 
-    /// Compares the queued ranges with the local data, and requests the next run of consecutive
-    /// ranges that differ. If none differs, requests more hashes or, at the end of the shard, the
-    /// op ids.
+    /// Compares the sender's queued range hashes with the local data, and requests the next run of
+    /// consecutive ranges that differ. If none differs, requests more hashes or, at the end of the
+    /// shard, the sender's op ids (idempotency keys).
     fn compare_ranges(
         &mut self,
         group: &Group,
@@ -405,8 +411,8 @@ impl AntiEntropy {
         self.send_request(group, receiver, context);
     }
 
-    /// Proposes to store a page of the view's op ids. Then requests the next page, or proposes the
-    /// end of the round.
+    /// Proposes to store a page of op ids (idempotency keys) received from the sender. Then
+    /// requests the next page, or proposes the end of the anti-entropy round.
     fn handle_op_ids(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -457,8 +463,8 @@ impl AntiEntropy {
         }
     }
 
-    /// Advances the round after a turn, if the `AntiEntropyBegin` or `AntiEntropyEnd` that it waits for has
-    /// been applied.
+    /// Advances the anti-entropy round if the `AntiEntropyBegin` or `AntiEntropyEnd` that it waits
+    /// for has been applied. Called after a turn (one iteration of the event loop).
     pub(in crate::replication) fn advance_after_turn(
         &mut self,
         group: &Group,
@@ -545,8 +551,8 @@ impl AntiEntropy {
         } else if round.attempts < ATTEMPTS_MAX {
             self.send_request(proposer.group(), receiver, context);
         } else if round.attempts >= ATTEMPTS_MAX {
-            // Another zone may be more responsive. If no round is logged, the next `NeedsAntiEntropy`
-            // starts a new one.
+            // Another zone may be more responsive. If no round is logged, the next
+            // `NeedsAntiEntropy` starts a new one.
             let next = next_peer(context, proposer.group(), side);
             self.round = None;
             if logged.is_some() {
@@ -555,8 +561,8 @@ impl AntiEntropy {
         }
     }
 
-    /// Cancels the round if its peer no longer exists, because the predecessor keyspace has been
-    /// removed.
+    /// Cancels the anti-entropy round if its peer no longer exists, because it belonged to a
+    /// keyspace that an alter has replaced and removed.
     fn cancel_if_peer_removed(&mut self, group: &Group, catalog: &Catalog) {
         let round = self.round.as_ref();
         let is_removed = round.is_some_and(|round| {
@@ -570,8 +576,8 @@ impl AntiEntropy {
     }
 }
 
-/// Cancels the round with `side` if its view has not been opened. Returns false if the view has
-/// been opened, or if the round is with another peer.
+/// Cancels the anti-entropy round with `side` if that peer has not opened its snapshot yet. Returns
+/// false if it has, or if the round is with another peer.
 fn try_cancel_unopened(
     round: &mut Option<AntiEntropyRound>,
     group: &Group,
@@ -592,19 +598,21 @@ fn logged_snapshot(group: &Group) -> Option<VersionVector> {
     Some(compare.snapshot.clone())
 }
 
-/// Returns the op id floor to adopt from `side`, or 0 for none. Within one keyspace, each zone
-/// deduplicates only its own retries. A group that takes over from another keyspace must handle all
-/// retries of that keyspace.
+/// Returns the op id floor (the oldest operation timestamp for which retries are recognized) to
+/// adopt from the peer `side`, or 0 for none.
+///
+/// Within one keyspace, each zone deduplicates only its own retries. A group that takes over from
+/// another keyspace must handle all retries of that keyspace.
 fn floor_to_adopt(group: &Group, side: ReplicationSide, floor_ms: u64) -> u64 {
     let takes_over = side.keyspace != group.id.keyspace;
     if takes_over { floor_ms } else { 0 }
 }
 
-/// Ends a logged round for which no peer is left, by proposing a round with an empty vector that
-/// ends immediately.
+/// Ends an anti-entropy round whose start is in the log but for which no peer is left, by proposing
+/// a round with an empty version vector that ends immediately.
 ///
-/// This happens if another round had begun just as an alter moved the keyspace's name. The name
-/// moves only once this group has all the data, so nothing is missing.
+/// This happens if a round had begun just as an alter moved the keyspace's name from the old groups
+/// to the new ones. The name moves only once this group has all the data, so nothing is missing.
 fn abandon_logged_round(proposer: &mut Proposer<'_>, source: ZoneId) {
     if proposer.queued_ops() > 0 {
         return;
@@ -617,8 +625,11 @@ fn abandon_logged_round(proposer: &mut Proposer<'_>, source: ZoneId) {
     proposer.enqueue(Op::AntiEntropyEnd { snapshot });
 }
 
-/// Returns the expiry time after which a version is certainly still live, whichever clock another
-/// zone uses. Returns `u64::MAX`, which revives no version, while the agreed clock is unknown.
+/// Returns the threshold for reviving versions that expired here too early: a version with a later
+/// expiry time is certainly still live, whichever clock another zone uses.
+///
+/// Returns `u64::MAX`, which revives no version, while the time on which the nodes' clocks agree is
+/// unknown.
 fn revival_threshold_ms(context: &ReplicationContext<'_>) -> u64 {
     let limit_ms = context.now.wall_ms.saturating_add(CLOCK_SKEW_MS_MAX);
     if context.is_clock_certain {

@@ -12,10 +12,11 @@ use crate::error::Error;
 use crate::shard::applier::{Applier, KeyState};
 
 impl Applier<'_, '_, '_> {
-    /// Returns the content and expiry time that a write stores, including the counter's lifetime.
+    /// Returns the content and expiry time that a write stores. For a counter, these include the
+    /// lifetime information that lets a TTL set in one zone apply to the increments of other zones.
     ///
-    /// `resolved` is the result without lifetime tracking, which groups at earlier feature levels
-    /// use unchanged.
+    /// `resolved` is the result without that information, which groups at earlier feature levels
+    /// (cluster versions) use unchanged.
     pub(in crate::shard) fn resolve_counter_ttl(
         &self,
         set: &SiblingSet,

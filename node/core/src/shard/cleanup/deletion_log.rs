@@ -8,8 +8,8 @@
 //! Keeping the tombstones instead would cost more, because the tombstone GC scan would step over
 //! all of them every second.
 //!
-//! Invariant: every key that was removed after the deletion log's floor either has an entry in the
-//! log or exists in the shard again.
+//! Invariant: every key that was removed after the Raft log index at which the deletion log starts
+//! (its `floor`) either has an entry in the deletion log or exists in the shard again.
 
 use std::ops::ControlFlow;
 
@@ -61,7 +61,8 @@ impl Applier<'_, '_, '_> {
         log.floor = self.header.index;
     }
 
-    /// Raises the shard's feature level to `level`.
+    /// Raises the shard's feature level (the cluster version that enables new formats) to `level`.
+    /// If that enables backups, the deletion log starts at this entry.
     pub(in crate::shard) fn raise_feature_level(&mut self, level: FeatureLevel) {
         if self.meta.feature_level < FeatureLevel::BACKUPS && level >= FeatureLevel::BACKUPS {
             // Removals before this entry were not logged.
@@ -109,8 +110,8 @@ impl Applier<'_, '_, '_> {
     }
 }
 
-/// Given the first entry that a truncation keeps, returns the total size of all keys logged before
-/// it.
+/// Returns the total size of all keys that were added to the deletion log before the given entry,
+/// which is the first one that a truncation keeps.
 fn bytes_logged_before(store_key: &[u8], record: &[u8]) -> Result<u64, Error> {
     let key_bytes = u64::try_from(DeletionLogKey::user_key(store_key)?.len()).unwrap_or(u64::MAX);
     Ok(DeletionLogKey::decode_record(store_key, record)?.saturating_sub(key_bytes))

@@ -1,13 +1,13 @@
 //! Expires versions whose TTL has passed (protocol rule 4).
 //!
-//! A version becomes a tombstone with the same dot when a log entry names it and the entry's own
-//! timestamp has reached the version's expiry time. All replicas in a zone therefore see the
-//! version as live up to the same log index. When the states of two zones are merged, the one that
-//! has logged the expiry wins. Expiries are not replicated: each zone logs its own.
+//! A version becomes a tombstone with the same dot (write id) when a log entry names it and the
+//! entry's own timestamp has reached the version's expiry time. All replicas in a zone therefore
+//! see the version as live up to the same log index. When the states of two zones are merged, the
+//! one that has logged the expiry wins. Expiries are not replicated: each zone logs its own.
 //!
-//! An entry that carries the agreed time first expires the due versions of the keys that its client
-//! operations access. A TTL therefore takes effect on time, even if the periodic expiry scan has
-//! not reached the key yet.
+//! An entry that carries the agreed time (on which most nodes' clocks agree) first expires the due
+//! versions of the keys that its client operations access. A TTL therefore takes effect on time,
+//! even if the periodic expiry scan has not reached the key yet.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -93,8 +93,8 @@ fn due_siblings(set: &SiblingSet, now_ms: u64) -> impl Iterator<Item = &Sibling>
     set.siblings().iter().filter(is_due)
 }
 
-/// Returns the dots of all siblings that are due at `now_ms`, including counter siblings that have
-/// outlived their key's expiry time.
+/// Returns the dots (write ids) of all siblings that are due to expire at `now_ms`, including
+/// counter siblings that have outlived their key's expiry time.
 fn due_dots(set: &SiblingSet, now_ms: u64) -> Vec<Dot> {
     let mut dots: Vec<Dot> = due_siblings(set, now_ms)
         .map(|sibling| sibling.dot)
@@ -127,8 +127,9 @@ fn overdue_counter_dots(set: &SiblingSet, now_ms: u64) -> Vec<Dot> {
 }
 
 impl Applier<'_, '_, '_> {
-    /// Expires the listed versions that are due at the entry's timestamp. Skips locked keys, and
-    /// does nothing in a sealed shard.
+    /// Expires those of the listed versions whose TTL has passed at the log entry's timestamp.
+    /// Skips keys that a transaction has locked, and does nothing while a keyspace alter has closed
+    /// (sealed) the shard.
     pub(in crate::shard) fn expire_keys(
         &mut self,
         keys: &[(Bytes, Vec<Dot>)],
@@ -141,8 +142,9 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Loads a key for a client operation, after expiring its due versions and the due versions of
-    /// its map's expiry subkey. The key must not be locked.
+    /// Loads a key for a client operation, after expiring those of its versions whose TTL has
+    /// passed. If the key is a map, does the same for the record that holds the map's expiry time.
+    /// The key must not be locked by a transaction.
     pub(in crate::shard) fn load_and_expire(&mut self, key: &Bytes) -> Result<KeyState, Error> {
         let state = self.load_and_expire_record(key)?;
         if state.subkeys.is_none() {

@@ -1,5 +1,5 @@
 //! Low watermarks for the indexes whose entries are deleted from the front: the expiry index,
-//! ordered by time, and the tombstone index, ordered by dot.
+//! ordered by time, and the tombstone index, ordered by dot (write id).
 //!
 //! The storage engine keeps deleted entries until compaction, and a scan from the start of an index
 //! has to step over all of them. Each replica therefore tracks the key below which the index is
@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 
 use meridian_causal::{Dot, Incarnation};
 
-/// The low watermark of one index, or of one section of an index.
+/// The store key below which one index, or one section of an index, is empty. Scans start there to
+/// skip deleted entries.
 #[derive(Clone, Debug, Default)]
 pub(in crate::shard) struct LowWatermark {
     /// The index has no entry below this store key.
@@ -51,7 +52,8 @@ impl LowWatermark {
     }
 }
 
-/// The low watermarks of a shard's expiry index and tombstone index.
+/// The store keys below which a shard's expiry index and tombstone index are empty, so that scans
+/// can skip deleted entries.
 #[derive(Clone, Debug, Default)]
 pub(in crate::shard) struct LowWatermarks {
     pub(in crate::shard) expiries: LowWatermark,
@@ -59,7 +61,8 @@ pub(in crate::shard) struct LowWatermarks {
 }
 
 impl LowWatermarks {
-    /// Returns the watermark for the tombstones of one incarnation.
+    /// Returns the watermark for the tombstones that one incarnation (the id under which a zone
+    /// numbers its writes) has written.
     pub(in crate::shard) fn tombstones(&mut self, incarnation: Incarnation) -> &mut LowWatermark {
         self.tombstones.entry(incarnation).or_default()
     }

@@ -32,12 +32,13 @@ use crate::shard::records::versions;
 use crate::store::keys::{ConflictKey, LwwLosers, ShardPrefix, successor};
 use crate::store::meta::ShardMeta;
 
-/// The parameters of one scan for LWW losers.
+/// The parameters of one scan for last-writer-wins losers: siblings that reads hide because another
+/// has a later timestamp.
 #[derive(Clone, Copy, Debug)]
 pub struct LoserScan<'a> {
     /// The first key to scan.
     pub from: &'a [u8],
-    /// The current agreed time, in Unix milliseconds.
+    /// The current time on which most nodes' clocks agree, in Unix milliseconds.
     pub now_ms: u64,
     /// The retention time of LWW losers, in milliseconds.
     pub retention_ms: u64,
@@ -47,10 +48,11 @@ pub struct LoserScan<'a> {
     pub retain_by_write_time: BugSwitch,
 }
 
-/// A list of keys, each with the dots of some of its versions.
+/// A list of keys, each with the dots (write ids) of some of its versions.
 pub type DotsByKey = Vec<(Bytes, Vec<Dot>)>;
 
-/// The LWW losers for which the leader should propose an operation, as found by one scan.
+/// The last-writer-wins losers, found by one scan, whose retention time the leader should start or
+/// that it should drop.
 #[derive(Debug, Default)]
 pub struct LoserActions {
     /// Losers whose winner every zone has received, so that their retention time can start.
@@ -154,7 +156,8 @@ impl Applier<'_, '_, '_> {
         self.meta.conflict_policy = policy;
     }
 
-    /// Starts the retention time of the listed versions, if they are still losers.
+    /// Starts the retention time of the listed versions, if they are still last-writer-wins losers.
+    /// They are dropped when that time ends.
     pub(in crate::shard) fn start_loser_retention(
         &mut self,
         keys: &[(Bytes, Vec<Dot>)],
@@ -194,14 +197,15 @@ impl Applier<'_, '_, '_> {
         })
     }
 
-    /// Returns the entry's agreed time, or the entry's own timestamp if the agreed time was
-    /// uncertain.
+    /// Returns the time on which most nodes' clocks agreed when the log entry was proposed, or the
+    /// entry's own timestamp if that time was uncertain.
     fn entry_time_ms(&self) -> u64 {
         self.agreed_ms.unwrap_or(self.header.hlc.wall_ms())
     }
 
-    /// Removes the listed versions, if they are still losers. Skips locked keys, and does nothing
-    /// while the shard is sealed or in quarantine.
+    /// Removes the listed versions, if they are still last-writer-wins losers. Skips keys that a
+    /// transaction has locked. Does nothing while the shard is sealed for a keyspace alter, or in
+    /// quarantine after a rollback of its store.
     pub(in crate::shard) fn drop_losers(
         &mut self,
         keys: &[(Bytes, Vec<Dot>)],
@@ -239,10 +243,11 @@ impl Applier<'_, '_, '_> {
         self.apply_effect(dot, effect, state).map(drop)
     }
 
-    /// Returns the context that a write must replace to stay within the sibling limits, or the
-    /// limit that it would exceed.
+    /// Returns the causal context that a write must replace to stay within the limits on a key's
+    /// siblings, or the limit that it would exceed.
     ///
-    /// Under LWW, the oldest losers are added to `replaced` until the write fits.
+    /// Under last-writer-wins, the oldest losing siblings are added to `replaced` until the write
+    /// fits.
     pub(in crate::shard) fn fit_sibling_limits(
         &self,
         set: &SiblingSet,

@@ -68,17 +68,18 @@ impl Applier<'_, '_, '_> {
     }
 }
 
-/// The leader's knowledge of other zones and mirrors, which limits the tombstones that may be
-/// dropped.
+/// The leader's knowledge of how far other zones and mirrors (read-only copies of a `snapshot`
+/// keyspace) have replicated, which limits the tombstones that may be dropped.
 #[derive(Clone, Copy, Debug)]
 pub struct GcHorizon<'a> {
-    /// The stable vector computed by a [`StabilityTracker`].
+    /// The writes that every zone has received and that no write in flight is concurrent with, as
+    /// computed by a [`StabilityTracker`].
     pub stable: &'a VersionVector,
-    /// The combined report of all other zones. An expired version is live in no zone if this report
-    /// covers its key's context and its expiry time.
+    /// The minimum of all other zones' reports of their received writes and next expiry. An expired
+    /// version is live in no zone if this report covers its key's context and its expiry time.
     pub peer_report: &'a GcReport,
-    /// The log index that every mirror of the shard has passed. Keys deleted after it keep their
-    /// tombstones (protocol rule 24).
+    /// The log index up to which every mirror (a read-only copy in another zone) has copied the
+    /// shard. Keys deleted after it keep their tombstones (protocol rule 24).
     pub mirrored_index: u64,
 }
 
@@ -128,8 +129,8 @@ impl Shard {
         })
     }
 
-    /// Returns the keys of the next `limit` tombstones of `incarnation`, up to sequence number
-    /// `through`.
+    /// Returns the keys of the next `limit` tombstones that `incarnation` (the id under which a
+    /// zone numbers its writes) wrote, up to sequence number `through`.
     fn next_tombstones(
         &mut self,
         read: &dyn Read,
@@ -194,8 +195,8 @@ fn droppable_dots(
     Ok(droppable.then(|| versions::dots(&set).collect()))
 }
 
-/// A group's report of its shard's state at one log index, which other zones use for garbage
-/// collection.
+/// A group's report of the writes that it has received and of its next expiry, as of one log index.
+/// Other zones use it to decide which tombstones they may drop.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GcReport {
     /// The writes that the group had received.
@@ -227,12 +228,13 @@ pub struct StabilityTracker {
 }
 
 impl StabilityTracker {
-    /// Updates and returns the stable state.
+    /// Takes in the peers' latest reports, and returns the writes and the expiry time that are now
+    /// stable, so that tombstones within them may be dropped.
     ///
-    /// `received` is this group's vector, `peers` are the groups of this shard in all other zones,
-    /// and `report_of` returns a peer's latest report. An unknown peer counts as having received
-    /// nothing. The tracker starts over if the set of peers changes, or if a peer reports less than
-    /// before.
+    /// `received` is this group's version vector, `peers` are the groups of this shard in all other
+    /// zones, and `report_of` returns a peer's latest report. An unknown peer counts as having
+    /// received nothing. The tracker starts over if the set of peers changes, or if a peer reports
+    /// less than before.
     pub fn observe(
         &mut self,
         received: &VersionVector,

@@ -1,4 +1,5 @@
-//! Applies handover pages in a successor group.
+//! Stores, in a new group of an altered keyspace, the pages of leases and transaction op ids
+//! (idempotency keys) that it fetched from the groups that it replaces.
 
 use crate::api::handover::{AdoptOp, HandoverPage, LeasePosition};
 use crate::api::lease::LeaseRecord;
@@ -9,7 +10,8 @@ use crate::shard::leases;
 use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey};
 
 impl Applier<'_, '_, '_> {
-    /// Applies a handover page. Does nothing unless the page starts at the stored position.
+    /// Stores a page of leases and transaction op ids (idempotency keys) from a group that this one
+    /// replaces. Does nothing unless the page starts where the last one from that group ended.
     pub(in crate::shard) fn adopt_page(&mut self, op: &AdoptOp) -> Result<(), Error> {
         let (request, page) = (&op.request, &op.page);
         let mut progress = HandoverKey::load(self.work, self.prefix)?;
@@ -41,8 +43,9 @@ impl Applier<'_, '_, '_> {
         self.adopt_leases(page, request.transfer)
     }
 
-    /// Removes the leases of an abandoned round. A successor has no other leases, because it does
-    /// not serve clients yet.
+    /// Removes the leases that were copied from the old groups during an abandoned attempt to
+    /// complete a keyspace alter. The new group has no other leases, because it does not serve
+    /// clients yet.
     fn remove_adopted_leases(&mut self) {
         for (from, to) in [LeaseKey::all(self.prefix), LeasedKey::all(self.prefix)] {
             self.work.delete_range(from, to);

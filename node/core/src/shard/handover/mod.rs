@@ -1,11 +1,14 @@
-//! Transfers transaction op ids and leases to the successor groups when a keyspace is altered.
-//! Neither kind of record is replicated with effects.
+//! The handover: when a keyspace is altered, transfers leases and the op ids (idempotency keys) of
+//! transactions from the old groups to the new groups that replace them. Neither kind of record is
+//! replicated with the writes.
 //!
-//! An old group reads them in pages (`source`), and a successor group applies the pages (`adopt`).
+//! An old group reads them in pages (`read_pages`), and a new group applies the pages
+//! (`apply_pages`). A *round* is one attempt of the alter to seal the old groups, that is, to close
+//! them to writes.
 //!
 //! Invariants:
-//! * a page is applied only at the stored position, so lost, repeated and reordered pages leave no
-//!   gap;
+//! * a page is applied only if it starts where the last one ended, so lost, repeated and reordered
+//!   pages leave no gap;
 //! * leases are read only from a group that is sealed in the requested round, where they no longer
 //!   change;
 //! * the first page of a round removes the leases of earlier rounds.

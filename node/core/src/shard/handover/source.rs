@@ -1,4 +1,5 @@
-//! Reads handover pages from the stored state of an old group.
+//! Reads a group's leases and transaction op ids (idempotency keys) in pages, for the group that
+//! replaces it in a keyspace alter.
 
 use std::ops::ControlFlow;
 
@@ -17,7 +18,8 @@ use crate::shard::transactions::commit;
 use crate::shard::{leases, load_meta};
 use crate::store::keys::{LeaseKey, LeasedKey, ShardPrefix};
 
-/// Reads the page that a successor group requested. `read` must not change during the call.
+/// Reads the page of leases and transaction op ids (idempotency keys) that a replacing group
+/// requested during a keyspace alter. `read` must not change during the call.
 pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<HandoverPage, Error> {
     let (source, prefix) = (request.source, ShardPrefix::from(request.source));
     let meta = load_meta(read, source)?.ok_or(Error::NotLeader { leader: None })?;
@@ -61,7 +63,8 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
     Ok(page)
 }
 
-/// Adds lease records to a page, and advances its lease position.
+/// Adds the next leases and their attached keys to `page`, and advances the position at which the
+/// following page continues.
 fn read_leases(
     read: &dyn Read,
     prefix: ShardPrefix,

@@ -1,15 +1,16 @@
-//! Applies writes to maps, whose fields and expiry time are stored as subkeys
-//! (`docs/internals/maps.md`).
+//! Applies writes to maps. Each field of a map, and the map's expiry time, is stored under its own
+//! internal key, a *subkey* (`docs/internals/maps.md`).
 //!
-//! `plan` checks whether a write to a key with subkeys is allowed, `write` produces its effects,
-//! and `summary` maintains the summary of the subkeys in the key's own record.
+//! `plan_write` checks whether a write to a key with subkeys is allowed, `write` splits it into
+//! effects (the writes that are replicated to other zones), and `subkey_summary` maintains the
+//! summary of the subkeys in the key's own record.
 //!
 //! Invariants:
 //! * each effect changes one subkey or the key itself, so other zones apply it without any map
 //!   logic except for updating the summary;
 //! * changing a field reads and writes only that field, the expiry subkey and the key's own record,
 //!   however many fields the map has;
-//! * only the last effect of a write carries its op id.
+//! * only the last effect of a write carries its op id (idempotency key).
 
 mod plan;
 mod summary;
@@ -29,7 +30,8 @@ impl Applier<'_, '_, '_> {
         LogicalKeyReader::as_logged(&*self.work, self.prefix)
     }
 
-    /// Visits all subkeys of a key, with stand-ins for damaged values.
+    /// Visits all subkeys of a key (its map's fields and expiry time). Damaged values are replaced
+    /// by placeholders.
     fn visit_subkeys(&self, key: &[u8], visit: &mut SubkeyVisitor<'_>) -> Result<(), Error> {
         self.key_reader()
             .with_stand_ins(|reader| reader.scan_subkeys(key, visit))

@@ -1,9 +1,10 @@
-//! Checks a write that changes map fields or targets a key with subkeys, and determines which
+//! Checks a write that changes map fields or targets a key that holds a map, and determines which
 //! versions it replaces.
 //!
 //! A map counts as one version of its key. A value or counter that another zone wrote concurrently
 //! is a second version, and the keyspace's conflict policy determines which of them is visible. A
-//! write without a context resolves this conflict, unless the write is rejected because of it.
+//! write without a causal context resolves this conflict, unless the write is rejected because of
+//! it.
 
 use bytes::Bytes;
 use meridian_causal::{
@@ -22,8 +23,9 @@ use crate::store::keys::SubkeySummary;
 type PlanResult = Result<CausalContext, WriteRejection>;
 
 impl Applier<'_, '_, '_> {
-    /// Checks whether a write that involves subkeys can be applied now. Returns the context that it
-    /// replaces in the key and its subkeys, or the reason to reject it.
+    /// Checks whether a write that involves a map can be applied now. Returns the causal context of
+    /// the versions that it replaces in the key and in the map's fields, or the reason to reject
+    /// it.
     pub(in crate::shard) fn plan_map_write(
         &self,
         key: &Bytes,
@@ -96,8 +98,8 @@ impl Applier<'_, '_, '_> {
         }
     }
 
-    /// Plans a write that replaces a map. It replaces the entire map, never a single subkey. A
-    /// write with a context replaces only the versions that the context covers.
+    /// Plans a write that replaces a map. It replaces the entire map, never a single field. A write
+    /// with a causal context replaces only the versions that the context covers.
     fn plan_map_replacement(
         &self,
         own: &SiblingSet,
@@ -210,7 +212,8 @@ fn new_value_bytes(
     }
 }
 
-/// Returns a context that covers exactly the siblings of `set`, and therefore no subkey.
+/// Returns a causal context that covers exactly the siblings of `set`, and therefore none of the
+/// key's map fields.
 fn sibling_context(set: &SiblingSet) -> CausalContext {
     let mut context = CausalContext::new();
     for sibling in set.siblings() {

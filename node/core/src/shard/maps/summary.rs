@@ -1,5 +1,6 @@
-//! Maintains the summary of a key's subkeys, which is stored in the key's own record. It is updated
-//! on every change to a subkey, whatever the origin of the change.
+//! Maintains the summary of a map, such as the number and size of its fields, which is stored in
+//! the record of the map's key. It is updated on every change to a subkey (a field or the map's
+//! expiry time), whatever the origin of the change.
 
 use meridian_causal::{Hlc, SiblingSet, Subkey, SubkeyKind};
 
@@ -27,8 +28,9 @@ impl SubkeySummary {
 }
 
 impl Applier<'_, '_, '_> {
-    /// Updates the parent key's summary after the record of a subkey was written or dropped. `sets`
-    /// has the subkey's sibling set before and after the change.
+    /// Updates a map's summary, such as its field count and size, after the record of one of its
+    /// subkeys (a field or its expiry time) was written or dropped. `sets` has the subkey's sibling
+    /// set before and after the change.
     pub(in crate::shard) fn update_map_summary(
         &mut self,
         subkey: Subkey<'_>,
@@ -63,8 +65,8 @@ impl Applier<'_, '_, '_> {
         self.store_with_header(subkey.key, state, header)
     }
 
-    /// Recounts the visible fields if the map's expiry cutoff has changed, because the map expired
-    /// or its expiry was revoked.
+    /// Recounts a map's visible fields if its cutoff, the time before which fields count as
+    /// expired, has changed. That happens when the map expires or its expiry is revoked.
     fn apply_map_cutoff(
         &self,
         key: &[u8],

@@ -1,4 +1,6 @@
-//! Produces the effects of a planned write that changes map fields or targets a key with subkeys.
+//! Applies a validated write that involves a map. It is split into effects (the writes that are
+//! replicated to other zones), each of which changes the key itself or one subkey (a field or the
+//! map's expiry time).
 //!
 //! The effects are in this order: deletes of expired subkeys, deletes of replaced subkeys, the
 //! key's own sibling set, the expiry subkey, and the fields. A zone that has received only some of
@@ -17,9 +19,11 @@ use crate::shard::write::{WriteResult, incremented_value};
 use crate::store::keys::SubkeySummary;
 use crate::store::txn_records::IntentWrite;
 
-/// A pending change to a key or one of its subkeys, which becomes one effect.
+/// A pending change to a map's key, to one of its fields or to its expiry time, which becomes one
+/// replicated write.
 struct Edit {
-    /// The name of the key or subkey.
+    /// The key to change, or the internal key (subkey) of one of its map's fields or of the map's
+    /// expiry time.
     name: Bytes,
     content: Content,
     /// The versions to replace. `None` replaces all current versions.
@@ -45,7 +49,8 @@ impl Edit {
     }
 }
 
-/// The op id and the transaction tag to attach to an effect.
+/// The op id (idempotency key) and the transaction tag that link a replicated write to the client
+/// operation that caused it.
 #[derive(Clone, Copy)]
 struct EffectOrigin {
     op_id: Option<OpId>,
@@ -53,8 +58,8 @@ struct EffectOrigin {
 }
 
 impl Applier<'_, '_, '_> {
-    /// Applies a planned write that involves subkeys. If the write was planned before other writes
-    /// arrived and can no longer be applied, it changes nothing.
+    /// Applies a write that involves a map, after `plan_map_write` has checked it. If other writes
+    /// have arrived since that check and the write can no longer be applied, it changes nothing.
     pub(in crate::shard) fn apply_map_write(
         &mut self,
         write: &IntentWrite,
@@ -97,8 +102,8 @@ impl Applier<'_, '_, '_> {
         })
     }
 
-    /// Deletes the expired fields of a map, and then its expiry subkey. Returns the number of
-    /// subkeys deleted.
+    /// Deletes the expired fields of a map, and then the record of its expiry time. Returns the
+    /// number of records deleted.
     pub(in crate::shard) fn delete_expired_fields(&mut self, key: &[u8]) -> Result<usize, Error> {
         let cutoff_ms = self
             .load_key(key)?
@@ -117,8 +122,8 @@ impl Applier<'_, '_, '_> {
         self.apply_edits(edits, None).map(|()| deleted)
     }
 
-    /// Returns the edits that delete the subkey versions that a write replaces, and whether any
-    /// field remains afterwards.
+    /// Returns the edits that delete the versions of a map's fields and expiry time that a write
+    /// replaces, and whether any field remains afterwards.
     fn replaced_subkey_edits(
         &self,
         write: &IntentWrite,
@@ -250,12 +255,12 @@ impl Applier<'_, '_, '_> {
         })
     }
 
-    /// Returns the timestamp for a write to a subkey.
+    /// Returns the timestamp for a write to a subkey (a map's field or its expiry time).
     ///
-    /// These timestamps determine which fields have expired, so they use the agreed clock. The
-    /// log's own clock stays ahead after a single wrong clock has advanced it. A field's timestamp
-    /// is later than its existing versions and earlier than the known expiry time. The expiry
-    /// subkey's timestamp is later than all fields.
+    /// These timestamps determine which fields have expired, so they use the time on which most
+    /// nodes' clocks agree. The log's own clock stays ahead after a single wrong clock has advanced
+    /// it. A field's timestamp is later than its existing versions and earlier than the known
+    /// expiry time. The expiry subkey's timestamp is later than all fields.
     fn subkey_timestamp(&self, subkey: Subkey<'_>, current: &SiblingSet) -> Result<Hlc, Error> {
         let now_ms = self.agreed_ms.unwrap_or(self.header.hlc.wall_ms());
         let at_ms = match subkey.kind {
@@ -291,8 +296,9 @@ fn parent_key_edit(write: &IntentWrite, content: Content) -> Edit {
 
 /// Returns the edit that sets or clears a map's expiry time.
 ///
-/// A version that never expires is written only over an existing expiry (`persists`). It overrides
-/// any expiry time that other zones set concurrently.
+/// If `persists` is set, because an existing TTL is being removed, the edit writes an explicit
+/// "never expires" version instead of a tombstone. That version overrides any expiry time that
+/// other zones set concurrently.
 fn expiry_edit(key: &[u8], expires_at_ms: Option<u64>, persists: bool) -> Edit {
     if expires_at_ms.is_some() || persists {
         Edit::expiry(key, expires_at_ms)

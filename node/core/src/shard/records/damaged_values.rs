@@ -1,9 +1,9 @@
-//! Applying entries to a key whose large value is damaged on this replica.
+//! Applies log entries to a key whose large value is damaged on this replica.
 //!
-//! Most operations depend on the dots, times and lengths of a key's siblings, and on which of their
-//! values are equal. The engine provides these without the value: it returns a stand-in of the same
-//! length ([`PartialRecord`]). So this replica computes the same result as the intact ones, and
-//! replacing the sibling repairs the key.
+//! Most operations depend on the dots (write ids), times and lengths of a key's siblings, and on
+//! which of their values are equal. The storage engine provides these without the value: it returns
+//! a *stand-in*, a placeholder of the same length ([`PartialRecord`]). So this replica computes the
+//! same result as the intact ones, and replacing the sibling repairs the key.
 //!
 //! Invariants:
 //! * a stand-in is never stored, sent or returned: an operation that needs the content fails with
@@ -27,12 +27,14 @@ pub(crate) fn needs_value(intent: &WriteIntent, content: &Content) -> bool {
     matches!(intent, WriteIntent::IfValue(_)) || *content == Content::SetExpiry
 }
 
-/// The siblings of one set that hold a stand-in instead of their value.
+/// The siblings of one key whose value is unreadable on this replica, and which hold a placeholder
+/// (a stand-in) instead.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct DamagedValues(Vec<(Dot, DamagedValue)>);
 
 impl DamagedValues {
-    /// Decodes a version record into its set and the damaged values of that set.
+    /// Decodes a key's stored record into its sibling set and the list of siblings whose value is
+    /// damaged.
     pub(in crate::shard) fn decode(
         store_key: &[u8],
         record: &PartialRecord,
@@ -65,8 +67,8 @@ impl DamagedValues {
         found.map(|(_, value)| value)
     }
 
-    /// Makes each stand-in compare equal to an intact sibling with the same length and checksum.
-    /// Call this after a sibling is added.
+    /// Makes the placeholder of each damaged value compare equal to an intact sibling with the same
+    /// length and checksum. Call this after a sibling is added.
     pub(in crate::shard) fn equalize(&self, set: &mut SiblingSet) {
         for (dot, damaged) in &self.0 {
             let equal = values(set)
@@ -77,7 +79,8 @@ impl DamagedValues {
         }
     }
 
-    /// Repairs the siblings that `intact`, another zone's set of the same key, also holds.
+    /// Repairs the damaged siblings in `set` that `intact`, another zone's sibling set of the same
+    /// key, also holds.
     pub(in crate::shard) fn repair(&mut self, set: &mut SiblingSet, intact: &SiblingSet) {
         self.0.retain(|(dot, _)| {
             let original = values(intact).find(|(other, _)| other == dot);
@@ -88,7 +91,8 @@ impl DamagedValues {
         self.equalize(set);
     }
 
-    /// Marks the values in a newly encoded version record that are still damaged.
+    /// Marks the byte ranges of the values that are still damaged in a key's newly encoded record,
+    /// so that their placeholders are not stored as data.
     pub(in crate::shard) fn mark(
         &self,
         store_key: &[u8],

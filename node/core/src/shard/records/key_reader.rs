@@ -1,9 +1,9 @@
 //! Reads a key as clients see it: its own sibling set, plus the map that is assembled from its
-//! subkeys.
+//! subkeys (the separate records of the map's fields and expiry time).
 //!
 //! A key has a record as long as any of its subkeys has one. That record contains a summary of the
 //! subkeys and changes with them. Reading a key without subkeys therefore takes one lookup, and
-//! stamps, scans and backups need only the records of the keys themselves.
+//! change detection, scans and backups need only the records of the keys themselves.
 
 use std::ops::ControlFlow;
 
@@ -25,12 +25,13 @@ pub struct LogicalKeyReader<'r> {
     pub read: &'r dyn Read,
     /// The shard to read.
     pub prefix: ShardPrefix,
-    /// If set, versions that are due at this time are returned as expired, even if their expiry is
-    /// not logged yet.
+    /// If set, versions whose TTL has passed at this time are returned as expired, even if no log
+    /// entry has expired them yet.
     pub expire_at_ms: Option<u64>,
 }
 
-/// A callback that receives the kind and the sibling set of each subkey of a key.
+/// A callback that receives the kind and the sibling set of each subkey (a map's field or its
+/// expiry time) of a key.
 pub(in crate::shard) type SubkeyVisitor<'v> = dyn FnMut(SubkeyKind<'_>, SiblingSet) + 'v;
 
 impl<'r> LogicalKeyReader<'r> {
@@ -49,8 +50,8 @@ impl<'r> LogicalKeyReader<'r> {
         self.load_stamped(key).map(|(_, set)| set)
     }
 
-    /// Like [`LogicalKeyReader::load`], but with stand-ins for damaged values. For callers that do
-    /// not need the content of a value.
+    /// Like [`LogicalKeyReader::load`], but returns placeholders for damaged values instead of
+    /// failing. For callers that do not need the content of a value.
     pub(in crate::shard) fn load_tolerant(self, key: &[u8]) -> Result<SiblingSet, Error> {
         let store_key = VersionKey::encode(self.prefix, key);
         let Some(record) = self.read.get_partial(&store_key)? else {
@@ -61,7 +62,7 @@ impl<'r> LogicalKeyReader<'r> {
         self.with_stand_ins(|reader| reader.with_map(key, own, subkeys))
     }
 
-    /// Runs `action` with a reader that returns stand-ins for damaged values.
+    /// Runs `action` with a reader that returns placeholders for damaged values instead of failing.
     pub(in crate::shard) fn with_stand_ins<T>(
         self,
         action: impl FnOnce(LogicalKeyReader<'_>) -> T,
@@ -82,8 +83,8 @@ impl<'r> LogicalKeyReader<'r> {
         Ok((Some(header.index), self.with_map(key, own, subkeys)?))
     }
 
-    /// Like [`LogicalKeyReader::load_stamped`], but with stand-ins for large values, which are not
-    /// read.
+    /// Like [`LogicalKeyReader::load_stamped`], but does not read large values, and returns
+    /// placeholders for them.
     pub fn load_stamped_without_values(
         self,
         key: &[u8],
@@ -120,7 +121,7 @@ impl<'r> LogicalKeyReader<'r> {
         Ok(map.finish(own))
     }
 
-    /// Visits all subkeys of a key, starting with the expiry subkey.
+    /// Visits the records of a key's map (its subkeys): first the expiry time, and then all fields.
     pub(in crate::shard) fn scan_subkeys(
         self,
         key: &[u8],
@@ -142,8 +143,8 @@ impl<'r> LogicalKeyReader<'r> {
         )
     }
 
-    /// Visits the records of the keys in `[from, to)` in order, and skips subkeys. Without `to`,
-    /// scans to the end of the shard.
+    /// Visits the records of the keys in `[from, to)` in order, and skips the separate records of
+    /// map fields and map expiry times. Without `to`, scans to the end of the shard.
     pub fn scan(
         self,
         (from, to): (&[u8], Option<&[u8]>),

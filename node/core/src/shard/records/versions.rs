@@ -19,8 +19,8 @@ use crate::store::keys::{
 };
 use crate::store::record::Header;
 
-/// Loads the sibling set of a subkey, or of a key without its subkeys. Returns an empty set if
-/// there is no record.
+/// Loads the sibling set that is stored directly under a key, or under a subkey (a map's field or
+/// expiry time). A key's map is not included. Returns an empty set if there is no record.
 ///
 /// To read a key as clients see it, use `LogicalKeyReader`.
 pub fn load(read: &dyn Read, prefix: ShardPrefix, key: &[u8]) -> Result<SiblingSet, Error> {
@@ -31,8 +31,8 @@ pub fn load(read: &dyn Read, prefix: ShardPrefix, key: &[u8]) -> Result<SiblingS
     }
 }
 
-/// Like [`load`], but with stand-ins for damaged values. For callers that do not need the content
-/// of a value.
+/// Like [`load`], but returns placeholders for damaged values instead of failing. For callers that
+/// do not need the content of a value.
 pub fn load_tolerant(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -54,12 +54,12 @@ pub fn stamp(read: &dyn Read, prefix: ShardPrefix, key: &[u8]) -> Result<Option<
         .transpose()
 }
 
-/// Returns `record`, which the latest entry wrote, for a reader of the state in which it was
-/// current.
+/// Returns `record`, which the latest log entry wrote, marked so that a transaction that reads it
+/// fails validation if the same entry has overwritten it.
 ///
-/// If the same entry then wrote the key again, both changes have the same log index, so validating
-/// the read would miss the second change. In that case the returned record has the index
-/// `u64::MAX`, which matches no stored record.
+/// Validation compares log indexes. Both changes have the same one, so it would miss the second
+/// change. An overwritten record is therefore returned with the index `u64::MAX`, which matches no
+/// stored record.
 pub(crate) fn mark_if_overwritten(read: &dyn Read, store_key: &[u8], record: &Bytes) -> Bytes {
     let is_version = store_key.first() == Some(&RecordKind::Version.number());
     if !is_version
@@ -115,23 +115,26 @@ pub fn scan(
     outcome
 }
 
-/// The contribution of one sibling set to the shard's indexes and totals.
+/// The contribution of one sibling set to the shard's conflict, tombstone and expiry indexes, and
+/// to its counts of keys, conflicts and tombstones.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::shard) struct IndexState {
     is_live: bool,
-    /// Whether the key is in the conflict index. Siblings are deduplicated by op id only, at every
-    /// feature level, so readers of the index must skip keys whose siblings have equal content.
+    /// Whether the key is in the index of keys with conflicts. Here siblings count as duplicates
+    /// only if they have the same op id (idempotency key), at every feature level. Readers of the
+    /// index must therefore skip keys whose siblings have equal content.
     is_conflict: bool,
     /// The dots of all siblings if all of them are tombstones, and otherwise empty.
     tombstones: Vec<Dot>,
-    /// The expiry times of the live siblings, and the times that counter siblings would outlive.
-    /// Sorted and without duplicates.
+    /// The times at which the key is listed in the expiry index, sorted and without duplicates.
+    /// These are the expiry times of the live siblings, and those of the key that concurrent
+    /// counter increments would otherwise outlive.
     expiries: Vec<u64>,
 }
 
 impl IndexState {
-    /// Computes the index state of a sibling set. A subkey does not count as a key, and its
-    /// siblings do not count as a conflict.
+    /// Computes a sibling set's contribution to the shard's indexes and totals. A subkey (a map's
+    /// field or expiry time) does not count as a key, and its siblings do not count as a conflict.
     fn new(name: &[u8], set: &SiblingSet, subkeys: Option<SubkeySummary>) -> Self {
         let (is_live, is_map) = (set.has_live(), SubkeySummary::has_visible_fields(subkeys));
         let is_key = Subkey::parse(name).is_none();
@@ -171,7 +174,7 @@ pub(in crate::shard) fn dots(set: &SiblingSet) -> impl Iterator<Item = Dot> + '_
 }
 
 impl Applier<'_, '_, '_> {
-    /// Loads the sibling set of a key or subkey for modification.
+    /// Loads the sibling set of a key or subkey (a map's field or expiry time) for modification.
     pub(in crate::shard) fn load_key(&self, key: &[u8]) -> Result<KeyState, Error> {
         let store_key = VersionKey::encode(self.prefix, key);
         let record = self.work.get_partial(&store_key)?;
@@ -193,10 +196,10 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Like [`Applier::load_key`], but without reading a large value. Returns `None` if the key has
-    /// subkeys or several siblings.
+    /// map records (subkeys) or several siblings.
     ///
-    /// The sibling may hold an unmarked stand-in, so the result may be stored only after a write
-    /// has replaced that sibling.
+    /// The sibling may hold a placeholder that is not marked as one, so the result may be stored
+    /// only after a write has replaced that sibling.
     pub(in crate::shard) fn load_key_without_value(
         &self,
         key: &[u8],
@@ -231,8 +234,8 @@ impl Applier<'_, '_, '_> {
         self.store_with_header(key, state, self.header)
     }
 
-    /// Like `store_key_state`, but writes the record with `header`, which may be that of an earlier
-    /// entry.
+    /// Like `store_key_state`, but labels the record with the log index and timestamp in `header`,
+    /// which may be those of an earlier entry.
     pub(in crate::shard) fn store_with_header(
         &mut self,
         key: &[u8],
@@ -274,8 +277,8 @@ impl Applier<'_, '_, '_> {
         )
     }
 
-    /// Drops a sibling set permanently. A key with subkeys keeps its record and the log index of
-    /// its last change, so it does not appear modified.
+    /// Drops a sibling set permanently. A key that still has map records (subkeys) keeps its own
+    /// record and the log index of its last change, so it does not appear modified.
     pub(in crate::shard) fn drop_set(
         &mut self,
         key: &[u8],
@@ -291,7 +294,8 @@ impl Applier<'_, '_, '_> {
         self.store_with_header(key, state, header)
     }
 
-    /// Updates the indexes and totals for a key whose index state changes from `before` to `after`.
+    /// Updates the shard's indexes and totals for a key whose contribution to them changes from
+    /// `before` to `after`.
     fn update_indexes(&mut self, key: &[u8], before: &IndexState, after: &IndexState) {
         adjust_total(
             &mut self.meta.keys,
@@ -359,7 +363,8 @@ pub(in crate::shard) fn adjust_total(total: &mut u64, before: usize, after: usiz
     *total = n.unwrap_or(0);
 }
 
-/// Returns a copy of the canonical encoding of a record's sibling set, without the record's frame.
+/// Returns a copy of the canonical encoding of the sibling set in a stored record, without the rest
+/// of the record, such as its header.
 pub(in crate::shard) fn set_bytes(store_key: &[u8], record: &[u8]) -> Result<Bytes, Error> {
     VersionKey::set_bytes(store_key, record).map(Bytes::copy_from_slice)
 }

@@ -52,8 +52,8 @@ pub fn range_hashes(
     )
 }
 
-/// Like `range_hashes`, for a shard whose received vector is supplied by the caller because it is
-/// not stored in `read`.
+/// Like `range_hashes`, but the caller supplies the version vector of the writes that the shard has
+/// received, because it is not stored in `read`.
 pub fn range_hashes_with_vector(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -144,7 +144,8 @@ pub fn are_states_valid(states: &[(Bytes, Bytes)]) -> bool {
         .all(|(_, set)| SiblingSet::decode(set).is_ok())
 }
 
-/// A page of the op id records in a view of a shard.
+/// A page of a shard's op ids (idempotency keys) and their recorded results, for transfer to
+/// another group.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct OpIdPage {
     /// Pairs of a 16-byte op id and its encoded `OpIdRecord`.
@@ -155,8 +156,8 @@ pub struct OpIdPage {
     pub floor_ms: u64,
 }
 
-/// Returns a page of the op id records whose effects are not covered by `received`. At most
-/// `max_scanned` records are examined.
+/// Returns a page of the op ids (idempotency keys) and results of the writes that the requester's
+/// version vector `received` does not cover. At most `max_scanned` records are examined.
 ///
 /// `from` is empty for the first page, and otherwise the [`OpIdPage::next`] of the previous page.
 pub fn read_op_ids(
@@ -239,7 +240,8 @@ impl OpIdPageBuilder<'_> {
     }
 }
 
-/// Returns the position of the first op id that a log entry after `index` records.
+/// Returns the paging position that skips all op ids (idempotency keys) recorded by log entries up
+/// to and including `index`.
 pub(in crate::shard) fn position_after(index: u64) -> Bytes {
     encode_position(index.saturating_add(1), 0)
 }
@@ -279,7 +281,7 @@ fn load_received(read: &dyn Read, group: GroupId) -> Result<VersionVector, Error
         .unwrap_or_default())
 }
 
-/// Returns the contribution of one version record to the hash of its range.
+/// Returns the contribution of one key's stored record to the hash of its key range.
 fn key_hash(store_key: &[u8], record: &[u8], received: &VersionVector) -> Result<u128, Error> {
     let (_, set) = VersionKey::decode_borrowed(store_key, record)?;
     let key = VersionKey::user_key(store_key)?;
@@ -304,8 +306,9 @@ fn tombstones_hash(key: &[u8], set: &SiblingSet) -> u128 {
     })
 }
 
-/// The blake3 keys that separate these two kinds of hash from each other and from all other uses of
-/// blake3.
+/// The blake3 key for hashing a sibling set whose context covers writes that have not arrived yet.
+/// It separates these hashes from those of tombstones, which use the key below, and from all other
+/// uses of blake3.
 const AHEAD_HASH_KEY: &[u8; 32] = b"meridian hash of sets in advance";
 const TOMBSTONES_HASH_KEY: &[u8; 32] = b"meridian hash of tombstones only";
 

@@ -1,10 +1,10 @@
-//! Applies an anti-entropy round: joins complete key states from another zone into this shard
-//! (protocol rule 11).
+//! Applies an anti-entropy round: joins the complete sibling sets from a snapshot of another zone
+//! into this shard (protocol rule 11).
 //!
-//! Until the end of the round is logged, the shard applies no effects of any incarnation for which
-//! the other zone's view is ahead. A round can be abandoned at any time by starting a new one. The
-//! states joined so far remain correct, because each joined sibling set carries the context of the
-//! writes that it has seen.
+//! Until the end of the round is logged, the shard applies no individually replicated writes of any
+//! incarnation (a zone's write sequence) in which that snapshot is ahead. A round can be abandoned
+//! at any time by starting a new one. The states joined so far remain correct, because each joined
+//! sibling set carries the context of the writes that it has seen.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -22,12 +22,12 @@ use crate::store::keys::VersionKey;
 use crate::store::meta::AntiEntropyState;
 
 impl Applier<'_, '_, '_> {
-    /// Starts an anti-entropy round with a view of the zone `source`, whose received vector is
+    /// Starts an anti-entropy round with a snapshot of the zone `source`, whose version vector is
     /// `snapshot`.
     ///
-    /// Does nothing if `source` is fenced, or if it claims to have more of this group's writes than
-    /// the group has made. Such a zone has a different history of this group, so none of its data
-    /// is accepted (protocol rule 5).
+    /// Does nothing if `source` was removed from the cluster (fenced), or if it claims to have more
+    /// of this group's writes than the group has made. Such a zone has a different history of this
+    /// group, so none of its data is accepted (protocol rule 5).
     pub(in crate::shard) fn begin_anti_entropy(
         &mut self,
         source: ZoneId,
@@ -51,8 +51,8 @@ impl Applier<'_, '_, '_> {
             .is_some_and(|round| round.snapshot == *snapshot)
     }
 
-    /// Joins `states`, which are all keys that the remote view has in a range, with all local keys
-    /// in that range.
+    /// Joins `states`, which are all keys and sibling sets that the other zone's snapshot has in a
+    /// key range, with all local keys in that range.
     pub(in crate::shard) fn join_range(
         &mut self,
         snapshot: &VersionVector,
@@ -87,8 +87,8 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Like `join_range`, for an entry that also carries the agreed time, so that versions that
-    /// expired too early can be revived.
+    /// Like `join_range`, but also revives versions that expired here too early, which are those
+    /// that expire after the time in `join`.
     pub(in crate::shard) fn join_range_at(&mut self, join: &JoinAtOp) -> Result<(), Error> {
         self.join_range(
             &join.snapshot,
@@ -98,8 +98,8 @@ impl Applier<'_, '_, '_> {
         )
     }
 
-    /// Returns every local key in a range with an empty sibling set, which is the remote state of
-    /// any key that the other zone did not send.
+    /// Returns all local keys in a range, each paired with an empty sibling set. The empty set
+    /// stands for the remote state of any key that the other zone did not send.
     fn local_keys_in(
         &self,
         from: &[u8],
@@ -187,11 +187,12 @@ impl Applier<'_, '_, '_> {
         Ok(true)
     }
 
-    /// Records op ids from the remote view. They are sent separately because no key state contains
-    /// the op id of a version that was replaced before the view was taken.
+    /// Records op ids (idempotency keys) from the other zone's snapshot. They are sent separately
+    /// because no sibling set contains the op id of a version that was replaced before the snapshot
+    /// was taken.
     ///
-    /// Also raises the op id floor to `floor_ms`, because the op ids that the view has evicted
-    /// cannot be recovered.
+    /// Also raises the op id floor, below which retries get `OUTCOME_UNKNOWN`, to `floor_ms`,
+    /// because the op ids that the other zone has evicted cannot be recovered.
     pub(in crate::shard) fn join_op_ids(
         &mut self,
         snapshot: &VersionVector,
@@ -222,15 +223,16 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Completes the round after all ranges are joined: every write that the view had received now
-    /// counts as received here.
+    /// Completes the anti-entropy round after all ranges are joined: every write in the other
+    /// zone's version vector `snapshot` now counts as received here.
     ///
-    /// The effects in between never arrive individually, so this zone can neither relay them nor
-    /// report them to watchers. Its outbox starts after them.
+    /// The writes that were missing never arrive individually, so this zone can neither relay them
+    /// nor report them to watchers. Its replication backlog (the outbox) starts after them.
     ///
-    /// Tombstones among those effects may not have arrived at all. A mirror keeps none, and a
-    /// predecessor group may have dropped some that a third group still has. The whole interval is
-    /// therefore added to the `dropped` vector, which writes to empty keys replace.
+    /// Tombstones among those writes may not have arrived at all. A mirror keeps none, and a group
+    /// that an alter replaced may have dropped some that a third group still has. The whole
+    /// interval is therefore added to the shard's `dropped` vector, so that a write to an empty key
+    /// replaces those tombstones.
     pub(in crate::shard) fn finish_anti_entropy(
         &mut self,
         snapshot: &VersionVector,

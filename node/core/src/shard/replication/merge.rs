@@ -1,4 +1,5 @@
-//! Applies effects received from another zone (protocol rule 8).
+//! Applies effects: committed writes that another zone has replicated to this one (protocol rule
+//! 8).
 
 use meridian_causal::{Dot, Incarnation, Subkey, parent_key};
 
@@ -9,11 +10,11 @@ use crate::shard::applier::Applier;
 use crate::store::keys::OpIdRecord;
 
 impl Applier<'_, '_, '_> {
-    /// Applies consecutive effects of `incarnation`, starting at sequence number `first`, and skips
-    /// those already received.
+    /// Applies consecutive replicated writes of `incarnation` (the id under which a zone numbers
+    /// its writes), starting at sequence number `first`, and skips those already received.
     ///
     /// If there is a gap before `first`, or if a running anti-entropy round will deliver these
-    /// writes, applies nothing and requests a rewind.
+    /// writes, applies nothing and asks for them to be sent again.
     pub(in crate::shard) fn merge_effects(
         &mut self,
         incarnation: Incarnation,

@@ -1,13 +1,15 @@
 //! The state that a shard keeps for replication between zones, and the log operations that change
 //! it. The messages and timers are in the top-level `replication` module.
 //!
-//! * `outbox` stores effects for other zones, and `merge` applies the effects received from them.
-//! * `anti_entropy` reads range hashes and key states, and `anti_entropy_join` applies the key
-//!   states of another zone.
-//! * `quarantine` gives a group a new incarnation after its store was rolled back.
-//! * `zone_fencing` rejects the writes of a retired zone.
-//! * `recovered_writes` lists the writes that arrive from a former home zone after a mirror was
-//!   promoted.
+//! * `outbox` stores committed writes (effects) until other zones have them, and `merge_effects`
+//!   applies the ones received from other zones.
+//! * `anti_entropy` reads range hashes and sibling sets, and `anti_entropy_join` merges the sibling
+//!   sets of another zone.
+//! * `rollback_quarantine` gives a group a new id for its writes (an incarnation) after its store
+//!   was rolled back.
+//! * `zone_fencing` rejects the writes of a zone that was permanently removed.
+//! * `recovered_writes` lists the writes that arrive from the former home zone of a `snapshot`
+//!   keyspace after a failover.
 
 pub mod anti_entropy;
 mod anti_entropy_join;

@@ -1,9 +1,10 @@
-//! The outbox: the effects that a group keeps for other zones (protocol rules 7 and 10) and for
-//! watchers. It contains both the group's own effects and those that it has merged.
+//! The outbox: the committed writes (effects) that a group keeps for other zones (protocol rules 7
+//! and 10) and for watchers. It contains both the group's own writes and those that it has merged.
 //!
 //! Invariants:
-//! * for each incarnation, the outbox contains exactly the sequence numbers above the floor and up
-//!   to the received vector;
+//! * for each incarnation (the id under which a zone numbers its writes), the outbox contains
+//!   exactly the sequence numbers above the last trimmed one (the floor) and up to the last
+//!   received one;
 //! * cumulative byte totals and change numbers increase with the sequence number.
 
 use std::ops::ControlFlow;
@@ -24,7 +25,8 @@ use crate::store::meta::ShardMeta;
 const SLACK_DIVISOR: u64 = 8;
 
 impl Applier<'_, '_, '_> {
-    /// Appends an effect to the outbox and assigns it the group's next change number.
+    /// Appends a committed write to the outbox (the replication backlog), and assigns it the next
+    /// number in the sequence of changes that watchers receive.
     pub(in crate::shard) fn append_to_outbox(&mut self, dot: Dot, effect: &Effect) {
         let change = self.next_change_number();
         let totals = self.meta.outbox_totals.entry(dot.incarnation).or_default();
@@ -38,8 +40,8 @@ impl Applier<'_, '_, '_> {
         self.work.put(OutboxKey::encode(self.prefix, dot), record);
     }
 
-    /// Drops the effects at or below `through`. The floor never moves past the received vector, and
-    /// never moves backwards.
+    /// Drops the writes that the version vector `through` covers from the outbox (the replication
+    /// backlog). The trim position never moves past the received writes, and never moves backwards.
     pub(in crate::shard) fn trim_outbox(&mut self, through: &VersionVector) -> Result<(), Error> {
         for (incarnation, through) in through.iter() {
             let last = through.min(self.meta.received.get(incarnation));
@@ -52,8 +54,9 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Drops the effects of `incarnation` up to sequence number `last`. `bytes_through` is the
-    /// incarnation's cumulative byte total up to and including that effect.
+    /// Drops the writes of `incarnation` (the id under which a zone numbers its writes) up to
+    /// sequence number `last` from the outbox. `bytes_through` is the incarnation's cumulative byte
+    /// total up to and including that write.
     pub(super) fn drop_outbox_through(
         &mut self,
         incarnation: Incarnation,
@@ -76,7 +79,8 @@ impl Applier<'_, '_, '_> {
     }
 }
 
-/// Loads the outbox record of `dot`. If its value is damaged, the record contains a stand-in.
+/// Loads the write with the id `dot` from the outbox (the replication backlog). If its value is
+/// damaged, the record contains a placeholder.
 fn load_record(read: &dyn Read, prefix: ShardPrefix, dot: Dot) -> Result<OutboxRecord, Error> {
     let store_key = OutboxKey::encode(prefix, dot);
     OutboxKey::decode_record(&store_key, &load_record_bytes(read, &store_key)?)
@@ -121,12 +125,12 @@ pub fn find_last_matching(
     Ok(low)
 }
 
-/// Returns the vector up to which the outbox can be trimmed while about `keep_bytes` of the newest
-/// changes remain for watchers. The vector is empty until the outbox exceeds that size by an
-/// eighth.
+/// Returns the version vector up to which the outbox (the replication backlog) can be trimmed while
+/// about `keep_bytes` of the newest changes remain for watchers. The vector is empty until the
+/// outbox exceeds that size by an eighth.
 ///
-/// All incarnations are cut at the same change number, because a watcher cannot use any effect that
-/// is kept before that change.
+/// The writes of all zones are trimmed at the same point in the watchers' change sequence, because
+/// a watcher cannot use any write that is kept before that point.
 pub fn watch_trim_limit(
     read: &dyn Read,
     meta: &ShardMeta,
@@ -182,11 +186,11 @@ fn proportional_share(bytes: u64, part: u64, total: u64) -> u64 {
     u64::try_from(share).unwrap_or(u64::MAX)
 }
 
-/// Returns consecutive effects of `incarnation`, starting after sequence number `after`, up to a
-/// total of `max_bytes`.
+/// Returns consecutive committed writes of `incarnation` (the id under which a zone numbers its
+/// writes) from the outbox, starting after sequence number `after`, up to a total of `max_bytes`.
 ///
-/// The first effect is always included, and the effects of one transaction are never split. The
-/// result is empty if the next effect has not been received yet or was already dropped.
+/// The first write is always included, and the writes of one transaction are never split. The
+/// result is empty if the next write has not been received yet or was already dropped.
 pub fn read_effects(
     read: &dyn Read,
     group: GroupId,
@@ -231,10 +235,10 @@ fn read_next(store_key: &[u8], record: &[u8], next: u64) -> Result<Option<Effect
     OutboxKey::decode_record(store_key, record).map(|record| Some(record.effect))
 }
 
-/// Returns the backlog of a receiver that has acknowledged `incarnation` up to `acked`, without
-/// scanning the outbox.
+/// Returns the replication backlog of a receiver that has acknowledged the writes of `incarnation`
+/// (the id under which a zone numbers them) up to `acked`, without scanning the outbox.
 ///
-/// The result is the number of missing effects, the size of those that are still in the outbox, and
+/// The result is the number of missing writes, the size of those that are still in the outbox, and
 /// the write time of the oldest of these.
 pub fn backlog(
     read: &dyn Read,

@@ -1,12 +1,13 @@
-//! Quarantines a group whose store was restored from an old copy, and moves it to a new incarnation
-//! (protocol rule 5).
+//! Quarantines a group whose store was restored from an old copy, and gives it a new incarnation:
+//! the id under which it numbers its writes (protocol rule 5).
 //!
 //! Let I be the old incarnation, R its last sequence number in the copy, J the new incarnation and
-//! V the shard's received vector. Writes made since the restore have dots that other zones may
-//! already associate with different writes, and no other zone has received them. They are therefore
-//! all renamed, wherever they occur: in sibling sets, in outbox effects and in op id records. The
-//! dot (I, R + n) becomes (J, n), and `V[I]` returns to R. From then on, the writes that other
-//! zones know as (I, R + n) are treated as remote writes and arrive by relay.
+//! V the shard's version vector. Writes made since the restore have dots (write ids) that other
+//! zones may already associate with different writes, and no other zone has received them. They are
+//! therefore all renamed, wherever they occur: in sibling sets, in the replication backlog and in
+//! the records that deduplicate retries. The dot (I, R + n) becomes (J, n), and `V[I]` returns to
+//! R. From then on, the writes that other zones know as (I, R + n) are treated as remote writes,
+//! which those zones relay to this one.
 //!
 //! Superseded writes are renamed too, so that the versions they replaced are also replaced in other
 //! zones.
@@ -27,8 +28,9 @@ use crate::store::keys::{IntentKey, OutboxKey, VersionKey};
 use crate::store::meta::ShardMeta;
 
 impl ShardMeta {
-    /// Returns whether the group may switch to the incarnation `new`. It must belong to the same
-    /// zone, and the group must never have used it or received writes from it.
+    /// Returns whether the group may switch to the incarnation `new` (the id under which it would
+    /// number its writes). It must belong to the same zone, and the group must never have used it
+    /// or received writes from it.
     pub fn can_become(&self, new: Incarnation) -> bool {
         new != self.incarnation
             && new.zone() == self.incarnation.zone()
@@ -37,19 +39,22 @@ impl ShardMeta {
     }
 }
 
-/// The effects that this group wrote after its store was restored.
+/// The writes that this group made after its store was restored from an old copy, which need new
+/// ids.
 struct EffectsSinceRestore {
     effects: Vec<(u64, Effect)>,
-    /// For each key with a counter, the point that this group's total had reached in the restored
-    /// copy.
+    /// For each key with a counter, this group's total of increments in the restored copy. It
+    /// separates the earlier increments from those made since the restore.
     counter_splits: BTreeMap<Bytes, CounterSplit>,
-    /// The total bytes that the incarnation had added to the outbox before these effects.
+    /// The cumulative size of the group's own writes that had been added to the replication backlog
+    /// (the outbox) before these.
     bytes_before: Option<u64>,
 }
 
 impl Applier<'_, '_, '_> {
-    /// Puts the group in quarantine. `resume` is the last sequence number in the restored copy. If
-    /// the group is already in quarantine, the first value is kept.
+    /// Puts the group in quarantine because its store was restored from an old copy, until it gets
+    /// a new id for its writes. `resume` is the last sequence number in the restored copy. If the
+    /// group is already in quarantine, the first value is kept.
     pub(in crate::shard) fn enter_quarantine(&mut self, incarnation: Incarnation, resume: u64) {
         let last_seq = self.meta.received.get(incarnation);
         if incarnation == self.meta.incarnation
@@ -60,8 +65,9 @@ impl Applier<'_, '_, '_> {
         }
     }
 
-    /// Switches from the incarnation `old` to `new`, and renames the writes made since the restore.
-    /// Does nothing unless the group is in quarantine under `old` and has never seen `new`.
+    /// Changes the id under which the group numbers its writes (its incarnation) from `old` to
+    /// `new`, and renames the writes made since its store was restored from an old copy. Does
+    /// nothing unless the group is in quarantine under `old` and has never seen `new`.
     pub(in crate::shard) fn switch_incarnation(
         &mut self,
         old: Incarnation,
@@ -110,7 +116,8 @@ impl Applier<'_, '_, '_> {
         self.rename_intents(renaming)
     }
 
-    /// Renames the dots in the contexts that prepared transactions will replace.
+    /// Updates the causal contexts that prepared transactions will replace, so that they use the
+    /// new ids of the writes made since the store was restored.
     fn rename_intents(&mut self, renaming: Renaming) -> Result<(), Error> {
         let prepared: Vec<_> = self.locks.prepared().keys().copied().collect();
         for id in prepared {
@@ -176,7 +183,8 @@ impl Applier<'_, '_, '_> {
         Ok(keys)
     }
 
-    /// Updates the shard's metadata, and this entry's results so far, for the new incarnation.
+    /// Updates the shard's metadata, and this log entry's results so far, for the group's new
+    /// incarnation (the id under which it numbers its writes).
     fn rename_meta(&mut self, renaming: Renaming, bytes_before: Option<u64>) {
         let meta = &mut *self.meta;
         let Renaming { from, above, to } = renaming;
@@ -240,8 +248,8 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Renames the dots in an op id record, so that a retry gets a receipt with the new dot. The
-    /// eviction order of op ids is unchanged.
+    /// Renames the dots (write ids) in an operation's recorded result, so that a retry is answered
+    /// with the new dot. The eviction order of the recorded results is unchanged.
     fn rename_op_id(&mut self, renaming: Renaming, id: u128) -> Result<(), Error> {
         self.update_op_id_record(id, |operation| {
             operation.dot = renaming.rename_dot(operation.dot);

@@ -1,12 +1,12 @@
-//! Lists recovered writes: writes that a mirror was missing when it was promoted, and that arrive
-//! later (protocol rule 25).
+//! Lists recovered writes: writes that a mirror (a read-only copy of a `snapshot` keyspace) was
+//! missing when it was promoted to home zone, and that arrive later (protocol rule 25).
 //!
-//! A shard that was created from a mirror's generation has a *base*, the version vector of that
-//! generation. No other zone writes to such a shard, so every remote write that arrives later was
-//! made by a deposed home zone after the cut. It is merged like any other write: it becomes a
-//! sibling if the new home zone has written the key in the meantime, and otherwise replaces the
-//! version from the cut. If the two zones use anti-entropy, the writes that the old home zone had
-//! itself replaced do not arrive individually, and are only counted.
+//! A shard that was created from a mirror's snapshot has a *base*, the version vector of that
+//! snapshot. No other zone writes to such a shard, so every remote write that arrives later was
+//! made by a former home zone after the snapshot was taken. It is merged like any other write: it
+//! becomes a sibling if the new home zone has written the key in the meantime, and otherwise
+//! replaces the version from the snapshot. If the two zones use anti-entropy, the writes that the
+//! old home zone had itself replaced do not arrive individually, and are only counted.
 //!
 //! The list does not resolve any conflict. It exists so that users can reconcile the data, and is
 //! deleted with the keyspace.
@@ -30,8 +30,9 @@ use crate::store::keys::{RecoveredWriteKey, ShardPrefix, successor};
 use crate::store::meta::{PromotionBase, ShardMeta};
 
 impl Applier<'_, '_, '_> {
-    /// Records that the shard now contains a complete mirror generation, whose received vector is
-    /// `base`. An existing base is kept.
+    /// Records that the shard now contains the complete snapshot of the mirror that is being
+    /// promoted to home zone. `base` is the snapshot's version vector, and remote writes beyond it
+    /// count as recovered. An existing base is kept.
     pub(in crate::shard) fn set_promotion_base(&mut self, base: &VersionVector) {
         // Below this feature level there are no increments, and the stored metadata has no field
         // for their floor.
@@ -46,8 +47,8 @@ impl Applier<'_, '_, '_> {
             });
     }
 
-    /// Lists those of `dots` that the promoted mirror was missing. Call this after storing remote
-    /// versions of `key`.
+    /// Adds those of the writes `dots` that this zone was missing when it became the home zone to
+    /// the list of recovered writes. Call this after storing remote versions of `key`.
     pub(super) fn list_recovered_writes(&mut self, key: &[u8], dots: &[Dot]) -> Result<(), Error> {
         let Some(base) = &self.meta.promotion_base else {
             return Ok(());
@@ -79,8 +80,9 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Counts the recovered versions of one key. Returns whether the key is listed, which a new key
-    /// is only if the list is not full.
+    /// Adds one key's versions to the totals of the writes recovered from a former home zone.
+    /// Returns whether the key belongs in the list of such writes; a new key does only if the list
+    /// is not full.
     fn count_recovered(&mut self, versions: usize, is_new: bool) -> bool {
         let Some(base) = self.meta.promotion_base.as_mut() else {
             return false;
@@ -92,7 +94,8 @@ impl Applier<'_, '_, '_> {
         is_listed
     }
 
-    /// Stores the totals of recovered writes in the record that `read_page` reads.
+    /// Stores the totals of the writes recovered from a former home zone, in the record that
+    /// `read_page` reads.
     pub(super) fn save_recovered_counts(&mut self) {
         let writes = self.meta.recovered_write_count();
         let Some(base) = self.meta.promotion_base.as_mut() else {
@@ -106,8 +109,8 @@ impl Applier<'_, '_, '_> {
 }
 
 impl ShardMeta {
-    /// Returns the number of writes of other groups beyond the base, which a deposed home zone made
-    /// after the cut.
+    /// Returns the number of writes recovered from a former home zone: those that it made after the
+    /// snapshot from which this zone was promoted.
     fn recovered_write_count(&self) -> u64 {
         let Some(base) = &self.promotion_base else {
             return 0;
@@ -129,8 +132,8 @@ fn recovery_outcome(set: &SiblingSet, dot: Dot) -> RecoveryOutcome {
     }
 }
 
-/// Returns a page of a shard's recovered writes, starting at the key `from`, with the totals for
-/// the entire shard.
+/// Returns a page of the writes that a shard has recovered from a former home zone after a
+/// failover, starting at the key `from`, with the totals for the entire shard.
 pub fn read_page(read: &dyn Read, prefix: ShardPrefix, from: &[u8]) -> Result<ReadResult, Error> {
     let store_key = RecoveredWriteKey::counts_key(prefix);
     let counts = match read.get(&store_key)? {

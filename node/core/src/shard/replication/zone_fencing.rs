@@ -1,9 +1,11 @@
-//! Fences the writes of a retired zone (protocol rules 14 and 15).
+//! Fences the writes of a retired zone, which is one that was permanently removed from the cluster
+//! (protocol rules 14 and 15).
 //!
-//! Once the fence is logged, the shard merges no more effects of that zone, even if another zone
-//! relays them. Any further writes that the surviving zones have are fetched by anti-entropy. After
-//! that no more can arrive, so all of the zone's writes are treated as received. Contexts that
-//! refer to writes that no zone has, and the tombstones with such contexts, can then be dropped.
+//! Once the fence is logged, the shard merges no more replicated writes of that zone, even if
+//! another zone relays them. Any further writes that the surviving zones have are fetched by
+//! anti-entropy. After that no more can arrive, so all of the zone's writes are treated as
+//! received. Causal contexts that refer to writes that no zone has, and the tombstones with such
+//! contexts, can then be dropped.
 
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
@@ -12,21 +14,23 @@ use crate::log::command::FenceStage;
 use crate::shard::applier::Applier;
 use crate::store::meta::ShardMeta;
 
-/// The placeholder for an incarnation's final sequence number while other zones may still have more
-/// of its writes than this zone.
+/// The placeholder for the last sequence number of a removed zone's writes, while other zones may
+/// still have more of those writes than this zone.
 const FINAL_UNKNOWN: u64 = u64::MAX;
 
-/// The marker for "every surviving write" of a retired incarnation. It exceeds the number of writes
-/// that any incarnation makes, but is small enough not to overflow a sum.
+/// The version vector entry that stands for "every surviving write" of a permanently removed zone.
+/// It exceeds the number of writes that any zone makes, but is small enough not to overflow a sum.
 const ALL_WRITES: u64 = 1 << 48;
 
 impl ShardMeta {
-    /// Returns whether `zone` is fenced, so that its effects are no longer merged.
+    /// Returns whether `zone` is fenced: it was permanently removed, and its replicated writes are
+    /// no longer merged.
     pub(crate) fn is_zone_fenced(&self, zone: ZoneId) -> bool {
         self.finals_of_zone(zone).next().is_some()
     }
 
-    /// Returns whether `zone` is fenced and this shard has received all of its surviving writes.
+    /// Returns whether `zone` was permanently removed, and this shard has received all of its
+    /// writes that survive in any other zone.
     pub(crate) fn has_final_writes_of(&self, zone: ZoneId) -> bool {
         self.is_zone_fenced(zone)
             && self
@@ -34,19 +38,19 @@ impl ShardMeta {
                 .all(|(_, last)| last != FINAL_UNKNOWN)
     }
 
-    /// Returns whether the retirement of `zone` is complete in this shard, so that no data is
-    /// retained because of it.
+    /// Returns whether the permanent removal of `zone` is complete in this shard, so that no data
+    /// is retained because of it.
     pub(crate) fn is_zone_dropped(&self, zone: ZoneId) -> bool {
         let is_all = |(incarnation, _)| self.received.get(incarnation) >= ALL_WRITES;
         self.has_final_writes_of(zone) && self.finals_of_zone(zone).all(is_all)
     }
 
-    /// Returns `vector` with each `ALL_WRITES` marker replaced by the final sequence number of its
-    /// incarnation. Sessions compare real sequence numbers, so every vector that enters or comes
-    /// from a session token must be converted.
+    /// Returns `vector` with each `ALL_WRITES` marker, which stands for all writes of a removed
+    /// zone, replaced by the actual last sequence number. Client sessions compare real sequence
+    /// numbers, so every vector that enters or comes from a session token must be converted.
     ///
-    /// A group that was created after the retirement inherits the marker by anti-entropy and has no
-    /// final sequence number. In such a group the marker is left unchanged.
+    /// A group that was created after the zone's removal inherits the marker by anti-entropy and
+    /// has no last sequence number. In such a group the marker is left unchanged.
     pub(crate) fn resolve_markers(&self, vector: &VersionVector) -> VersionVector {
         let resolve = |(incarnation, counter): (Incarnation, u64)| {
             if counter < ALL_WRITES || !self.has_final_writes_of(incarnation.zone()) {
@@ -62,12 +66,13 @@ impl ShardMeta {
         resolved.filter(|(_, counter)| *counter > 0).collect()
     }
 
-    /// Returns the writes that a session has observed after reading this state.
+    /// Returns the version vector that a client's session token records after reading this state,
+    /// with real sequence numbers for removed zones.
     pub(crate) fn observed(&self) -> VersionVector {
         self.resolve_markers(&self.received)
     }
 
-    /// Returns the zones that are fenced.
+    /// Returns the permanently removed zones whose writes this shard no longer merges.
     pub(crate) fn fenced_zones(&self) -> impl Iterator<Item = ZoneId> {
         let mut last = None;
         let zones = self
@@ -103,8 +108,9 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    /// Fences all known incarnations of the retired zone, including those that its group had
-    /// earlier. Aborts any anti-entropy round with that zone, because it can never complete.
+    /// Stops merging the writes of a permanently removed zone, under `incarnation` and every other
+    /// known id under which that zone numbered its writes. Aborts any anti-entropy round with that
+    /// zone, because it can never complete.
     fn open_fence(&mut self, incarnation: Incarnation) {
         let zone = incarnation.zone();
         if self.meta.is_zone_fenced(zone) {

@@ -1,9 +1,10 @@
-//! Tests that catching up by anti-entropy has the same result as receiving every effect in order.
+//! Tests that catching up by anti-entropy has the same result as receiving every replicated write
+//! in order.
 
 use super::*;
 
 /// Returns a receiver and a source. The receiver has only the source's first six writes, and the
-/// source has trimmed its entire outbox.
+/// source has discarded its entire replication backlog.
 fn lagging_pair() -> (Zone, Zone) {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     for n in 0..6 {
@@ -111,7 +112,8 @@ fn key_emptied_by_anti_entropy_still_supersedes_a_write_in_flight() {
 }
 
 /// Anti-entropy with a zone that has already dropped a tombstone must not remove the local
-/// tombstone. Otherwise, mirrors that have not passed the delete yet would serve the key forever.
+/// tombstone. Otherwise, this zone's mirrors (read-only copies) that have not received the delete
+/// yet would serve the key forever.
 #[test]
 fn tombstone_dropped_by_the_source_is_kept_until_local_gc() {
     let (mut home, mut other) = (Zone::new(1), Zone::new(2));

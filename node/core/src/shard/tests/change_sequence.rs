@@ -39,7 +39,8 @@ impl Zone {
         watch::read_page(&self.engine, group, after, selection, limits).unwrap()
     }
 
-    /// Reads all changes after the change number `after`, page by page.
+    /// Reads the shard's changes as a watcher does, page by page, starting after the change number
+    /// `after`.
     fn watch(&self, after: u64, selection: &Selection, limits: PageLimits) -> Vec<Change> {
         let mut all = Vec::new();
         let mut cursor = after;

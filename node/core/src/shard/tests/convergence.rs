@@ -23,8 +23,8 @@ enum Action {
         reader: Option<usize>,
         delete: bool,
     },
-    /// Sends effects of the zone `origin` from the outbox of `from` to `to`. They start at the
-    /// position of `to`, one below it or one above it.
+    /// Replicates writes that were made in the zone `origin` from `from` to `to`. They start at the
+    /// next write that `to` needs, or one before or after it, to produce duplicates and gaps.
     Replicate {
         to: usize,
         from: usize,
@@ -32,7 +32,7 @@ enum Action {
         offset: u64,
         max_bytes: usize,
     },
-    /// Trims part of the outbox of `zone`.
+    /// Discards part of the replication backlog (the outbox) of `zone`.
     Trim {
         zone: usize,
         origin: u16,
@@ -45,7 +45,7 @@ enum Action {
         from: usize,
         write: Option<u8>,
     },
-    /// Gives `zone` the received vectors of the other zones, but not their effects, and runs
+    /// Gives `zone` the version vectors of the other zones, but not their writes, and runs
     /// tombstone garbage collection.
     RunGc { zone: usize },
 }
@@ -65,7 +65,7 @@ fn any_action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// The effect of every write that was made, including the context that it replaced.
+/// Every write that was made, by its unique id, including the causal context that it replaced.
 type History = BTreeMap<Dot, Effect>;
 
 struct Cluster {
@@ -195,8 +195,8 @@ impl Cluster {
         }
     }
 
-    /// Replicates until every zone has received all writes. Uses anti-entropy for effects that were
-    /// trimmed from the outboxes.
+    /// Replicates until every zone has received all writes. Uses anti-entropy for writes that are
+    /// no longer in the replication backlogs.
     fn converge(&mut self) {
         for _ in 0..4 {
             replicate(&mut self.zones);

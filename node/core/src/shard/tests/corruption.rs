@@ -163,8 +163,8 @@ fn check_outbox(zone: &Zone) {
     check_changes(zone);
 }
 
-/// Asserts that each change number above the floor appears in exactly one record, and that no local
-/// change record remains at or below the floor.
+/// Asserts that each change number that watchers can still read appears in exactly one record, and
+/// that no record of a local change remains among the compacted numbers.
 fn check_changes(zone: &Zone) {
     let change_number = |(store_key, record): (Vec<u8>, Bytes)| {
         OutboxKey::decode_record(&store_key, &record)
@@ -336,8 +336,8 @@ fn effect_missing_from_the_outbox_is_reported_as_corruption() {
     assert!(matches!(error, Error::Corruption { .. }), "{error:?}");
 }
 
-/// Asserts that the subkey summary in a key's record matches the key's subkeys. Returns whether the
-/// subkeys form a map.
+/// Asserts that the map summary in a key's record matches the stored fields and expiry time (the
+/// subkeys). Returns whether the key has a map with visible fields.
 fn check_subkey_summary(zone: &Zone, store_key: &[u8], record: &[u8]) -> bool {
     let (key, mut records) = (VersionKey::user_key(store_key).unwrap(), 0);
     let (reader, mut builder) = (

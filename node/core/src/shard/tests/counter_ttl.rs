@@ -20,8 +20,8 @@ impl Zone {
         self.apply(vec![Op::Write(op)]);
     }
 
-    /// Runs expiry rounds, as a leader does when its clock reads `now_ms`, and asserts that no
-    /// version remains due.
+    /// Repeatedly finds and expires the versions whose TTL has passed, as a leader does when its
+    /// clock reads `now_ms`, and asserts that none remains.
     pub(super) fn run_expiry(&mut self, now_ms: u64) {
         self.clock_ms = self.clock_ms.max(now_ms);
         for _ in 0..4 {
@@ -94,8 +94,8 @@ fn increment_before_the_expiry_round_starts_a_new_counter() {
     zones[0].check();
 }
 
-/// The counter may be an LWW loser. Its expiry is not a client write, so it must not change which
-/// version wins.
+/// A counter may be hidden by a newer value under last-writer-wins. Its expiry is not a client
+/// write, so it must not change which version wins.
 #[test]
 fn expiry_of_a_losing_counter_does_not_affect_the_visible_value() {
     let mut zones = expired_in_first_zone(FeatureLevel::AGREED_TIME);

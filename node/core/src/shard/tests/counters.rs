@@ -110,8 +110,9 @@ fn increment_of_a_non_integer_or_past_64_bits_is_rejected() {
     assert_eq!(zone.increment("full", -7), i64::MAX - 7);
 }
 
-/// The former home zone may already have applied the increment, and the promoted mirror may contain
-/// it.
+/// After a failover of a `snapshot` keyspace, a retried increment could count twice: the former
+/// home zone may already have applied it, and the snapshot from which the new home zone starts may
+/// contain it.
 #[test]
 fn promoted_shard_rejects_increments_issued_before_the_promotion() {
     let base = VersionVector::new();

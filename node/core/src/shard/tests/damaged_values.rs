@@ -1,5 +1,6 @@
-//! Tests of a replica whose value files are damaged. It must apply entries exactly like an intact
-//! replica, and fail only when it needs the content of a damaged value.
+//! Tests of a replica whose value files, which store large values apart from their records, are
+//! damaged. It must apply entries exactly like an intact replica, and fail only when it needs the
+//! content of a damaged value.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ fn large_value(fill: u8) -> Bytes {
     Bytes::from(vec![b'a' + fill; VALUE_BYTES])
 }
 
-/// A replica in zone 1 that stores large values in value files.
+/// A test replica in zone 1 that stores large values in separate files, which the tests can
+/// corrupt.
 struct Replica {
     engine: ValueLogEngine,
     files: Arc<MemoryFiles>,

@@ -1,5 +1,5 @@
-//! Tests that apply is a function of (state, entry), however the entries are grouped into turns
-//! (invariant 10).
+//! Tests that applying a log entry depends only on the shard's state and the entry, however the
+//! entries are grouped into write batches (invariant 10).
 
 use proptest::prelude::*;
 
@@ -104,8 +104,8 @@ fn generate_commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
     commands
 }
 
-/// Applies `commands` in turns of the given lengths. Returns a hash of each entry's writes, and the
-/// final contents of the store.
+/// Applies `commands` in batches (turns) of the given lengths. Returns a hash of each entry's
+/// writes, and the final contents of the store.
 fn apply_in_turns(commands: &[Command], turns: &[usize]) -> (Vec<u64>, Vec<(Bytes, Bytes)>) {
     let mut zone = Zone::new(1);
     let mut hashes = Vec::new();

@@ -148,7 +148,8 @@ fn zones_with_different_clocks_converge_and_keep_an_expired_key_until_it_is_writ
     zones.iter().for_each(Zone::check);
 }
 
-/// Reproduces simulator history 1179.
+/// An expired key must be kept while its version is still live in another zone. Reproduces
+/// simulator history 1179.
 ///
 /// If the zone that has expired a version dropped the key together with its sibling tombstone, the
 /// other zone would keep both. After the next write, only that zone would have a `deleted` sibling,
@@ -236,7 +237,8 @@ fn anti_entropy_neither_revives_nor_expires_a_version_that_is_due() {
     }
 }
 
-/// The version may have been replaced by a write that the source zone has not seen.
+/// Anti-entropy must not revive an expired version from a zone that is missing writes to the key,
+/// because one of those writes may have replaced the version.
 #[test]
 fn version_is_not_revived_from_a_zone_that_is_missing_writes_to_the_key() {
     let [mut a, mut b] = expired_in_first_zone(4_999);

@@ -32,8 +32,9 @@ impl Zone {
             .collect()
     }
 
-    /// Starts the retention time of new losers and drops overdue ones, as a leader does at `now_ms`
-    /// if every zone has received `stable`.
+    /// Starts the retention time of versions that newly lost under last-writer-wins, and drops
+    /// those whose time has ended, as a leader does at `now_ms` if every zone has received
+    /// `stable`.
     fn run_loser_retention(&mut self, now_ms: u64, stable: &VersionVector) {
         let scan = LoserScan {
             from: b"",

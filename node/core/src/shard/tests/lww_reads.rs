@@ -19,7 +19,7 @@ const LWW: ConflictPolicy = ConflictPolicy::Newest { keep_ms: 1_000_000 };
 enum Action {
     /// Writes the content, with an optional TTL in milliseconds.
     Write(Content, Option<u64>),
-    /// Merges the effects in the outbox of the zone with this index.
+    /// Replicates all writes from the zone with this index.
     Pull(usize),
     /// Logs the expiry of every version that is due.
     Expire,
@@ -135,7 +135,8 @@ fn check_reads(zone: &Zone, now_ms: Option<u64>) {
     assert_eq!(keys_only.has_live(), found.is_some());
 }
 
-/// Asserts that a transaction's comparison with the result of a read holds.
+/// Reads the key, and asserts that a transaction condition that expects the value read, or its
+/// absence, holds.
 fn check_comparison(zone: &Zone) {
     let key = bytes("k");
     let compare = match visible(&get(zone, None)) {

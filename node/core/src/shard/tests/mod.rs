@@ -1,7 +1,7 @@
 //! Tests of the shard state machine, and their shared harness.
 //!
-//! Each `Zone` holds one zone's copy of a shard in an in-memory storage engine. A test applies log
-//! entries to it directly, one at a time, without Raft or a network.
+//! Each `TestZone` holds one zone's copy of a shard in an in-memory storage engine. A test applies
+//! log entries to it directly, one at a time, without Raft or a network.
 
 mod anti_entropy_join;
 mod backups;
@@ -74,10 +74,11 @@ struct Zone {
     /// expires. The report accompanies the zone's vector in `peer_received`.
     peer_no_expiry_until_ms: BTreeMap<Incarnation, u64>,
     stability: StabilityTracker,
-    /// If set, anti-entropy uses the agreed clock: an expired version whose expiry time is later
-    /// than this expired too early, and is revived.
+    /// If set, anti-entropy revives an expired version whose expiry time is later than this,
+    /// because it expired too early.
     revive_after_ms: Option<u64>,
-    /// The agreed time that new log entries carry, or `None` if that time is uncertain.
+    /// The time on which the nodes' clocks agree, which new log entries carry, or `None` if that
+    /// time is uncertain.
     agreed_ms: Option<u64>,
 }
 
@@ -124,7 +125,8 @@ impl Zone {
             .unwrap();
     }
 
-    /// Runs `action` as one turn and writes its batch.
+    /// Runs `action` as one iteration (turn) of the event loop, and writes its changes to the store
+    /// in one batch.
     ///
     /// Then asserts that the stored metadata equals the in-memory metadata. At every feature level,
     /// a restart must recover all metadata that the shard depends on.
@@ -248,8 +250,8 @@ impl Zone {
             .collect()
     }
 
-    /// Returns the effects of `incarnation` in this zone's outbox, starting after sequence number
-    /// `after`.
+    /// Returns the writes of `incarnation` (the id under which a zone numbers its writes) in this
+    /// zone's replication backlog, starting after sequence number `after`.
     fn outbox(&self, incarnation: Incarnation, after: u64) -> Vec<Effect> {
         outbox::read_effects(
             &self.engine,
@@ -261,8 +263,8 @@ impl Zone {
         .unwrap()
     }
 
-    /// Merges the effects of `incarnation` that are in the outbox of `from` and that this zone has
-    /// not received.
+    /// Replicates from `from` the writes of `incarnation` (the id under which a zone numbers its
+    /// writes) that this zone has not received.
     fn pull(&mut self, from: &Self, incarnation: Incarnation) -> Applied {
         let after = self.received().get(incarnation);
         let effects = from.outbox(incarnation, after);
@@ -275,7 +277,8 @@ impl Zone {
         }])
     }
 
-    /// Merges all effects that are in the outbox of `from` and that this zone has not received.
+    /// Merges all writes that are in the replication backlog of `from` and that this zone has not
+    /// received.
     fn pull_all(&mut self, from: &Self) {
         let incarnations: Vec<_> = from
             .received()
@@ -340,7 +343,8 @@ impl Zone {
         self.apply(vec![Op::AntiEntropyEnd { snapshot }]);
     }
 
-    /// Imports the op id records of another zone's view, in pages that each scan three records.
+    /// Imports the op ids (idempotency keys) from a snapshot of another zone, in pages that each
+    /// scan three records.
     fn import_op_ids(
         &mut self,
         view: &dyn meridian_storage::Read,
@@ -401,7 +405,7 @@ impl Zone {
     }
 }
 
-/// Replicates the outbox of every zone to all other zones.
+/// Replicates the writes of every zone to all other zones.
 fn replicate(zones: &mut [Zone]) {
     for _ in 0..2 {
         for to in 0..zones.len() {

@@ -2,16 +2,18 @@
 //! committed in one step, or prepared and later resolved by two-phase commit.
 //!
 //! A *part* is the share of a transaction that concerns one shard. Its comparisons select one of
-//! two *branches* of actions, `then` or `otherwise`.
+//! two *branches* of actions, `then` or `otherwise`. The *anchor shard* stores the decision of a
+//! two-phase commit.
 //!
 //! Invariants:
 //! * all writes of a transaction in one shard take effect in one entry, with consecutive sequence
 //!   numbers;
 //! * a part that was prepared successfully can always be committed, because its conditions were
 //!   checked and its keys are locked;
-//! * a part takes effect at most once. The attempt's id is recorded with the op ids, so a prepare
-//!   that arrives after its attempt took effect is rejected. A prepare that arrives after its
-//!   attempt was aborted holds its locks until the shard has queried the anchor shard.
+//! * a part takes effect at most once. The attempt's id is recorded with the op ids (idempotency
+//!   keys), so a prepare that arrives after its attempt took effect is rejected. A prepare that
+//!   arrives after its attempt was aborted holds its locks until the shard has queried the anchor
+//!   shard.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, TransactionTag, parent_key};
@@ -33,8 +35,9 @@ use crate::shard::transactions::conditions;
 use crate::store::keys::{ConflictKey, DecisionKey, IntentKey, OpIdRecord, VersionKey};
 use crate::store::txn_records::{CommitDecision, Intent, IntentWrite};
 
-/// The values that replace the key hash in a transaction's op id record, and identify the branch
-/// that ran.
+/// The marker that shows that a transaction ran its `then` branch, as `OTHERWISE_MARK` does for the
+/// other branch. It takes the place of the key hash in the record that deduplicates retries by op
+/// id (idempotency key).
 ///
 /// No key hash is looked up under a transaction's op id. If a client reuses the op id for a put,
 /// the probability of a collision is 1 in 2^63.
@@ -46,24 +49,25 @@ pub(in crate::shard) const fn is_transaction(record: &OpIdRecord) -> bool {
     matches!(record.key_hash, THEN_MARK | OTHERWISE_MARK)
 }
 
-/// The resolution of a prepared part, for views that were opened before it was resolved.
+/// The outcome of this shard's part of a two-phase commit, with the records that it wrote. Read
+/// snapshots (views) that were opened while the part was still prepared need it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ResolvedPart {
     /// The id of the transaction attempt.
     pub id: TransactionId,
     /// Whether the attempt committed or aborted.
     pub verdict: TxnDecision,
-    /// The store keys and new contents of the part's version records and conflict index entries.
-    /// `None` means that the record does not exist.
+    /// The store keys and new contents of the sibling sets and conflict index entries that the
+    /// transaction wrote in this shard. `None` means that the record does not exist.
     pub records: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// The writes of a branch whose conditions hold. A small sibling set that was loaded for the check
-/// is kept for the write.
+/// The writes of a transaction branch whose conditions hold. Each keeps the sibling set that was
+/// loaded to check it, if that set is small, so that it is not loaded again.
 type WritePlan = Vec<(IntentWrite, Option<KeyState>)>;
 
-/// The size of the largest record that a plan keeps in memory. A transaction may replace thousands
-/// of large values.
+/// The size of the largest record that stays in memory between checking a transaction's write and
+/// applying it. It is limited because a transaction may replace thousands of large values.
 const PLANNED_RECORD_BYTES_MAX: usize = 4 << 10;
 
 impl Applier<'_, '_, '_> {
@@ -153,8 +157,9 @@ impl Applier<'_, '_, '_> {
         self.build_vote(&intent).map(Ok)
     }
 
-    /// Returns the error for an attempt that cannot be prepared regardless of its content, because
-    /// too many are prepared or because it arrived too late.
+    /// Returns the error for a transaction attempt that cannot be prepared regardless of its
+    /// content, because too many transactions are prepared or because its prepare request arrived
+    /// too late.
     fn prepare_rejection(&self, op: &PrepareOp) -> Result<Option<Error>, Error> {
         if self.locks.prepared().len() >= PREPARED_MAX {
             let what = "the table of prepared transactions".to_owned();
@@ -181,7 +186,8 @@ impl Applier<'_, '_, '_> {
         })
     }
 
-    /// Applies the anchor shard's part of a transaction and stores the commit decision.
+    /// Applies the part of a transaction that belongs to the deciding (anchor) shard of a two-phase
+    /// commit, and stores the commit decision.
     pub(in crate::shard) fn apply_decision(&mut self, op: &DecideOp) -> Result<(), Error> {
         let outcome = self.try_decision(op)?;
         self.applied.transactions.push((op.waiter, outcome));
@@ -225,16 +231,16 @@ impl Applier<'_, '_, '_> {
         Ok(Ok(self.txn_response(op.op_id, holds, results, parts)))
     }
 
-    /// Returns the dot and context for the op id record of a transaction that wrote nothing in this
-    /// shard.
+    /// Returns a placeholder dot (write id) and causal context for the record that deduplicates
+    /// retries of a transaction that wrote nothing in this shard.
     fn placeholder_receipt(&self) -> (Dot, CausalContext) {
         let own = self.meta.incarnation;
         let counter = self.meta.received.get(own).max(1);
         (Dot::new(own, counter), CausalContext::new())
     }
 
-    /// Commits or aborts a prepared part. If its intent is not stored, the part was already
-    /// resolved.
+    /// Commits or aborts this shard's prepared part of a transaction. If its prepare record (the
+    /// intent) is not stored, the part was already resolved.
     pub(in crate::shard) fn apply_resolution(&mut self, op: &ResolveOp) -> Result<(), Error> {
         let store_key = IntentKey::encode(self.prefix, op.id);
         if let Some(record) = self.get(&store_key)? {
@@ -371,10 +377,11 @@ impl Applier<'_, '_, '_> {
         }))
     }
 
-    /// Returns whether the comparisons of a part hold.
+    /// Returns whether the comparisons in this shard's part of a transaction hold.
     ///
-    /// The inner result is an error if the shard is sealed, if the part conflicts with the locks of
-    /// a prepared transaction, or if a comparison fails and `must_hold` is set.
+    /// The inner result is an error if the shard is sealed (closed to writes for a keyspace alter),
+    /// if the part conflicts with the locks of a prepared transaction, or if a comparison fails and
+    /// `must_hold` is set.
     fn check_comparisons(
         &mut self,
         part: &TransactionPart,
@@ -417,7 +424,8 @@ impl Applier<'_, '_, '_> {
         Ok(Ok(true))
     }
 
-    /// Plans the writes of a branch. The inner result is an error if one of the writes is rejected,
+    /// Checks the writes of a transaction's `then` or `otherwise` branch, and determines the
+    /// versions that each replaces. The inner result is an error if one of the writes is rejected,
     /// for example because its condition fails.
     fn plan_branch(&self, branch: &[Action]) -> Result<Result<WritePlan, Error>, Error> {
         let mut plan = WritePlan::new();
@@ -490,7 +498,8 @@ impl Applier<'_, '_, '_> {
         self.load_key(&write.key)
     }
 
-    /// Applies all planned writes, and returns the dot and context of each.
+    /// Applies a transaction's checked writes, and returns the dot (write id) and causal context of
+    /// each.
     fn apply_plan(
         &mut self,
         plan: WritePlan,
@@ -531,7 +540,8 @@ impl Applier<'_, '_, '_> {
     }
 }
 
-/// Combines the read and write results of a branch in the order of its actions.
+/// Combines the read and write results of the transaction branch that ran, in the order of its
+/// actions.
 pub(crate) fn action_results(
     branch: &[Action],
     reads: impl IntoIterator<Item = SiblingSet>,

@@ -12,19 +12,20 @@ use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::records::versions;
 use crate::store::keys::{ShardMetaKey, ShardPrefix};
 
-/// The settings that determine which versions of a key a comparison sees.
+/// The settings that determine which versions of a key a transaction's comparison sees.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CompareRules {
     /// The keyspace's conflict policy.
     pub conflict_policy: ConflictPolicy,
-    /// The shard's feature level.
+    /// The shard's feature level (the version number that enables newer behavior after an upgrade).
     pub feature_level: FeatureLevel,
-    /// The rule for which siblings count as one version.
+    /// The rule for when several siblings count as one version in a comparison of values.
     pub dedup: SiblingDedup,
 }
 
-/// Returns whether all comparisons hold, under the rules for a read and the shard's stored
-/// settings.
+/// Returns whether all of a transaction's comparisons hold, for a check that is served as a read.
+/// Uses the shard's stored conflict policy and feature level, and counts siblings with equal
+/// content as one version.
 pub(crate) fn all_hold(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -47,7 +48,8 @@ pub(crate) fn all_hold(
     Ok(true)
 }
 
-/// Returns whether one comparison holds.
+/// Returns whether one of a transaction's comparisons, such as "this key exists", holds in the
+/// shard's state.
 pub(crate) fn holds(
     read: &dyn Read,
     prefix: ShardPrefix,

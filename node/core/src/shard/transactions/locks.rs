@@ -1,9 +1,10 @@
-//! The in-memory table of the locks that prepared transactions hold until they are resolved. It
-//! always matches the stored intents.
+//! The in-memory table of the locks that transactions hold from the prepare phase of two-phase
+//! commit until they commit or abort. It always matches the stored intents (the records of the
+//! prepared transactions).
 //!
 //! A key that a transaction will write is locked against readers and writers. A key that it has
-//! compared or read is locked against writers. Effects from other zones are merged regardless of
-//! locks, because they are concurrent with the transaction.
+//! compared or read is locked against writers. Writes replicated from other zones are merged
+//! regardless of locks, because they are concurrent with the transaction.
 //!
 //! Invariant: a lock is held exactly while its intent is stored. Loading a shard therefore also
 //! loads its locks.
@@ -27,19 +28,22 @@ struct KeyLockHolders {
     readers: BTreeSet<TransactionId>,
 }
 
-/// The in-memory summary of a transaction part that is prepared in this shard.
+/// The in-memory summary of this shard's part of a multi-shard transaction that is prepared, but
+/// has not yet committed or aborted.
 #[derive(Clone, Debug)]
 pub struct PreparedPart {
-    /// The anchor shard, which decides whether the transaction commits.
+    /// The transaction's anchor shard: the participant that decides whether it commits.
     pub anchor: ShardId,
-    /// Whether the comparisons of this part hold.
+    /// Whether the transaction's comparisons on this shard's keys hold.
     pub comparisons_hold: bool,
-    /// The keys that this part writes in either its `then` or its `otherwise` branch.
+    /// The keys of this shard that the transaction may write, in either its `then` branch (all
+    /// comparisons hold) or its `otherwise` branch.
     pub writes: Vec<Bytes>,
     reads: Vec<Bytes>,
 }
 
-/// The locks of a shard, and the commit decisions that it still stores as an anchor shard.
+/// The key locks that prepared transactions hold in a shard, and the commit decisions that the
+/// shard still stores for multi-shard transactions that it coordinated.
 #[derive(Clone, Debug, Default)]
 pub struct Locks {
     prepared: BTreeMap<TransactionId, PreparedPart>,
@@ -49,7 +53,8 @@ pub struct Locks {
 }
 
 impl Locks {
-    /// Rebuilds the table from the stored intents and decisions.
+    /// Rebuilds the lock table from the shard's stored records of prepared transactions and commit
+    /// decisions.
     pub(crate) fn load(read: &dyn Read, prefix: ShardPrefix) -> Result<Self, Error> {
         let mut locks = Self::default();
         for_each_record(read, IntentKey::all(prefix), &mut |store_key, record| {
@@ -173,7 +178,8 @@ impl Locks {
         })
     }
 
-    /// Returns a prepared transaction whose locks conflict with `part`, if there is one.
+    /// Returns a prepared transaction whose locks conflict with `part`, another transaction's
+    /// comparisons and actions on this shard, if there is one.
     pub(super) fn find_conflict(&self, part: &TransactionPart) -> Option<TransactionId> {
         if self.prepared.is_empty() {
             return None;

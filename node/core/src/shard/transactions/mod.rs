@@ -3,7 +3,7 @@
 //! * `commit` applies single-shard transactions and the steps of two-phase commit.
 //! * `conditions` evaluates a transaction's comparisons.
 //! * `locks` tracks the keys that prepared transactions have locked.
-//! * `range` reads key ranges and computes the stamps that detect changes to them.
+//! * `range` reads key ranges and detects later changes to them.
 
 pub(super) mod commit;
 pub(crate) mod conditions;

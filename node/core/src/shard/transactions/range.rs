@@ -16,7 +16,8 @@ use crate::limits::{RANGE_KEYS_MAX, SCAN_BYTES_MAX};
 use crate::shard::records::key_reader::{LogicalKeyReader, is_live_key, map_bytes};
 use crate::store::keys::{ShardPrefix, VersionKey};
 
-/// Computes the stamp of a range from its keys and the log index of each key's last change.
+/// Computes the stamp of a key range: a hash of its keys and the log index of each key's last
+/// change, with which a transaction detects that the range has changed.
 ///
 /// Equal input in the same order gives an equal stamp. The stamp protects against accidental
 /// collisions only: a client that forges one affects only its own transaction.
@@ -44,7 +45,7 @@ impl RangeHash {
 }
 
 /// Returns a page of live keys starting at `from`, with the stamp of the range that the page
-/// covers.
+/// covers: a hash with which the transaction's commit detects changes to that range.
 pub(crate) fn read_page(
     read: &dyn Read,
     prefix: ShardPrefix,
@@ -84,8 +85,8 @@ pub(crate) fn read_page(
     })
 }
 
-/// Returns the current stamp of `[from, to)`, or `None` if the range has more keys than a
-/// transaction may compare.
+/// Returns the current stamp of `[from, to)`, a hash that changes with every write to the range.
+/// Returns `None` if the range has more keys than a transaction may compare.
 pub(crate) fn stamp(
     read: &dyn Read,
     prefix: ShardPrefix,

@@ -1,4 +1,5 @@
-//! The storage key and record formats of the catalog, which the control group stores in one record.
+//! The storage key and record formats of the catalog (the cluster's metadata), which the control
+//! Raft group stores in one record.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +16,21 @@ use crate::error::Error;
 use crate::ids::KeyspaceId;
 use crate::store::record::{self, Header};
 
-/// The format from feature level 10 on. It contains the catalog, the feature level, the membership
-/// changes, the conflict policies, the lease grace state and the zone states.
+/// The catalog's record format from feature level 10 on. It contains the catalog, the feature
+/// level, the membership changes, the conflict policies, the grace periods for lost leases, and the
+/// zone states.
 const FORMAT: u8 = 8;
 
-/// The format of feature level 9, which lacks the lease grace state and the zone states.
+/// The catalog's record format at feature level 9. Unlike the latest format, it lacks the grace
+/// periods for lost leases and the zone states.
 const FORMAT_WITH_CONFLICTS: u8 = 7;
 
-/// The format of feature levels 3 to 8, which also lacks the conflict policies.
+/// The catalog's record format at feature levels 3 to 8. It contains the catalog, the feature level
+/// and the membership changes.
 const FORMAT_WITH_MEMBERS: u8 = 6;
 
-/// The format of feature levels 1 and 2, which also lacks the membership changes.
+/// The catalog's record format at feature levels 1 and 2. It contains the catalog and the feature
+/// level.
 const FORMAT_WITH_LEVEL: u8 = 5;
 
 /// The format of feature level 0, which contains only the catalog.
@@ -40,7 +45,8 @@ impl CatalogKey {
         begin_key(RecordKind::Catalog, ShardPrefix::NODE, 0)
     }
 
-    /// Encodes the catalog in the format of its own feature level.
+    /// Encodes the catalog in the record format of its feature level, the cluster-wide version
+    /// number that enables new formats.
     pub fn encode_record(header: Header, catalog: &Catalog) -> Bytes {
         if catalog.level == FeatureLevel::FIRST {
             return record::encode(FORMAT_OLDEST, header, catalog, 1024);

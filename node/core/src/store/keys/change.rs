@@ -1,5 +1,6 @@
-//! The log of a shard's local changes, indexed by sequence number. These changes have no effect in
-//! the outbox, so a watch reads both.
+//! The log of the changes that a shard makes without a client write, such as expiries, indexed by
+//! sequence number. They are not in the outbox (the backlog of writes for other zones), so a watch
+//! reads both this log and the outbox.
 
 use bytes::Bytes;
 use meridian_causal::Dot;
@@ -19,7 +20,7 @@ pub struct ChangeKey;
 pub struct LocalChange {
     /// The user key of the version.
     pub key: Bytes,
-    /// The dot of the tombstone that now represents the version.
+    /// The dot (unique write id) of the tombstone that now represents the version.
     pub dot: Dot,
 }
 
@@ -46,12 +47,12 @@ impl ChangeKey {
         (Self::encode(shard_prefix, first), to)
     }
 
-    /// Encodes the record of a local change.
+    /// Encodes the record of a change that the shard made without a client write.
     pub fn encode_record(header: Header, change: &LocalChange) -> Bytes {
         record::encode(FORMAT, header, change, 32 + change.key.len())
     }
 
-    /// Decodes the record of a local change.
+    /// Decodes the record of a change that the shard made without a client write.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, LocalChange), Error> {
         record::decode(record, FORMAT).map_err(corruption_at(store_key))
     }

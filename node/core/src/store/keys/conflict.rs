@@ -1,5 +1,5 @@
-//! The index of keys in conflict, which lets a listing skip all other keys. It also records when
-//! each version became an LWW loser.
+//! The index of keys in conflict, which lets a listing of conflicts skip all other keys. It also
+//! records when each version became an LWW loser: a sibling that last-writer-wins hides from reads.
 
 use bytes::Bytes;
 use meridian_causal::Dot;
@@ -9,15 +9,16 @@ use super::{RecordKind, ShardPrefix, begin_key, build_key, corruption_at, key_su
 use crate::error::Error;
 use crate::store::record::{self, Header};
 
-/// The format whose body lists the LWW losers with their times.
+/// The record format whose body lists the siblings that lost under last-writer-wins, with the time
+/// at which each lost.
 const FORMAT: u8 = 2;
 
-/// The format without a body. It is used for a key without LWW losers, and for all keys below
-/// feature level 10.
+/// The record format without a body. It is used for a key with no sibling that lost under
+/// last-writer-wins, and for all keys below feature level 10.
 const FORMAT_EMPTY: u8 = 1;
 
-/// The LWW losers of a key in ascending order, each with the time at which it lost, in milliseconds
-/// since 1970.
+/// The siblings of a key that last-writer-wins hides from reads, in ascending order of their write
+/// ids. Each has the time at which it lost, in milliseconds since 1970.
 pub type LwwLosers = Vec<(Dot, u64)>;
 
 /// Maps `[Conflict][keyspace][shard][key]` to [`LwwLosers`]. The record exists while the key is in
@@ -45,7 +46,8 @@ impl ConflictKey {
         (build_key(RecordKind::Conflict, shard_prefix, from), end)
     }
 
-    /// Encodes the index entry of a key with the given LWW losers.
+    /// Encodes a key's entry in the conflict index. `losers` are its siblings that lost under
+    /// last-writer-wins.
     pub fn encode_record(header: Header, losers: &LwwLosers) -> Bytes {
         if losers.is_empty() {
             return Bytes::from(record::begin(FORMAT_EMPTY, header, 0));
@@ -53,7 +55,8 @@ impl ConflictKey {
         record::encode(FORMAT, header, losers, 32)
     }
 
-    /// Decodes an index entry and returns its LWW losers.
+    /// Decodes a key's entry in the conflict index, and returns its siblings that lost under
+    /// last-writer-wins.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<LwwLosers, Error> {
         if record.first() == Some(&FORMAT_EMPTY) {
             record::parse_frame(record, FORMAT_EMPTY).map_err(corruption_at(store_key))?;

@@ -1,6 +1,6 @@
-//! The decisions of multi-shard transactions that this shard anchors and that other participants
-//! may not have received yet. Only commits are stored. A transaction without a record was aborted
-//! (presumed abort).
+//! The decisions of the multi-shard transactions that this shard coordinates, kept while other
+//! participants may not have received them. Only commits are stored. A transaction without a record
+//! was aborted (presumed abort).
 
 use bytes::Bytes;
 
@@ -18,12 +18,12 @@ const FORMAT: u8 = 1;
 pub struct DecisionKey;
 
 impl DecisionKey {
-    /// Returns the storage key of the decision for transaction `id`.
+    /// Returns the storage key of the decision to commit transaction `id`.
     pub fn encode(shard_prefix: ShardPrefix, id: TransactionId) -> Vec<u8> {
         build_key(RecordKind::Decision, shard_prefix, &id.0.to_be_bytes())
     }
 
-    /// Returns the key range of all decisions of a shard.
+    /// Returns the key range of all transaction commit decisions of a shard.
     pub fn all(shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>) {
         kind_range(RecordKind::Decision, shard_prefix)
     }
@@ -33,12 +33,12 @@ impl DecisionKey {
         id_suffix(store_key).map(|id| TransactionId(u128::from_be_bytes(id)))
     }
 
-    /// Encodes the record of a decision.
+    /// Encodes the record of a transaction's commit decision.
     pub fn encode_record(header: Header, decision: &CommitDecision) -> Bytes {
         record::encode(FORMAT, header, decision, 64)
     }
 
-    /// Decodes the record of a decision.
+    /// Decodes the record of a transaction's commit decision.
     pub fn decode_record(
         store_key: &[u8],
         record: &[u8],

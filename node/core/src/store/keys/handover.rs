@@ -1,4 +1,5 @@
-//! The stored progress of a successor group's handover.
+//! The stored progress of a handover. When an alter replaces a keyspace, each new (successor) Raft
+//! group copies the leases and op ids (idempotency keys) of its shard's old groups.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +19,19 @@ const FORMAT: u8 = 1;
 pub struct HandoverKey;
 
 impl HandoverKey {
-    /// Returns the storage key of a shard's handover progress.
+    /// Returns the storage key of a shard's progress in copying leases and op ids from the keyspace
+    /// that it replaces.
     pub fn encode(shard_prefix: ShardPrefix) -> Vec<u8> {
         begin_key(RecordKind::Handover, shard_prefix, 0)
     }
 
-    /// Encodes the record of the handover progress.
+    /// Encodes a shard's progress in copying leases and op ids from the keyspace that it replaces.
     pub fn encode_record(header: Header, progress: &HandoverProgress) -> Bytes {
         record::encode(FORMAT, header, progress, 256)
     }
 
-    /// Reads the progress of a shard. A shard without the record has adopted nothing.
+    /// Reads a shard's progress in copying leases and op ids from the keyspace that it replaces. A
+    /// shard without the record has copied nothing.
     pub fn load(read: &dyn Read, shard_prefix: ShardPrefix) -> Result<HandoverProgress, Error> {
         let store_key = Self::encode(shard_prefix);
         let Some(record) = read.get(&store_key)? else {
@@ -39,20 +42,24 @@ impl HandoverKey {
     }
 }
 
-/// How far a successor group has adopted the state of each old group of its shard.
+/// How far a Raft group that an alter created has copied the leases and op ids (idempotency keys)
+/// of each old group that it replaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoverProgress {
-    /// The sealing round that the adopted leases belong to, or 0.
+    /// The sealing round (the alter's attempt to stop writes to the old groups) in which the leases
+    /// were copied, or 0.
     pub round: u64,
-    /// An upper bound of the fencing tokens that the old groups have issued.
+    /// An upper bound on the lease fencing tokens that the groups being replaced have issued.
     pub token_floor: u64,
-    /// The position in each old group. Only groups that take part in `round` have a lease position.
+    /// For each group being replaced, how far its op ids and leases have been copied. Only groups
+    /// that take part in `round` have a lease position.
     pub sources: BTreeMap<GroupId, HandoverPosition>,
 }
 
 impl HandoverProgress {
-    /// Returns the position at which the next page of `source` must start in `round`. Round 0 is
-    /// the filling stage.
+    /// Returns the position at which the next page of op ids and leases from the old group `source`
+    /// must start. `round` is the alter's attempt to seal the old groups against writes, or 0 while
+    /// they still accept writes.
     pub(crate) fn position(&self, source: GroupId, round: u64) -> HandoverPosition {
         let stored = self.sources.get(&source).cloned().unwrap_or_default();
         let leases = if round > self.round {
@@ -63,12 +70,14 @@ impl HandoverProgress {
         HandoverPosition { leases, ..stored }
     }
 
-    /// Returns whether all state that `source` had when it was sealed in `round` has been adopted.
+    /// Returns whether all op ids and leases have been copied that the old group `source` had when
+    /// it stopped accepting writes in sealing round `round`.
     pub(crate) fn is_complete(&self, source: GroupId, round: u64) -> bool {
         self.position(source, round).leases == Some(LeasePosition::End)
     }
 
-    /// Starts a sealing round with these old groups. Op id positions carry over.
+    /// Starts a sealing round: an attempt to stop writes to the old groups `sources` and copy their
+    /// final state. Leases are copied from the start again, and op id positions carry over.
     pub(crate) fn begin_round(&mut self, round: u64, sources: &[GroupId]) {
         self.round = round;
         self.sources.retain(|source, _| sources.contains(source));

@@ -23,7 +23,8 @@ pub struct NodeIdentity {
     pub node: NodeId,
     /// The random id of this store.
     pub store: u128,
-    /// The node's store generation, or `None` until the node has been admitted to the cluster.
+    /// The node's store generation (the number of times that its disk was wiped), or `None` until
+    /// the node has been admitted to the cluster.
     pub admitted: Option<StoreGeneration>,
 }
 

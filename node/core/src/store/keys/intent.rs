@@ -1,5 +1,6 @@
-//! The prepared parts of transactions. The entry that prepares a part writes its record, and the
-//! entry that resolves the part deletes it.
+//! The storage keys of intents: the records of a shard's prepared parts of multi-shard
+//! transactions. The log entry that prepares a part writes its record, and the entry that commits
+//! or aborts the part deletes it.
 
 use bytes::Bytes;
 
@@ -12,16 +13,16 @@ use crate::store::txn_records::Intent;
 
 const FORMAT: u8 = 1;
 
-/// Maps `[Intent][keyspace][shard][transaction u128 BE]` to an [`Intent`].
+/// Maps `[Intent][keyspace][shard][transaction u128 BE]` to a [`TransactionIntent`].
 pub struct IntentKey;
 
 impl IntentKey {
-    /// Returns the storage key of the intent of transaction `id`.
+    /// Returns the storage key of the shard's prepared part of transaction `id`.
     pub fn encode(shard_prefix: ShardPrefix, id: TransactionId) -> Vec<u8> {
         build_key(RecordKind::Intent, shard_prefix, &id.0.to_be_bytes())
     }
 
-    /// Returns the key range of all intents of a shard.
+    /// Returns the key range of all prepared transactions of a shard.
     pub fn all(shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>) {
         kind_range(RecordKind::Intent, shard_prefix)
     }
@@ -31,12 +32,12 @@ impl IntentKey {
         id_suffix(store_key).map(|id| TransactionId(u128::from_be_bytes(id)))
     }
 
-    /// Encodes the record of an intent.
+    /// Encodes the record of a shard's prepared part of a transaction.
     pub fn encode_record(header: Header, intent: &Intent) -> Bytes {
         record::encode(FORMAT, header, intent, intent.encoded_bytes())
     }
 
-    /// Decodes the record of an intent.
+    /// Decodes the record of a shard's prepared part of a transaction.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, Intent), Error> {
         record::decode(record, FORMAT).map_err(corruption_at(store_key))
     }

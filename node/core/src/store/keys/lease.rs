@@ -46,8 +46,9 @@ impl LeaseKey {
 }
 
 /// Maps `[LeasedKey][keyspace][shard][length of name u16 BE][name][token u64 BE][key]` to the op id
-/// of the write that attached the key. Unlike a dot, the op id does not change when a restored
-/// group renames its dots.
+/// (idempotency key) of the write that attached the key to the lease. The write's dot (its
+/// zone-assigned id) would not do, because a group that was restored from an old copy renumbers its
+/// writes.
 pub struct LeasedKey;
 
 impl LeasedKey {
@@ -86,13 +87,14 @@ impl LeasedKey {
         Ok((lease, user_key))
     }
 
-    /// Encodes the record of an attachment that the write `op_id` made.
+    /// Encodes the record that attaches a key to a lease. `op_id` identifies the write that
+    /// attached it.
     pub fn encode_record(header: Header, op_id: OpId) -> Bytes {
         record::encode(FORMAT, header, &op_id, 24)
     }
 
-    /// Decodes the record of an attachment, and returns the op id of the write that attached the
-    /// key.
+    /// Decodes the record that attaches a key to a lease, and returns the op id (idempotency key)
+    /// of the write that attached it.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<OpId, Error> {
         record::decode(record, FORMAT)
             .map(|(_, op_id)| op_id)

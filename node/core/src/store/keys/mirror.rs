@@ -1,6 +1,7 @@
-//! The records that a node stores for a mirrored keyspace: the versions by key and generation, the
-//! keys that each generation changed, the progress of each shard, and the generation that the zone
-//! serves.
+//! The records that a node stores for its mirror of a `snapshot` keyspace. A mirror receives
+//! numbered snapshots of the home zone, called *generations*. It stores the versions by key and
+//! generation, the keys that each generation changed, the progress of each shard, and the
+//! generation that the zone serves.
 //!
 //! A user key may contain any byte, so it is escaped if another field follows it. A zero byte
 //! becomes `00 ff`, and `00 01` terminates the key. Escaping preserves the sort order.
@@ -21,8 +22,8 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// The format of a mirrored shard's progress record. In format 2, each generation includes the
-/// version vector of its cut.
+/// The format of a mirrored shard's progress record. In format 2, each received snapshot
+/// (generation) includes the version vector of the writes that it contains.
 const SHARD_FORMAT: u8 = 2;
 
 /// The byte that follows `00` to encode a zero byte of the user key.
@@ -32,20 +33,20 @@ const ESCAPED_ZERO: u8 = 0xff;
 const KEY_TERMINATOR: u8 = 0x01;
 
 /// Maps `[MirrorVersion][keyspace][shard][key, escaped][generation u64 BE,
-/// inverted]` to a record in the format of [`VersionKey`](super::VersionKey). The newest generation
-/// of a key sorts first.
+/// inverted]` to a record in the format of [`VersionKey`](super::VersionKey). The generation is the
+/// number of the mirrored snapshot, and a key's newest generation sorts first.
 pub struct MirrorVersionKey;
 
 impl MirrorVersionKey {
-    /// Returns the storage key of `user_key` in `generation`.
+    /// Returns the storage key of `user_key` in the mirrored snapshot with the number `generation`.
     pub fn encode(shard_prefix: ShardPrefix, user_key: &[u8], generation: u64) -> Vec<u8> {
         let mut store_key = Self::key_prefix(shard_prefix, user_key);
         store_key.extend_from_slice(&(!generation).to_be_bytes());
         store_key
     }
 
-    /// Returns the prefix of all generations of `user_key`. A scan from it visits that key and all
-    /// greater ones.
+    /// Returns the prefix that the storage keys of `user_key` in all mirrored snapshots share. A
+    /// scan from it visits that key and all greater ones.
     pub fn key_prefix(shard_prefix: ShardPrefix, user_key: &[u8]) -> Vec<u8> {
         let mut store_key = begin_key(RecordKind::MirrorVersion, shard_prefix, user_key.len() + 10);
         for byte in user_key {
@@ -58,7 +59,8 @@ impl MirrorVersionKey {
         store_key
     }
 
-    /// Returns the key range of `user_key` in the generations up to `through`, newest first.
+    /// Returns the key range of `user_key` in the mirrored snapshots numbered up to `through`,
+    /// newest first.
     pub fn versions_range(
         shard_prefix: ShardPrefix,
         user_key: &[u8],
@@ -73,7 +75,8 @@ impl MirrorVersionKey {
         kind_range(RecordKind::MirrorVersion, shard_prefix)
     }
 
-    /// Extracts the user key and the generation from a storage key.
+    /// Extracts the user key and the generation (the number of the mirrored snapshot) from a
+    /// storage key.
     pub fn decode(store_key: &[u8]) -> Result<(Vec<u8>, u64), Error> {
         let damaged = || {
             corruption_error(
@@ -101,11 +104,12 @@ impl MirrorVersionKey {
 }
 
 /// Maps `[MirrorChange][keyspace][shard][generation u64 BE][key]` to an empty body. These records
-/// list the keys that each generation changed.
+/// list the keys that each generation (numbered snapshot of the home zone) changed.
 pub struct MirrorChangeKey;
 
 impl MirrorChangeKey {
-    /// Returns the storage key that marks `user_key` as changed in `generation`.
+    /// Returns the storage key that marks `user_key` as changed in the mirrored snapshot with the
+    /// number `generation`.
     pub fn encode(shard_prefix: ShardPrefix, generation: u64, user_key: &[u8]) -> Vec<u8> {
         let mut store_key = begin_key(RecordKind::MirrorChange, shard_prefix, 8 + user_key.len());
         store_key.extend_from_slice(&generation.to_be_bytes());
@@ -113,7 +117,8 @@ impl MirrorChangeKey {
         store_key
     }
 
-    /// Returns the key range of the generations from `first` to `last`, inclusive.
+    /// Returns the range of the records that list the changed keys of the mirrored snapshots
+    /// `first` to `last`, inclusive.
     pub fn range(shard_prefix: ShardPrefix, first: u64, last: u64) -> (Vec<u8>, Vec<u8>) {
         let from = Self::encode(shard_prefix, first, &[]);
         let to = match last.checked_add(1) {
@@ -123,7 +128,8 @@ impl MirrorChangeKey {
         (from, to)
     }
 
-    /// Extracts the generation and the user key from a storage key.
+    /// Extracts the generation (the number of the mirrored snapshot) and the user key from a
+    /// storage key.
     pub fn decode(store_key: &[u8]) -> Result<(u64, &[u8]), Error> {
         let (generation, user_key) = key_suffix(store_key)?.split_first_chunk::<8>().ok_or_else(|| {
             corruption_error(
@@ -134,7 +140,7 @@ impl MirrorChangeKey {
         Ok((u64::from_be_bytes(*generation), user_key))
     }
 
-    /// Encodes a change marker, which has no body.
+    /// Encodes the record that marks a key as changed. It has no body.
     pub fn encode_record() -> Bytes {
         Bytes::from(record::begin(FORMAT, Header::default(), 0))
     }
@@ -143,49 +149,54 @@ impl MirrorChangeKey {
 /// Maps `[MirrorShard][keyspace][shard]` to a [`MirrorShardRecord`].
 pub struct MirrorShardKey;
 
-/// The stored progress of this node in mirroring one shard.
+/// The stored progress of this node in receiving the generations (numbered snapshots) of one
+/// mirrored shard.
 ///
 /// Invariants:
 /// * `complete` is sorted by generation and has no duplicates.
 /// * `partial` has a greater generation than every element of `complete`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorShardRecord {
-    /// The generations that have been received completely.
+    /// The snapshots of the home zone's shard that have been received completely.
     pub complete: Vec<CompleteGeneration>,
-    /// The generation that is being received, if any.
+    /// The snapshot of the home zone's shard that is being received, if any.
     pub partial: Option<PartialGeneration>,
-    /// The generation up to which garbage collection is done: keys changed in these generations
-    /// have no older versions left.
+    /// The number of the snapshot up to which garbage collection is done: keys changed in this or
+    /// an earlier snapshot have no older versions left.
     pub swept_through: u64,
 }
 
-/// A generation of a shard that has been received completely.
+/// A generation (numbered snapshot) of a shard that a mirror has received completely from the home
+/// zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteGeneration {
-    /// The generation number.
+    /// The number that the mirror zone has given to this snapshot.
     pub generation: u64,
-    /// The id of the view from which the cut was read.
+    /// The id of the read view that the home zone opened to take this snapshot.
     pub view: u64,
-    /// The time of the cut, by the wall clock of the home zone.
+    /// The time at which the snapshot was taken, by the wall clock of the home zone.
     pub cut_ms: u64,
-    /// The incarnation of the home group, which identifies the log that `index` refers to.
+    /// The incarnation of the home zone's Raft group (an id that changes if the group loses data),
+    /// which identifies the log that `index` refers to.
     pub source: Incarnation,
-    /// The log index of the cut in the home group.
+    /// The Raft log index of the home zone's group at which the snapshot was taken.
     pub index: u64,
-    /// The writes that the home shard had received at that index.
+    /// The version vector of the writes that the home zone's shard had received when the snapshot
+    /// was taken.
     pub received: VersionVector,
-    /// The total size of the messages received for this generation.
+    /// The total size of the messages received for this snapshot.
     pub bytes: u64,
-    /// The number of keys received for this generation.
+    /// The number of keys received for this snapshot.
     pub keys: u64,
 }
 
-/// A generation of a shard of which some pages have not been received yet.
+/// A generation (numbered snapshot) of a shard that a mirror is still receiving, page by page, from
+/// the home zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartialGeneration {
-    /// The generation number.
+    /// The number that the mirror zone has given to this snapshot.
     pub generation: u64,
-    /// The id of the view from which the cut is being read.
+    /// The id of the read view in the home zone from which the snapshot is being read.
     pub view: u64,
     /// The first key that has not been requested yet.
     pub from: Bytes,
@@ -224,11 +235,13 @@ impl MirrorShardKey {
     }
 }
 
-/// Maps `[MirrorPointer][keyspace][0]` to a [`MirrorPointer`].
+/// Maps `[MirrorPointer][keyspace][0]` to a [`MirrorPointer`], the record of which snapshot a
+/// mirror zone serves.
 pub struct MirrorPointerKey;
 
 impl MirrorPointerKey {
-    /// Returns the storage key of a keyspace's mirror pointer.
+    /// Returns the storage key of a keyspace's mirror pointer, the record of which snapshot this
+    /// zone serves.
     pub fn encode(keyspace: KeyspaceId) -> Vec<u8> {
         build_key(RecordKind::MirrorPointer, first_shard(keyspace), &[])
     }
@@ -238,17 +251,18 @@ impl MirrorPointerKey {
         decode_shard_prefix(store_key).map(|shard_prefix| shard_prefix.keyspace)
     }
 
-    /// Returns the key range of the mirror pointers of all keyspaces.
+    /// Returns the key range of the mirror pointers (the records of which snapshot this zone
+    /// serves) of all keyspaces.
     pub fn all() -> (Vec<u8>, Vec<u8>) {
         everywhere(RecordKind::MirrorPointer)
     }
 
-    /// Encodes the record of a mirror pointer.
+    /// Encodes the record of which snapshot a mirror zone serves.
     pub fn encode_record(pointer: &MirrorPointer) -> Bytes {
         record::encode(FORMAT, Header::default(), pointer, 64)
     }
 
-    /// Decodes the record of a mirror pointer.
+    /// Decodes the record of which snapshot a mirror zone serves.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<MirrorPointer, Error> {
         record::decode(record, FORMAT)
             .map(|(_, pointer)| pointer)
@@ -280,8 +294,8 @@ pub(crate) fn decode_shard_prefix(store_key: &[u8]) -> Result<ShardPrefix, Error
     }
 }
 
-/// Returns the key ranges of all records that a mirror stores for one shard, excluding the mirror
-/// pointer.
+/// Returns the key ranges of all records that a mirror stores for one shard, excluding the
+/// keyspace-wide record of which snapshot it serves.
 pub fn mirror_shard_ranges(shard_prefix: ShardPrefix) -> Vec<(Vec<u8>, Vec<u8>)> {
     let progress = MirrorShardKey::encode(shard_prefix);
     vec![
@@ -292,7 +306,7 @@ pub fn mirror_shard_ranges(shard_prefix: ShardPrefix) -> Vec<(Vec<u8>, Vec<u8>)>
 }
 
 /// Returns the key ranges of all records that a mirror stores for one shard. For shard 0, they
-/// include the keyspace's mirror pointer.
+/// include the keyspace-wide record of which snapshot it serves.
 pub fn mirror_ranges(shard_prefix: ShardPrefix) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut ranges = mirror_shard_ranges(shard_prefix);
     if shard_prefix.shard.0 == 0 {

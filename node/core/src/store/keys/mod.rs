@@ -78,28 +78,32 @@ pub enum RecordKind {
     Version = 0x01,
     /// Marks a key that is in conflict. Suffix: the user key.
     Conflict = 0x02,
-    /// Indexes a tombstone of a key that has only tombstones. Suffix: the dot. The value is the
-    /// user key.
+    /// Indexes a tombstone of a key that has only tombstones. Suffix: the tombstone's dot (unique
+    /// write id). The value is the user key.
     Tombstone = 0x03,
-    /// Reserved for the result of an operation, indexed by op id.
+    /// Reserved for the result of an operation, indexed by its op id (idempotency key).
     OpId = 0x04,
-    /// The op ids and results of the operations in one log entry. Suffix: the log index.
+    /// The op ids (idempotency keys) and results of the operations in one log entry. Suffix: the
+    /// log index.
     OpOrder = 0x05,
-    /// A group's metadata about its shard. Suffix: zone and epoch.
+    /// A Raft group's metadata about its shard. Suffix: the zone and epoch from the group's id.
     ShardMeta = 0x06,
-    /// The catalog, which the control group stores.
+    /// The catalog: the cluster's metadata, which the control Raft group stores.
     Catalog = 0x07,
     /// The identity of this node and its store.
     NodeIdentity = 0x08,
-    /// The store id that another node has reported. Suffix: the node id.
+    /// The random id of another node's store, as that node has reported it. Suffix: the node id.
     PeerStore = 0x09,
-    /// The reason why this store may no longer be served from.
+    /// The reason why this node may never serve from this store again: the store was replaced, or
+    /// the node was removed.
     StoreRejection = 0x0a,
     /// The users and roles, which the control group stores.
     Users = 0x0b,
-    /// The offset that a rolled-back store adds to its write sequence number.
+    /// The offset that a store adds to its write sequence number after it was rolled back to an old
+    /// copy.
     StoreOffset = 0x0c,
-    /// The writes to a key that were recovered from a deposed home zone. Suffix: the user key.
+    /// The writes to a key that were recovered from a former home zone after a mirror was promoted
+    /// in its place. Suffix: the user key.
     RecoveredWrite = 0x10,
     /// Reserved for an index of keys by the log index of their last change.
     ChangeIndex = 0x11,
@@ -107,33 +111,39 @@ pub enum RecordKind {
     Lease = 0x12,
     /// Indexes a key that has a version with an expiry time. Suffix: the time, then the user key.
     Expiry = 0x13,
-    /// A prepared part of a transaction. Suffix: the id of the transaction attempt.
+    /// This shard's prepared part of a multi-shard transaction. Suffix: the id of the transaction
+    /// attempt.
     Intent = 0x14,
-    /// A transaction that this shard has decided. Suffix: the id of the transaction attempt.
+    /// This shard's decision to commit a multi-shard transaction that it coordinates. Suffix: the
+    /// id of the transaction attempt.
     Decision = 0x15,
     /// Attaches a key to a lease. Suffix: the lease name and token, then the user key.
     LeasedKey = 0x16,
     /// A key whose record was removed since the last backup. Suffix: the log index of the removal,
     /// then the user key.
     DeletionLog = 0x17,
-    /// The progress of the handover from the previous keyspace in an alter. No suffix.
+    /// How far the shard has copied leases and op ids (idempotency keys) from the keyspace that it
+    /// replaces in an alter. No suffix.
     Handover = 0x18,
-    /// A mirror's record of a key in one generation. Suffix: the escaped user key, then the
-    /// inverted generation.
+    /// A mirror's record of a key in one generation (numbered snapshot of the home zone). Suffix:
+    /// the escaped user key, then the bitwise inverted generation.
     MirrorVersion = 0x20,
-    /// The progress of a mirrored shard.
+    /// How far this node has received a mirrored shard from the home zone.
     MirrorShard = 0x21,
-    /// The generation of a keyspace that a mirror serves.
+    /// The number of the snapshot (generation) of a keyspace that a mirror zone serves.
     MirrorPointer = 0x22,
-    /// An effect that is retained for other zones and for watches. Suffix: its dot.
+    /// A committed write that is retained for replication to other zones and for watches. Suffix:
+    /// its dot (unique write id).
     Outbox = 0x80,
-    /// An entry of a Raft log. Suffix: zone, epoch and log index.
+    /// An entry of a Raft log. Suffix: the zone and epoch from the group's id, then the log index.
     RaftEntry = 0x81,
-    /// The persistent Raft state of a group. Suffix: zone and epoch.
+    /// The persistent Raft state of a group. Suffix: the zone and epoch from the group's id.
     RaftState = 0x82,
-    /// A local change that has no effect in the outbox. Suffix: its sequence number.
+    /// A change that the shard made without a client write, such as an expiry, and that therefore
+    /// has no `Outbox` record. Suffix: its sequence number.
     Change = 0x83,
-    /// A key that changed in one generation of a mirror. Suffix: the generation, then the user key.
+    /// A key that changed in one generation (numbered snapshot) of a mirror. Suffix: the
+    /// generation, then the user key.
     MirrorChange = 0x90,
 }
 
@@ -193,7 +203,8 @@ pub struct ShardPrefix {
 }
 
 impl ShardPrefix {
-    /// The prefix of node-wide records and of the control group's records.
+    /// The prefix of records that belong to no shard: those of the node itself, and those of the
+    /// control group, which stores the cluster's metadata.
     pub const NODE: Self = Self {
         keyspace: KeyspaceId::CONTROL,
         shard: ShardId(0),

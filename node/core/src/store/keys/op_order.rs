@@ -1,4 +1,5 @@
-//! The op ids and results of each log entry, stored as one record per entry in log order.
+//! The op ids (idempotency keys) and results of the operations in each Raft log entry, stored as
+//! one record per entry in log order.
 //!
 //! Op ids are evicted in the same order, and adjacent keys are cheap to write. The shard finds the
 //! entry of an op id with an in-memory index (`shard/op_index.rs`).
@@ -17,32 +18,32 @@ const FORMAT: u8 = 2;
 /// of a few zones.
 const OPERATION_BYTES: usize = 96;
 
-/// Maps `[OpOrder][keyspace][shard][log index u64 BE]` to an [`OpOrder`].
+/// Maps `[OpOrder][keyspace][shard][log index u64 BE]` to a [`LogEntryOps`].
 pub struct OpOrderKey;
 
-/// The operations of one log entry, encoded as `[largest stamp u64 BE][number u32 BE]([id u128
-/// BE][bytes u32 BE][operation])*`.
+/// The op ids (idempotency keys) and results of the operations in one log entry, encoded as
+/// `[largest timestamp u64 BE][count u32 BE]([id u128 BE][bytes u32 BE][operation])*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpOrder {
-    /// The largest stamp among the operations.
+    /// The largest timestamp among the op ids of the log entry's operations.
     pub stamp_ms_max: u64,
     /// The id and result of each operation, in the order in which they were recorded.
     pub operations: Vec<(u128, OpIdRecord)>,
 }
 
-/// An [`OpOrder`] whose results have not been decoded.
+/// A [`LogEntryOps`] whose results have not been decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawOpOrder<'r> {
-    /// The largest stamp among the operations.
+    /// The largest timestamp among the op ids of the log entry's operations.
     pub stamp_ms_max: u64,
     /// The id and encoded result of each operation.
     pub operations: Vec<(u128, &'r [u8])>,
 }
 
-/// The fields of an [`OpOrder`] that eviction needs.
+/// The fields of a [`LogEntryOps`] that are needed to evict old op ids (idempotency keys).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpOrderSummary {
-    /// The largest stamp among the operations.
+    /// The largest timestamp among the op ids of the log entry's operations.
     pub stamp_ms_max: u64,
     /// The number of operations.
     pub operations: u32,
@@ -119,7 +120,8 @@ impl OpOrderKey {
         Ok((header, order))
     }
 
-    /// Decodes only the fields of a record that eviction needs.
+    /// Decodes only the number of operations in a record and their largest timestamp, which suffice
+    /// to evict old op ids.
     pub fn decode_summary(
         store_key: &[u8],
         record: &[u8],

@@ -1,4 +1,6 @@
-//! The outbox: the effects that a shard retains for other zones and for watches, indexed by dot.
+//! The outbox: the effects (committed writes) that a shard retains for replication to other zones
+//! and for watches. It is indexed by dot, the id of a write, which consists of the writing group's
+//! incarnation id and a counter.
 //!
 //! Each record stores the total bytes that its incarnation has appended to the outbox, up to and
 //! including the record. The bytes between two counters are therefore the difference of two
@@ -16,7 +18,7 @@ use crate::store::record::{self, Header, RecordError};
 
 const FORMAT: u8 = 2;
 
-/// The older format, which lacks the change's sequence number.
+/// The older record format, which lacks the write's sequence number among the group's changes.
 const FORMAT_UNNUMBERED: u8 = 1;
 
 /// The encoded size of an integer in a record.
@@ -25,54 +27,58 @@ const NUMBER_BYTES: usize = 8;
 /// Maps `[Outbox][keyspace][shard][incarnation u64 BE][counter u64 BE]` to an [`OutboxRecord`].
 pub struct OutboxKey;
 
-/// An effect with its byte offset in its incarnation and its sequence number among the group's
-/// changes. Encoded as `[bytes_through u64 BE][change u64 BE][effect]`.
+/// A committed write in the outbox (the replication backlog), with its byte offset among the writes
+/// of the same origin and its sequence number among the group's changes. Encoded as
+/// `[bytes_through u64 BE][change u64 BE][effect]`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OutboxRecord {
-    /// The total bytes of this incarnation's earlier effects, since the group was created.
+    /// The total bytes of the earlier writes with the same incarnation (the id of the group that
+    /// made them), since this shard's group was created.
     pub bytes_before: u64,
-    /// The total bytes of this incarnation's effects, up to and including this one.
+    /// The total bytes of the writes with the same incarnation (the id of the group that made
+    /// them), up to and including this one.
     pub bytes_through: u64,
-    /// The sequence number among the group's changes, or 0 if the record has the older format
-    /// without one.
+    /// The write's sequence number among all changes that this group has applied, or 0 if the
+    /// record has the older format without one.
     pub change: u64,
-    /// The effect to replicate.
+    /// The committed write to replicate.
     pub effect: Effect,
 }
 
-/// An outbox record whose effect has not been decoded.
+/// A record of the outbox (the replication backlog) whose write has not been decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutboxFrame<'r> {
-    /// See [`OutboxRecord::bytes_before`].
+    /// The total bytes of the earlier writes of the same origin. See
+    /// [`OutboxRecord::bytes_before`].
     pub bytes_before: u64,
-    /// See [`OutboxRecord::bytes_through`].
+    /// `bytes_before` plus the size of this write. See [`OutboxRecord::bytes_through`].
     pub bytes_through: u64,
-    /// See [`OutboxRecord::change`].
+    /// The write's sequence number among the group's changes. See [`OutboxRecord::change`].
     pub change: u64,
-    /// The encoded effect.
+    /// The committed write, still encoded.
     pub effect: &'r [u8],
 }
 
 impl OutboxFrame<'_> {
-    /// Decodes the effect.
+    /// Decodes the committed write that the record contains.
     pub fn decode_effect(&self, store_key: &[u8]) -> Result<Effect, Error> {
         record::decode_body(self.effect).map_err(corruption_at(store_key))
     }
 }
 
 impl OutboxKey {
-    /// Returns the storage key of the effect `dot`.
+    /// Returns the storage key of the write with the id `dot`.
     pub fn encode(shard_prefix: ShardPrefix, dot: Dot) -> Vec<u8> {
         dot_key(RecordKind::Outbox, shard_prefix, dot)
     }
 
-    /// Extracts the effect's dot from a storage key.
+    /// Extracts the write's dot (its unique id) from a storage key.
     pub fn dot(store_key: &[u8]) -> Result<Dot, Error> {
         decode_dot(store_key)
     }
 
-    /// Returns the key range of the effects of `incarnation` from counter `first` to `last`,
-    /// inclusive.
+    /// Returns the key range of the writes that a group numbered `first` to `last`, inclusive,
+    /// under its id `incarnation`.
     pub fn range(
         shard_prefix: ShardPrefix,
         incarnation: Incarnation,
@@ -82,7 +88,8 @@ impl OutboxKey {
         dot_range(RecordKind::Outbox, shard_prefix, incarnation, (first, last))
     }
 
-    /// Encodes an outbox record, and returns it together with its `bytes_through`.
+    /// Encodes a write as a record of the outbox (the replication backlog). Returns the record, and
+    /// `bytes_before` plus the encoded size of the write.
     pub fn encode_record(
         header: Header,
         bytes_before: u64,
@@ -108,7 +115,8 @@ impl OutboxKey {
         (Bytes::from(record), bytes_through)
     }
 
-    /// Decodes an outbox record, including its effect.
+    /// Decodes a record of the outbox (the replication backlog), including the write that it
+    /// contains.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<OutboxRecord, Error> {
         let frame = Self::parse_record(store_key, record)?;
         Ok(OutboxRecord {
@@ -119,7 +127,8 @@ impl OutboxKey {
         })
     }
 
-    /// Parses an outbox record without decoding its effect.
+    /// Parses a record of the outbox (the replication backlog) without decoding the write that it
+    /// contains.
     pub fn parse_record<'r>(store_key: &[u8], record: &'r [u8]) -> Result<OutboxFrame<'r>, Error> {
         let is_numbered = record.first() != Some(&FORMAT_UNNUMBERED);
         let format = if is_numbered {

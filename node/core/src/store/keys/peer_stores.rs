@@ -1,5 +1,5 @@
-//! The store ids that other nodes have reported to this node. A peer that later reports a different
-//! id has been wiped.
+//! The store ids that other nodes have reported to this node. Each data directory has a random id,
+//! so a peer that later reports a different one has been wiped.
 
 use bytes::Bytes;
 

@@ -7,7 +7,8 @@ use super::{RecordKind, ShardPrefix, begin_key, corruption_error, key_suffix};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
-/// The encoded size of the zone and epoch.
+/// The encoded size of the zone and epoch of a group id. The epoch distinguishes successive groups
+/// of the same shard and zone.
 const GROUP_BYTES: usize = 2 + 4;
 
 /// Starts a storage key whose suffix begins with the group's zone and epoch, and reserves capacity

@@ -1,4 +1,5 @@
-//! The list of writes that were recovered from a deposed home zone, indexed by key.
+//! The list of writes that a promoted mirror was missing and later recovered from the former home
+//! zone, indexed by key.
 
 use bytes::Bytes;
 use meridian_storage::prefix_end;
@@ -10,12 +11,14 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// Maps `[RecoveredWrite][keyspace][shard][key]` to the recovered writes of the key, oldest first.
-/// The empty key, which no client can use, holds the totals of the shard.
+/// Maps `[RecoveredWrite][keyspace][shard][key]` to the key's writes that were recovered from a
+/// former home zone, oldest first. The empty key, which no client can use, holds the shard's counts
+/// of such writes.
 pub struct RecoveredWriteKey;
 
 impl RecoveredWriteKey {
-    /// Returns the storage key for the recovered writes of `user_key`.
+    /// Returns the storage key for the writes to `user_key` that were recovered from a former home
+    /// zone.
     pub fn encode(shard_prefix: ShardPrefix, user_key: &[u8]) -> Vec<u8> {
         build_key(RecordKind::RecoveredWrite, shard_prefix, user_key)
     }
@@ -25,34 +28,35 @@ impl RecoveredWriteKey {
         key_suffix(store_key)
     }
 
-    /// Returns the exclusive end of the key range of a shard's recovered writes.
+    /// Returns the exclusive end of the key range of the writes that a shard recovered from a
+    /// former home zone.
     pub fn range_end(shard_prefix: ShardPrefix) -> Vec<u8> {
         prefix_end(&begin_key(RecordKind::RecoveredWrite, shard_prefix, 0))
     }
 
-    /// Returns the storage key of the shard's totals.
+    /// Returns the storage key of the shard's counts of writes recovered from a former home zone.
     pub fn counts_key(shard_prefix: ShardPrefix) -> Vec<u8> {
         Self::encode(shard_prefix, &[])
     }
 
-    /// Encodes the record of the shard's totals.
+    /// Encodes the shard's counts of writes recovered from a former home zone.
     pub fn encode_counts(header: Header, counts: RecoveredCounts) -> Bytes {
         record::encode(FORMAT, header, &counts, 16)
     }
 
-    /// Decodes the record of the shard's totals.
+    /// Decodes the shard's counts of writes recovered from a former home zone.
     pub fn decode_counts(store_key: &[u8], record: &[u8]) -> Result<RecoveredCounts, Error> {
         record::decode(record, FORMAT)
             .map(|(_, counts)| counts)
             .map_err(corruption_at(store_key))
     }
 
-    /// Encodes the recovered writes of one key.
+    /// Encodes the writes to one key that were recovered from a former home zone.
     pub fn encode_record(header: Header, writes: &[RecoveredWrite]) -> Bytes {
         record::encode(FORMAT, header, &writes, 64)
     }
 
-    /// Decodes the recovered writes of one key.
+    /// Decodes the writes to one key that were recovered from a former home zone.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<Vec<RecoveredWrite>, Error> {
         record::decode(record, FORMAT)
             .map(|(_, writes)| writes)

@@ -14,27 +14,30 @@ use crate::ids::GroupId;
 use crate::store::meta::{DeletionLogState, ShardMeta};
 use crate::store::record::{self, Header};
 
-/// The format from feature level 10 on. It contains the metadata, the feature level, the members'
-/// revision, the deletion log state, the conflict policy, the increment floor, and finally
+/// The record format of shard metadata from feature level 10 on. After the base fields it contains
+/// `feature_level`, `members_revision`, `deletion_log`, `conflict_policy`, `increment_floor_ms`,
 /// `lww_since_ms` and `ops_lost_before_ms`.
 const FORMAT: u8 = 12;
 
-/// The format of feature level 9, which lacks `lww_since_ms` and `ops_lost_before_ms`.
+/// The record format of shard metadata at feature level 9. Unlike the latest format, it lacks
+/// `lww_since_ms` and `ops_lost_before_ms`.
 const FORMAT_WITH_CONFLICTS: u8 = 11;
 
-/// The format of feature levels 7 and 8, which also lacks the conflict policy and the increment
-/// floor.
+/// The record format of shard metadata at feature levels 7 and 8. After the base fields it contains
+/// `feature_level`, `members_revision` and `deletion_log`.
 const FORMAT_WITH_DELETIONS: u8 = 10;
 
-/// The format of feature levels 3 to 6, which also lacks the deletion log state.
+/// The record format of shard metadata at feature levels 3 to 6. After the base fields it contains
+/// `feature_level` and `members_revision`.
 const FORMAT_WITH_MEMBERS: u8 = 9;
 
-/// The format of feature levels 1 and 2, which also lacks the members' revision.
+/// The record format of shard metadata at feature levels 1 and 2. After the base fields it contains
+/// only `feature_level`.
 const FORMAT_WITH_LEVEL: u8 = 8;
 
-/// The format of feature level 0, which also lacks the feature level. Formats below 7 are rejected,
-/// because they stored the results of operations elsewhere. A shard that did not find those results
-/// would apply retries twice.
+/// The record format of shard metadata at feature level 0, which contains only the base fields.
+/// Formats below 7 are rejected, because they stored the results of operations elsewhere. A shard
+/// that did not find those results would apply retries twice.
 const FORMAT_OLDEST: u8 = 7;
 
 /// Maps `[ShardMeta][keyspace][shard][zone u16 BE][epoch u32 BE]` to a [`ShardMeta`].
@@ -46,9 +49,9 @@ impl ShardMetaKey {
         group_key(RecordKind::ShardMeta, group, 0)
     }
 
-    /// Loads the metadata of the group that currently stores a shard on this node. A recreated
-    /// group has a later epoch than any leftover record of its predecessor, so the last record is
-    /// the current one.
+    /// Loads the metadata of the Raft group that currently stores a shard on this node. A recreated
+    /// group has a greater epoch in its id than any leftover record of its predecessor, so the last
+    /// record is the current one.
     pub fn load_latest(
         read: &dyn Read,
         shard_prefix: ShardPrefix,

@@ -1,5 +1,6 @@
-//! The offset that a rolled-back store adds to its write sequence number, so that it never reports
-//! a position that it had before the rollback.
+//! The offset that a store adds to its write sequence number after it was rolled back to an old
+//! copy. Nodes report that number to each other to detect rollbacks, and the offset keeps the store
+//! from reporting a number that it had before the rollback.
 
 use bytes::Bytes;
 
@@ -9,21 +10,23 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// Maps `[StoreOffset][0][0]` to the offset.
+/// Maps `[StoreOffset][0][0]` to the offset that a rolled-back store adds to its write sequence
+/// number.
 pub struct StoreOffsetKey;
 
 impl StoreOffsetKey {
-    /// Returns the storage key of the offset.
+    /// Returns the storage key of the offset that a rolled-back store adds to its write sequence
+    /// number.
     pub fn encode() -> Vec<u8> {
         begin_key(RecordKind::StoreOffset, ShardPrefix::NODE, 0)
     }
 
-    /// Encodes the record of the offset.
+    /// Encodes the offset that a rolled-back store adds to its write sequence number.
     pub fn encode_record(offset: u64) -> Bytes {
         record::encode(FORMAT, Header::default(), &offset, 8)
     }
 
-    /// Decodes the record of the offset.
+    /// Decodes the offset that a rolled-back store adds to its write sequence number.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<u64, Error> {
         record::decode(record, FORMAT)
             .map(|(_, offset)| offset)

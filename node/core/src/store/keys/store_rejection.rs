@@ -1,5 +1,6 @@
-//! The reason why this store may no longer be served from. It is persisted so that a node that
-//! restarts with the store knows it even if no peer is reachable.
+//! The reason why this node may never serve from this store again: the store was replaced, or the
+//! node was removed from the cluster. It is persisted so that a node that restarts with the store
+//! knows it even if no peer is reachable.
 
 use bytes::Bytes;
 
@@ -10,21 +11,22 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// Maps `[StoreRejection][0][0]` to a [`StoreRejection`].
+/// Maps `[StoreRejection][0][0]` to a [`StoreRejection`], the reason why this store is permanently
+/// invalid.
 pub struct StoreRejectionKey;
 
 impl StoreRejectionKey {
-    /// Returns the storage key of the rejection.
+    /// Returns the storage key of the reason why this store is permanently invalid.
     pub fn encode() -> Vec<u8> {
         begin_key(RecordKind::StoreRejection, ShardPrefix::NODE, 0)
     }
 
-    /// Encodes the record of a rejection.
+    /// Encodes the reason why this store is permanently invalid.
     pub fn encode_record(rejection: StoreRejection) -> Bytes {
         record::encode(FORMAT, Header::default(), &rejection, 1)
     }
 
-    /// Decodes the record of a rejection.
+    /// Decodes the reason why this store is permanently invalid.
     pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<StoreRejection, Error> {
         record::decode(record, FORMAT)
             .map(|(_, rejection)| rejection)

@@ -1,5 +1,5 @@
-//! The index of tombstones in keys that have only tombstones, ordered by dot. Garbage collection
-//! scans it, oldest first, for tombstones that can be dropped.
+//! The index of tombstones in keys that have only tombstones, ordered by dot (unique write id).
+//! Garbage collection scans it, oldest first, for tombstones that can be dropped.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation};
@@ -14,17 +14,18 @@ const FORMAT: u8 = 1;
 pub struct TombstoneKey;
 
 impl TombstoneKey {
-    /// Returns the storage key of the index entry for the tombstone `dot`.
+    /// Returns the storage key of the index entry for the tombstone with the write id `dot`.
     pub fn encode(shard_prefix: ShardPrefix, dot: Dot) -> Vec<u8> {
         dot_key(RecordKind::Tombstone, shard_prefix, dot)
     }
 
-    /// Extracts the tombstone's dot from a storage key.
+    /// Extracts the tombstone's dot (its unique write id) from a storage key.
     pub fn dot(store_key: &[u8]) -> Result<Dot, Error> {
         decode_dot(store_key)
     }
 
-    /// Returns the key range of the tombstones of `incarnation` with counters up to `through`.
+    /// Returns the key range of the tombstones that a group numbered up to `through` under its id
+    /// `incarnation`.
     pub fn range_through(
         shard_prefix: ShardPrefix,
         incarnation: Incarnation,
@@ -53,7 +54,7 @@ impl TombstoneKey {
     }
 }
 
-/// Builds a storage key whose suffix is a dot.
+/// Builds a storage key whose suffix is a dot (unique write id).
 pub(super) fn dot_key(kind: RecordKind, shard_prefix: ShardPrefix, dot: Dot) -> Vec<u8> {
     let mut key = begin_key(kind, shard_prefix, 16);
     key.extend_from_slice(&dot.incarnation.raw().to_be_bytes());
@@ -61,7 +62,7 @@ pub(super) fn dot_key(kind: RecordKind, shard_prefix: ShardPrefix, dot: Dot) -> 
     key
 }
 
-/// Extracts the dot from a storage key whose suffix is a dot.
+/// Extracts the dot (unique write id) that is the suffix of a storage key.
 pub(super) fn decode_dot(store_key: &[u8]) -> Result<Dot, Error> {
     let raw = u128::from_be_bytes(id_suffix(store_key)?);
     let [incarnation, counter] =
@@ -79,7 +80,8 @@ pub(super) fn id_suffix(store_key: &[u8]) -> Result<[u8; 16], Error> {
     })
 }
 
-/// Returns the key range of the dots of `incarnation` with counters in `[first, last]`.
+/// Returns the key range of the writes that a group numbered `first` to `last`, inclusive, under
+/// its id `incarnation`.
 pub(super) fn dot_range(
     kind: RecordKind,
     shard_prefix: ShardPrefix,

@@ -10,7 +10,8 @@ use crate::store::record::{self, Header, RecordError};
 
 const FORMAT: u8 = 1;
 
-/// The format for a key that has subkeys. A [`SubkeySummary`] precedes the sibling set.
+/// The record format for a key that has subkeys (components that are stored separately, such as map
+/// fields). A [`SubkeySummary`] precedes the sibling set.
 const FORMAT_WITH_SUBKEYS: u8 = 2;
 
 /// Maps `[Version][keyspace][shard][key]` to the canonical encoding of the key's sibling set.
@@ -43,12 +44,14 @@ impl VersionKey {
         (build_key(RecordKind::Version, shard_prefix, from), end)
     }
 
-    /// Encodes the record of a subkey, or of a key that has no subkeys.
+    /// Encodes a sibling set without a summary of subkeys (separately stored components, such as
+    /// map fields). It is used for a subkey itself, and for a key that has none.
     pub fn encode_record(header: Header, set: &SiblingSet) -> Bytes {
         Self::encode_with_summary(header, set, None)
     }
 
-    /// Encodes the record of a key, with the summary of its subkeys if it has any.
+    /// Encodes the record of a key, with the summary of its subkeys (separately stored components,
+    /// such as map fields) if it has any.
     pub fn encode_with_summary(
         header: Header,
         set: &SiblingSet,
@@ -93,7 +96,8 @@ impl VersionKey {
             .map_err(corruption_at(store_key))
     }
 
-    /// Decodes only the subkey summary of a record. Returns `None` if the key has no subkeys.
+    /// Decodes only the summary of a key's subkeys (separately stored components, such as map
+    /// fields). Returns `None` if the key has none.
     pub fn subkey_summary(store_key: &[u8], record: &[u8]) -> Result<Option<SubkeySummary>, Error> {
         if record.first() == Some(&FORMAT) {
             return Ok(None);
@@ -111,19 +115,20 @@ impl VersionKey {
     }
 }
 
-/// A summary of a key's subkeys, which a replica can use without reading them. Each replica derives
-/// it from the subkeys, and it is not replicated between zones.
+/// A summary of a key's subkeys (separately stored components, such as map fields), which a replica
+/// can use without reading them. Each replica derives it from the subkeys, and it is not replicated
+/// between zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SubkeySummary {
-    /// The number of subkeys that have a record, including tombstones.
+    /// The number of subkeys, such as map fields, that have a record, including tombstones.
     pub records: u64,
-    /// The number of visible fields.
+    /// The number of map fields that reads return.
     pub fields: u64,
-    /// The total size of the names and values of the visible fields.
+    /// The total size of the names and values of the map fields that reads return.
     pub bytes: u64,
-    /// Fields that were created before this time have expired. 0 if none have.
+    /// Map fields that were created before this time have expired. 0 if none have.
     pub cutoff_ms: u64,
-    /// An upper bound on the time of the last write to any field.
+    /// An upper bound on the time of the last write to any field of the map.
     pub written_ms: u64,
 }
 
@@ -138,7 +143,8 @@ impl SubkeySummary {
         ]
     }
 
-    /// Returns whether reads see a map, which requires at least one visible field.
+    /// Returns whether a key reads as a map, which requires at least one field that is neither
+    /// deleted nor expired.
     pub fn has_visible_fields(summary: Option<Self>) -> bool {
         summary.is_some_and(|summary| summary.fields > 0)
     }

@@ -1,5 +1,5 @@
-//! The coordinator side of a view: it pins every shard, then confirms every pin, and starts again
-//! if a step fails.
+//! Opens a view, a read snapshot of an entire keyspace. The coordinator asks each shard's leader to
+//! take (*pin*) a snapshot, then asks each to confirm it, and starts again if a step fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,25 +20,28 @@ use crate::time::Now;
 use crate::tracker::wait_reason::{InternalWait, PinTarget};
 use crate::tracker::{CallTarget, InternalCall, RequestTracker};
 
-/// The maximum number of attempts to open a view before the client receives an error.
+/// The maximum number of attempts to open a view (a keyspace-wide read snapshot) before the client
+/// receives an error.
 const OPEN_ATTEMPTS_MAX: u32 = 4;
 
-/// The number of bits by which the random view id shrinks with each attempt. A view may wait only
-/// for views with greater ids, so a view that was rejected is more likely to be allowed to wait
-/// next time.
+/// The number of bits by which the random id of a view (a keyspace-wide read snapshot) shrinks with
+/// each attempt to open it. To prevent deadlocks, a view may wait only for concurrent views with
+/// greater ids, so a smaller id makes the next attempt more likely to succeed.
 const ATTEMPT_BITS: u32 = 4;
 
-/// How long the shards may take to respond to a pin or a confirmation, in milliseconds.
+/// How long the shards may take to respond to a request to take or confirm their snapshot, in
+/// milliseconds.
 const OPEN_STEP_MS: u64 = 500;
 
-/// The state of a view that this core is opening.
+/// The state of a view (a read snapshot of an entire keyspace) that this core is opening.
 #[derive(Debug)]
 pub(crate) struct ViewCoordinator {
     keyspace: KeyspaceId,
     origin: Origin,
     deadline_ns: u64,
     attempts: u32,
-    /// For each shard that has responded, the node that pinned it and the log index of the pin.
+    /// For each shard that has responded, the node that took its snapshot and the log index of that
+    /// snapshot.
     pins: BTreeMap<ShardId, (NodeId, u64)>,
     confirmed: BTreeSet<ShardId>,
     shards: u16,
@@ -51,7 +54,8 @@ impl ViewCoordinator {
 }
 
 impl Views {
-    /// Starts to open a view of a keyspace. Returns the `ViewPin` calls to make.
+    /// Starts to open a view, a read snapshot of an entire keyspace. Returns the `ViewPin` calls
+    /// that ask each shard's leader to take its snapshot.
     pub(crate) fn open(
         &mut self,
         node: &NodeContext,
@@ -131,8 +135,9 @@ impl Views {
         calls
     }
 
-    /// Handles a shard's response to `ViewPin`. Returns the next calls to make: the confirmations
-    /// after the last pin, or those of a retry after an error.
+    /// Handles a shard's response to `ViewPin`, the request to take its snapshot. Returns the next
+    /// calls to make: the confirmation requests once every shard has responded, or those of a retry
+    /// after an error.
     pub(crate) fn handle_pin_response(
         &mut self,
         node: &NodeContext,
@@ -170,8 +175,8 @@ impl Views {
         self.retry_or_fail(node, tracker, rng, view, error)
     }
 
-    /// Handles a shard's response to `ViewConfirm`. Responds to the client after the last
-    /// confirmation, or returns the calls of a retry after an error.
+    /// Handles a shard's response to `ViewConfirm`, the request to confirm its snapshot. Responds
+    /// to the client after the last confirmation, or returns the calls of a retry after an error.
     pub(crate) fn handle_confirm_response(
         &mut self,
         node: &NodeContext,
@@ -197,8 +202,8 @@ impl Views {
         Vec::new()
     }
 
-    /// Handles a failed attempt to open a view. Drops the pins that were taken, and then either
-    /// starts a new attempt or returns the error to the client.
+    /// Handles a failed attempt to open a keyspace-wide read snapshot. Releases the shard snapshots
+    /// that were taken, and then either starts a new attempt or returns the error to the client.
     fn retry_or_fail(
         &mut self,
         node: &NodeContext,
@@ -237,7 +242,8 @@ impl Views {
 }
 
 impl ViewCoordinator {
-    /// Returns the deadline for the shards' responses to the current step.
+    /// Returns the deadline for the shards' responses to the current requests to take or confirm
+    /// their snapshots.
     fn step_deadline_ns(&self, now: Now) -> u64 {
         self.deadline_ns.min(now.after_ms(OPEN_STEP_MS))
     }
@@ -269,7 +275,8 @@ impl ViewCoordinator {
 }
 
 impl OpenView {
-    /// Returns the `ViewDrop` calls that release the view's pins once the view is no longer needed.
+    /// Returns the `ViewDrop` calls that release each shard's snapshot once this view is no longer
+    /// needed.
     pub(crate) fn drop_calls(&self) -> impl Iterator<Item = InternalCall> {
         let pins = (0..).map(ShardId).zip(self.pins.iter().copied());
         drop_calls(self.keyspace, self.id, pins)

@@ -43,33 +43,37 @@ use crate::ids::{GroupId, RequestId};
 
 pub(crate) use participant::PinnedView;
 
-/// A core's state for views, both as coordinator and as participant.
+/// A core's state for views (read snapshots of an entire keyspace): those that it is opening as
+/// coordinator, and those for which it holds shard snapshots.
 #[derive(Default)]
 pub(crate) struct Views {
-    /// The views that this core is opening, by view id.
+    /// The views (keyspace-wide read snapshots) that this core is opening, by view id.
     opening: BTreeMap<u64, ViewCoordinator>,
-    /// The views for which this core has pinned shards, by view id.
+    /// The store snapshots that this core holds for views (keyspace-wide read snapshots), by view
+    /// id.
     pinned: BTreeMap<u64, PinnedView>,
-    /// The reads that wait for prepared transactions, whether or not they read from a view.
+    /// The reads that wait for prepared transactions to commit or abort. They include both
+    /// linearizable reads and reads from a snapshot view.
     blocked: BTreeMap<RequestId, BlockedRead>,
 }
 
 impl Views {
-    /// Returns this core's pinned state for a view, if the view is still open.
+    /// Returns the store snapshot that this core holds for a view (a keyspace-wide read snapshot),
+    /// if the view is still open.
     pub(crate) fn pinned_mut(&mut self, id: u64) -> Option<&mut PinnedView> {
         self.pinned.get_mut(&id)
     }
 
-    /// Drops the pinned views and blocked reads of a group whose state was replaced or removed. The
-    /// resolution of its prepared transactions might never be observed here.
+    /// Drops the read snapshots and the blocked reads that involve a group whose state was replaced
+    /// or removed. This core might never see that group's prepared transactions commit or abort.
     pub(crate) fn drop_group(&mut self, group: GroupId) {
         self.pinned
             .retain(|_, pinned| !pinned.groups.contains_key(&group));
         self.blocked.retain(|_, blocked| blocked.group != group);
     }
 
-    /// Abandons all views that are being opened after a store failure, and returns the origins that
-    /// wait for them.
+    /// Abandons all views (keyspace-wide read snapshots) that are being opened, after a store
+    /// failure. Returns the request senders that wait for them.
     pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
         let opening = std::mem::take(&mut self.opening);
         opening.values().map(ViewCoordinator::origin).collect()

@@ -1,5 +1,5 @@
-//! The participant side of a view: a core pins a snapshot of its store, and tracks the transactions
-//! that were prepared in that snapshot.
+//! One core's part in a view, a read snapshot of an entire keyspace. The core takes (*pins*) a
+//! snapshot of its store, and tracks the transactions that were prepared in that snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,20 +24,22 @@ use crate::time::Now;
 use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::{RequestTracker, Routed};
 
-/// One core's share of a view: a snapshot of the store for the groups that the core led at the time
-/// of the pin.
+/// One core's share of a view (a keyspace-wide read snapshot): a snapshot of the store for the
+/// groups that the core led when it was taken.
 pub(crate) struct PinnedView {
     view: Arc<dyn View>,
     expires_ns: u64,
-    /// The log index and term at which each group was pinned.
+    /// Each group's log index and term when the snapshot was taken.
     pub(super) groups: BTreeMap<GroupId, (u64, u64)>,
-    /// The transactions that were prepared at the time of the pin and have not been resolved since.
+    /// The transactions that were prepared when the snapshot was taken, and have not committed or
+    /// aborted since.
     unresolved: BTreeMap<(GroupId, TransactionId), PreparedPart>,
-    /// The transactions that committed before the other shards' pins were known. Each has its
-    /// anchor shard, the log index of its decision, and the records that it wrote.
+    /// The prepared transactions that committed before the log indexes of the other shards'
+    /// snapshots were known. Each has the shard that decided it, the log index of its decision, and
+    /// the records that it wrote.
     early_commits: Vec<EarlyCommit>,
-    /// For each shard, the node that pinned it and the log index of the pin. Empty until all pins
-    /// are known.
+    /// For each shard, the node that took its snapshot and the log index of that snapshot. Empty
+    /// until these are known for all shards.
     pub(super) pins: Vec<(NodeId, u64)>,
     overlay: BTreeMap<Bytes, Option<Bytes>>,
 }
@@ -45,7 +47,8 @@ pub(crate) struct PinnedView {
 type EarlyCommit = (ShardId, u64, Vec<(Bytes, Option<Bytes>)>);
 
 impl PinnedView {
-    /// Returns the unresolved transactions of `group` that write a key that `query` reads.
+    /// Returns the transactions that are still prepared in this snapshot of `group` and write a key
+    /// that `query` reads.
     pub(super) fn blocking_transactions(
         &self,
         group: GroupId,
@@ -59,10 +62,12 @@ impl PinnedView {
             .collect()
     }
 
-    /// Returns a group's share of a cut: the pinned log index and, once all its prepared
-    /// transactions are resolved, the state to read. Extends the lifetime of the view.
+    /// Returns a group's share of a cut (a consistent copy of all shards): the log index of its
+    /// snapshot and, once all its prepared transactions have committed or aborted, the state to
+    /// read. Extends the lifetime of the view.
     ///
-    /// Returns `None` if the group is not pinned here, or if not all shards are known to be pinned.
+    /// Returns `None` if this snapshot does not include the group, or if not all shards are known
+    /// to have taken theirs.
     pub(crate) fn state_for_cut(
         &mut self,
         now: Now,
@@ -92,8 +97,9 @@ impl PinnedView {
         }
     }
 
-    /// Adds to the overlay the records of the committed transactions whose decision is at or before
-    /// their anchor's pin. Does nothing until all pins are known.
+    /// Adds to this snapshot the records of the committed transactions whose decision is included
+    /// in the deciding shard's snapshot. Does nothing until the log indexes of all shards'
+    /// snapshots are known.
     fn apply_early_commits(&mut self) {
         if self.pins.is_empty() {
             return;
@@ -119,8 +125,9 @@ impl PinnedView {
 }
 
 impl Views {
-    /// Handles `ViewPin`. The first request for a view pins all groups of the keyspace that this
-    /// core leads, in one step.
+    /// Handles `ViewPin`, the request to take a shard's snapshot for a view (a keyspace-wide read
+    /// snapshot). The first request for a view takes one snapshot for all groups of the keyspace
+    /// that this core leads.
     pub(crate) fn handle_pin(
         &mut self,
         node: &NodeContext,
@@ -165,8 +172,8 @@ impl Views {
         }
     }
 
-    /// Returns the response to `ViewPin` for one group: the pinned log index, or an error if the
-    /// group is not pinned here.
+    /// Returns one group's response to `ViewPin`: the log index of its snapshot for `view`, or an
+    /// error if this core has no such snapshot.
     pub(crate) fn pin_response(
         &self,
         node: &NodeContext,
@@ -246,9 +253,9 @@ impl Views {
         Ok(())
     }
 
-    /// Handles `ViewConfirm`, which means that all shards are pinned. Releases the group's
-    /// responses, and requests a read index to prove that this replica has led the group since the
-    /// pin.
+    /// Handles `ViewConfirm`, which means that all shards have taken their snapshots for a view.
+    /// Releases the responses that the group has held back since its snapshot, and requests a read
+    /// index to prove that this replica has led the group since then.
     pub(crate) fn handle_confirm(
         &mut self,
         _: &NodeContext,
@@ -292,7 +299,8 @@ impl Views {
         });
     }
 
-    /// Drops a view, and ends its hold in every group.
+    /// Drops this core's snapshot for a view, and stops holding back responses for that view in
+    /// every group.
     pub(crate) fn drop_view(&mut self, groups: &mut Groups, id: u64) {
         self.pinned.remove(&id);
         for (group_id, replica) in &mut groups.all {
@@ -303,15 +311,17 @@ impl Views {
         }
     }
 
-    /// Extends the lifetime of a view for a backup. A backup reads from its view for as long as it
-    /// needs, and keeps sending requests to all shards in the meantime.
+    /// Extends the lifetime of the view (keyspace-wide read snapshot) from which a backup reads. A
+    /// backup reads from its view for as long as it needs, and keeps sending requests to all shards
+    /// in the meantime.
     pub(crate) fn extend_for_backup(&mut self, now: Now, id: u64) {
         if let Some(view) = self.pinned.get_mut(&id) {
             view.expires_ns = now.after_ms(VIEW_MS_MAX);
         }
     }
 
-    /// Drops the views that have expired, and those with a hold that was not ended in time.
+    /// Drops the views (keyspace-wide read snapshots) that have expired, and those that were not
+    /// confirmed within the time for which a group may hold back its responses.
     pub(crate) fn tick(&mut self, now: Now, groups: &mut Groups, awake: &[GroupId]) {
         let mut expired = Vec::new();
         for group_id in awake {

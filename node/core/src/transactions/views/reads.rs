@@ -1,4 +1,5 @@
-//! Reads from a view, and linearizable reads that must wait for prepared transactions.
+//! Reads from a view (a keyspace-wide read snapshot), and linearizable reads that must wait for
+//! prepared transactions to commit or abort.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,22 +23,23 @@ use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::waiters::Waiter;
 use crate::tracker::{ReadyRead, RequestTracker, Routed};
 
-/// A read that waits for prepared transactions to be resolved.
+/// A read that waits for prepared transactions to commit or abort.
 pub(crate) struct BlockedRead {
     pub(super) group: GroupId,
     blocked_by: BTreeSet<TransactionId>,
     source: ReadSource,
-    /// The group's applied index when the read encountered the transactions, or 0 for a read from a
-    /// view.
+    /// The group's applied index when the read was blocked by prepared transactions, or 0 for a
+    /// read from a view (a keyspace-wide read snapshot).
     applied: u64,
 }
 
-/// The state from which a blocked read will be served.
+/// The state from which a read will be served once the prepared transactions that block it have
+/// finished.
 enum ReadSource {
-    /// A snapshot from when the read encountered the transactions, overlaid with the records of
-    /// those that commit.
+    /// A store snapshot from when the read was blocked, overlaid with the records of the blocking
+    /// transactions that commit.
     Pinned(PinnedState),
-    /// The view with this id.
+    /// The view (keyspace-wide read snapshot) with this id.
     View(u64),
 }
 
@@ -117,8 +119,9 @@ fn is_multi_key(query: &Query) -> bool {
 }
 
 impl Views {
-    /// Handles a read from a view that this core has pinned. Returns the read if it can be served
-    /// now, or `None` if it was rejected or waits for prepared transactions.
+    /// Handles a read from a view (a keyspace-wide read snapshot) for which this core holds the
+    /// shard's snapshot. Returns the read if it can be served now, or `None` if it was rejected or
+    /// waits for prepared transactions.
     pub(crate) fn read_from_view(
         &mut self,
         tracker: &mut RequestTracker,
@@ -202,8 +205,8 @@ impl Views {
         None
     }
 
-    /// Records resolved transactions in the pinned views and blocked reads. Returns the reads that
-    /// can now be served.
+    /// Passes transactions that have just committed or aborted to the open read snapshots and to
+    /// the reads that wait for them. Returns the reads that can now be served.
     pub(crate) fn handle_resolved(
         &mut self,
         node: &NodeContext,

@@ -87,8 +87,8 @@ impl World {
         self.run_turns(node, out);
     }
 
-    /// Runs one turn of a node. Returns the durability of the turn's batch, or `None` if the node
-    /// had no work.
+    /// Runs one turn (event-loop iteration) of a node. Returns whether the turn's write batch was
+    /// synced or only buffered, or `None` if the node had no work.
     fn run_turn(&mut self, node: usize, out: &mut Outputs) -> Option<Durability> {
         let now = now(self.ms);
         let turn = self.cores[node].turn(now, out)?;
@@ -131,7 +131,8 @@ impl World {
         }
     }
 
-    /// Advances time by `ms` without a tick, so a core runs a turn only if it has requested one.
+    /// Advances time by `ms` without sending a tick, so a core does work only if it has asked to be
+    /// woken.
     pub(crate) fn wake(&mut self, ms: u64) {
         self.ms += ms;
         (0..self.cores.len()).for_each(|node| self.run_turns(node, Outputs::default()));
@@ -139,9 +140,10 @@ impl World {
     }
 
     /// Passes the next message and a new put to the message's receiver together, as if both had
-    /// arrived during a disk write, and runs one turn.
+    /// arrived during a disk write, and runs one iteration of its event loop.
     ///
-    /// Returns the durability of that turn and the request id of the put.
+    /// Returns whether that iteration's writes were synced or only buffered, and the request id of
+    /// the put.
     pub(crate) fn deliver_with_put(&mut self, value: &'static str) -> (Durability, u64) {
         let (from, node, message) = self.messages.pop_front().unwrap();
         let from = node_id(from);
@@ -168,7 +170,7 @@ impl World {
         }
     }
 
-    /// Sets the condition of a node and notifies all nodes of it.
+    /// Sets the health of a node, such as being low on disk space, and notifies all nodes of it.
     pub(crate) fn set_condition(&mut self, node: usize, condition: NodeCondition) {
         let id = node_id(node);
         for core in 0..self.cores.len() {
@@ -266,8 +268,8 @@ impl World {
         self.send(node, Request::WriteAt { write, zones })
     }
 
-    /// Reads the key from the given number of zones, and returns the result, which must arrive
-    /// within `ms`.
+    /// Reads the test key `k` from the given number of zones, and returns the result, which must
+    /// arrive within `ms`.
     pub(crate) fn read_zones(
         &mut self,
         node: usize,
@@ -295,8 +297,8 @@ impl World {
         self.send(node, Request::Read(read))
     }
 
-    /// Sends a put and returns its receipt. Panics unless the put is acknowledged without advancing
-    /// time.
+    /// Sends a put and returns its acknowledgment. Panics unless the put is acknowledged without
+    /// advancing time.
     pub(crate) fn put_ok(&mut self, node: usize, value: &str) -> Receipt {
         let id = self.put(node, value);
         match self.take_response(id) {
@@ -305,8 +307,8 @@ impl World {
         }
     }
 
-    /// Reads the key and returns its values. Panics unless the read succeeds without advancing
-    /// time.
+    /// Reads the test key `k` and returns its values. Panics unless the read succeeds without
+    /// advancing time.
     pub(crate) fn get_ok(&mut self, node: usize, level: ReadLevel) -> Vec<Bytes> {
         let id = self.get(node, level);
         match self.take_response(id) {

@@ -42,7 +42,7 @@ pub(crate) struct World {
     /// The bugs to inject into nodes that are started from now on.
     pub(crate) injected_bugs: InjectedBugs,
     /// Whether nodes that are started from now on behave as with `--join`. Such a node knows
-    /// nothing about the cluster until it has received a catalog.
+    /// nothing about the cluster until it has received the cluster's metadata.
     pub(crate) is_joining: bool,
     operations: u128,
     requests: u64,
@@ -57,11 +57,13 @@ pub(crate) struct World {
     pub(crate) damage_reports: Vec<String>,
     /// The bytes of keys and key states sent between zones, by anti-entropy and to mirrors.
     pub(crate) cross_zone_bytes: usize,
-    /// The largest number of bytes that any node has written in one turn.
+    /// The largest number of bytes that any node has written in one turn (iteration of the event
+    /// loop).
     pub(crate) turn_bytes_max: usize,
-    /// The number of `Subscribe` messages sent.
+    /// The number of `Subscribe` messages sent, with which a zone requests and acknowledges another
+    /// zone's writes.
     pub(crate) subscriptions: usize,
-    /// For each node, how far ahead the wall clock that it uses is.
+    /// For each node, how many milliseconds its wall clock is ahead of the simulated time.
     pub(crate) clock_ahead_ms: Vec<u64>,
 }
 
@@ -135,8 +137,8 @@ impl World {
         world
     }
 
-    /// Announces to every node that all nodes run this release, and raises the cluster to the
-    /// release's feature level.
+    /// Announces to every node that all nodes run this release, and raises the cluster's feature
+    /// level, which enables the release's new formats and behavior.
     pub(crate) fn finish_upgrade(&mut self) {
         self.announce_release();
         let response = self.request(0, Request::UpgradeFinish);
@@ -214,7 +216,8 @@ impl World {
         self.run_turns(node, Some(input));
     }
 
-    /// Passes `input`, if any, to a node, runs the node's pending turns, and routes their outputs.
+    /// Passes `input`, if any, to a node, runs its event loop until it is idle, and routes its
+    /// messages and responses.
     pub(crate) fn run_turns(&mut self, node: usize, input: Option<Input>) {
         let mut now = self.now();
         now.wall_ms += self.clock_ahead_ms[node];
@@ -358,8 +361,9 @@ impl World {
     /// `local` each give a node and a key.
     ///
     /// The `remote` node writes its key. Its messages then reach the `local` node together with a
-    /// write of the `local` key. For each turn of the `local` node, returns whether the local write
-    /// had been acknowledged by then, and whether the remote write had been merged.
+    /// write of the `local` key. For each turn (event-loop iteration) of the `local` node, returns
+    /// whether the local write had been acknowledged by then, and whether the remote write had been
+    /// merged.
     pub(crate) fn write_during_merge(
         &mut self,
         remote: (usize, &str),
@@ -399,8 +403,8 @@ impl World {
         turns
     }
 
-    /// Submits a write to a node and returns the turn that the node starts for it. The turn's batch
-    /// is not written to the engine.
+    /// Submits a write to a node and returns the turn (event-loop iteration) that the node starts
+    /// for it. The turn's write batch is not written to the engine.
     pub(crate) fn begin_write(&mut self, node: usize, key: &str, text: &str) -> Turn {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
         let request = Request::Write(self.build_write(node, key, content));

@@ -1,5 +1,5 @@
-//! Tests for an anchor shard that loses its only disk before the participants have received its
-//! decision.
+//! Tests for a multi-shard transaction whose anchor shard (the one that stores the decision to
+//! commit or abort) loses its only disk before the other shards have received that decision.
 
 use meridian_causal::ZoneId;
 use meridian_core::api::node::{NodeAdd, NodeRequest};
@@ -39,8 +39,8 @@ fn two_node_zone() -> (World, [u16; 2]) {
     (world, shards)
 }
 
-/// Restarts the second node with an empty disk, and writes the key of `shard` again, since it was
-/// lost with the disk.
+/// Simulates a disk loss on the second node of the two-node test zone by restarting it with an
+/// empty disk. Then writes the test key of `shard` again, since it was lost with the disk.
 fn lose_disk(world: &mut World, shard: u16) {
     let node = 1;
     world.crash(node);

@@ -6,7 +6,8 @@ use meridian_core::api::node_condition::NodeCondition;
 use super::*;
 
 impl World {
-    /// Sets the condition of a node and notifies all nodes of it.
+    /// Sets the condition of a node (such as healthy, low on disk space or stopping) and notifies
+    /// all nodes of it.
     fn set_condition(&mut self, node: usize, condition: NodeCondition) {
         let id = NodeId(u64::try_from(node).unwrap() + 1);
         for core in 0..NODES {
@@ -30,7 +31,7 @@ impl World {
         self.take_response(id).unwrap()
     }
 
-    /// Deletes the key of each of `shards`, with a plain delete for one shard and with a
+    /// Deletes the test key of each of `shards`, with a plain delete for one shard and with a
     /// transaction for several.
     fn try_delete(&mut self, shards: &[u16]) -> Outcome {
         let node = self.leader(shards[0]);

@@ -1,5 +1,5 @@
-//! Tests for cross-shard transactions, views and full disks in a zone of three nodes, and the
-//! harness that these tests share.
+//! Tests for cross-shard transactions, views (keyspace-wide read snapshots) and full disks in a
+//! zone of three nodes, and the harness that these tests share.
 //!
 //! The cores use in-memory engines and simulated time. A test can delay selected messages, and can
 //! crash a node in the very step in which it reaches a given protocol stage.
@@ -54,7 +54,7 @@ struct World {
     /// A node whose Raft messages to and from other nodes are dropped.
     raft_isolated: Option<usize>,
     responses: BTreeMap<u64, Outcome>,
-    /// The next node that reaches this stage crashes.
+    /// The next node that reaches this stage of the transaction protocol crashes.
     crash_at: Option<Stage>,
     crashed: Option<usize>,
 }
@@ -355,8 +355,8 @@ impl World {
         self.send(node, Request::Write(write))
     }
 
-    /// Sends a transaction that writes `value` to one key in each of `shards`. The first shard is
-    /// the anchor shard.
+    /// Sends a transaction that writes `value` to one key in each of `shards`. The first shard
+    /// coordinates it.
     fn transact(&mut self, shards: &[u16], value: &str) -> u64 {
         let node = self.leader(shards[0]);
         let transaction = Transaction {
@@ -415,7 +415,7 @@ impl World {
         }
     }
 
-    /// Returns the value of each shard's key in `view`.
+    /// Returns the value of each shard's test key in the read snapshot `view`.
     fn view_values(&mut self, view: &OpenView, shards: &[u16]) -> Vec<String> {
         let reads: Vec<u64> = shards
             .iter()
@@ -443,8 +443,8 @@ impl World {
         values.remove(0)
     }
 
-    /// Asserts that the keys of `shards` are not locked, by writing `after` to them in a new
-    /// transaction.
+    /// Asserts that the test keys of `shards` are not locked, by writing the value `"after"` to
+    /// them in a new transaction.
     fn assert_unlocked(&mut self, shards: &[u16]) {
         let id = self.transact(shards, "after");
         let response = self.take_response(id);

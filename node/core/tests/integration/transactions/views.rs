@@ -1,5 +1,6 @@
-//! Tests for views over several shards, and for the view barrier, which withholds responses while a
-//! view is being opened.
+//! Tests for views (read-only snapshots of a keyspace) over several shards, and for the view
+//! barrier, which withholds responses while a view is being opened so that the snapshot is
+//! consistent.
 
 use super::*;
 
@@ -178,8 +179,8 @@ fn read_that_waited_for_a_lock_does_not_expose_a_write_withheld_for_a_view() {
     ));
 }
 
-/// Returns the shard that a delayed message pins, or `None` if the message is not a `ViewPin`
-/// request.
+/// If `message` is a `ViewPin` request, which asks a shard to keep its current state for a
+/// multi-shard snapshot, returns that shard. Otherwise returns `None`.
 fn pinned_shard(message: &PeerMessage) -> Option<u16> {
     if let Some(InternalRequest::ViewPin { shard, .. }) = internal_request(message) {
         Some(shard.0)

@@ -15,8 +15,8 @@ use crate::redis::scripts::values::{self, format_general};
 /// The number of significant digits in an encoded number, as in Redis.
 const DIGITS: usize = 14;
 
-/// An array of up to this length may have any number of gaps. In a longer array, at least half of
-/// the elements must be present.
+/// The maximum length of a Lua array that is encoded however many gaps it has. In a longer array,
+/// at least half of the elements must be present.
 const SPARSE_SAFE: usize = 10;
 
 /// The number of bytes of a string that are escaped between two checks of the time limit.

@@ -17,7 +17,8 @@ use super::records::{Record, parse_record};
 const MARK_KIND: u8 = 3;
 const MARK_BYTES: usize = 8;
 
-/// The number of bytes that the sync mark adds to a batch.
+/// The number of bytes that a batch grows by when the engine adds its sync mark (a note of how far
+/// the WAL had been synced).
 pub(in crate::rocks) const SYNC_MARK_OVERHEAD_BYTES: usize = 2 + MARK_BYTES;
 
 /// The metadata of one batch in the WAL.
@@ -27,14 +28,16 @@ pub(super) struct WalBatch {
     pub(super) first_sequence: u64,
     /// The sequence number of the first write after the batch.
     pub(super) next_sequence: u64,
-    /// The sequence number up to which all writes were synced before this batch. `None` if the
-    /// previous release wrote the batch, which then has no sync mark.
+    /// The sequence number up to which all writes had been synced when this batch was written.
+    /// `None` if the previous release wrote the batch, because that release did not record the
+    /// number.
     pub(super) synced_to: Option<u64>,
     /// The file offset at which the next batch begins.
     pub(super) end: usize,
 }
 
-/// Encodes the sync mark for a batch that is written when all writes up to `synced` are durable.
+/// Encodes a batch's sync mark, which records that all writes up to the sequence number `synced`
+/// were durable when the batch was written.
 pub(in crate::rocks) const fn sync_mark(synced: u64) -> [u8; MARK_BYTES] {
     synced.to_le_bytes()
 }

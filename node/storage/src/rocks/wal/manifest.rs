@@ -20,14 +20,15 @@ use super::{WalPosition, as_u64, read_file, truncate_file};
 use crate::StorageError;
 use crate::rocks::errors;
 
-/// The tag of the field with the oldest live WAL file. All earlier WAL files are obsolete.
+/// The tag of the manifest field that names the oldest live WAL file. All earlier WAL files are
+/// obsolete.
 const TAG_FIRST_WAL: u64 = 10;
-/// The tag of the field that records the sync of a WAL file.
+/// The tag of the manifest field that records how much of a WAL file has been synced.
 const TAG_WAL_SYNCED: u64 = 8199;
 /// Unknown fields with this tag or a higher one are length-prefixed strings.
 const STRING_TAGS_START: u64 = 8192;
 
-/// The WAL metadata from a manifest.
+/// The WAL metadata in RocksDB's manifest: which WAL files are live, and how far they were synced.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Manifest {
     /// The number of the oldest live WAL file.
@@ -37,7 +38,8 @@ pub(super) struct Manifest {
 }
 
 impl Manifest {
-    /// Reads the manifest that the file `CURRENT` names, and truncates a torn last edit.
+    /// Reads the manifest that RocksDB's `CURRENT` file names. Truncates its last record if a crash
+    /// has torn it.
     pub(super) fn read(dir: &Path) -> Result<Self, StorageError> {
         let current = dir.join("CURRENT");
         let name = std::fs::read_to_string(&current)
@@ -65,8 +67,8 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Applies the WAL fields of one edit. Returns `None` when it reaches the end of the edit or a
-    /// field that it cannot parse.
+    /// Applies the WAL fields of one edit (a record of the manifest). Returns `None` when it
+    /// reaches the end of the edit or a field that it cannot parse.
     fn apply_edit(&mut self, mut edit: &[u8]) -> Option<()> {
         loop {
             match read_varint(&mut edit)? {

@@ -5,8 +5,9 @@
 //! RocksDB's own recovery modes do not make this distinction: one treats corruption as the end of
 //! the WAL, another treats a torn tail as corruption, and none detects missing writes.
 //!
-//! `verify` distinguishes crashes from corruption, `batch` defines the sync marks that it relies
-//! on, and `records` parses the file format.
+//! `verify` distinguishes crashes from corruption. It relies on the sync marks that `batch`
+//! defines: each batch records how far the WAL had been synced when it was written. `records`
+//! parses the file format.
 
 mod batch;
 mod manifest;
@@ -80,7 +81,7 @@ fn list_wal_files(dir: &Path, first: u64) -> Result<Vec<(u64, PathBuf)>, Storage
 }
 
 /// Truncates the WAL at a position. The newest file is truncated first, so that after an
-/// interruption the next startup finds the same fault.
+/// interruption the next startup finds the WAL invalid at the same position.
 fn truncate_wal(
     wal_files: &[(u64, PathBuf)],
     (number, length): WalPosition,

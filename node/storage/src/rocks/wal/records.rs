@@ -11,15 +11,15 @@
 //! Other kinds belong to options that Meridian does not use (recycled or compressed WAL files), and
 //! are treated as corruption.
 
-/// The size of a block.
+/// The size of the blocks into which RocksDB divides a WAL file or manifest.
 const BLOCK_BYTES: usize = 32 << 10;
-/// The size of the header of each fragment.
+/// The size of the header of a fragment (the part of a record that lies in one block).
 const HEADER_BYTES: usize = 7;
 /// The smallest unit that a disk writes atomically. After a power loss, each sector has either its
 /// old or its new contents.
 const SECTOR_BYTES: usize = 512;
 
-/// A complete record whose checksums are valid.
+/// A complete record of a WAL file or manifest, whose checksums are valid.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) bytes: Vec<u8>,
@@ -61,7 +61,8 @@ pub(super) fn is_end(file: &[u8], offset: usize) -> bool {
         || (file.len().is_multiple_of(BLOCK_BYTES) && next_header_offset(offset) == file.len())
 }
 
-/// Parses the record at `offset`. On failure, returns the offset of the invalid fragment.
+/// Parses the record at `offset`. On failure, returns the offset of the record's first invalid
+/// fragment (the part of a record that lies in one block).
 pub(super) fn parse_record(file: &[u8], offset: usize) -> Result<Record, usize> {
     let mut bytes = Vec::new();
     let mut fragment_offset = next_header_offset(offset);

@@ -1,10 +1,11 @@
-//! Scans the WAL from its oldest file to its newest, finds the first fault, and determines whether
-//! a crash explains it. This module performs no I/O.
+//! Scans the WAL from its oldest file to its newest, finds the first fault (an invalid record or
+//! missing writes), and determines whether a crash explains it. This module performs no I/O.
 //!
 //! A crash loses only unsynced data, but any part of that data may have reached the disk. A file
 //! can be truncated anywhere, sectors can be zeroed, and an older file can be truncated while a
 //! newer one is complete. The WAL is therefore valid up to the first position at which a record is
-//! invalid or writes are missing. The data after that position indicates the cause:
+//! invalid or writes are missing. The data after that position indicates the cause, because each
+//! batch has a sync mark that records how far the WAL had been synced when the batch was written:
 //!
 //! | evidence | cause |
 //! |---|---|
@@ -19,14 +20,14 @@ use super::batch::{WalBatch, parse_batch};
 use super::records::{is_end, is_torn};
 use super::{WalPosition, as_u64};
 
-/// The cause of a fault in the WAL.
+/// The reason why the WAL has an invalid record or is missing writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultCause {
     /// Synced writes are damaged or missing.
     Corruption,
-    /// The machine lost power before the remaining writes reached the disk.
+    /// The machine lost power before the last, unsynced writes reached the disk.
     Crash,
-    /// The evidence fits both corruption and a crash.
+    /// The state of the WAL could result from either corruption or a crash.
     Ambiguous,
 }
 
@@ -40,7 +41,7 @@ struct Fault {
     cause: FaultCause,
 }
 
-/// The state of a scan over the WAL files.
+/// The state of a scan that searches the WAL files for the first invalid record or missing write.
 #[derive(Debug)]
 pub(super) struct WalScan {
     /// The position up to which the WAL is known to have been synced.
@@ -89,8 +90,8 @@ impl WalScan {
         self.scan_after_fault(file, offset);
     }
 
-    /// Returns the position at which the valid WAL ends and the cause of the fault, or `None` if
-    /// there is no fault.
+    /// Returns the position at which the valid part of the WAL ends and why it ends there, or
+    /// `None` if the whole WAL is valid.
     pub(super) fn finish(self) -> Option<(WalPosition, FaultCause)> {
         self.fault.map(|fault| (fault.position, fault.cause))
     }
@@ -110,7 +111,9 @@ impl WalScan {
         });
     }
 
-    /// Uses the sync marks of the batches after the fault to refine its cause.
+    /// Scans the batches that follow the first invalid or missing data. Each records how far the
+    /// WAL had been synced, which shows whether the lost data was synced (corruption) or not (a
+    /// crash).
     fn scan_after_fault(&mut self, file: &[u8], mut offset: usize) {
         let Some(fault) = &mut self.fault else { return };
         while fault.cause != FaultCause::Corruption && offset < file.len() {

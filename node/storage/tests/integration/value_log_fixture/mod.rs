@@ -40,7 +40,7 @@ impl Disk {
         self.open_with(self.files.clone(), injected_bugs).unwrap()
     }
 
-    /// Opens the records of this disk with a different set of value files.
+    /// Opens an engine on the records of this disk, but with `files` as its value files.
     pub(crate) fn open_with_files(
         &self,
         files: Arc<dyn FileBackend>,

@@ -1,12 +1,12 @@
-//! Tests that writes and transactions treat a version as expired once the agreed time reaches its
-//! expiry time, even if no expiry round has run yet.
+//! Tests that writes and transactions treat a version as expired once the time on which the nodes'
+//! clocks agree reaches its expiry time, even if the periodic expiry scan has not run yet.
 
 use super::*;
 use crate::catalog::feature_level::FeatureLevel;
 
 impl Zone {
-    /// Creates a zone in which the key `k` has the value 100 and expires at 5,000 ms. Later entries
-    /// carry `agreed_ms` as the agreed time.
+    /// Creates a zone in which the key `k` has the value 100 and expires at 5,000 ms. Later log
+    /// entries carry `agreed_ms` as the time on which the nodes' clocks agree.
     fn with_expiring_key(agreed_ms: Option<u64>) -> Self {
         let mut zone = Self::new(1);
         let level = FeatureLevel::NEWEST;

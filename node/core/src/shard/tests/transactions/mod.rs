@@ -1,7 +1,7 @@
 //! Tests of applying transactions, and the helpers that these tests share.
 //!
-//! This file tests single-shard transactions, which are applied in one entry. `prepared` tests
-//! two-phase commit, in which another shard decides the outcome.
+//! This file tests single-shard transactions, which are applied in one entry. `two_phase_commit`
+//! tests transactions in which another shard decides the outcome.
 
 mod expiry;
 mod invalidation;
