@@ -6,7 +6,7 @@ use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use meridian_causal::token::{self, TokenScope};
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sibling, SiblingDedup,
+    CausalContext, Content, Dot, Hlc, Incarnation, OpId, ReplaceMode, Sibling, SiblingDedup,
     SiblingSet, TokenKey, VersionVector, ZoneId, put_context,
 };
 
@@ -59,7 +59,7 @@ fn apply_put(
 ) -> (Vec<u8>, CausalContext) {
     let mut set = SiblingSet::decode_shared(record).expect("written by encode");
     let dot = Dot::new(incarnation(1), counter);
-    let replaced = set.replaced_context(dot.zone(), &Replace::Newest, SiblingDedup::Content);
+    let replaced = set.replaced_context(dot.zone(), &ReplaceMode::Newest, SiblingDedup::Content);
     received.advance(incarnation(1), counter);
     set.apply(sibling(dot), &replaced, received);
     let context = set.condense_context(put_context(&replaced, dot));

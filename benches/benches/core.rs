@@ -13,7 +13,9 @@ use meridian_core::api::request::{Request, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Policy;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
-use meridian_core::config::{Bounds, ClusterSeed, InjectedBugs, NodeSeed, Timing, ZoneSeed};
+use meridian_core::config::{
+    ClusterSeed, ConfigurableLimits, InjectedBugs, NodeSeed, TimingConfig, ZoneSeed,
+};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId};
 use meridian_core::time::MS;
 use meridian_core::{Core, CoreConfig, Input, Now, Outputs};
@@ -29,7 +31,7 @@ const START_TICKS_MAX: u32 = 1_000;
 
 /// A minimal node for the benchmark: one `Core` state machine with its storage engine and a
 /// simulated clock.
-struct Node {
+struct BenchNode {
     core: Core,
     engine: Arc<dyn Engine>,
     out: Outputs,
@@ -62,15 +64,15 @@ fn config() -> CoreConfig {
         entropy: [3; 32],
         default_shards: 8,
         default_policy: Policy::default(),
-        timing: Timing::default(),
-        bounds: Bounds::default(),
+        timing: TimingConfig::default(),
+        bounds: ConfigurableLimits::default(),
         announcement: VersionAnnouncement::default(),
         observe: false,
         injected_bugs: InjectedBugs::default(),
     }
 }
 
-impl Node {
+impl BenchNode {
     /// Starts a node and ticks it until it accepts puts.
     fn start(engine: Arc<dyn Engine>) -> Self {
         let now = Now {
@@ -96,7 +98,7 @@ impl Node {
     }
 
     fn tick(&mut self) {
-        let tick_ms = Timing::default().tick_ms;
+        let tick_ms = TimingConfig::default().tick_ms;
         self.now.mono_ns += tick_ms * MS;
         self.now.wall_ms += tick_ms;
         self.core.step(self.now, Input::Tick, &mut self.out);
@@ -156,12 +158,12 @@ impl Node {
 fn bench_turns(c: &mut Criterion) {
     let mut group = c.benchmark_group("turn of 64 puts");
     group.throughput(Throughput::Elements(PUTS));
-    let mut node = Node::start(Arc::new(MemoryEngine::new()));
+    let mut node = BenchNode::start(Arc::new(MemoryEngine::new()));
     group.bench_function("memory", |b| b.iter(|| node.run_batch()));
     let dir = tempfile::tempdir().expect("there is room for a folder");
     let engine =
         RocksEngine::open(dir.path(), &RocksOptions::default()).expect("the folder is empty");
-    let mut node = Node::start(Arc::new(engine));
+    let mut node = BenchNode::start(Arc::new(engine));
     group.bench_function("rocksdb", |b| b.iter(|| node.run_batch()));
     group.finish();
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::latency::{self, Latencies};
+use crate::latency::{self, LatencySummary};
 
 /// Size of each append that precedes a measured fdatasync: approximately the bytes that one put
 /// writes to a node's WAL.
@@ -19,7 +19,7 @@ const WRITE_BYTES: usize = 400;
 #[derive(Debug, Serialize)]
 pub(crate) struct FdatasyncStats {
     pub(crate) writers: usize,
-    pub(crate) latency: Latencies,
+    pub(crate) latency: LatencySummary,
 }
 
 /// Measures fdatasync latency for `duration`. The `writers` threads run concurrently, and each
@@ -53,7 +53,7 @@ pub(crate) fn measure(
     }
     Ok(FdatasyncStats {
         writers,
-        latency: Latencies::from_histogram(&combined),
+        latency: LatencySummary::from_histogram(&combined),
     })
 }
 

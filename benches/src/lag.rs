@@ -14,7 +14,7 @@ const PERIODS: usize = 3;
 
 /// One measurement of the replication backlog.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Sample {
+pub(crate) struct BacklogSample {
     /// Seconds since the load started.
     pub(crate) at_s: f64,
     /// Number of writes that are waiting to be replicated, summed over all pairs of zones.
@@ -27,14 +27,14 @@ pub(crate) struct Sample {
 
 /// The replication backlog over the duration of a load.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Backlog {
-    pub(crate) samples: Vec<Sample>,
+pub(crate) struct BacklogHistory {
+    pub(crate) samples: Vec<BacklogSample>,
     /// Seconds from the end of the load until the backlog was empty.
     pub(crate) drained_after_s: Option<f64>,
     pub(crate) grows: bool,
 }
 
-async fn take_sample(client: &Client, started: Instant) -> Option<Sample> {
+async fn take_sample(client: &Client, started: Instant) -> Option<BacklogSample> {
     let request = wire::LagRequest {
         keyspace: meridian_client::DEFAULT_KEYSPACE.to_owned(),
     };
@@ -45,7 +45,7 @@ async fn take_sample(client: &Client, started: Instant) -> Option<Sample> {
             async move { node.lag(request).await }
         })
         .await;
-    let mut sample = Sample {
+    let mut sample = BacklogSample {
         at_s: started.elapsed().as_secs_f64(),
         entries: 0,
         bytes: 0,
@@ -66,7 +66,7 @@ pub(crate) async fn sample_until(
     client: &Client,
     started: Instant,
     deadline: Instant,
-) -> Vec<Sample> {
+) -> Vec<BacklogSample> {
     let mut samples = Vec::new();
     while Instant::now() < deadline {
         samples.extend(take_sample(client, started).await);
@@ -95,12 +95,12 @@ pub(crate) async fn wait_for_drain(client: &Client, timeout: Duration) -> Option
 ///
 /// The backlog counts as growing if its median in the last third of the samples exceeds its median
 /// in the middle third both by 50 % and by half a second of writes.
-pub(crate) fn is_growing(samples: &[Sample], writes_per_second: f64) -> bool {
+pub(crate) fn is_growing(samples: &[BacklogSample], writes_per_second: f64) -> bool {
     let period = samples.len() / PERIODS;
     if period == 0 {
         return false;
     }
-    let median = |period: &[Sample]| {
+    let median = |period: &[BacklogSample]| {
         let mut entries: Vec<u64> = period.iter().map(|sample| sample.entries).collect();
         entries.sort_unstable();
         entries.get(entries.len() / 2).copied().unwrap_or_default() as f64
@@ -114,8 +114,8 @@ pub(crate) fn is_growing(samples: &[Sample], writes_per_second: f64) -> bool {
 mod tests {
     use super::*;
 
-    fn samples(entries: impl IntoIterator<Item = u64>) -> Vec<Sample> {
-        let sample = |entries| Sample {
+    fn samples(entries: impl IntoIterator<Item = u64>) -> Vec<BacklogSample> {
+        let sample = |entries| BacklogSample {
             at_s: 0.0,
             entries,
             bytes: 0,

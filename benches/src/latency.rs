@@ -20,7 +20,7 @@ pub(crate) fn record(histogram: &mut Histogram<u64>, latency: Duration) {
 
 /// A summary of a latency distribution, in microseconds.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(crate) struct Latencies {
+pub(crate) struct LatencySummary {
     pub(crate) count: u64,
     pub(crate) mean_us: f64,
     pub(crate) p50_us: f64,
@@ -30,7 +30,7 @@ pub(crate) struct Latencies {
     pub(crate) max_us: f64,
 }
 
-impl Latencies {
+impl LatencySummary {
     pub(crate) fn from_histogram(histogram: &Histogram<u64>) -> Self {
         let quantile_us = |quantile: f64| histogram.value_at_quantile(quantile) as f64 / 1e3;
         Self {
@@ -56,7 +56,7 @@ mod tests {
             record(&mut histogram, Duration::from_micros(micros));
         }
         record(&mut histogram, Duration::from_hours(1));
-        let latencies = Latencies::from_histogram(&histogram);
+        let latencies = LatencySummary::from_histogram(&histogram);
         assert_eq!(latencies.count, 1001);
         assert!((495.0..506.0).contains(&latencies.p50_us), "{latencies:?}");
         assert!(latencies.max_us > 59e6, "{latencies:?}");

@@ -61,7 +61,7 @@ const SHARDS: u32 = 8;
 /// The parameters of the load in one benchmark phase: which operations to send, through which
 /// clients, how fast and for how long.
 #[derive(Clone)]
-pub(crate) struct Load {
+pub(crate) struct LoadSpec {
     pub(crate) kind: OpKind,
     /// One client for each zone that receives requests.
     pub(crate) clients: Vec<Client>,
@@ -97,14 +97,14 @@ impl LoadResult {
 }
 
 struct LoadState {
-    load: Load,
+    load: LoadSpec,
     started: Instant,
     deadline: Instant,
     next_index: u64,
     result: LoadResult,
 }
 
-impl Load {
+impl LoadSpec {
     /// Runs the load and returns its measurements. Must be called within a `LocalSet`.
     pub(crate) async fn run(self) -> LoadResult {
         let started = Instant::now();
@@ -199,7 +199,7 @@ async fn run_slot(
 /// retried after a conflict.
 async fn run_interactive_txn(
     client: &Client,
-    load: &Load,
+    load: &LoadSpec,
     keys: [Bytes; 2],
 ) -> Result<bool, Error> {
     let body = |txn: meridian_client::Txn| {
@@ -256,7 +256,7 @@ impl LoadState {
     }
 }
 
-impl Load {
+impl LoadSpec {
     /// Picks a random key for a client. Unless keys are shared, each of the n clients uses every
     /// nth key, starting at `client_index`.
     fn random_key(&self, client_index: usize, rng: &mut SmallRng) -> Bytes {

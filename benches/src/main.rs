@@ -38,9 +38,9 @@ use tokio::task::LocalSet;
 
 use crate::compare::CompareArgs;
 use crate::cpu::CpuSample;
-use crate::lag::Backlog;
-use crate::load::{Load, LoadResult, OpKind, ShardSpan, TxnForm};
-use crate::report::{Phase, Report};
+use crate::lag::BacklogHistory;
+use crate::load::{LoadResult, LoadSpec, OpKind, ShardSpan, TxnForm};
+use crate::report::{BenchReport, PhaseResult};
 use crate::values::ValueGenerator;
 
 /// The global allocator is jemalloc, because busy clients and stores fragment the system
@@ -87,8 +87,8 @@ struct Args {
     #[arg(long)]
     shared_keys: bool,
     /// Zones in which to run clients.
-    #[arg(long, value_enum, default_value_t = Zones::All)]
-    zones: Zones,
+    #[arg(long, value_enum, default_value_t = ClientZones::All)]
+    zones: ClientZones,
     /// Send this many operations per second, without waiting for responses (open loop). By default, each response
     /// triggers the next request (closed loop).
     #[arg(long)]
@@ -149,7 +149,7 @@ const TRANSACTIONS: [(&str, OpKind); 4] = [
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Zones {
+enum ClientZones {
     /// Every zone.
     All,
     /// The first zone.
@@ -183,7 +183,7 @@ fn report_error(message: &str) -> ExitCode {
     ExitCode::from(2)
 }
 
-fn print_report(args: &Args, report: &Report) -> ExitCode {
+fn print_report(args: &Args, report: &BenchReport) -> ExitCode {
     if args.json {
         match serde_json::to_string(report) {
             Ok(json) => println!("{json}"),
@@ -201,7 +201,7 @@ fn print_report(args: &Args, report: &Report) -> ExitCode {
 
 /// The cluster under test: one client for each zone, and the ids of the node processes if they are
 /// known.
-struct Target {
+struct BenchCluster {
     name: String,
     clients: Vec<Client>,
     /// A client with permission to query the replication backlog.
@@ -214,7 +214,7 @@ struct Target {
 
 /// Runs the benchmark until it completes or a shutdown signal arrives. An interrupted run leaves no
 /// node process behind.
-async fn run_until_interrupted(args: &Args) -> Result<Report, String> {
+async fn run_until_interrupted(args: &Args) -> Result<BenchReport, String> {
     let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
     tokio::select! {
         report = run(args) => report,
@@ -222,13 +222,13 @@ async fn run_until_interrupted(args: &Args) -> Result<Report, String> {
     }
 }
 
-async fn run(args: &Args) -> Result<Report, String> {
+async fn run(args: &Args) -> Result<BenchReport, String> {
     let target = if args.endpoints.is_empty() {
         start_cluster(args).await?
     } else {
         connect_to_cluster(args).await?
     };
-    let bench = Bench {
+    let bench = PhaseRunner {
         args,
         target: &target,
     };
@@ -245,7 +245,7 @@ async fn run(args: &Args) -> Result<Report, String> {
         Some(client) => lag::wait_for_drain(client, DRAIN_TIME_MAX).await,
         None => None,
     };
-    let backlog = Backlog {
+    let backlog = BacklogHistory {
         grows: lag::is_growing(&samples, puts.per_second),
         samples,
         drained_after_s,
@@ -261,7 +261,7 @@ async fn run(args: &Args) -> Result<Report, String> {
     }
     eprintln!("measuring gets …");
     let gets = bench.phase("gets", bench.load(OpKind::Get)).await.0;
-    let mut report = Report {
+    let mut report = BenchReport {
         cluster: target.name.clone(),
         in_flight: args.in_flight,
         value_bytes: args.value_bytes,
@@ -279,18 +279,18 @@ async fn run(args: &Args) -> Result<Report, String> {
     Ok(report)
 }
 
-struct Bench<'a> {
+struct PhaseRunner<'a> {
     args: &'a Args,
-    target: &'a Target,
+    target: &'a BenchCluster,
 }
 
-impl Bench<'_> {
-    fn load(&self, kind: OpKind) -> Load {
+impl PhaseRunner<'_> {
+    fn load(&self, kind: OpKind) -> LoadSpec {
         let clients = match self.args.zones {
-            Zones::All => self.target.clients.clone(),
-            Zones::One => self.target.clients.iter().take(1).cloned().collect(),
+            ClientZones::All => self.target.clients.clone(),
+            ClientZones::One => self.target.clients.iter().take(1).cloned().collect(),
         };
-        Load {
+        LoadSpec {
             kind,
             clients,
             in_flight: self.args.in_flight,
@@ -302,9 +302,9 @@ impl Bench<'_> {
         }
     }
 
-    fn single_put_load(&self) -> Load {
+    fn single_put_load(&self) -> LoadSpec {
         let load = self.load(OpKind::Put);
-        Load {
+        LoadSpec {
             clients: load.clients.iter().take(1).cloned().collect(),
             in_flight: 1,
             duration: Duration::from_secs(self.args.single_seconds),
@@ -313,7 +313,11 @@ impl Bench<'_> {
         }
     }
 
-    async fn phase(&self, name: &'static str, load: Load) -> (Phase, Vec<lag::Sample>) {
+    async fn phase(
+        &self,
+        name: &'static str,
+        load: LoadSpec,
+    ) -> (PhaseResult, Vec<lag::BacklogSample>) {
         let before = CpuSample::now(&self.target.pids);
         let started = Instant::now();
         let deadline = started + load.duration;
@@ -328,13 +332,13 @@ impl Bench<'_> {
         let cpu =
             CpuSample::now(&self.target.pids).since(&before, result.completed(), result.seconds);
         (
-            Phase::new(name, result, cpu),
+            PhaseResult::new(name, result, cpu),
             sampler.await.unwrap_or_default(),
         )
     }
 }
 
-async fn start_cluster(args: &Args) -> Result<Target, String> {
+async fn start_cluster(args: &Args) -> Result<BenchCluster, String> {
     let mut dir = tempfile::Builder::new();
     let dir = dir.prefix("kv-bench-");
     let dir = match &args.dir {
@@ -372,7 +376,7 @@ async fn start_cluster(args: &Args) -> Result<Target, String> {
     }
     let pids = cluster.pids();
     eprintln!("node process ids: {pids:?}");
-    Ok(Target {
+    Ok(BenchCluster {
         name: format!(
             "{} cluster (zones x nodes per zone) on loopback, --core-threads {} on each node{}{}",
             args.cluster,
@@ -409,7 +413,7 @@ async fn restricted_clients(cluster: &Cluster, clients: &[Client]) -> Result<Vec
     Ok(restricted)
 }
 
-async fn connect_to_cluster(args: &Args) -> Result<Target, String> {
+async fn connect_to_cluster(args: &Args) -> Result<BenchCluster, String> {
     let connect = |zone: Option<String>| {
         let builder = Client::builder()
             .endpoints(args.endpoints.iter().cloned())
@@ -438,7 +442,7 @@ async fn connect_to_cluster(args: &Args) -> Result<Target, String> {
                 .map_err(|error| error.to_string())?,
         );
     }
-    Ok(Target {
+    Ok(BenchCluster {
         name: format!("cluster at {}", args.endpoints.join(",")),
         admin: clients.first().cloned(),
         clients,

@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use crate::cpu::CpuUsage;
 use crate::disk::FdatasyncStats;
-use crate::lag::Backlog;
-use crate::latency::Latencies;
+use crate::lag::BacklogHistory;
+use crate::latency::LatencySummary;
 use crate::load::LoadResult;
 
 /// The throughput targets. They assume two CPUs, three nodes, 100-byte values and 256 requests in
@@ -24,11 +24,11 @@ const PUT_OVERHEAD_US_MAX: f64 = 300.0;
 
 /// The throughput, latency and CPU usage of one benchmark phase, such as the puts or the gets.
 #[derive(Debug, Serialize)]
-pub(crate) struct Phase {
+pub(crate) struct PhaseResult {
     pub(crate) name: &'static str,
     pub(crate) per_second: f64,
     pub(crate) seconds: f64,
-    pub(crate) latency: Latencies,
+    pub(crate) latency: LatencySummary,
     pub(crate) found: u64,
     pub(crate) errors: std::collections::BTreeMap<String, u64>,
     pub(crate) cpu: CpuUsage,
@@ -36,13 +36,13 @@ pub(crate) struct Phase {
     pub(crate) timeline: Vec<u64>,
 }
 
-impl Phase {
+impl PhaseResult {
     pub(crate) fn new(name: &'static str, result: LoadResult, cpu: CpuUsage) -> Self {
         Self {
             name,
             per_second: result.rate(),
             seconds: result.seconds,
-            latency: Latencies::from_histogram(&result.latencies),
+            latency: LatencySummary::from_histogram(&result.latencies),
             found: result.found,
             errors: result.errors,
             cpu,
@@ -53,7 +53,7 @@ impl Phase {
 
 /// The result of checking one performance target.
 #[derive(Debug, Serialize)]
-pub(crate) struct Verdict {
+pub(crate) struct TargetVerdict {
     pub(crate) target: String,
     pub(crate) measured: String,
     pub(crate) passed: bool,
@@ -61,26 +61,26 @@ pub(crate) struct Verdict {
 
 /// The complete results of a benchmark run.
 #[derive(Debug, Serialize)]
-pub(crate) struct Report {
+pub(crate) struct BenchReport {
     pub(crate) cluster: String,
     pub(crate) in_flight: usize,
     pub(crate) value_bytes: usize,
     pub(crate) keys: u64,
     pub(crate) processors: usize,
     pub(crate) fdatasync: Option<FdatasyncStats>,
-    pub(crate) single_put: Phase,
-    pub(crate) puts: Phase,
-    pub(crate) backlog: Backlog,
-    pub(crate) gets: Phase,
+    pub(crate) single_put: PhaseResult,
+    pub(crate) puts: PhaseResult,
+    pub(crate) backlog: BacklogHistory,
+    pub(crate) gets: PhaseResult,
     /// One phase for each kind of transaction, followed by a second put phase.
-    pub(crate) transactions: Vec<Phase>,
-    pub(crate) verdicts: Vec<Verdict>,
+    pub(crate) transactions: Vec<PhaseResult>,
+    pub(crate) verdicts: Vec<TargetVerdict>,
 }
 
-impl Report {
+impl BenchReport {
     /// Checks the measurements against the targets, and stores the results in `verdicts`.
     pub(crate) fn check_targets(&mut self) {
-        let at_least = |operation: &str, phase: &Phase, at_least: f64| Verdict {
+        let at_least = |operation: &str, phase: &PhaseResult, at_least: f64| TargetVerdict {
             target: format!("at least {at_least:.0} {operation} per second"),
             measured: format!("{:.0}", phase.per_second),
             passed: phase.per_second >= at_least,
@@ -92,7 +92,7 @@ impl Report {
         let entries: Vec<_> = backlog_checkpoints(&self.backlog)
             .map(|entries| entries.to_string())
             .collect();
-        verdicts.push(Verdict {
+        verdicts.push(TargetVerdict {
             target: "replication backlog does not grow".to_owned(),
             measured: format!(
                 "backlog entries at the start, middle and end of the put load: {}",
@@ -102,7 +102,7 @@ impl Report {
         });
         if let Some(fdatasync) = &self.fdatasync {
             let max_us = 2.0 * fdatasync.latency.p50_us + PUT_OVERHEAD_US_MAX;
-            verdicts.push(Verdict {
+            verdicts.push(TargetVerdict {
                 target: format!(
                     "p50 latency of a single put must be at most {max_us:.0} us (two fdatasync calls plus {PUT_OVERHEAD_US_MAX:.0} us)"
                 ),
@@ -112,7 +112,7 @@ impl Report {
         }
         verdicts.extend(self.transaction_verdicts());
         let errors: u64 = self.phases().flat_map(|phase| phase.errors.values()).sum();
-        verdicts.push(Verdict {
+        verdicts.push(TargetVerdict {
             target: "no errors".to_owned(),
             measured: errors.to_string(),
             passed: errors == 0,
@@ -120,7 +120,7 @@ impl Report {
         self.verdicts = verdicts;
     }
 
-    fn phases(&self) -> impl Iterator<Item = &Phase> {
+    fn phases(&self) -> impl Iterator<Item = &PhaseResult> {
         [&self.single_put, &self.puts, &self.gets]
             .into_iter()
             .chain(&self.transactions)
@@ -128,19 +128,19 @@ impl Report {
 
     /// Checks each transaction phase against the put throughput of the same run, which is the mean
     /// of the put phases before and after the transactions.
-    fn transaction_verdicts(&self) -> Vec<Verdict> {
+    fn transaction_verdicts(&self) -> Vec<TargetVerdict> {
         let Some((second_puts, kinds)) = self.transactions.split_last() else {
             return Vec::new();
         };
         let puts = f64::midpoint(self.puts.per_second, second_puts.per_second);
-        let verdict = |phase: &Phase| {
+        let verdict = |phase: &PhaseResult| {
             let min_ratio = if phase.name.starts_with("one shard") {
                 ONE_SHARD_RATIO_MIN
             } else {
                 TWO_SHARDS_RATIO_MIN
             };
             let ratio = phase.per_second / puts;
-            Verdict {
+            TargetVerdict {
                 target: format!(
                     "transaction throughput in phase `{}` must be at least {min_ratio} times the put throughput",
                     phase.name
@@ -226,7 +226,7 @@ impl Report {
             }
         }
         writeln!(text)?;
-        for Verdict {
+        for TargetVerdict {
             target,
             measured,
             passed,
@@ -243,10 +243,10 @@ fn write_row(
     text: &mut String,
     name: &str,
     rate: Option<f64>,
-    latency: &Latencies,
+    latency: &LatencySummary,
 ) -> std::fmt::Result {
     let rate = rate.map_or(String::new(), |rate| format!("{rate:.0}"));
-    let Latencies {
+    let LatencySummary {
         p50_us,
         p90_us,
         p99_us,
@@ -262,7 +262,7 @@ fn write_row(
 }
 
 /// Returns the number of backlog entries in the first, the middle and the last sample.
-fn backlog_checkpoints(backlog: &Backlog) -> impl Iterator<Item = u64> + '_ {
+fn backlog_checkpoints(backlog: &BacklogHistory) -> impl Iterator<Item = u64> + '_ {
     let last = backlog.samples.len().saturating_sub(1);
     let indexes = [0, last / 2, last];
     indexes

@@ -17,10 +17,10 @@ use meridian_chaos::histories::check::Workload;
 use meridian_chaos::histories::report::check_file;
 use meridian_chaos::histories::simulated;
 use meridian_chaos::sim::injected_bugs::InjectedBug;
-use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
+use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::swarm::{SwarmLimits, SwarmTotals, run_seeds};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 
 /// The global allocator is jemalloc, because a simulation consists mostly of small allocations. It
@@ -45,7 +45,7 @@ enum Command {
     Swarm(SwarmArgs),
     /// Kill local node processes under load, and check that no acknowledged write is lost.
     #[cfg(feature = "local")]
-    Local(meridian_chaos::processes::LocalArgs),
+    Local(meridian_chaos::processes::KillExperimentArgs),
     /// Run a workload against an existing cluster, record the history of operations, and check it for anomalies.
     #[cfg(feature = "local")]
     Drive(meridian_chaos::workloads::DriveArgs),
@@ -76,13 +76,13 @@ enum Command {
     Lag(meridian_chaos::processes::lag::LagArgs),
     /// Partition a zone under load, reconnect it, and measure how fast the replication backlog drains.
     #[cfg(feature = "local")]
-    Drain(meridian_chaos::processes::catch_up::DrainArgs),
+    Drain(meridian_chaos::processes::catch_up::CatchUpArgs),
     /// Measure the staleness of a client cache during writes, a network partition and a node restart.
     #[cfg(feature = "local")]
     Cache(meridian_chaos::processes::cache::CacheArgs),
     /// Partition the zone that holds the leaders of a sync keyspace, and measure the failover time.
     #[cfg(feature = "local")]
-    Leader(meridian_chaos::processes::failover::LeaderArgs),
+    Leader(meridian_chaos::processes::failover::FailoverArgs),
     /// Kill a mirror (a read-only copy of a snapshot keyspace) during transfers, and check that it never serves a partial snapshot.
     #[cfg(feature = "local")]
     Mirrors(meridian_chaos::processes::mirrors::MirrorsArgs),
@@ -116,22 +116,22 @@ struct CommonArgs {
     mode: Mode,
     /// Whether the keyspace's mode is changed during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    alters: Occurrence,
+    alters: ScenarioToggle,
     /// Whether nodes are added and removed during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    members: Occurrence,
+    members: ScenarioToggle,
     /// Whether backups are taken during a run and the latest is restored at the end: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    backups: Occurrence,
+    backups: ScenarioToggle,
     /// Whether a zone fails permanently during a run and is removed from the cluster (retired): by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    retires: Occurrence,
+    retires: ScenarioToggle,
     /// Whether clients use caches during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    caches: Occurrence,
+    caches: ScenarioToggle,
     /// Whether the files that store large values are corrupted during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
-    corruption: Occurrence,
+    corruption: ScenarioToggle,
     /// Inject a known bug, to verify that the checkers detect it.
     #[arg(long)]
     plant: Option<InjectedBug>,
@@ -188,9 +188,9 @@ fn mode(name: &str) -> Result<Mode, String> {
 }
 
 impl CommonArgs {
-    fn options(&self, seed: u64) -> Options {
+    fn options(&self, seed: u64) -> RunOptions {
         let injected_bugs = self.plant.map(InjectedBug::switches).unwrap_or_default();
-        Options {
+        RunOptions {
             seed,
             seconds: self.seconds,
             topology: self.topology,
@@ -255,8 +255,10 @@ fn main() -> ExitCode {
 fn run_sim(args: &SimArgs) -> Result<bool, std::io::Error> {
     println!("seed {}", args.seed);
     let trace = match &args.trace {
-        Some(path) => Trace::with_writer(Box::new(BufWriter::new(File::create(path)?)), args.whole),
-        None => Trace::default(),
+        Some(path) => {
+            TraceWriter::with_writer(Box::new(BufWriter::new(File::create(path)?)), args.whole)
+        }
+        None => TraceWriter::default(),
     };
     let started = Instant::now();
     let report = run(args.common.options(args.seed), trace);
@@ -284,7 +286,7 @@ fn run_sim(args: &SimArgs) -> Result<bool, std::io::Error> {
 
 /// Prints the guarantee violation that a simulation found, if any, followed by a line that tells
 /// how to reproduce it. Returns true if the simulation passed.
-fn print_violation(report: &Report) -> bool {
+fn print_violation(report: &RunReport) -> bool {
     let (Some(line), Some(violation)) = (report.failure_line(), &report.violation) else {
         return true;
     };

@@ -9,14 +9,20 @@ use meridian_client::{Client, DEFAULT_KEYSPACE, ReadLevel, ReadOptions, SessionT
 
 use crate::args::{KeyArgs, RangeArgs};
 use crate::exit::Failure;
-use crate::out::Out;
-use crate::settings::{Certificates, Settings};
+use crate::out::OutputStreams;
+use crate::settings::{CertificatePaths, ConnectionSettings};
 
 /// Minimum length of a `--session` value that is treated as a token. A shorter value names a
 /// session file, even if the file does not exist yet.
 const TOKEN_CHARS_MIN: usize = 32;
 
-type ConnectionKey = (Vec<String>, Option<String>, Duration, bool, Certificates);
+type ConnectionKey = (
+    Vec<String>,
+    Option<String>,
+    Duration,
+    bool,
+    CertificatePaths,
+);
 
 /// Connected clients, cached so that `kv shell` can reuse them from one command to the next.
 #[derive(Default)]
@@ -26,7 +32,10 @@ pub(crate) struct ClientCache {
 
 impl ClientCache {
     /// Returns a client for the endpoints, zone and keyspace in `settings`. Connects on first use.
-    pub(crate) async fn client(&mut self, settings: &Settings) -> Result<Client, Failure> {
+    pub(crate) async fn client(
+        &mut self,
+        settings: &ConnectionSettings,
+    ) -> Result<Client, Failure> {
         let key = (
             settings.endpoints.clone(),
             settings.zone.clone(),
@@ -59,9 +68,9 @@ impl ClientCache {
 
 /// The context of one command: its settings, its clients and its output.
 pub(crate) struct App<'a> {
-    pub(crate) settings: Settings,
+    pub(crate) settings: ConnectionSettings,
     pub(crate) clients: &'a mut ClientCache,
-    pub(crate) out: &'a mut Out,
+    pub(crate) out: &'a mut OutputStreams,
     /// Whether the command is a line of a script. If so, it must not prompt the user.
     pub(crate) is_scripted: bool,
     pub(crate) is_in_shell: bool,
@@ -70,7 +79,11 @@ pub(crate) struct App<'a> {
 }
 
 impl<'a> App<'a> {
-    pub(crate) fn new(settings: Settings, clients: &'a mut ClientCache, out: &'a mut Out) -> Self {
+    pub(crate) fn new(
+        settings: ConnectionSettings,
+        clients: &'a mut ClientCache,
+        out: &'a mut OutputStreams,
+    ) -> Self {
         Self {
             settings,
             clients,
@@ -89,7 +102,7 @@ impl<'a> App<'a> {
     pub(crate) fn read_options(
         &self,
         level: Option<ReadLevel>,
-        session: &Session,
+        session: &CommandSession,
     ) -> Result<ReadOptions, Failure> {
         let level = level.unwrap_or(ReadLevel::OfKeyspace);
         if level == ReadLevel::Session && self.settings.session.is_none() {
@@ -107,17 +120,17 @@ impl<'a> App<'a> {
 
 /// The session token (for read-your-writes consistency) that a command starts with, and the file in
 /// which to save the updated token.
-pub(crate) struct Session {
+pub(crate) struct CommandSession {
     pub(crate) token: SessionToken,
     file: Option<PathBuf>,
 }
 
-impl Session {
+impl CommandSession {
     /// Creates the session from the value of `--session`.
     ///
     /// If the value names an existing file, the token is read from that file. Otherwise, a value
     /// that looks like a token is used as the token, and any other value names a file to create.
-    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, Failure> {
+    pub(crate) fn from_settings(settings: &ConnectionSettings) -> Result<Self, Failure> {
         let Some(session_arg) = &settings.session else {
             // Start a new session anyway, so that a later command can use the token in the output.
             return Ok(Self {
@@ -221,15 +234,15 @@ impl RangeArgs {
 mod tests {
     use super::*;
 
-    fn settings(session: &str) -> Settings {
-        Settings {
+    fn settings(session: &str) -> ConnectionSettings {
+        ConnectionSettings {
             endpoints: Vec::new(),
             zone: None,
             keyspace: None,
             timeout: Duration::from_secs(1),
             session: Some(session.to_owned()),
             forward: false,
-            tls: Certificates::default(),
+            tls: CertificatePaths::default(),
             login: None,
         }
     }
@@ -239,18 +252,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("session");
         let given = settings(path.to_str().unwrap());
-        let session = Session::from_settings(&given).unwrap();
+        let session = CommandSession::from_settings(&given).unwrap();
         assert_eq!(session.token, SessionToken::begin());
 
         let token = SessionToken::from(Bytes::from_static(b"seen"));
         session.save_token(&token).unwrap();
-        assert_eq!(Session::from_settings(&given).unwrap().token, token);
+        assert_eq!(CommandSession::from_settings(&given).unwrap().token, token);
     }
 
     #[test]
     fn session_token_argument_is_used_directly() {
         let token = SessionToken::from(Bytes::from_static(&[7; 40]));
-        let session = Session::from_settings(&settings(&token.to_string())).unwrap();
+        let session = CommandSession::from_settings(&settings(&token.to_string())).unwrap();
         assert_eq!(session.token, token);
     }
 
@@ -259,7 +272,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("session");
         std::fs::write(&path, "not a token!").unwrap();
-        let failure = Session::from_settings(&settings(path.to_str().unwrap()))
+        let failure = CommandSession::from_settings(&settings(path.to_str().unwrap()))
             .err()
             .unwrap();
         assert_eq!(failure.code(), 2);

@@ -6,13 +6,13 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use meridian_tls::authority::{Authority, EXPIRY_MAX, write};
+use meridian_tls::authority::{CertAuthority, EXPIRY_MAX, write};
 use meridian_tls::{CertInfo, Identity, Role, TlsError};
 use serde_json::json;
 
-use crate::args::{CertsCommand, IssueArgs};
-use crate::exit::{CommandStatus, Failure, Outcome};
-use crate::out::Out;
+use crate::args::{CertIssueArgs, CertsCommand};
+use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::out::OutputStreams;
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 
@@ -22,7 +22,7 @@ impl From<TlsError> for Failure {
     }
 }
 
-pub(crate) fn run(command: CertsCommand, out: &mut Out) -> Outcome {
+pub(crate) fn run(command: CertsCommand, out: &mut OutputStreams) -> CommandResult {
     match command {
         CertsCommand::Init { cluster, issue } => init(&cluster, &issue, out),
         CertsCommand::Node { name, host, issue } => {
@@ -60,8 +60,8 @@ fn expiry_after(valid: Duration) -> Result<SystemTime, Failure> {
 /// not outlive its CA.
 fn capped_expiry(
     ca_expiry: SystemTime,
-    issue: &IssueArgs,
-    out: &mut Out,
+    issue: &CertIssueArgs,
+    out: &mut OutputStreams,
 ) -> Result<SystemTime, Failure> {
     let remaining = ca_expiry
         .duration_since(SystemTime::now())
@@ -84,7 +84,7 @@ fn capped_expiry(
     Ok(ca_expiry)
 }
 
-fn init(cluster: &str, issue: &IssueArgs, out: &mut Out) -> Outcome {
+fn init(cluster: &str, issue: &CertIssueArgs, out: &mut OutputStreams) -> CommandResult {
     if cluster.contains('.') || Identity::new(cluster, Role::Node, "any").is_none() {
         return Err(Failure::usage(
             "invalid cluster name: use the name from the cluster file (1 to 63 letters, digits, '-' or '_')",
@@ -98,7 +98,7 @@ fn init(cluster: &str, issue: &IssueArgs, out: &mut Out) -> Outcome {
             dir.display()
         ))
     })?;
-    Authority::create(dir, cluster, expiry)?;
+    CertAuthority::create(dir, cluster, expiry)?;
     print_files(&[dir.join("ca.crt")], out)
 }
 
@@ -107,11 +107,11 @@ fn issue_certificate(
     role: Role,
     revocation_number: Option<u32>,
     hosts: &[String],
-    issue: &IssueArgs,
-    out: &mut Out,
-) -> Outcome {
+    issue: &CertIssueArgs,
+    out: &mut OutputStreams,
+) -> CommandResult {
     let dir = &issue.location.dir;
-    let authority = Authority::open(dir)?;
+    let authority = CertAuthority::open(dir)?;
     let identity = parse_identity(authority.cluster(), role, name)?;
     let path = dir.join(format!("{name}.crt"));
     let inherited = read_inherited(&path, &identity)?;
@@ -120,7 +120,8 @@ fn issue_certificate(
     } else {
         hosts
     };
-    let identity = identity.with_life(revocation_number.unwrap_or(inherited.revocation_number));
+    let identity =
+        identity.with_revocation_number(revocation_number.unwrap_or(inherited.revocation_number));
     let signed = authority.sign(
         &identity,
         hosts,
@@ -131,7 +132,7 @@ fn issue_certificate(
 
 /// The attributes that a renewed certificate inherits from the certificate that it replaces.
 #[derive(Default)]
-struct InheritedAttributes {
+struct InheritedCertFields {
     hosts: Vec<String>,
     revocation_number: u32,
 }
@@ -141,9 +142,9 @@ struct InheritedAttributes {
 ///
 /// Fails if that certificate belongs to another identity, because a renewal must not change the
 /// owner.
-fn read_inherited(path: &Path, identity: &Identity) -> Result<InheritedAttributes, Failure> {
+fn read_inherited(path: &Path, identity: &Identity) -> Result<InheritedCertFields, Failure> {
     if !path.exists() {
-        return Ok(InheritedAttributes::default());
+        return Ok(InheritedCertFields::default());
     }
     let existing = CertInfo::read(path).map_err(|error| {
         Failure::other(format!(
@@ -152,8 +153,8 @@ fn read_inherited(path: &Path, identity: &Identity) -> Result<InheritedAttribute
         ))
     })?;
     match &existing.identity {
-        Some(owner) if owner.is_same_holder(identity) => Ok(InheritedAttributes {
-            revocation_number: owner.life(),
+        Some(owner) if owner.is_same_holder(identity) => Ok(InheritedCertFields {
+            revocation_number: owner.revocation_number(),
             hosts: existing.hosts,
         }),
         Some(other) => {
@@ -193,7 +194,7 @@ fn parse_identity(cluster: &str, role: Role, name: &str) -> Result<Identity, Fai
     })
 }
 
-fn show(dir: &Path, out: &mut Out) -> Outcome {
+fn show(dir: &Path, out: &mut OutputStreams) -> CommandResult {
     let entries = fs::read_dir(dir).map_err(|error| {
         Failure::other(format!("cannot read directory {}: {error}", dir.display()))
     })?;
@@ -205,7 +206,7 @@ fn show(dir: &Path, out: &mut Out) -> Outcome {
     print_files(&paths, out)
 }
 
-fn print_files(paths: &[PathBuf], out: &mut Out) -> Outcome {
+fn print_files(paths: &[PathBuf], out: &mut OutputStreams) -> CommandResult {
     for path in paths {
         for certificate in CertInfo::read_all(path)? {
             print_certificate(path, &certificate, out)?;
@@ -214,7 +215,11 @@ fn print_files(paths: &[PathBuf], out: &mut Out) -> Outcome {
     Ok(CommandStatus::Success)
 }
 
-fn print_certificate(path: &Path, certificate: &CertInfo, out: &mut Out) -> Result<(), Failure> {
+fn print_certificate(
+    path: &Path,
+    certificate: &CertInfo,
+    out: &mut OutputStreams,
+) -> Result<(), Failure> {
     let is_expired = certificate.expiry <= SystemTime::now();
     let until = humantime::format_rfc3339_seconds(certificate.expiry).to_string();
     let owner = certificate.identity.as_ref();
@@ -257,7 +262,7 @@ mod tests {
     use crate::out::CapturedOutput;
 
     /// Runs `kv certs` with the arguments in `line` on the directory `dir`.
-    fn run_certs(dir: &Path, line: &str) -> Outcome {
+    fn run_certs(dir: &Path, line: &str) -> CommandResult {
         let words = ["kv", "certs"].into_iter().chain(line.split(' '));
         let words = words.map(Into::into).chain(["--dir".into(), dir.into()]);
         let parsed = Cli::try_parse_from::<_, OsString>(words);
@@ -267,7 +272,7 @@ mod tests {
         };
         run(
             command,
-            &mut Out::capture_only(false, CapturedOutput::default()),
+            &mut OutputStreams::capture_only(false, CapturedOutput::default()),
         )
     }
 

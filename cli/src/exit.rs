@@ -124,7 +124,7 @@ impl From<io::Error> for Failure {
 }
 
 /// The result of running a command.
-pub(crate) type Outcome = Result<CommandStatus, Failure>;
+pub(crate) type CommandResult = Result<CommandStatus, Failure>;
 
 fn exit_code_for(error: &Error) -> u8 {
     if error.reason() == "COMPACTED" {

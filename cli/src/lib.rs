@@ -43,9 +43,9 @@ use clap::Parser as _;
 
 use crate::app::{App, ClientCache};
 use crate::args::{Cli, Command};
-use crate::exit::{CommandStatus, Failure, Outcome};
-use crate::out::Out;
-use crate::settings::Settings;
+use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::out::OutputStreams;
+use crate::settings::ConnectionSettings;
 
 /// Runs `kv` with `args`, whose first item is the program name, and returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -59,7 +59,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return print_usage(&error),
     };
-    let mut out = Out::standard(cli.global.json);
+    let mut out = OutputStreams::standard(cli.global.json);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
@@ -100,15 +100,15 @@ fn print_usage(error: &clap::Error) -> ExitCode {
     }
 }
 
-async fn run(cli: Cli, command_line: Vec<String>, out: &mut Out) -> Outcome {
-    let settings = || Settings::from_process(&cli.global);
+async fn run(cli: Cli, command_line: Vec<String>, out: &mut OutputStreams) -> CommandResult {
+    let settings = || ConnectionSettings::from_process(&cli.global);
     match cli.command {
         Command::Profile(command) => profile::run(command, &cli.global, out),
         Command::Certs(command) => certs::run(command, out),
         Command::Completions(args) => print_completions(args.shell, out),
         Command::Manual { folder: dir } => manual::write(&dir),
         Command::Demo(args) => {
-            let settings = Settings::for_demo(&cli.global)?;
+            let settings = ConnectionSettings::for_demo(&cli.global)?;
             Box::pin(demo::run(args, settings, out)).await
         }
         Command::Shell(args) => Box::pin(shell::run(args, &settings()?, out)).await,
@@ -121,7 +121,7 @@ async fn run(cli: Cli, command_line: Vec<String>, out: &mut Out) -> Outcome {
     }
 }
 
-fn print_completions(shell: clap_complete::Shell, out: &mut Out) -> Outcome {
+fn print_completions(shell: clap_complete::Shell, out: &mut OutputStreams) -> CommandResult {
     let mut text = Vec::new();
     let mut command = <Cli as clap::CommandFactory>::command();
     clap_complete::generate(shell, &mut command, "kv", &mut text);

@@ -8,13 +8,13 @@ use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
 
 use crate::args::{Cli, command_sections};
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 
 /// Name of the root command.
 const ROOT_COMMAND: &str = "kv";
 
 /// Writes the man pages of all commands to `dir`.
-pub(crate) fn write(dir: &Path) -> Outcome {
+pub(crate) fn write(dir: &Path) -> CommandResult {
     let mut kv = Cli::command().disable_help_subcommand(true);
     kv.build();
     let written = write_pages(&kv, dir);

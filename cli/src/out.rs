@@ -37,7 +37,7 @@ impl CapturedOutput {
 }
 
 /// The output streams of a command: standard output and standard error, or substitutes in tests.
-pub(crate) struct Out {
+pub(crate) struct OutputStreams {
     pub(crate) json: bool,
     /// Whether standard output is a terminal, so that a person rather than a script reads the
     /// results.
@@ -49,7 +49,7 @@ pub(crate) struct Out {
     pub(crate) progress: bool,
 }
 
-impl Out {
+impl OutputStreams {
     /// Returns streams that write to the standard output and standard error of the process.
     pub(crate) fn standard(json: bool) -> Self {
         Self {

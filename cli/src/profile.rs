@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use toml::Table;
 
 use crate::args::{GlobalArgs, ProfileCommand};
-use crate::exit::{CommandStatus, Failure, Outcome};
-use crate::out::Out;
+use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::out::OutputStreams;
 
 /// One named set of connection settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,7 +133,11 @@ pub(crate) fn location_hint() -> String {
 }
 
 /// Runs a `kv profile` subcommand.
-pub(crate) fn run(command: ProfileCommand, global: &GlobalArgs, out: &mut Out) -> Outcome {
+pub(crate) fn run(
+    command: ProfileCommand,
+    global: &GlobalArgs,
+    out: &mut OutputStreams,
+) -> CommandResult {
     let mut profiles = Profiles::load()?;
     match command {
         ProfileCommand::List => {

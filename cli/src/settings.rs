@@ -35,7 +35,7 @@ pub(crate) const DEMO_STATE_VARIABLE: &str = "KV_DEMO";
 
 /// The resolved settings of a command: which cluster to contact, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Settings {
+pub(crate) struct ConnectionSettings {
     pub(crate) endpoints: Vec<String>,
     /// The zone to send requests to. `None` selects the zone of the first endpoint that responds.
     pub(crate) zone: Option<String>,
@@ -46,7 +46,7 @@ pub(crate) struct Settings {
     pub(crate) session: Option<String>,
     /// Whether requests that need a keyspace's home zone are forwarded there from another zone.
     pub(crate) forward: bool,
-    pub(crate) tls: Certificates,
+    pub(crate) tls: CertificatePaths,
     pub(crate) login: Option<Login>,
 }
 
@@ -65,12 +65,12 @@ impl std::fmt::Debug for Login {
 
 /// Paths of the CA and client certificates. The connection uses TLS if either is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Certificates {
+pub(crate) struct CertificatePaths {
     pub(crate) ca: Option<PathBuf>,
     pub(crate) cert: Option<PathBuf>,
 }
 
-impl Settings {
+impl ConnectionSettings {
     /// Resolves the settings from the flags, the environment and the profile file of this process.
     pub(crate) fn from_process(global: &GlobalArgs) -> Result<Self, Failure> {
         for name in ENV_VARIABLES {
@@ -153,7 +153,7 @@ impl Settings {
                 global.user.clone().or_else(|| environment("KV_USER")),
                 file(&global.password_file, "KV_PASSWORD_FILE", None),
             )?,
-            tls: Certificates {
+            tls: CertificatePaths {
                 ca: file(&global.ca, "KV_CA", profile.ca),
                 cert: file(&global.cert, "KV_CERT", profile.cert),
             },
@@ -217,7 +217,7 @@ impl Settings {
             timeout: global.timeout.unwrap_or(self.timeout),
             session: global.session.clone().or_else(|| self.session.clone()),
             forward: global.forward || self.forward,
-            tls: Certificates {
+            tls: CertificatePaths {
                 ca: global.ca.clone().or_else(|| self.tls.ca.clone()),
                 cert: global.cert.clone().or_else(|| self.tls.cert.clone()),
             },
@@ -282,7 +282,7 @@ mod tests {
             zone: Some("flag".to_owned()),
             ..GlobalArgs::default()
         };
-        let settings = Settings::resolve(&flags, environment, profile()).unwrap();
+        let settings = ConnectionSettings::resolve(&flags, environment, profile()).unwrap();
         assert_eq!(settings.zone.as_deref(), Some("flag"));
         assert_eq!(settings.endpoints, ["env:1", "env:2"]);
         assert_eq!(settings.timeout, Duration::from_secs(2));
@@ -294,7 +294,8 @@ mod tests {
     #[test]
     fn empty_variable_counts_as_unset() {
         let flags = GlobalArgs::default();
-        let settings = Settings::resolve(&flags, |_| Some(String::new()), profile()).unwrap();
+        let settings =
+            ConnectionSettings::resolve(&flags, |_| Some(String::new()), profile()).unwrap();
         assert_eq!(settings.keyspace.as_deref(), Some("profile"));
         assert_eq!(settings.endpoints, ["profile:1"]);
     }
@@ -302,7 +303,8 @@ mod tests {
     #[test]
     fn connection_error_explains_how_to_configure_endpoints() {
         let message_for = |flags: &GlobalArgs| {
-            let settings = Settings::resolve(flags, |_| None, Profile::default()).unwrap();
+            let settings =
+                ConnectionSettings::resolve(flags, |_| None, Profile::default()).unwrap();
             let unavailable = wire::Error {
                 code: 14,
                 ..wire::Error::default()
@@ -328,7 +330,8 @@ mod tests {
     #[test]
     fn defaults_apply_when_nothing_is_configured() {
         let settings =
-            Settings::resolve(&GlobalArgs::default(), |_| None, Profile::default()).unwrap();
+            ConnectionSettings::resolve(&GlobalArgs::default(), |_| None, Profile::default())
+                .unwrap();
         assert_eq!(settings.endpoints, [DEFAULT_ENDPOINT]);
         assert_eq!(settings.zone, None);
         assert_eq!(settings.timeout, Duration::from_secs(5));
@@ -340,23 +343,25 @@ mod tests {
             keyspace: Some("flag".to_owned()),
             ..GlobalArgs::default()
         };
-        let settings = Settings::for_demo(&flags).unwrap();
+        let settings = ConnectionSettings::for_demo(&flags).unwrap();
         assert_eq!(settings.keyspace.as_deref(), Some("flag"));
         flags.cert = Some("alice.crt".into());
-        assert_eq!(Settings::for_demo(&flags).unwrap_err().code(), 2);
+        assert_eq!(ConnectionSettings::for_demo(&flags).unwrap_err().code(), 2);
     }
 
     #[test]
     fn malformed_timeout_in_the_environment_is_a_usage_error() {
         let environment = |name: &str| (name == "KV_TIMEOUT").then(|| "soon".to_owned());
         let failure =
-            Settings::resolve(&GlobalArgs::default(), environment, Profile::default()).unwrap_err();
+            ConnectionSettings::resolve(&GlobalArgs::default(), environment, Profile::default())
+                .unwrap_err();
         assert_eq!(failure.code(), 2);
     }
 
     #[test]
     fn shell_command_overrides_only_the_flags_that_it_sets() {
-        let base = Settings::resolve(&GlobalArgs::default(), environment, profile()).unwrap();
+        let base =
+            ConnectionSettings::resolve(&GlobalArgs::default(), environment, profile()).unwrap();
         let flags = GlobalArgs {
             keyspace: Some("other".to_owned()),
             ..GlobalArgs::default()

@@ -17,12 +17,12 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::client::{Client, Inner, LinkPool};
+use crate::client::{Client, LinkPool, SharedClientState};
 use crate::endpoints::Endpoints;
 use crate::error::{Effect, Error, ErrorKind};
 use crate::link;
-use crate::login::Channel;
-use crate::node_address::{NodeAddress, Transport};
+use crate::login::AuthenticatedChannel;
+use crate::node_address::{NodeAddress, TransportSettings};
 use crate::reason;
 use crate::retry::{ATTEMPTS_MAX, backoff};
 
@@ -62,7 +62,7 @@ pub struct NodeAdmin {
     pub node: String,
     /// The address of the node, as `HOST:PORT`.
     pub addr: String,
-    channel: Channel,
+    channel: AuthenticatedChannel,
     timeout: Duration,
     /// Lifetime in milliseconds of the faults injected through this handle. 0 means that they do
     /// not expire.
@@ -233,7 +233,7 @@ impl NodeAdmin {
             zone: String::new(),
             node: String::new(),
             addr: addr.to_owned(),
-            channel: Transport::default().channel(&NodeAddress::unnamed(addr))?,
+            channel: TransportSettings::default().channel(&NodeAddress::unnamed(addr))?,
             timeout,
             fault_for_ms: 0,
         })
@@ -350,7 +350,7 @@ pub(crate) async fn is_first_endpoint_alive(
 /// A handle for administrative calls to the cluster, returned by [`Client::admin`].
 #[derive(Clone)]
 pub struct Admin {
-    inner: Arc<Inner>,
+    inner: Arc<SharedClientState>,
 }
 
 impl Client {
@@ -362,7 +362,7 @@ impl Client {
 }
 
 impl Admin {
-    pub(crate) fn new(inner: Arc<Inner>) -> Self {
+    pub(crate) fn new(inner: Arc<SharedClientState>) -> Self {
         Self { inner }
     }
 

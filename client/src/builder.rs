@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use crate::DEFAULT_KEYSPACE;
 use crate::admin::is_first_endpoint_alive;
-use crate::client::{Client, Inner, LinkPool};
+use crate::client::{Client, LinkPool, SharedClientState};
 use crate::discover::discover_initial;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
-use crate::login::Login;
-use crate::node_address::Transport;
-use crate::routes::Routes;
+use crate::login::LoginInterceptor;
+use crate::node_address::TransportSettings;
+use crate::routes::RoutingTable;
 
 /// Maximum number of endpoints. It is limited because endpoints are contacted in parallel.
 const ENDPOINTS_MAX: usize = 64;
@@ -141,12 +141,12 @@ impl ClientBuilder {
         self
     }
 
-    fn build_transport(&self) -> Result<Transport, Error> {
+    fn build_transport(&self) -> Result<TransportSettings, Error> {
         let login = match &self.login {
-            Some(Credentials(name, password)) => Login::new(name, password)?,
-            None => Login::default(),
+            Some(Credentials(name, password)) => LoginInterceptor::new(name, password)?,
+            None => LoginInterceptor::default(),
         };
-        let transport = Transport::new(self.ca.clone(), self.cert.clone())?;
+        let transport = TransportSettings::new(self.ca.clone(), self.cert.clone())?;
         Ok(transport.with_login(login))
     }
 
@@ -175,13 +175,13 @@ impl ClientBuilder {
         let endpoints = Endpoints::new(&self.endpoints)?;
         let selects_zone = self.zone.is_none();
         let topology = discover_initial(&endpoints, &links, self.timeout, selects_zone).await?;
-        let routes = Routes::new(&topology, self.zone.as_deref(), |address| {
+        let routes = RoutingTable::new(&topology, self.zone.as_deref(), |address| {
             links.get_or_create(address)
         })?;
         links.retain(&routes);
         let keyspace = self.keyspace.clone();
         Ok(Client::from_parts(
-            Inner::new(self, endpoints, links, routes),
+            SharedClientState::new(self, endpoints, links, routes),
             &keyspace,
         ))
     }

@@ -26,8 +26,8 @@ use tonic::codegen::http::{Request, Response};
 use tonic::transport::{self, Endpoint};
 use tonic::{ConnectError, Status};
 
-use crate::identity::{Handshake, Identity, handshake};
-use crate::login::Login;
+use crate::identity::{HandshakeResult, ServerIdentity, handshake};
+use crate::login::LoginInterceptor;
 use crate::node_address::CONNECT_TIME_MAX;
 
 /// Timeout for connecting and receiving the server's identity, which takes one more round trip than
@@ -40,7 +40,7 @@ const DIAGNOSTIC_CALLS: [&str; 2] = ["/admin.v1.Admin/Status", "/grpc.health.v1.
 
 /// The identity of the cluster that the client first connected to. It is unset until that
 /// connection, and no identity is checked while it is unset.
-pub(crate) type PinnedCluster = Arc<OnceLock<Identity>>;
+pub(crate) type PinnedCluster = Arc<OnceLock<ServerIdentity>>;
 
 /// Opens connections to one node address on demand, and holds the open connection for reuse.
 #[derive(Debug)]
@@ -48,16 +48,16 @@ pub(crate) struct Dialer {
     endpoint: Endpoint,
     /// The TLS settings, or `None` for plain text.
     tls: Option<TlsDialer>,
-    current: Mutex<Option<Arc<Connection>>>,
+    current: Mutex<Option<Arc<SingleUseChannel>>>,
 }
 
 /// A tonic channel that connects at most once.
 #[derive(Debug)]
-struct Connection {
+struct SingleUseChannel {
     channel: transport::Channel,
     /// Whether the connection has closed. It is set when tonic tries to reconnect.
     is_closed: Arc<AtomicBool>,
-    identity: OnceCell<Identity>,
+    identity: OnceCell<ServerIdentity>,
 }
 
 impl Dialer {
@@ -69,7 +69,7 @@ impl Dialer {
         }
     }
 
-    fn connection(&self) -> Arc<Connection> {
+    fn connection(&self) -> Arc<SingleUseChannel> {
         let mut current = lock(&self.current);
         current.take_if(|connection| connection.is_closed());
         Arc::clone(current.get_or_insert_with(|| Arc::new(self.open())))
@@ -78,11 +78,11 @@ impl Dialer {
     /// Drops `connection` if it is still the one in use, so that the next request connects again.
     /// This is done after the wrong server answered, because the expected one may be back at the
     /// address by then.
-    fn discard(&self, connection: &Arc<Connection>) {
+    fn discard(&self, connection: &Arc<SingleUseChannel>) {
         lock(&self.current).take_if(|current| Arc::ptr_eq(current, connection));
     }
 
-    fn open(&self) -> Connection {
+    fn open(&self) -> SingleUseChannel {
         let is_closed = Arc::default();
         let channel = match self.tls.clone() {
             None => self.connect_once(&is_closed, |authority| async move {
@@ -97,7 +97,7 @@ impl Dialer {
                 }
             }),
         };
-        Connection {
+        SingleUseChannel {
             channel,
             is_closed,
             identity: OnceCell::new(),
@@ -139,22 +139,22 @@ impl Dialer {
     }
 }
 
-impl Connection {
+impl SingleUseChannel {
     fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }
 
     /// Requests the server's identity (its cluster and node name), unless it is already known for
     /// this connection. Concurrent callers share one request.
-    async fn identify(&self, login: &Login) -> Result<Handshake, Status> {
+    async fn identify(&self, login: &LoginInterceptor) -> Result<HandshakeResult, Status> {
         let identity = self.identity.get_or_try_init(|| async {
             match handshake(&self.channel, login).await {
-                Ok(Handshake::Complete(identity)) => Ok(identity),
+                Ok(HandshakeResult::Complete(identity)) => Ok(identity),
                 incomplete => Err(incomplete),
             }
         });
         match timeout(HANDSHAKE_TIME_MAX, identity).await {
-            Ok(Ok(identity)) => Ok(Handshake::Complete(identity.clone())),
+            Ok(Ok(identity)) => Ok(HandshakeResult::Complete(identity.clone())),
             Ok(Err(incomplete)) => incomplete.map_err(|status| {
                 // A status without a source error is a response from the server. Return it
                 // unchanged to preserve its reason.
@@ -177,7 +177,7 @@ pub(crate) struct VerifiedChannel {
     pub(crate) cluster: PinnedCluster,
     /// The name of the expected node, or empty if any node of the cluster is acceptable.
     pub(crate) node: Arc<str>,
-    pub(crate) login: Login,
+    pub(crate) login: LoginInterceptor,
 }
 
 impl VerifiedChannel {
@@ -197,7 +197,7 @@ impl VerifiedChannel {
 
     async fn send_on(
         &self,
-        connection: &Arc<Connection>,
+        connection: &Arc<SingleUseChannel>,
         request: Request<Body>,
     ) -> Result<Response<Body>, Status> {
         let is_diagnostic = DIAGNOSTIC_CALLS.contains(&request.uri().path());
@@ -213,21 +213,21 @@ impl VerifiedChannel {
 
     async fn verify(
         &self,
-        connection: &Arc<Connection>,
+        connection: &Arc<SingleUseChannel>,
         is_diagnostic: bool,
     ) -> Result<(), Status> {
         let Some(cluster) = self.cluster.get() else {
             return Ok(());
         };
         let (found, admission) = match connection.identify(&self.login).await? {
-            Handshake::Complete(found) => (found, Ok(())),
-            Handshake::NotAdmitted(found, _) if is_diagnostic => (found, Ok(())),
-            Handshake::NotAdmitted(found, rejection) => (found, Err(rejection)),
+            HandshakeResult::Complete(found) => (found, Ok(())),
+            HandshakeResult::NotAdmitted(found, _) if is_diagnostic => (found, Ok(())),
+            HandshakeResult::NotAdmitted(found, rejection) => (found, Err(rejection)),
             // Send the request anyway. The server rejects it with a more specific error, which
             // names the required permission.
-            Handshake::Denied => return Ok(()),
+            HandshakeResult::Denied => return Ok(()),
         };
-        let expected = Identity {
+        let expected = ServerIdentity {
             node: self.node.to_string(),
             ..cluster.clone()
         };

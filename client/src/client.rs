@@ -15,28 +15,28 @@ use crate::cache::registry::CacheRegistry;
 use crate::discover::discover;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
-use crate::identity::Identity;
+use crate::identity::ServerIdentity;
 use crate::ids::SessionToken;
-use crate::link::{Link, Reply};
-use crate::node_address::{NodeAddress, Transport};
+use crate::link::{Link, OperationReply};
+use crate::node_address::{NodeAddress, TransportSettings};
 use crate::results::ServedBy;
 use crate::retry::{RetryBudget, attempt_timeout};
 use crate::retry_loop::{RetryLoop, can_fail_over};
-use crate::routes::{Routes, RoutingScope};
+use crate::routes::{RoutingScope, RoutingTable};
 use crate::session::{RequestTokens, Session};
 
 /// Minimum interval between background refreshes of the topology.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state shared by all clones of a client.
-pub(crate) struct Inner {
+pub(crate) struct SharedClientState {
     endpoints: Endpoints,
     pub(crate) stay_in_zone: bool,
     pub(crate) forward: bool,
     pub(crate) timeout: Duration,
     pub(crate) budget: RetryBudget,
     pub(crate) caches: CacheRegistry,
-    routes: RwLock<Arc<Routes>>,
+    routes: RwLock<Arc<RoutingTable>>,
     links: Arc<LinkPool>,
     last_refresh: Mutex<Instant>,
     rotation: AtomicUsize,
@@ -45,12 +45,12 @@ pub(crate) struct Inner {
 /// The client's connections to nodes, one `Link` per address and expected node name. They are
 /// reused when the topology changes.
 pub(crate) struct LinkPool {
-    transport: Transport,
+    transport: TransportSettings,
     by_address: Mutex<HashMap<NodeAddress, Arc<Link>>>,
 }
 
 impl LinkPool {
-    pub(crate) fn new(transport: Transport) -> Self {
+    pub(crate) fn new(transport: TransportSettings) -> Self {
         Self {
             transport,
             by_address: Mutex::default(),
@@ -77,13 +77,13 @@ impl LinkPool {
     }
 
     /// Restricts all connections in the pool to nodes of the cluster that `server` belongs to.
-    pub(crate) fn pin_cluster(&self, server: Identity) {
+    pub(crate) fn pin_cluster(&self, server: ServerIdentity) {
         self.transport.pin_cluster(server);
     }
 
     /// Keeps only the connections to the nodes in the routing table `routes`. Those to the initial
     /// endpoints and to removed nodes are dropped.
-    pub(crate) fn retain(&self, routes: &Routes) {
+    pub(crate) fn retain(&self, routes: &RoutingTable) {
         let mut links = self
             .by_address
             .lock()
@@ -97,12 +97,12 @@ impl LinkPool {
     }
 }
 
-impl Inner {
+impl SharedClientState {
     pub(crate) fn new(
         builder: ClientBuilder,
         endpoints: Endpoints,
         links: LinkPool,
-        routes: Routes,
+        routes: RoutingTable,
     ) -> Self {
         Self {
             endpoints,
@@ -123,7 +123,7 @@ impl Inner {
     ///
     /// A refresh is normally triggered by a failed connection, which cannot happen while there is
     /// no node to connect to.
-    pub(crate) fn routes(self: &Arc<Self>) -> Arc<Routes> {
+    pub(crate) fn routes(self: &Arc<Self>) -> Arc<RoutingTable> {
         let routes = self.cached_routes();
         if !routes.has_local_nodes() {
             self.refresh_soon();
@@ -131,7 +131,7 @@ impl Inner {
         routes
     }
 
-    fn cached_routes(&self) -> Arc<Routes> {
+    fn cached_routes(&self) -> Arc<RoutingTable> {
         Arc::clone(&self.routes.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -174,7 +174,7 @@ impl Inner {
             .collect();
         let topology = discover(&self.endpoints, &nodes, &self.links, self.timeout).await?;
         // The client keeps its zone even if that zone was retired, because the zone may be rebuilt.
-        let routes = Routes::with_local_zone(&topology, &current.local_zone, |address| {
+        let routes = RoutingTable::with_local_zone(&topology, &current.local_zone, |address| {
             self.links.get_or_create(address)
         })?;
         self.links.retain(&routes);
@@ -211,7 +211,7 @@ impl Inner {
 /// on `default`.
 #[derive(Clone)]
 pub struct Client {
-    inner: Arc<Inner>,
+    inner: Arc<SharedClientState>,
     keyspace: Arc<str>,
     session: Option<Session>,
 }
@@ -223,7 +223,7 @@ impl Client {
         ClientBuilder::default()
     }
 
-    pub(crate) fn from_parts(inner: Inner, keyspace: &str) -> Self {
+    pub(crate) fn from_parts(inner: SharedClientState, keyspace: &str) -> Self {
         Self {
             inner: Arc::new(inner),
             keyspace: keyspace.into(),
@@ -231,7 +231,7 @@ impl Client {
         }
     }
 
-    pub(crate) fn inner(&self) -> &Arc<Inner> {
+    pub(crate) fn inner(&self) -> &Arc<SharedClientState> {
         &self.inner
     }
 
@@ -310,7 +310,7 @@ impl Client {
         &self,
         operation: Operation,
         scope: RoutingScope,
-    ) -> Result<Reply, Error> {
+    ) -> Result<OperationReply, Error> {
         let written_keys = self.inner.caches.written_keys(&operation);
         let reply = RetryLoop::new(&self.inner, &self.keyspace, operation, scope)
             .run()

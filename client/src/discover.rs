@@ -17,7 +17,7 @@ use crate::admin::NodeAdmin;
 use crate::client::LinkPool;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
-use crate::identity::Identity;
+use crate::identity::ServerIdentity;
 use crate::node_address::{CONNECT_TIME_MAX, NodeAddress};
 use crate::reason;
 use crate::retry::backoff;
@@ -81,7 +81,7 @@ pub(crate) async fn discover_initial(
         stagger_delay,
     };
     let topology = endpoints.apply_overrides(request.run(&addresses, true).await?);
-    links.pin_cluster(Identity::from_topology(&topology));
+    links.pin_cluster(ServerIdentity::from_topology(&topology));
     if selects_zone && is_witness(&topology, &topology.zone) {
         let data_zone_topology = fetch_data_zone_topology(endpoints, &topology, request).await;
         // Fall back to the witness if all data zones are down. Operators still need a client to
@@ -168,7 +168,7 @@ struct StaggeredRequest<'a> {
 }
 
 /// The result of one attempt to fetch the cluster topology from one address.
-struct AttemptResult<'p> {
+struct TopologyAttempt<'p> {
     address: &'p NodeAddress,
     attempt: u32,
     result: Result<wire::TopologyResponse, Error>,
@@ -223,7 +223,7 @@ impl StaggeredRequest<'_> {
         address: &'p NodeAddress,
         attempt: u32,
         wait: Duration,
-    ) -> AttemptResult<'p> {
+    ) -> TopologyAttempt<'p> {
         sleep(wait).await;
         let remaining = self.deadline.saturating_duration_since(Instant::now());
         let result = match NodeAdmin::from_address(address, self.links, remaining) {
@@ -232,7 +232,7 @@ impl StaggeredRequest<'_> {
                 .and_then(|topology| check_name(address, topology)),
             Err(error) => Err(error),
         };
-        AttemptResult {
+        TopologyAttempt {
             address,
             attempt,
             result,
@@ -247,11 +247,11 @@ fn check_name(
     address: &NodeAddress,
     topology: wire::TopologyResponse,
 ) -> Result<wire::TopologyResponse, Error> {
-    let expected = Identity {
+    let expected = ServerIdentity {
         node: address.node.clone().unwrap_or_default(),
-        ..Identity::default()
+        ..ServerIdentity::default()
     };
-    match expected.check(&Identity::from_topology(&topology)) {
+    match expected.check(&ServerIdentity::from_topology(&topology)) {
         Ok(()) => Ok(topology),
         Err(mismatch) => Err(Error::unreachable(format!(
             "cannot reach {}: {mismatch}",

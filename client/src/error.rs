@@ -100,7 +100,7 @@ impl ErrorKind {
 }
 
 #[derive(Clone, Debug)]
-struct Facts {
+struct ClientErrorData {
     kind: ErrorKind,
     reason: String,
     message: String,
@@ -108,7 +108,7 @@ struct Facts {
     retryable: bool,
     /// Whether the error is permanent: retrying at the same node cannot succeed until an operator
     /// fixes the cause.
-    lasts: bool,
+    is_permanent: bool,
     retry_after: Option<Duration>,
     op_id: Option<OpId>,
     metadata: BTreeMap<String, String>,
@@ -121,17 +121,17 @@ struct Facts {
 /// [`reason`](mod@crate::reason) module, and on [`effect`](Error::effect). The message is for
 /// humans and may change between releases.
 #[derive(Clone, Debug)]
-pub struct Error(Box<Facts>);
+pub struct Error(Box<ClientErrorData>);
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, reason: &str, message: impl Into<String>) -> Self {
-        Self(Box::new(Facts {
+        Self(Box::new(ClientErrorData {
             kind,
             reason: reason.to_owned(),
             message: message.into(),
             effect: Effect::None,
             retryable: false,
-            lasts: false,
+            is_permanent: false,
             retry_after: None,
             op_id: None,
             metadata: BTreeMap::new(),
@@ -200,13 +200,13 @@ impl Error {
             0 => None,
             ms => Some(Duration::from_millis(u64::from(ms))),
         };
-        Self(Box::new(Facts {
+        Self(Box::new(ClientErrorData {
             kind: ErrorKind::from_code(Code::from_i32(wire.code)),
             reason: wire.reason,
             message: wire.message,
             effect,
             retryable: wire.retryable,
-            lasts: false,
+            is_permanent: false,
             retry_after,
             op_id: wire.op_id.as_ref().and_then(OpId::from_wire),
             metadata: wire.metadata.into_iter().collect(),
@@ -226,13 +226,13 @@ impl Error {
             .iter()
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
-        Self(Box::new(Facts {
+        Self(Box::new(ClientErrorData {
             kind: ErrorKind::from_code(status.code()),
             reason: info.reason.clone(),
             message: status.message().to_owned(),
             effect: Effect::from_metadata(metadata.get("effect")),
             retryable: retry_after.is_some(),
-            lasts: false,
+            is_permanent: false,
             retry_after,
             op_id: metadata.get("op_id").and_then(|text| text.parse().ok()),
             metadata,
@@ -292,7 +292,7 @@ impl Error {
 
     /// Marks the error as permanent for this node. Another node may still succeed.
     pub(crate) fn into_permanent(mut self) -> Self {
-        self.0.lasts = true;
+        self.0.is_permanent = true;
         self
     }
 
@@ -307,7 +307,7 @@ impl Error {
 
     /// Returns whether the error is transient, so that a later retry at the same node may succeed.
     pub(crate) fn is_transient(&self) -> bool {
-        self.0.retryable && !self.0.lasts
+        self.0.retryable && !self.0.is_permanent
     }
 
     pub(crate) fn with_op_id(mut self, op_id: Option<OpId>) -> Self {

@@ -8,14 +8,14 @@ use crate::reason;
 
 /// The failed attempts of one operation.
 #[derive(Debug, Default)]
-pub(crate) struct Failures {
+pub(crate) struct FailedAttempts {
     attempts: Attempts,
     /// The most recent error that was not `UNREACHABLE`, and so came from an attempt that may have
     /// reached a node.
     last_response: Option<Error>,
 }
 
-impl Failures {
+impl FailedAttempts {
     pub(crate) fn record(&mut self, error: &Error) {
         self.attempts.record(match error.effect() {
             Effect::None => wire::Effect::None,
@@ -64,7 +64,7 @@ mod tests {
 
     fn final_reason_and_effect(errors: &[Error]) -> (String, Effect) {
         let (last, earlier) = errors.split_last().unwrap();
-        let mut failures = Failures::default();
+        let mut failures = FailedAttempts::default();
         for error in earlier {
             failures.record(error);
         }

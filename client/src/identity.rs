@@ -14,13 +14,13 @@ use tonic::{Code, Status, transport};
 
 use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::error::Error;
-use crate::login::Login;
+use crate::login::LoginInterceptor;
 use crate::reason;
 
 /// The identity of a node and its cluster. An empty field is unknown and matches any value, so a
 /// server that reports no identity is accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct ServerIdentity {
     pub(crate) cluster: String,
     /// The random id that was generated when the cluster was bootstrapped. It distinguishes
     /// clusters of the same name.
@@ -30,18 +30,18 @@ pub(crate) struct Identity {
 
 /// The result of requesting a server's identity.
 #[derive(Debug)]
-pub(crate) enum Handshake {
+pub(crate) enum HandshakeResult {
     /// The server reported its identity, which is valid for the lifetime of the connection.
-    Complete(Identity),
+    Complete(ServerIdentity),
     /// The node has not joined a cluster yet, so it has a cluster name and a node name but no
     /// cluster id. The status is the error with which it rejected the topology request.
-    NotAdmitted(Identity, Status),
+    NotAdmitted(ServerIdentity, Status),
     /// The server refuses to tell its identity to a client with these credentials. It therefore
     /// rejects all of that client's data access too.
     Denied,
 }
 
-impl Identity {
+impl ServerIdentity {
     /// Returns the identity of the node that sent this topology.
     pub(crate) fn from_topology(topology: &TopologyResponse) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Identity {
     }
 
     /// Checks that `found`, the identity that a server reported, matches this expected identity.
-    pub(crate) fn check(&self, found: &Self) -> Result<(), Mismatch> {
+    pub(crate) fn check(&self, found: &Self) -> Result<(), IdentityMismatch> {
         let agree = |a: &str, b: &str| a.is_empty() || b.is_empty() || a == b;
         if agree(&self.cluster, &found.cluster)
             && agree(&self.cluster_id, &found.cluster_id)
@@ -60,13 +60,13 @@ impl Identity {
         {
             return Ok(());
         }
-        Err(Mismatch(format!(
+        Err(IdentityMismatch(format!(
             "the server at this address is {found}, but the client expects {self}"
         )))
     }
 }
 
-impl fmt::Display for Identity {
+impl fmt::Display for ServerIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.node.as_str() {
             "" => f.write_str("a node")?,
@@ -85,37 +85,39 @@ impl fmt::Display for Identity {
 /// The error returned when the server at an address is not the expected one.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Mismatch(String);
+pub(crate) struct IdentityMismatch(String);
 
 /// Requests the identity of the server on a connection.
 pub(crate) async fn handshake(
     channel: &transport::Channel,
-    login: &Login,
-) -> Result<Handshake, Status> {
+    login: &LoginInterceptor,
+) -> Result<HandshakeResult, Status> {
     let channel = login.wrap_channel(channel.clone());
     let hello = match KvClient::new(channel.clone()).hello(HelloRequest {}).await {
         Ok(hello) => hello.into_inner(),
-        Err(status) if is_denied(&status) => return Ok(Handshake::Denied),
+        Err(status) if is_denied(&status) => return Ok(HandshakeResult::Denied),
         Err(status) if status.code() == Code::Unimplemented => HelloResponse::default(),
         Err(status) => return Err(status),
     };
-    let identity = Identity {
+    let identity = ServerIdentity {
         cluster: hello.cluster,
         cluster_id: hello.cluster_id,
         node: hello.served_by.unwrap_or_default().node,
     };
     if !identity.cluster_id.is_empty() {
-        return Ok(Handshake::Complete(identity));
+        return Ok(HandshakeResult::Complete(identity));
     }
     // Earlier releases report the cluster id only in the topology, which is much larger.
     let mut admin = AdminClient::new(channel).max_decoding_message_size(MESSAGE_SIZE_BYTES_MAX);
     match admin.topology(TopologyRequest {}).await {
-        Ok(topology) => Ok(Handshake::Complete(Identity::from_topology(
+        Ok(topology) => Ok(HandshakeResult::Complete(ServerIdentity::from_topology(
             topology.get_ref(),
         ))),
-        Err(status) if status.code() == Code::Unimplemented => Ok(Handshake::Complete(identity)),
+        Err(status) if status.code() == Code::Unimplemented => {
+            Ok(HandshakeResult::Complete(identity))
+        }
         Err(status) if Error::from_status(&status).reason() == reason::NOT_ADMITTED => {
-            Ok(Handshake::NotAdmitted(identity, status))
+            Ok(HandshakeResult::NotAdmitted(identity, status))
         }
         Err(status) => Err(status),
     }
@@ -132,8 +134,8 @@ fn is_denied(status: &Status) -> bool {
 mod tests {
     use super::*;
 
-    fn identity([cluster, cluster_id, node]: [&str; 3]) -> Identity {
-        Identity {
+    fn identity([cluster, cluster_id, node]: [&str; 3]) -> ServerIdentity {
+        ServerIdentity {
             cluster: cluster.to_owned(),
             cluster_id: cluster_id.to_owned(),
             node: node.to_owned(),

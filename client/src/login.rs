@@ -11,14 +11,14 @@ use crate::channel::VerifiedChannel;
 use crate::error::Error;
 
 /// A channel that adds the user's credentials, if any, to every call.
-pub(crate) type Channel = InterceptedService<VerifiedChannel, Login>;
+pub(crate) type AuthenticatedChannel = InterceptedService<VerifiedChannel, LoginInterceptor>;
 
 /// A gRPC interceptor that adds a user name and password to every call, as an `authorization`
 /// header. The default adds no header.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Login(Option<MetadataValue<Ascii>>);
+pub(crate) struct LoginInterceptor(Option<MetadataValue<Ascii>>);
 
-impl Login {
+impl LoginInterceptor {
     pub(crate) fn new(name: &str, password: &str) -> Result<Self, Error> {
         if name.is_empty() || name.contains(':') {
             return Err(Error::invalid(format!(
@@ -39,7 +39,7 @@ impl Login {
     }
 }
 
-impl Interceptor for Login {
+impl Interceptor for LoginInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(value) = &self.0 {
             request
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn call_carries_credentials_and_debug_output_hides_them() {
-        let mut login = Login::new("alice", "secret").unwrap();
+        let mut login = LoginInterceptor::new("alice", "secret").unwrap();
         let request = login.call(Request::new(())).unwrap();
         let value = request.metadata().get("authorization").unwrap();
         assert_eq!(value.as_bytes(), b"Basic YWxpY2U6c2VjcmV0");
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn empty_name_or_name_with_colon_is_rejected() {
-        assert!(Login::new("a:b", "c").is_err());
-        assert!(Login::new("", "c").is_err());
+        assert!(LoginInterceptor::new("a:b", "c").is_err());
+        assert!(LoginInterceptor::new("", "c").is_err());
     }
 }

@@ -9,8 +9,8 @@ use tonic::transport::Endpoint;
 
 use crate::channel::{Dialer, PinnedCluster, VerifiedChannel};
 use crate::error::Error;
-use crate::identity::Identity;
-use crate::login::{Channel, Login};
+use crate::identity::ServerIdentity;
+use crate::login::{AuthenticatedChannel, LoginInterceptor};
 
 pub(crate) const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
@@ -44,13 +44,13 @@ impl NodeAddress {
 /// The connection settings of a client: its TLS files, its credentials, and the identity of the
 /// cluster that its connections must reach.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Transport {
+pub(crate) struct TransportSettings {
     cert_reloader: Option<Arc<CertReloader>>,
-    login: Login,
+    login: LoginInterceptor,
     cluster: PinnedCluster,
 }
 
-impl Transport {
+impl TransportSettings {
     /// Loads the TLS files. If neither path is given, connections use plain text.
     pub(crate) fn new(ca: Option<PathBuf>, cert: Option<PathBuf>) -> Result<Self, Error> {
         let files = match (ca, cert) {
@@ -67,13 +67,13 @@ impl Transport {
     }
 
     /// Adds a user's credentials to all calls.
-    pub(crate) fn with_login(self, login: Login) -> Self {
+    pub(crate) fn with_login(self, login: LoginInterceptor) -> Self {
         Self { login, ..self }
     }
 
     /// Restricts all channels, including existing ones, to the cluster that `server` belongs to.
     /// Only the first call has an effect.
-    pub(crate) fn pin_cluster(&self, server: Identity) {
+    pub(crate) fn pin_cluster(&self, server: ServerIdentity) {
         self.cluster.get_or_init(|| server);
     }
 
@@ -85,7 +85,7 @@ impl Transport {
 
     /// Returns a gRPC channel to `address` that has its own connection, which is opened on first
     /// use.
-    pub(crate) fn channel(&self, address: &NodeAddress) -> Result<Channel, Error> {
+    pub(crate) fn channel(&self, address: &NodeAddress) -> Result<AuthenticatedChannel, Error> {
         Ok(self.channel_with_dialer(self.dialer(address)?, address))
     }
 
@@ -94,7 +94,7 @@ impl Transport {
         &self,
         dialer: Arc<Dialer>,
         address: &NodeAddress,
-    ) -> Channel {
+    ) -> AuthenticatedChannel {
         self.login.wrap_channel(VerifiedChannel {
             dialer,
             cluster: Arc::clone(&self.cluster),
@@ -129,7 +129,7 @@ mod tests {
     use std::time::SystemTime;
 
     use meridian_proto::admin::v1::KeyspaceDeleteRequest;
-    use meridian_tls::authority::Authority;
+    use meridian_tls::authority::CertAuthority;
     use tokio::net::{TcpSocket, TcpStream};
     use tokio::time::timeout;
 
@@ -158,9 +158,9 @@ mod tests {
         let (addr, _sockets) = unresponsive_address().await;
         let dir = tempfile::tempdir().unwrap();
         let expires_at = SystemTime::now() + Duration::from_hours(1);
-        Authority::create(dir.path(), "demo", expires_at).unwrap();
-        let with_tls = Transport::new(Some(dir.path().join("ca.crt")), None).unwrap();
-        for transport in [Transport::default(), with_tls] {
+        CertAuthority::create(dir.path(), "demo", expires_at).unwrap();
+        let with_tls = TransportSettings::new(Some(dir.path().join("ca.crt")), None).unwrap();
+        for transport in [TransportSettings::default(), with_tls] {
             let (address, links) = (NodeAddress::unnamed(&addr), LinkPool::new(transport));
             let node = NodeAdmin::from_address(&address, &links, Duration::from_secs(5)).unwrap();
             let request = KeyspaceDeleteRequest::default();

@@ -8,15 +8,15 @@ use meridian_proto::kv::v1 as wire;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::client::Inner;
+use crate::client::SharedClientState;
 use crate::error::{Error, ErrorKind};
-use crate::failures::Failures;
+use crate::failures::FailedAttempts;
 use crate::ids::OpId;
-use crate::link::{Reply, payload_size};
+use crate::link::{OperationReply, payload_size};
 use crate::options::millis;
 use crate::reason;
 use crate::retry::{attempt_timeout, backoff, delay_after_rejection};
-use crate::routes::{RouteNode, Routes, RoutingScope};
+use crate::routes::{RouteNode, RoutingScope, RoutingTable};
 use crate::transaction::{ShardRef, shard_for_compare, shard_for_transact};
 
 /// How long to retry `NO_QUORUM` for a keyspace whose shards span zones.
@@ -33,7 +33,7 @@ const OPERATION_BYTES_MAX: usize = 8 << 20;
 
 /// The state of one operation across its attempts.
 pub(crate) struct RetryLoop<'a> {
-    inner: &'a Arc<Inner>,
+    inner: &'a Arc<SharedClientState>,
     keyspace: &'a Arc<str>,
     operation: Operation,
     scope: RoutingScope,
@@ -45,7 +45,7 @@ pub(crate) struct RetryLoop<'a> {
     /// The round-robin offset that selects a node when the leader is unknown.
     rotation: usize,
     attempts: u32,
-    failures: Failures,
+    failures: FailedAttempts,
     /// The `CORRUPTION` error from the client's zone, if the read is being retried in another zone
     /// because of it. It is reported if the retry fails too.
     corruption_error: Option<Error>,
@@ -53,7 +53,7 @@ pub(crate) struct RetryLoop<'a> {
 
 impl<'a> RetryLoop<'a> {
     pub(crate) fn new(
-        inner: &'a Arc<Inner>,
+        inner: &'a Arc<SharedClientState>,
         keyspace: &'a Arc<str>,
         operation: Operation,
         scope: RoutingScope,
@@ -68,13 +68,13 @@ impl<'a> RetryLoop<'a> {
             tried: Vec::new(),
             rotation: inner.next_rotation(),
             attempts: 0,
-            failures: Failures::default(),
+            failures: FailedAttempts::default(),
             corruption_error: None,
         }
     }
 
     /// Retries until the operation succeeds, fails with a final error, or reaches its deadline.
-    pub(crate) async fn run(mut self) -> Result<Reply, Error> {
+    pub(crate) async fn run(mut self) -> Result<OperationReply, Error> {
         check_size(&self.operation)?;
         loop {
             let error = match self.attempt().await {
@@ -96,7 +96,7 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    async fn attempt(&mut self) -> Result<Reply, Error> {
+    async fn attempt(&mut self) -> Result<OperationReply, Error> {
         let routes = self.inner.routes();
         let shard = match target_shard(&self.operation) {
             Some(ShardRef::Key(key)) => routes.shard(self.keyspace, key),
@@ -145,7 +145,7 @@ impl<'a> RetryLoop<'a> {
     /// timeout has elapsed.
     fn choose_node<'r>(
         &mut self,
-        routes: &'r Routes,
+        routes: &'r RoutingTable,
         shard: Option<u32>,
     ) -> Result<&'r RouteNode, Error> {
         let no_node_error = || Error::no_node_in(&routes.local_zone);
@@ -203,7 +203,7 @@ impl<'a> RetryLoop<'a> {
     }
 
     /// Records the node that served a write or a linearizable read as the leader of the shard.
-    fn record_leader(&self, routes: &Routes, shard: Option<u32>, reply: &Reply) {
+    fn record_leader(&self, routes: &RoutingTable, shard: Option<u32>, reply: &OperationReply) {
         let served_by = match &reply.outcome {
             Outcome::Get(get) if get.level.is_none_or(is_linearizable) => &get.served_by,
             Outcome::Write(write) => &write.served_by,
@@ -259,7 +259,7 @@ impl<'a> RetryLoop<'a> {
     /// leader election or a change of replication mode end after some time, not after some number
     /// of attempts.
     fn retry_delay(&self, error: &Error) -> Option<Duration> {
-        if is_final(&self.operation, error) {
+        if must_not_retry(&self.operation, error) {
             return None;
         }
         if !self.failures.should_resend(error) {
@@ -348,7 +348,7 @@ fn on_behind_policy(operation: &Operation) -> Option<i32> {
 /// Returns whether an otherwise retryable error must be returned to the caller at once. That is the
 /// case if the node has already waited for the condition to clear, or if the read's options say not
 /// to wait for a stale replica.
-fn is_final(operation: &Operation, error: &Error) -> bool {
+fn must_not_retry(operation: &Operation, error: &Error) -> bool {
     match error.reason() {
         reason::RATE_LIMITED | reason::ZONES_SHORT => true,
         reason::STALE => on_behind_policy(operation) != Some(wire::OnBehind::Wait.into()),
@@ -356,7 +356,7 @@ fn is_final(operation: &Operation, error: &Error) -> bool {
     }
 }
 
-fn reply_to_result(reply: Reply) -> Result<Reply, Error> {
+fn reply_to_result(reply: OperationReply) -> Result<OperationReply, Error> {
     let via = reply.via;
     match reply.outcome {
         Outcome::Error(error) => Err(Error::from(error)),
@@ -364,7 +364,7 @@ fn reply_to_result(reply: Reply) -> Result<Reply, Error> {
         | Outcome::Write(_)
         | Outcome::Scan(_)
         | Outcome::Transact(_)
-        | Outcome::Validate(_)) => Ok(Reply { outcome, via }),
+        | Outcome::Validate(_)) => Ok(OperationReply { outcome, via }),
     }
 }
 
@@ -490,9 +490,18 @@ mod tests {
             })
         };
         use wire::read_level::Kind;
-        assert!(!is_final(&get(Kind::Session, wire::OnBehind::Wait), &stale));
-        assert!(is_final(&get(Kind::Session, wire::OnBehind::Fail), &stale));
-        assert!(is_final(&get(Kind::Bounded, wire::OnBehind::Wait), &stale));
+        assert!(!must_not_retry(
+            &get(Kind::Session, wire::OnBehind::Wait),
+            &stale
+        ));
+        assert!(must_not_retry(
+            &get(Kind::Session, wire::OnBehind::Fail),
+            &stale
+        ));
+        assert!(must_not_retry(
+            &get(Kind::Bounded, wire::OnBehind::Wait),
+            &stale
+        ));
     }
 
     #[test]

@@ -39,7 +39,7 @@ struct KeyspaceRoutes {
 }
 
 /// The routing table for one version of the topology. The nodes of the client's zone come first.
-pub(crate) struct Routes {
+pub(crate) struct RoutingTable {
     pub(crate) local_zone: String,
     pub(crate) nodes: Vec<RouteNode>,
     /// The number of nodes in the client's zone.
@@ -58,7 +58,7 @@ pub(crate) enum RoutingScope {
     Zone(String),
 }
 
-impl Routes {
+impl RoutingTable {
     /// Builds the routing table, and fails if `requested_zone` does not exist. `link_to` supplies
     /// the connection to each node, and must return the same one for the same address.
     pub(crate) fn new(
@@ -262,7 +262,7 @@ fn unknown_zone(zone: &str, topology: &TopologyResponse) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use crate::node_address::Transport;
+    use crate::node_address::TransportSettings;
     use meridian_proto::admin::v1::{Keyspace, LeaderHint, Node, Zone};
 
     use super::*;
@@ -307,12 +307,12 @@ mod tests {
         node.chars().take(1).collect()
     }
 
-    fn routes(zone: Option<&str>) -> Result<Routes, Error> {
-        Routes::new(&topology(), zone, link_to)
+    fn routes(zone: Option<&str>) -> Result<RoutingTable, Error> {
+        RoutingTable::new(&topology(), zone, link_to)
     }
 
     fn link_to(address: &NodeAddress) -> Result<Arc<Link>, Error> {
-        Link::new(address, &Transport::default()).map(Arc::new)
+        Link::new(address, &TransportSettings::default()).map(Arc::new)
     }
 
     fn names(order: Vec<&RouteNode>) -> Vec<&str> {
@@ -392,7 +392,7 @@ mod tests {
             shards: 1,
             ..Keyspace::default()
         });
-        let routes = Routes::new(&topology, None, link_to).unwrap();
+        let routes = RoutingTable::new(&topology, None, link_to).unwrap();
         assert!(routes.spans_zones("ledger"));
         assert!(!routes.spans_zones("default") && !routes.spans_zones("elsewhere"));
     }

@@ -25,14 +25,14 @@ const BUNDLE_MARKER: u8 = 255;
 /// until the serving replica has received those versions. Clones share the same session. Attach it
 /// with [`Keyspace::in_session`](crate::Keyspace::in_session).
 #[derive(Clone, Debug, Default)]
-pub struct Session(Arc<Mutex<Kept>>);
+pub struct Session(Arc<Mutex<StoredTokens>>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct StoredTokens {
     /// The session tokens that no later response has superseded, in order of arrival, each with a
     /// locally assigned sequence number.
     tokens: Vec<(u64, Bytes)>,
-    next: u64,
+    next_sequence: u64,
 }
 
 /// The session token to send with one request. It may be a bundle of several stored tokens.
@@ -83,7 +83,7 @@ impl Session {
         };
         RequestTokens {
             token,
-            covers_below: state.next,
+            covers_below: state.next_sequence,
         }
     }
 
@@ -107,8 +107,8 @@ impl Session {
             return;
         }
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = state.next;
-        state.next += 1;
+        let number = state.next_sequence;
+        state.next_sequence += 1;
         state.tokens.push((number, token.clone()));
     }
 }

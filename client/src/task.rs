@@ -4,15 +4,15 @@ use tokio::task::JoinHandle;
 
 /// A Tokio task that is aborted when this handle is dropped.
 #[derive(Debug)]
-pub(crate) struct Task(JoinHandle<()>);
+pub(crate) struct AbortOnDropTask(JoinHandle<()>);
 
-impl Task {
+impl AbortOnDropTask {
     pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
         Self(tokio::spawn(work))
     }
 }
 
-impl Drop for Task {
+impl Drop for AbortOnDropTask {
     fn drop(&mut self) {
         self.0.abort();
     }

@@ -6,23 +6,23 @@ use std::time::{Duration, Instant};
 
 use tonic::{Request, Response, Status};
 
-use crate::client::Inner;
+use crate::client::SharedClientState;
 use crate::error::Error;
-use crate::failures::Failures;
+use crate::failures::FailedAttempts;
 use crate::link::{request_with_size_limit, status_to_error};
-use crate::login::Channel;
+use crate::login::AuthenticatedChannel;
 use crate::retry::{attempt_timeout, backoff, delay_after_rejection};
 use crate::routes::RoutingScope;
 
 /// The node, channel and timeout for one attempt of a unary gRPC call, passed to the closure that
 /// makes the call.
-pub(crate) struct Attempt {
+pub(crate) struct UnaryAttempt {
     pub(crate) node: String,
-    pub(crate) channel: Channel,
+    pub(crate) channel: AuthenticatedChannel,
     pub(crate) timeout: Duration,
 }
 
-impl Attempt {
+impl UnaryAttempt {
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = request_with_size_limit(message);
         request.set_timeout(self.timeout);
@@ -41,10 +41,10 @@ pub(crate) struct NodeChoice<'a> {
 /// Makes a unary gRPC call once, without retries, to the node of the client's zone that `choice`
 /// selects.
 pub(crate) async fn call_once<T, F>(
-    inner: &Arc<Inner>,
+    inner: &Arc<SharedClientState>,
     choice: NodeChoice<'_>,
     timeout: Duration,
-    call: impl FnOnce(Attempt) -> F,
+    call: impl FnOnce(UnaryAttempt) -> F,
 ) -> Result<T, Error>
 where
     F: Future<Output = Result<Response<T>, Status>>,
@@ -54,7 +54,7 @@ where
     candidates.sort_by_key(|node| (node.link.is_suspect(), node.name != choice.name));
     let no_node_error = || Error::no_node_in(&routes.local_zone);
     let node = candidates.first().ok_or_else(no_node_error)?;
-    let attempt = Attempt {
+    let attempt = UnaryAttempt {
         node: node.name.clone(),
         channel: node.link.channel(),
         timeout,
@@ -71,9 +71,9 @@ where
 /// Retries a unary gRPC call at the nodes of the client's zone until it succeeds, fails with an
 /// error that must not be retried, or reaches the deadline. The node called `name` is tried first.
 pub(crate) async fn call_with_retries<T, F>(
-    inner: &Arc<Inner>,
+    inner: &Arc<SharedClientState>,
     mut name: &str,
-    call: impl Fn(Attempt) -> F,
+    call: impl Fn(UnaryAttempt) -> F,
 ) -> Result<T, Error>
 where
     F: Future<Output = Result<Response<T>, Status>>,
@@ -81,7 +81,7 @@ where
     let deadline = Instant::now() + inner.timeout;
     let remaining = || deadline.saturating_duration_since(Instant::now());
     let (mut rotation, mut attempts) = (inner.next_rotation(), 0);
-    let mut failures = Failures::default();
+    let mut failures = FailedAttempts::default();
     loop {
         let error = match call_once(
             inner,

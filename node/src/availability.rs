@@ -11,7 +11,7 @@ use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{GroupStatus, RejectReasons};
 use meridian_core::catalog::mirrors::mirror_node;
-use meridian_core::catalog::{Ack, Catalog, GroupRecord, Keyspace, Mode, OnZoneLoss};
+use meridian_core::catalog::{AckRequirement, Catalog, GroupRecord, Keyspace, Mode, OnZoneLoss};
 use meridian_core::ids::{GroupId, NodeId, ReplicaId, ShardId};
 
 /// A shard that rejects requests.
@@ -27,14 +27,14 @@ pub(crate) struct UnavailableShard {
 
 /// One node's knowledge of which other nodes are down.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Liveness {
+pub(crate) struct NodeLiveness {
     /// The zone of the observing node.
     pub(crate) zone: ZoneId,
     /// The nodes that neither the observing node nor any of its peers reaches.
     pub(crate) down: BTreeSet<NodeId>,
 }
 
-impl Liveness {
+impl NodeLiveness {
     /// Returns the shards that reject requests from this node's clients. `local` has the status of
     /// each replica on this node.
     pub(crate) fn unavailable_shards(
@@ -42,7 +42,7 @@ impl Liveness {
         catalog: &Catalog,
         local: &[GroupStatus],
     ) -> Vec<UnavailableShard> {
-        let placement = Placement {
+        let placement = AvailabilityCheck {
             catalog,
             zone: self.zone,
             down: &self.down,
@@ -59,14 +59,14 @@ impl Liveness {
 
 /// The inputs for checking which shards are available to one node's clients: the replica placement,
 /// the nodes that are down, and the status of the local replicas.
-struct Placement<'a> {
+struct AvailabilityCheck<'a> {
     catalog: &'a Catalog,
     zone: ZoneId,
     down: &'a BTreeSet<NodeId>,
     local: BTreeMap<GroupId, &'a GroupStatus>,
 }
 
-impl Placement<'_> {
+impl AvailabilityCheck<'_> {
     fn check(&self, keyspace: &Keyspace, shard: ShardId) -> Option<UnavailableShard> {
         let group = self.catalog.serving_group(keyspace.id, shard, self.zone)?;
         if keyspace.policy.mode == Mode::Snapshot && group.id.zone != self.zone {
@@ -121,7 +121,7 @@ impl Placement<'_> {
     /// `--ack all`, writes need a live replica in every zone of the keyspace.
     fn check_zones(&self, keyspace: &Keyspace, group: &GroupRecord) -> RejectReasons {
         let policy = &keyspace.policy;
-        if policy.ack != Ack::All || policy.on_zone_loss != OnZoneLoss::Refuse {
+        if policy.ack != AckRequirement::All || policy.on_zone_loss != OnZoneLoss::Refuse {
             return RejectReasons::default();
         }
         let nodes = self.live_replicas(group);
@@ -150,8 +150,8 @@ impl Placement<'_> {
 #[cfg(test)]
 pub(crate) mod tests {
     use meridian_causal::Incarnation;
-    use meridian_core::api::request::ShardCounts;
-    use meridian_core::catalog::members::Reconfiguration;
+    use meridian_core::api::request::ShardKeyStats;
+    use meridian_core::catalog::members::GroupReconfiguration;
     use meridian_core::catalog::{NodeRecord, Policy};
     use meridian_core::ids::KeyspaceId;
 
@@ -179,7 +179,7 @@ pub(crate) mod tests {
             breach_ms: None,
             backup_ms: 0,
             lease_grace_until_ms: None,
-            counts: ShardCounts::default(),
+            counts: ShardKeyStats::default(),
             rejections: RejectReasons::default(),
         }
     }
@@ -233,7 +233,7 @@ pub(crate) mod tests {
         ReplicaId::new(NodeId(node), 0)
     }
 
-    fn sync(ack: Ack, on_zone_loss: OnZoneLoss) -> Catalog {
+    fn sync(ack: AckRequirement, on_zone_loss: OnZoneLoss) -> Catalog {
         let policy = Policy {
             mode: Mode::Sync,
             ack,
@@ -245,7 +245,7 @@ pub(crate) mod tests {
 
     /// Returns the shards that a node in zone 1 reports as unavailable, each with its reason.
     fn check(catalog: &Catalog, down: &[u64], local: &[GroupStatus]) -> Vec<(u16, &'static str)> {
-        let liveness = Liveness {
+        let liveness = NodeLiveness {
             zone: ZONES[0],
             down: down.iter().copied().map(NodeId).collect(),
         };
@@ -257,7 +257,7 @@ pub(crate) mod tests {
 
     #[test]
     fn shard_without_a_local_replica_is_unavailable_once_a_majority_is_down() {
-        let catalog = sync(Ack::Majority, OnZoneLoss::Refuse);
+        let catalog = sync(AckRequirement::Majority, OnZoneLoss::Refuse);
         assert_eq!(check(&catalog, &[11, 22, 33], &[]), HEALTHY);
         assert_eq!(check(&catalog, &[11, 21], &[]), [(0, "NO_QUORUM")]);
         assert_eq!(check(&catalog, &[12, 22, 32], &[]), [(1, "NO_QUORUM")]);
@@ -266,11 +266,11 @@ pub(crate) mod tests {
     #[test]
     fn followers_report_a_missing_zone_only_if_writes_need_it() {
         let local = [follower(group_id(ZoneId::GLOBAL, 0))];
-        let strict = sync(Ack::All, OnZoneLoss::Refuse);
+        let strict = sync(AckRequirement::All, OnZoneLoss::Refuse);
         assert_eq!(check(&strict, &[], &local), HEALTHY);
         assert_eq!(check(&strict, &[31], &local), [(0, "ZONES_SHORT")]);
         assert_eq!(check(&strict, &[32], &local), [(1, "ZONES_SHORT")]);
-        let degrading = sync(Ack::All, OnZoneLoss::Degrade);
+        let degrading = sync(AckRequirement::All, OnZoneLoss::Degrade);
         assert_eq!(check(&degrading, &[31, 32], &local), HEALTHY);
     }
 
@@ -286,7 +286,7 @@ pub(crate) mod tests {
     #[test]
     fn reconfiguring_group_is_unavailable_only_if_all_replicas_are_down() {
         let mut catalog = catalog(Policy::default(), ZONES[0], &[&[12]]);
-        let reconfiguration = Reconfiguration {
+        let reconfiguration = GroupReconfiguration {
             leaving: BTreeSet::from([replica(13)]),
             since: 1,
         };

@@ -19,12 +19,12 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(crate) struct ChangeNotifier {
     count: AtomicUsize,
-    wakers: RwLock<BTreeMap<KeyspaceId, Vec<Arc<Waker>>>>,
+    wakers: RwLock<BTreeMap<KeyspaceId, Vec<Arc<WatcherState>>>>,
 }
 
 /// The state of one watcher: the shards that it watches, and those that have changed.
 #[derive(Debug)]
-struct Waker {
+struct WatcherState {
     shards: BTreeSet<ShardId>,
     changed: Mutex<BTreeSet<ShardId>>,
     notify: Notify,
@@ -32,10 +32,10 @@ struct Waker {
 
 /// A registered watcher. Dropping this value unregisters it.
 #[derive(Debug)]
-pub(crate) struct Registration {
+pub(crate) struct WatcherRegistration {
     notifier: Arc<ChangeNotifier>,
     keyspace: KeyspaceId,
-    waker: Arc<Waker>,
+    waker: Arc<WatcherState>,
 }
 
 impl ChangeNotifier {
@@ -46,19 +46,19 @@ impl ChangeNotifier {
         keyspace: KeyspaceId,
         shards: BTreeSet<ShardId>,
         max: usize,
-    ) -> Option<Registration> {
+    ) -> Option<WatcherRegistration> {
         if self.count.fetch_add(1, Ordering::SeqCst) >= max {
             self.count.fetch_sub(1, Ordering::SeqCst);
             return None;
         }
-        let waker = Arc::new(Waker {
+        let waker = Arc::new(WatcherState {
             changed: Mutex::new(shards.clone()),
             shards,
             notify: Notify::new(),
         });
         let mut wakers = self.wakers.write().unwrap_or_else(PoisonError::into_inner);
         wakers.entry(keyspace).or_default().push(Arc::clone(&waker));
-        Some(Registration {
+        Some(WatcherRegistration {
             notifier: Arc::clone(self),
             keyspace,
             waker,
@@ -83,7 +83,7 @@ impl ChangeNotifier {
     }
 }
 
-impl Waker {
+impl WatcherState {
     fn wake(&self, shard: ShardId) {
         if !self.shards.contains(&shard) {
             return;
@@ -94,7 +94,7 @@ impl Waker {
     }
 }
 
-impl Registration {
+impl WatcherRegistration {
     /// Returns and clears the set of changed shards, without waiting.
     pub(crate) fn take_changed(&self) -> BTreeSet<ShardId> {
         let changed = &self.waker.changed;
@@ -115,7 +115,7 @@ impl Registration {
     }
 }
 
-impl Drop for Registration {
+impl Drop for WatcherRegistration {
     fn drop(&mut self) {
         let mut wakers = self
             .notifier
@@ -148,12 +148,12 @@ mod tests {
         }
     }
 
-    fn register(notifier: &Arc<ChangeNotifier>, shards: &[u16]) -> Registration {
+    fn register(notifier: &Arc<ChangeNotifier>, shards: &[u16]) -> WatcherRegistration {
         let shards = shards.iter().copied().map(ShardId).collect();
         notifier.register(KeyspaceId(1), shards, 2).unwrap()
     }
 
-    fn taken(registration: &Registration) -> Option<Vec<u16>> {
+    fn taken(registration: &WatcherRegistration) -> Option<Vec<u16>> {
         let changed = registration.wait_for_change().now_or_never()?;
         Some(changed.into_iter().map(|shard| shard.0).collect())
     }

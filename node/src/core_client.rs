@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_core::Error;
-use meridian_core::api::mirror::{MirrorRequest, MirrorStamp, MirrorStatus};
+use meridian_core::api::mirror::{MirrorReadInfo, MirrorRequest, MirrorStatus};
 use meridian_core::api::replica_health::ReplicaHealth;
 use meridian_core::api::request::{GroupStatus, ReadLevel, Request, Response, ZoneLag};
 use meridian_core::catalog::{Keyspace, Mode};
@@ -17,7 +17,9 @@ use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
 use crate::access::Authorized;
-use crate::cores::{Completion, Cores, RequestKind, ResponseQueue, Submission, Ticket};
+use crate::cores::{
+    CompletedRequest, CoreSubmission, Cores, RequestKind, ResponseQueue, ResponseTicket,
+};
 use crate::links::Links;
 use crate::node_state::NodeState;
 
@@ -41,7 +43,7 @@ impl CoreCall {
     /// If `forward` is set, marks the request so that a mirror zone forwards it to the home zone.
     pub(crate) fn with_forwarding(self, forward: bool) -> Self {
         let request = if forward {
-            Request::AtHome(Box::new(self.request))
+            Request::ForwardToHome(Box::new(self.request))
         } else {
             self.request
         };
@@ -71,8 +73,8 @@ impl CoreClient {
         slot: u64,
         replies: &Arc<ResponseQueue>,
         timeout: Duration,
-    ) -> Ticket {
-        Ticket {
+    ) -> ResponseTicket {
+        ResponseTicket {
             responses: Arc::clone(replies),
             slot,
             kind: call.kind,
@@ -101,7 +103,7 @@ impl CoreClient {
         }
         let replies = ResponseQueue::new();
         let count = calls.len();
-        let submissions = (0..).zip(calls).map(|(slot, call)| Submission {
+        let submissions = (0..).zip(calls).map(|(slot, call)| CoreSubmission {
             ticket: self.new_ticket(&call, slot, &replies, timeout),
             request: call.request,
         });
@@ -130,7 +132,7 @@ impl CoreClient {
         let ticket = self.new_ticket(&call, 0, &replies, timeout);
         let request = call.request;
         self.cores
-            .submit_to(index, vec![Submission { request, ticket }]);
+            .submit_to(index, vec![CoreSubmission { request, ticket }]);
         let done = self.collect_responses(&replies, 1, timeout).await;
         order_by_slot(done, 1).pop().unwrap_or(Err(TIMED_OUT))
     }
@@ -144,7 +146,7 @@ impl CoreClient {
         &self,
         keyspace: &Keyspace,
         timeout: Duration,
-    ) -> Result<Option<MirrorStamp>, Error> {
+    ) -> Result<Option<MirrorReadInfo>, Error> {
         if keyspace.policy.mode != Mode::Snapshot || keyspace.policy.home == Some(self.shared.zone)
         {
             return Ok(None);
@@ -203,21 +205,22 @@ impl CoreClient {
         replies: &ResponseQueue,
         count: usize,
         timeout: Duration,
-    ) -> Vec<Completion> {
+    ) -> Vec<CompletedRequest> {
         let mut all = Vec::with_capacity(count);
-        let on_batch = |done: Vec<Completion>| all.extend(done);
-        self.for_each_batch(replies, count, timeout, on_batch).await;
+        let on_batch = |done: Vec<CompletedRequest>| all.extend(done);
+        self.for_each_response_batch(replies, count, timeout, on_batch)
+            .await;
         all
     }
 
     /// Waits for `remaining` responses, and passes each batch of them to `on_batch` as it arrives.
     /// Stops waiting shortly after `timeout`.
-    pub(crate) async fn for_each_batch(
+    pub(crate) async fn for_each_response_batch(
         &self,
         replies: &ResponseQueue,
         mut remaining: usize,
         timeout: Duration,
-        mut on_batch: impl FnMut(Vec<Completion>) + Send,
+        mut on_batch: impl FnMut(Vec<CompletedRequest>) + Send,
     ) {
         let collected = tokio::time::timeout(timeout + DEADLINE_GRACE, async {
             while remaining > 0 {
@@ -235,7 +238,7 @@ impl CoreClient {
 
     /// Records a completed request in the metrics, and in the last hour's statistics that the web
     /// console displays.
-    pub(crate) fn record_response(&self, done: &Completion) {
+    pub(crate) fn record_response(&self, done: &CompletedRequest) {
         let outcome = done.result.as_ref().map_or_else(Error::reason, |_| "ok");
         self.record_outcome(
             done.ticket.keyspace,
@@ -269,7 +272,7 @@ impl CoreClient {
 
     /// Returns the status of every Raft group that has a replica on this node, or `None` if a core
     /// thread does not respond.
-    pub(crate) async fn groups(&self, timeout: Duration) -> Option<Vec<GroupStatus>> {
+    pub(crate) async fn group_statuses(&self, timeout: Duration) -> Option<Vec<GroupStatus>> {
         let mut groups = Vec::new();
         for response in self.call_each_core(&Request::Groups, timeout).await {
             let Ok(Response::Groups(part)) = response else {
@@ -312,7 +315,7 @@ impl CoreClient {
             let ticket = self.new_ticket(&call, slot, &replies, timeout);
             self.cores.submit_to(
                 index,
-                vec![Submission {
+                vec![CoreSubmission {
                     request: call.request,
                     ticket,
                 }],
@@ -356,7 +359,7 @@ const TIMED_OUT: Error = Error::DeadlineExceeded {
     effect: EffectStatus::Unknown,
 };
 
-fn order_by_slot(done: Vec<Completion>, count: usize) -> Vec<Result<Response, Error>> {
+fn order_by_slot(done: Vec<CompletedRequest>, count: usize) -> Vec<Result<Response, Error>> {
     let mut by_slot: BTreeMap<u64, Result<Response, Error>> = done
         .into_iter()
         .map(|done| (done.ticket.slot, done.result))

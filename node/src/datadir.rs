@@ -80,7 +80,7 @@ pub enum DataDirError {
 
 /// The contents of `node.toml`, which identify the node that a directory belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Identity {
+struct DataDirOwner {
     cluster: String,
     node_id: u64,
     node: String,
@@ -146,10 +146,11 @@ impl DataDir {
     fn check_identity(&self, cluster: &str, node: NodeId, name: &str) -> Result<(), DataDirError> {
         let path = self.path.join("node.toml");
         let text = fs::read_to_string(&path).map_err(|source| io_error("read", &path, source))?;
-        let identity: Identity = toml::from_str(&text).map_err(|error| DataDirError::Damaged {
-            path,
-            detail: error.to_string(),
-        })?;
+        let identity: DataDirOwner =
+            toml::from_str(&text).map_err(|error| DataDirError::Damaged {
+                path,
+                detail: error.to_string(),
+            })?;
         self.check_field("cluster", identity.cluster, cluster.to_owned())?;
         self.check_field("node id", identity.node_id.to_string(), node.to_string())?;
         self.check_field("node", identity.node, name.to_owned())
@@ -181,7 +182,7 @@ impl DataDir {
                 io::Error::other(error.to_string()),
             )
         })?;
-        let identity = Identity {
+        let identity = DataDirOwner {
             cluster: cluster.to_owned(),
             node_id: node.0,
             node: name.to_owned(),

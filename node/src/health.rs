@@ -14,7 +14,7 @@ use meridian_core::api::request::GroupStatus;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 
-use crate::availability::{Liveness, UnavailableShard};
+use crate::availability::{NodeLiveness, UnavailableShard};
 
 /// The interval between health checks.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,14 +45,14 @@ pub(crate) struct RejectingShards {
 
 /// The result of a health check: the client requests that this node is rejecting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Health {
+pub(crate) struct NodeHealth {
     pub(crate) rejections: Vec<RejectingShards>,
     /// Whether the disk is full, or a core thread has been unresponsive for at least
     /// `GRACE_PERIOD`.
     is_stuck: bool,
 }
 
-impl Health {
+impl NodeHealth {
     /// Returns whether the node is rejecting any client requests.
     pub(crate) fn is_rejecting(&self) -> bool {
         self.is_stuck || !self.rejections.is_empty()
@@ -104,21 +104,21 @@ impl Health {
 /// Remembers between health checks when each shard began to reject requests and when the core
 /// threads stopped responding, so that only lasting problems are reported.
 #[derive(Debug, Default)]
-pub(crate) struct HealthHistory {
+pub(crate) struct ProblemDurations {
     rejecting_since: BTreeMap<GroupId, Instant>,
     unresponsive_since: Option<Instant>,
 }
 
-impl HealthHistory {
+impl ProblemDurations {
     /// Runs one health check on the status of this node's Raft groups. `groups` is `None` if a core
     /// thread did not respond to the status query.
     pub(crate) fn check(
         &mut self,
         catalog: &Catalog,
         groups: Option<Vec<GroupStatus>>,
-        liveness: &Liveness,
+        liveness: &NodeLiveness,
         disk: NodeCondition,
-    ) -> Health {
+    ) -> NodeHealth {
         let unavailable = groups.map(|groups| liveness.unavailable_shards(catalog, &groups));
         let mut health = self.apply_grace_period(Instant::now(), unavailable);
         health.is_stuck |= disk == NodeCondition::DiskFull;
@@ -129,11 +129,11 @@ impl HealthHistory {
         &mut self,
         now: Instant,
         unavailable: Option<Vec<UnavailableShard>>,
-    ) -> Health {
+    ) -> NodeHealth {
         let has_persisted =
             |since: &mut Instant| now.saturating_duration_since(*since) >= GRACE_PERIOD;
         let Some(mut unavailable) = unavailable else {
-            return Health {
+            return NodeHealth {
                 rejections: Vec::new(),
                 is_stuck: has_persisted(self.unresponsive_since.get_or_insert(now)),
             };
@@ -143,7 +143,7 @@ impl HealthHistory {
             .retain(|id, _| unavailable.iter().any(|group| group.group == *id));
         unavailable
             .retain(|group| has_persisted(self.rejecting_since.entry(group.group).or_insert(now)));
-        Health {
+        NodeHealth {
             rejections: group_by_reason(&unavailable),
             is_stuck: false,
         }
@@ -227,9 +227,9 @@ mod tests {
         catalog: &Catalog,
         groups: Option<Vec<GroupStatus>>,
     ) -> Option<Vec<UnavailableShard>> {
-        let liveness = Liveness {
+        let liveness = NodeLiveness {
             zone: ZONE,
-            ..Liveness::default()
+            ..NodeLiveness::default()
         };
         groups.map(|groups| liveness.unavailable_shards(catalog, &groups))
     }
@@ -241,7 +241,7 @@ mod tests {
             rejected: RejectReasons::both(&meridian_core::Error::NoQuorum),
             is_mirror: true,
         };
-        let (mut history, start) = (HealthHistory::default(), Instant::now());
+        let (mut history, start) = (ProblemDurations::default(), Instant::now());
         history.apply_grace_period(start, Some(vec![mirror]));
         let health = history.apply_grace_period(start + GRACE_PERIOD, Some(vec![mirror]));
         assert!(
@@ -251,8 +251,8 @@ mod tests {
 
     /// Returns the node's health after its Raft groups have continuously had the statuses `groups`
     /// for `time`.
-    fn health_after(time: Duration, groups: Option<Vec<GroupStatus>>) -> Health {
-        let (mut history, start) = (HealthHistory::default(), Instant::now());
+    fn health_after(time: Duration, groups: Option<Vec<GroupStatus>>) -> NodeHealth {
+        let (mut history, start) = (ProblemDurations::default(), Instant::now());
         history.apply_grace_period(start, unavailable_shards(&catalog(), groups.clone()));
         history.apply_grace_period(start + time, unavailable_shards(&catalog(), groups))
     }
@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn grace_period_restarts_after_a_shard_recovers() {
-        let (mut history, start) = (HealthHistory::default(), Instant::now());
+        let (mut history, start) = (ProblemDurations::default(), Instant::now());
         let rejected = || Some(groups(Some("NO_QUORUM"), None));
         history.apply_grace_period(start, unavailable_shards(&catalog(), rejected()));
         history.apply_grace_period(
@@ -308,13 +308,13 @@ mod tests {
 
     #[test]
     fn deleted_keyspace_reports_no_rejections() {
-        let (mut history, start) = (HealthHistory::default(), Instant::now());
+        let (mut history, start) = (ProblemDurations::default(), Instant::now());
         let rejected = || Some(groups(Some("KEYSPACE_MOVING"), None));
         history.apply_grace_period(start, unavailable_shards(&Catalog::default(), rejected()));
         let health = history.apply_grace_period(
             start + GRACE_PERIOD,
             unavailable_shards(&Catalog::default(), rejected()),
         );
-        assert_eq!(health, Health::default());
+        assert_eq!(health, NodeHealth::default());
     }
 }

@@ -29,7 +29,7 @@ use meridian_tls::{CertReloader, Dialer};
 use thiserror::Error;
 use tonic::{Code, Status};
 
-use crate::config::{Args, Cluster, ConfigError, JoinConfig};
+use crate::config::{Args, ConfigError, JoinConfig, ValidatedClusterFile};
 use crate::links::connect_to;
 
 /// The timeout for one join attempt.
@@ -82,7 +82,7 @@ pub fn join(mut args: Args) -> Result<Args, JoinError> {
     if !is_saved(&path) {
         let text = format_cluster_file(&join_response(&config)?);
         // Validate the response in the same way as a cluster file that an operator wrote.
-        Cluster::parse(&text, &path)?;
+        ValidatedClusterFile::parse(&text, &path)?;
         save(&path, &text)?;
     }
     args.cluster = Some(path);
@@ -228,10 +228,13 @@ mod tests {
     #[test]
     fn join_response_parses_as_a_cluster_file() {
         let path = Path::new("cluster.toml");
-        let cluster = Cluster::parse(&format_cluster_file(&join_response("b")), path).unwrap();
+        let cluster =
+            ValidatedClusterFile::parse(&format_cluster_file(&join_response("b")), path).unwrap();
         assert_eq!(cluster.seed.cluster, "demo");
         assert_eq!(cluster.node_named("n7").unwrap().zone.0, 2);
-        assert!(Cluster::parse(&format_cluster_file(&join_response("c")), path).is_err());
+        assert!(
+            ValidatedClusterFile::parse(&format_cluster_file(&join_response("c")), path).is_err()
+        );
     }
 
     #[test]
@@ -241,7 +244,8 @@ mod tests {
             ..join_response("b")
         };
         let cluster =
-            Cluster::parse(&format_cluster_file(&later), Path::new("cluster.toml")).unwrap();
+            ValidatedClusterFile::parse(&format_cluster_file(&later), Path::new("cluster.toml"))
+                .unwrap();
         assert_eq!(cluster.node_named("n7").unwrap().zone.0, 4);
     }
 

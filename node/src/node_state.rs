@@ -19,17 +19,17 @@ use tokio::sync::watch;
 use crate::change_notifier::ChangeNotifier;
 use crate::clock::Clock;
 use crate::config::{LoopbackName, NodeConfig};
-use crate::health::Health;
-use crate::history::History;
+use crate::health::NodeHealth;
+use crate::history::ConsoleHistory;
 use crate::metrics::Metrics;
 use crate::pubsub::PubSub;
 use crate::reachability::Reachability;
 use crate::script_files::ScriptFiles;
-use crate::tls::Tls;
+use crate::tls::NodeTls;
 
 /// The last known leader of a Raft group, and its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Leader {
+pub(crate) struct GroupLeader {
     pub(crate) node: NodeId,
     pub(crate) term: u64,
 }
@@ -54,13 +54,13 @@ pub(crate) struct NodeState {
     pub(crate) joins: bool,
     pub(crate) clock: Clock,
     pub(crate) reachability: Reachability,
-    pub(crate) tls: Arc<Tls>,
+    pub(crate) tls: Arc<NodeTls>,
     pub(crate) metrics: Metrics,
     /// The version information and upgrade policy that this node announces to its peers.
     pub(crate) announcement: VersionAnnouncement,
     catalog: watch::Sender<Arc<Catalog>>,
     users: watch::Sender<Arc<Users>>,
-    leaders: RwLock<BTreeMap<GroupId, Leader>>,
+    leaders: RwLock<BTreeMap<GroupId, GroupLeader>>,
     config_mismatches: Mutex<BTreeSet<String>>,
     /// The result of checking that this node's store is the one that the cluster has on record, and
     /// not an outdated copy. The node serves requests only from a valid store.
@@ -83,19 +83,19 @@ pub(crate) struct NodeState {
     stalled_cores: AtomicUsize,
     /// The number of stored records whose value is known to be corrupted on disk.
     damaged_records: AtomicUsize,
-    health: watch::Sender<Arc<Health>>,
+    health: watch::Sender<Arc<NodeHealth>>,
     /// The number of requests that were submitted to the core threads and have no response yet.
     in_flight: AtomicUsize,
-    poisoned: watch::Sender<Option<String>>,
+    store_failure: watch::Sender<Option<String>>,
     /// The registry through which watchers are woken when their shards change.
     pub(crate) change_notifier: Arc<ChangeNotifier>,
     pub(crate) pubsub: PubSub,
-    pub(crate) history: History,
+    pub(crate) history: ConsoleHistory,
     pub(crate) script_files: Arc<ScriptFiles>,
 }
 
 impl NodeState {
-    pub(crate) fn new(config: &NodeConfig, clock: Clock, tls: &Arc<Tls>) -> Arc<Self> {
+    pub(crate) fn new(config: &NodeConfig, clock: Clock, tls: &Arc<NodeTls>) -> Arc<Self> {
         Arc::new(Self {
             cluster: config.cluster.cluster.clone(),
             node: config.node.id,
@@ -131,10 +131,10 @@ impl NodeState {
             damaged_records: AtomicUsize::new(0),
             health: watch::Sender::default(),
             in_flight: AtomicUsize::new(0),
-            poisoned: watch::Sender::new(None),
+            store_failure: watch::Sender::new(None),
             change_notifier: Arc::default(),
             pubsub: PubSub::default(),
-            history: History::default(),
+            history: ConsoleHistory::default(),
             script_files: Arc::new(ScriptFiles::new(&config.data)),
         })
     }
@@ -182,13 +182,13 @@ impl NodeState {
     pub(crate) fn set_leader(&self, group: GroupId, leader: Option<NodeId>, term: u64) {
         let mut leaders = self.leaders.write().unwrap_or_else(PoisonError::into_inner);
         match leader {
-            Some(node) => leaders.insert(group, Leader { node, term }),
+            Some(node) => leaders.insert(group, GroupLeader { node, term }),
             None => leaders.remove(&group),
         };
     }
 
     /// Returns the leader of every Raft group whose leader this node knows.
-    pub(crate) fn leaders(&self) -> BTreeMap<GroupId, Leader> {
+    pub(crate) fn leaders(&self) -> BTreeMap<GroupId, GroupLeader> {
         self.leaders
             .read()
             .unwrap_or_else(PoisonError::into_inner)
@@ -326,12 +326,12 @@ impl NodeState {
         self.damaged_records.load(Ordering::Acquire)
     }
 
-    pub(crate) fn set_health(&self, health: Health) {
+    pub(crate) fn set_health(&self, health: NodeHealth) {
         self.health.send_replace(Arc::new(health));
     }
 
     /// Returns the result of the latest health check.
-    pub(crate) fn health(&self) -> Arc<Health> {
+    pub(crate) fn health(&self) -> Arc<NodeHealth> {
         Arc::clone(&self.health.borrow())
     }
 
@@ -375,7 +375,7 @@ impl NodeState {
     /// Returns the reason why the entire node is not serving, or `None` if there is no node-wide
     /// problem.
     pub(crate) fn not_serving_reason(&self) -> Option<String> {
-        if let Some(reason) = self.poisoned.borrow().clone() {
+        if let Some(reason) = self.store_failure.borrow().clone() {
             return Some(reason);
         }
         if self.is_draining() {
@@ -388,8 +388,8 @@ impl NodeState {
 
     /// Records that the store has failed, which makes the node exit with an error. Only the first
     /// reason is kept.
-    pub(crate) fn poison(&self, reason: String) {
-        self.poisoned.send_if_modified(|current| {
+    pub(crate) fn record_store_failure(&self, reason: String) {
+        self.store_failure.send_if_modified(|current| {
             let is_first = current.is_none();
             if is_first {
                 *current = Some(reason);
@@ -400,8 +400,8 @@ impl NodeState {
 
     /// Subscribes to fatal failures of the store. The value is `None` until a failure occurs, and
     /// then its reason.
-    pub(crate) fn watch_poison(&self) -> watch::Receiver<Option<String>> {
-        self.poisoned.subscribe()
+    pub(crate) fn watch_store_failure(&self) -> watch::Receiver<Option<String>> {
+        self.store_failure.subscribe()
     }
 
     pub(crate) fn uptime_ms(&self) -> u64 {

@@ -22,11 +22,11 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(1_700);
 
 /// The time of the last contact with each node of the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Reachability(Mutex<BTreeMap<NodeId, Contact>>);
+pub(crate) struct Reachability(Mutex<BTreeMap<NodeId, PeerContact>>);
 
 /// The last contact with one peer.
 #[derive(Clone, Copy, Debug)]
-struct Contact {
+struct PeerContact {
     /// When the last message arrived. Before the first message, this is when this node learned of
     /// the peer.
     at: Instant,
@@ -39,7 +39,7 @@ impl Reachability {
         let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
         let mut contacts = self.contacts();
         contacts.retain(|node, _| nodes.contains(node));
-        let initial = Contact {
+        let initial = PeerContact {
             at: Instant::now(),
             has_message: false,
         };
@@ -51,7 +51,7 @@ impl Reachability {
     /// Records that a message from `node` has arrived.
     pub(crate) fn record_message(&self, node: NodeId) {
         if let Some(contact) = self.contacts().get_mut(&node) {
-            *contact = Contact {
+            *contact = PeerContact {
                 at: Instant::now(),
                 has_message: true,
             };
@@ -86,18 +86,18 @@ impl Reachability {
     pub(crate) fn last_contact_ages(&self) -> Vec<(NodeId, Duration)> {
         let (now, contacts) = (Instant::now(), self.contacts());
         let contacted = contacts.iter().filter(|(_, contact)| contact.has_message);
-        let age = |contact: &Contact| now.saturating_duration_since(contact.at);
+        let age = |contact: &PeerContact| now.saturating_duration_since(contact.at);
         contacted
             .map(|(node, contact)| (*node, age(contact)))
             .collect()
     }
 
-    fn contacts(&self) -> MutexGuard<'_, BTreeMap<NodeId, Contact>> {
+    fn contacts(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerContact>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Contact {
+impl PeerContact {
     fn unreachable_for(self, now: Instant, level: Option<FeatureLevel>) -> Option<Duration> {
         let elapsed = now.saturating_duration_since(self.at);
         let sends_no_heartbeats = level == Some(FeatureLevel::FIRST) && !self.has_message;
@@ -117,7 +117,7 @@ mod tests {
         level: Option<FeatureLevel>,
     ) -> Option<Duration> {
         let at = Instant::now();
-        Contact { at, has_message }.unreachable_for(at + after, level)
+        PeerContact { at, has_message }.unreachable_for(at + after, level)
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub(crate) fn is_script_name(name: &str) -> bool {
 
 /// A number of files and their total size.
 #[derive(Clone, Copy, Debug)]
-struct Usage {
+struct ScriptDiskUsage {
     files: usize,
     bytes: u64,
 }
@@ -50,10 +50,10 @@ struct Usage {
 #[derive(Debug)]
 pub(crate) struct ScriptFiles {
     directory: PathBuf,
-    limit: Usage,
+    limit: ScriptDiskUsage,
     /// The number and total size of the script files, or `None` until the directory has been
     /// listed. The lock also serializes all file operations.
-    usage: Mutex<Option<Usage>>,
+    usage: Mutex<Option<ScriptDiskUsage>>,
     flushes: AtomicU64,
 }
 
@@ -61,7 +61,7 @@ impl ScriptFiles {
     pub(crate) fn new(data_directory: &Path) -> Self {
         Self {
             directory: data_directory.join("scripts"),
-            limit: Usage {
+            limit: ScriptDiskUsage {
                 files: REDIS_SCRIPT_FILES_MAX,
                 bytes: REDIS_SCRIPT_FILES_BYTES_MAX,
             },
@@ -72,7 +72,7 @@ impl ScriptFiles {
 
     /// Returns how many times all scripts have been deleted by `SCRIPT FLUSH`. An in-memory script
     /// cache is stale once this number changes.
-    pub(crate) fn flushes(&self) -> u64 {
+    pub(crate) fn flush_count(&self) -> u64 {
         self.flushes.load(Ordering::Acquire)
     }
 
@@ -113,14 +113,14 @@ impl ScriptFiles {
         Ok(Some(text.into()))
     }
 
-    fn store(&self, text: &[u8], usage: &mut Option<Usage>) -> io::Result<()> {
+    fn store(&self, text: &[u8], usage: &mut Option<ScriptDiskUsage>) -> io::Result<()> {
         let name = script_name(text);
         if self.read(&name)?.is_some() {
             return Ok(());
         }
         fs::create_dir_all(&self.directory)?;
         fs::write(self.directory.join(name), text)?;
-        let grown = usage.take().map(|usage| Usage {
+        let grown = usage.take().map(|usage| ScriptDiskUsage {
             files: usage.files + 1,
             bytes: usage.bytes + text.len() as u64,
         });
@@ -132,7 +132,7 @@ impl ScriptFiles {
 
     /// Deletes the least recently used script files until their number and total size are at most
     /// 90% of the limits. The margin ensures that the directory rarely has to be listed.
-    fn evict(&self) -> io::Result<Usage> {
+    fn evict(&self) -> io::Result<ScriptDiskUsage> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
@@ -140,7 +140,7 @@ impl ScriptFiles {
             files.push((metadata.modified()?, metadata.len(), entry.path()));
         }
         files.sort();
-        let mut usage = Usage {
+        let mut usage = ScriptDiskUsage {
             files: files.len(),
             bytes: files.iter().map(|(_, bytes, _)| bytes).sum(),
         };
@@ -187,7 +187,7 @@ mod tests {
         let files = ScriptFiles::new(data.path());
         assert_eq!(fetch(&files, &name), Some("return 1".into()));
         files.execute_blocking(&Action::Flush(true)).unwrap();
-        assert_eq!((fetch(&files, &name), files.flushes()), (None, 1));
+        assert_eq!((fetch(&files, &name), files.flush_count()), (None, 1));
     }
 
     #[test]

@@ -19,7 +19,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The TLS mode and the current certificate of this node.
 #[derive(Debug)]
-pub(crate) struct Tls {
+pub(crate) struct NodeTls {
     pub(crate) mode: TlsMode,
     reloader: Option<Arc<CertReloader>>,
     /// The name of the cluster for which this node's certificate must be issued. The certificate
@@ -32,7 +32,7 @@ pub(crate) struct Tls {
     cert_error: Mutex<String>,
 }
 
-impl Tls {
+impl NodeTls {
     /// Loads and validates the certificate, if one is configured.
     pub(crate) fn open(config: &NodeConfig) -> Result<Arc<Self>, TlsError> {
         let files = config.tls.files.clone();
@@ -151,7 +151,7 @@ impl Tls {
     }
 }
 
-impl Tls {
+impl NodeTls {
     /// Checks that `renewed` can replace the current certificate.
     ///
     /// Peers are assumed to trust the CAs that this node currently trusts, but not yet a CA that
@@ -171,7 +171,7 @@ impl Tls {
     }
 }
 
-async fn reload_loop(tls: Arc<Tls>) {
+async fn reload_loop(tls: Arc<NodeTls>) {
     let Some(reloader) = &tls.reloader else {
         return;
     };

@@ -60,7 +60,7 @@ mod tests {
 
     /// What happens to one attempt of a simulated operation.
     #[derive(Clone, Copy, Debug)]
-    enum Event {
+    enum AttemptOutcome {
         Succeeds,
         /// The request is lost, and the attempt times out.
         IsLost,
@@ -76,15 +76,15 @@ mod tests {
         IsRejected,
     }
 
-    const EVENTS: [Event; 8] = [
-        Event::Succeeds,
-        Event::IsLost,
-        Event::IsAppliedSilently,
-        Event::IsDelayed,
-        Event::MissesLevel,
-        Event::FindsNoQuorum,
-        Event::Conflicts,
-        Event::IsRejected,
+    const EVENTS: [AttemptOutcome; 8] = [
+        AttemptOutcome::Succeeds,
+        AttemptOutcome::IsLost,
+        AttemptOutcome::IsAppliedSilently,
+        AttemptOutcome::IsDelayed,
+        AttemptOutcome::MissesLevel,
+        AttemptOutcome::FindsNoQuorum,
+        AttemptOutcome::Conflicts,
+        AttemptOutcome::IsRejected,
     ];
 
     const SEQUENCE_LENGTH: u32 = 6;
@@ -92,20 +92,22 @@ mod tests {
     /// Simulates a transaction that restarts under a new op id (idempotency key) after a conflict.
     /// Returns whether the client reports it as applied, and the number of op ids under which it
     /// was applied. `last_attempt_only` injects the bug of ignoring all attempts but the last.
-    fn simulate(events: &[Event], last_attempt_only: bool) -> (Effect, u32) {
+    fn simulate(events: &[AttemptOutcome], last_attempt_only: bool) -> (Effect, u32) {
         let mut attempts = Attempts::default();
         let (mut op_id, mut applied) = (0, 0_u32);
         for event in events {
             let (takes_effect, effect, reason, is_retryable) = match event {
-                Event::Succeeds => return (Effect::Applied, (applied | 1 << op_id).count_ones()),
-                Event::IsLost => (false, Effect::Unknown, "OUTCOME_UNKNOWN", true),
-                Event::IsAppliedSilently | Event::IsDelayed => {
+                AttemptOutcome::Succeeds => {
+                    return (Effect::Applied, (applied | 1 << op_id).count_ones());
+                }
+                AttemptOutcome::IsLost => (false, Effect::Unknown, "OUTCOME_UNKNOWN", true),
+                AttemptOutcome::IsAppliedSilently | AttemptOutcome::IsDelayed => {
                     (true, Effect::Unknown, "OUTCOME_UNKNOWN", true)
                 }
-                Event::MissesLevel => (true, Effect::Applied, "LEVEL_NOT_REACHED", true),
-                Event::FindsNoQuorum => (false, Effect::None, "NO_QUORUM", true),
-                Event::Conflicts => (false, Effect::None, CONFLICT, false),
-                Event::IsRejected => (false, Effect::None, "DISK_FULL", false),
+                AttemptOutcome::MissesLevel => (true, Effect::Applied, "LEVEL_NOT_REACHED", true),
+                AttemptOutcome::FindsNoQuorum => (false, Effect::None, "NO_QUORUM", true),
+                AttemptOutcome::Conflicts => (false, Effect::None, CONFLICT, false),
+                AttemptOutcome::IsRejected => (false, Effect::None, "DISK_FULL", false),
             };
             applied |= u32::from(takes_effect) << op_id;
             if last_attempt_only {
@@ -125,7 +127,7 @@ mod tests {
 
     /// Returns the first sequence of attempt outcomes in which the operation is applied twice, or
     /// the client is wrong about whether it was applied.
-    fn find_counterexample(last_attempt_only: bool) -> Option<Vec<Event>> {
+    fn find_counterexample(last_attempt_only: bool) -> Option<Vec<AttemptOutcome>> {
         let base = EVENTS.len();
         let sequences = (1..=SEQUENCE_LENGTH).flat_map(|length| {
             (0..base.pow(length)).map(move |number| {

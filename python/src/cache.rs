@@ -7,7 +7,7 @@ use meridian_client::CacheOptions;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
-use crate::errors::{ErrorValue, Failure};
+use crate::errors::{CallError, ErrorValue};
 use crate::keyspace::Keyspace;
 use crate::pending::{Pending, locked};
 use crate::results::EntryDict;
@@ -30,7 +30,7 @@ fn start_cache(
     let keyspace = keyspace.client()?.into();
     let _context = runtime(py)?.enter();
     let cache = meridian_client::Cache::begin(&keyspace, options.clone());
-    cache.map_err(|error| Failure::from(error).into_exception(py))
+    cache.map_err(|error| CallError::from(error).into_exception(py))
 }
 
 impl Cache {

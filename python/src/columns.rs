@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 8 << 20;
 /// All numbers are little-endian. The offset buffers (`key_ends` and `value_ends`) contain 32-bit
 /// integers and start with 0. Times are 64-bit integers.
 #[derive(IntoPyObject)]
-pub(crate) struct Columns {
+pub(crate) struct ArrowBatch {
     rows: usize,
     keys: Vec<u8>,
     key_ends: Vec<u8>,
@@ -38,7 +38,7 @@ fn end_offset(column: &[u8]) -> [u8; 4] {
     end.unwrap_or_default().to_le_bytes()
 }
 
-impl Columns {
+impl ArrowBatch {
     pub(crate) fn new() -> Self {
         Self {
             rows: 0,

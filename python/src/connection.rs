@@ -7,39 +7,39 @@ use meridian_client::Client;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
-use crate::errors::Failure;
-use crate::options::Settings;
+use crate::errors::CallError;
+use crate::options::ConnectionSettings;
 use crate::pending::{locked, wait_for};
 use crate::runtime::ProcessLocal;
 
 pub(crate) struct Connection {
     /// The settings for reconnecting. They include the zone that the first connection selected, so
     /// that all processes of a program write to the same zone.
-    pub(crate) settings: Settings,
+    pub(crate) settings: ConnectionSettings,
     /// The connection state. This mutex is locked only while the GIL is held.
-    state: Mutex<State>,
+    state: Mutex<ClientConnectionState>,
 }
 
-enum State {
+enum ClientConnectionState {
     Unconnected,
     Open(ProcessLocal<Client>),
     Closed,
 }
 
 impl Connection {
-    pub(crate) async fn open(mut settings: Settings) -> Result<Self, Failure> {
+    pub(crate) async fn open(mut settings: ConnectionSettings) -> Result<Self, CallError> {
         let client = settings.clone().builder().connect().await?;
         settings.zone = Some(client.zone());
         Ok(Self {
             settings,
-            state: Mutex::new(State::Open(ProcessLocal::new(client))),
+            state: Mutex::new(ClientConnectionState::Open(ProcessLocal::new(client))),
         })
     }
 
-    pub(crate) const fn lazy(settings: Settings) -> Self {
+    pub(crate) const fn lazy(settings: ConnectionSettings) -> Self {
         Self {
             settings,
-            state: Mutex::new(State::Unconnected),
+            state: Mutex::new(ClientConnectionState::Unconnected),
         }
     }
 
@@ -48,25 +48,25 @@ impl Connection {
             return Ok(client);
         }
         let connected = wait_for(py, self.settings.clone().builder().connect())?;
-        let client = connected.map_err(|error| Failure::from(error).into_exception(py))?;
+        let client = connected.map_err(|error| CallError::from(error).into_exception(py))?;
         // Another thread may have connected, or closed the connection, in the meantime.
         if let Some(client) = self.local_client()? {
             return Ok(client);
         }
-        *locked(&self.state) = State::Open(ProcessLocal::new(client.clone()));
+        *locked(&self.state) = ClientConnectionState::Open(ProcessLocal::new(client.clone()));
         Ok(client)
     }
 
     pub(crate) fn local_client(&self) -> PyResult<Option<Client>> {
         match &*locked(&self.state) {
-            State::Unconnected => Ok(None),
-            State::Open(client) => Ok(client.local().cloned()),
-            State::Closed => Err(PyRuntimeError::new_err("the client is closed")),
+            ClientConnectionState::Unconnected => Ok(None),
+            ClientConnectionState::Open(client) => Ok(client.local().cloned()),
+            ClientConnectionState::Closed => Err(PyRuntimeError::new_err("the client is closed")),
         }
     }
 
     pub(crate) fn close(&self) {
-        let previous = std::mem::replace(&mut *locked(&self.state), State::Closed);
+        let previous = std::mem::replace(&mut *locked(&self.state), ClientConnectionState::Closed);
         drop(previous);
     }
 }

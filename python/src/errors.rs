@@ -8,20 +8,20 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
 /// The reason why a call from Python failed: an error of the Rust client, or a Python exception.
-pub(crate) enum Failure {
+pub(crate) enum CallError {
     /// The Rust client returned an error.
     Client(Error),
     /// A Python callback raised an exception, or the Python API was misused.
     Python(PyErr),
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CallError {
     fn from(error: Error) -> Self {
         Self::Client(error)
     }
 }
 
-impl From<PyErr> for Failure {
+impl From<PyErr> for CallError {
     fn from(error: PyErr) -> Self {
         Self::Python(error)
     }
@@ -40,7 +40,7 @@ struct ErrorFields {
     details: BTreeMap<String, String>,
 }
 
-impl Failure {
+impl CallError {
     /// Converts the failure to the Python exception to raise.
     pub(crate) fn into_exception(self, py: Python<'_>) -> PyErr {
         match self {

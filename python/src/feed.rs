@@ -17,11 +17,11 @@ use pyo3::IntoPyObject;
 use pyo3::prelude::*;
 use tokio::sync::watch;
 
-use crate::errors::Failure;
+use crate::errors::CallError;
 use crate::keyspace::Keyspace;
 use crate::options::{ScanParams, value_error};
 use crate::pending::{Pending, locked};
-use crate::results::{ChangeDict, EntryDict};
+use crate::results::{EntryDict, WatchEventDict};
 use crate::runtime::ProcessLocal;
 
 /// If its zone is unavailable for this long, a watch reports the error and then continues to wait.
@@ -30,25 +30,25 @@ const OUTAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Only items that have already arrived are taken.
 const BATCH_ITEMS_MAX: usize = 1024;
 
-enum Source {
+enum FeedSource {
     Scan(Scan),
     Watch(Watch),
     Follow(Follow),
 }
 
 #[derive(IntoPyObject)]
-enum Item {
+enum FeedItem {
     Entry(EntryDict),
-    Change(ChangeDict),
+    Change(WatchEventDict),
     /// A marker in a scan that is followed by a watch. `ready` means that the existing keys have
     /// all been delivered. `reset` means that changes were missed, so all keys are delivered again.
     Mark(&'static str),
 }
 
 struct FeedState {
-    source: tokio::sync::Mutex<Source>,
+    source: tokio::sync::Mutex<FeedSource>,
     /// The received items and errors, in the order in which Python takes them.
-    items: Mutex<VecDeque<Result<Item, Error>>>,
+    items: Mutex<VecDeque<Result<FeedItem, Error>>>,
     /// The revision (resume token) from which a watch continues after all queued items.
     revision: Mutex<Option<String>>,
     closed: watch::Sender<bool>,
@@ -59,7 +59,7 @@ struct FeedState {
 pub(crate) struct Feed(ProcessLocal<Arc<FeedState>>);
 
 impl Feed {
-    fn new(source: Source) -> Self {
+    fn new(source: FeedSource) -> Self {
         Self(ProcessLocal::new(Arc::new(FeedState {
             source: tokio::sync::Mutex::new(source),
             items: Mutex::default(),
@@ -69,7 +69,7 @@ impl Feed {
     }
 
     pub(crate) fn from_scan(scan: Scan) -> Self {
-        Self::new(Source::Scan(scan))
+        Self::new(FeedSource::Scan(scan))
     }
 }
 
@@ -100,7 +100,7 @@ impl Feed {
             None => Revision::default(),
         };
         let watch = keyspace.client()?.watch(WatchQuery { keys, from });
-        Ok(Self::new(Source::Watch(
+        Ok(Self::new(FeedSource::Watch(
             watch.patience(OUTAGE_REPORT_TIMEOUT),
         )))
     }
@@ -109,14 +109,14 @@ impl Feed {
     #[staticmethod]
     fn follow(keyspace: &Keyspace, prefix: Vec<u8>) -> PyResult<Self> {
         let keyspace = Open::from(keyspace.client()?);
-        Ok(Self::new(Source::Follow(keyspace.follow(prefix))))
+        Ok(Self::new(FeedSource::Follow(keyspace.follow(prefix))))
     }
 
     /// Removes and returns the next queued item, or returns `None` if the queue is empty.
-    fn take(&self, py: Python<'_>) -> PyResult<Option<Item>> {
+    fn take(&self, py: Python<'_>) -> PyResult<Option<FeedItem>> {
         let next = locked(&self.0.get()?.items).pop_front();
         next.transpose()
-            .map_err(|error| Failure::from(error).into_exception(py))
+            .map_err(|error| CallError::from(error).into_exception(py))
     }
 
     /// Waits for more scan entries or watch events. The call resolves to `false` if the stream has
@@ -157,21 +157,21 @@ impl FeedState {
     async fn receive(&self) -> Result<bool, Error> {
         let mut source = self.source.lock().await;
         match &mut *source {
-            Source::Scan(scan) => {
+            FeedSource::Scan(scan) => {
                 let entries = scan.next_entries().await?;
                 let more = entries.is_some();
                 let items = entries.into_iter().flatten().map(EntryDict::from);
-                locked(&self.items).extend(items.map(Item::Entry).map(Ok));
+                locked(&self.items).extend(items.map(FeedItem::Entry).map(Ok));
                 Ok(more)
             }
-            Source::Watch(watch) => {
+            FeedSource::Watch(watch) => {
                 let batch = watch.next_batch().await?;
-                let items = batch.events.into_iter().map(ChangeDict::from);
-                locked(&self.items).extend(items.map(Item::Change).map(Ok));
+                let items = batch.events.into_iter().map(WatchEventDict::from);
+                locked(&self.items).extend(items.map(FeedItem::Change).map(Ok));
                 *locked(&self.revision) = Some(batch.revision.to_string());
                 Ok(true)
             }
-            Source::Follow(follow) => {
+            FeedSource::Follow(follow) => {
                 let Some(first) = follow.next().await else {
                     return Ok(false);
                 };
@@ -186,12 +186,12 @@ impl FeedState {
     }
 }
 
-fn to_item(followed: Result<Followed, Error>) -> Option<Result<Item, Error>> {
+fn to_item(followed: Result<Followed, Error>) -> Option<Result<FeedItem, Error>> {
     let item = match followed {
-        Ok(Followed::Entry(entry)) => Item::Entry(entry.into()),
-        Ok(Followed::Change(event)) => Item::Change(event.into()),
-        Ok(Followed::Ready) => Item::Mark("ready"),
-        Ok(Followed::Reset) => Item::Mark("reset"),
+        Ok(Followed::Entry(entry)) => FeedItem::Entry(entry.into()),
+        Ok(Followed::Change(event)) => FeedItem::Change(event.into()),
+        Ok(Followed::Ready) => FeedItem::Mark("ready"),
+        Ok(Followed::Reset) => FeedItem::Mark("reset"),
         Ok(_) => return None,
         Err(error) => return Some(Err(error)),
     };

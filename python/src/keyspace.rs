@@ -7,10 +7,12 @@ use meridian_client::{Client, Entry, Fields, Session, SessionToken, Write, Write
 use pyo3::prelude::*;
 
 use crate::connection::Connection;
-use crate::errors::{ErrorValue, Failure};
-use crate::options::{Level, Settings, WriteParams, read_options, value_error};
+use crate::errors::{CallError, ErrorValue};
+use crate::options::{
+    ConnectionSettings, ConsistencyLevel, WriteParams, read_options, value_error,
+};
 use crate::pending::Pending;
-use crate::results::{EntryDict, WrittenDict};
+use crate::results::{EntryDict, WriteResultDict};
 use crate::runtime::ProcessLocal;
 use crate::update::update;
 
@@ -24,7 +26,7 @@ pub(crate) struct Keyspace {
 
 /// Connects to the cluster. The call resolves to the keyspace named in `settings`.
 #[pyfunction]
-pub(crate) fn connect(settings: Settings) -> Pending {
+pub(crate) fn connect(settings: ConnectionSettings) -> Pending {
     let name = settings.keyspace.clone();
     Pending::new(async move {
         Ok(Keyspace {
@@ -37,7 +39,7 @@ pub(crate) fn connect(settings: Settings) -> Pending {
 
 /// Returns the keyspace named in `settings` without connecting. The first call on it connects.
 #[pyfunction]
-pub(crate) fn unconnected(settings: Settings) -> Keyspace {
+pub(crate) fn unconnected(settings: ConnectionSettings) -> Keyspace {
     Keyspace {
         name: settings.keyspace.clone(),
         connection: Arc::new(Connection::lazy(settings)),
@@ -98,7 +100,7 @@ impl Keyspace {
     /// Returns the settings with which another process can connect to this keyspace in the same
     /// zone.
     #[getter]
-    fn settings(&self) -> PyResult<Settings> {
+    fn settings(&self) -> PyResult<ConnectionSettings> {
         let mut settings = self.connection.settings.clone();
         (settings.zone, settings.keyspace) = (Some(self.zone()?), self.name.clone());
         Ok(settings)
@@ -132,7 +134,7 @@ impl Keyspace {
         self.connection.close();
     }
 
-    fn get(&self, key: Vec<u8>, level: Option<Level>) -> PyResult<Pending> {
+    fn get(&self, key: Vec<u8>, level: Option<ConsistencyLevel>) -> PyResult<Pending> {
         let (client, read) = (self.client()?, read_options(level.as_ref())?);
         Ok(Pending::new(async move {
             Ok(EntryDict::from(client.entry(key, &read).await?))
@@ -140,13 +142,13 @@ impl Keyspace {
     }
 
     /// Reads several keys. The call resolves to their entries, in the order of `keys`.
-    fn get_many(&self, keys: Vec<Vec<u8>>, level: Option<Level>) -> PyResult<Pending> {
+    fn get_many(&self, keys: Vec<Vec<u8>>, level: Option<ConsistencyLevel>) -> PyResult<Pending> {
         let (client, read) = (self.client()?, read_options(level.as_ref())?);
         let keys = keys.into_iter().map(Bytes::from).collect();
         Ok(Pending::new(async move {
             let read = client.batch_get(keys, &read).await.into_iter();
             let entries = read.map(|versions| Ok(EntryDict::from(Entry::from(versions?))));
-            entries.collect::<Result<Vec<_>, Failure>>()
+            entries.collect::<Result<Vec<_>, CallError>>()
         }))
     }
 
@@ -154,7 +156,7 @@ impl Keyspace {
         let (client, options) = (self.client()?, writing.options()?);
         Ok(Pending::new(async move {
             let written = client.put(key, value, &options).await?;
-            Ok(WrittenDict::from(written))
+            Ok(WriteResultDict::from(written))
         }))
     }
 
@@ -178,7 +180,7 @@ impl Keyspace {
         let (client, options) = (self.client()?, writing.options()?);
         Ok(Pending::new(async move {
             let written = client.delete(key, &options).await?;
-            Ok(WrittenDict::from(written))
+            Ok(WriteResultDict::from(written))
         }))
     }
 
@@ -208,7 +210,7 @@ impl Keyspace {
     }
 
     /// Reads a map. The call resolves to the names and values of its fields.
-    fn fields(&self, key: Vec<u8>, level: Option<Level>) -> PyResult<Pending> {
+    fn fields(&self, key: Vec<u8>, level: Option<ConsistencyLevel>) -> PyResult<Pending> {
         let (client, read) = (self.client()?, read_options(level.as_ref())?);
         Ok(Pending::new(async move {
             let entry = client.entry(key, &read).await?;

@@ -9,7 +9,7 @@ use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
 
-use crate::errors::Failure;
+use crate::errors::CallError;
 use crate::keyspace::Keyspace;
 use crate::pending::{Pending, locked};
 use crate::runtime::ProcessLocal;
@@ -82,7 +82,7 @@ impl Lease {
 }
 
 impl ActiveLease {
-    async fn release(self) -> Result<bool, Failure> {
+    async fn release(self) -> Result<bool, CallError> {
         let (lease_ref, lost) = (self.lease.named(), self.lease.is_lost());
         // Dropping the handle stops the renewals.
         drop(self.lease);

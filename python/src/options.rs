@@ -13,7 +13,7 @@ use pyo3::prelude::*;
 
 /// The connection settings of a client.
 #[derive(Clone, FromPyObject, IntoPyObject)]
-pub(crate) struct Settings {
+pub(crate) struct ConnectionSettings {
     endpoints: Vec<String>,
     pub(crate) zone: Option<String>,
     pub(crate) keyspace: String,
@@ -28,7 +28,7 @@ pub(crate) struct Settings {
 /// The consistency level of a read or write, as Python passes it: its kind and, for the kinds that
 /// need one, the number of zones or the maximum staleness.
 #[derive(FromPyObject)]
-pub(crate) struct Level {
+pub(crate) struct ConsistencyLevel {
     kind: String,
     zones: u32,
     age_ms: u64,
@@ -40,7 +40,7 @@ pub(crate) struct WriteParams {
     replaces: String,
     context: String,
     expected: Vec<u8>,
-    level: Option<Level>,
+    level: Option<ConsistencyLevel>,
     ttl_ms: Option<u64>,
     lease: Option<(Vec<u8>, u64)>,
     op_id: Option<String>,
@@ -48,7 +48,7 @@ pub(crate) struct WriteParams {
 
 /// The range of keys that a scan reads.
 #[derive(FromPyObject)]
-pub(crate) struct Range {
+pub(crate) struct KeyRangeParams {
     prefix: Vec<u8>,
     start: Vec<u8>,
     end: Vec<u8>,
@@ -58,13 +58,13 @@ pub(crate) struct Range {
 /// only conflicts.
 #[derive(FromPyObject)]
 pub(crate) struct ScanParams {
-    range: Range,
+    range: KeyRangeParams,
     keys_only: bool,
     conflicts_only: bool,
-    level: Option<Level>,
+    level: Option<ConsistencyLevel>,
 }
 
-impl Settings {
+impl ConnectionSettings {
     pub(crate) fn builder(self) -> ClientBuilder {
         let mut builder = Client::builder()
             .endpoints(self.endpoints)
@@ -91,7 +91,7 @@ impl Settings {
     }
 }
 
-impl Level {
+impl ConsistencyLevel {
     fn to_read_level(&self) -> PyResult<ReadLevel> {
         Ok(match self.kind.as_str() {
             "linearizable" => ReadLevel::Linearizable,
@@ -113,8 +113,8 @@ impl Level {
     }
 }
 
-pub(crate) fn read_options(level: Option<&Level>) -> PyResult<ReadOptions> {
-    let level = level.map(Level::to_read_level).transpose()?;
+pub(crate) fn read_options(level: Option<&ConsistencyLevel>) -> PyResult<ReadOptions> {
+    let level = level.map(ConsistencyLevel::to_read_level).transpose()?;
     Ok(ReadOptions::level(level.unwrap_or_default()))
 }
 
@@ -153,8 +153,8 @@ impl WriteParams {
     }
 }
 
-impl From<Range> for KeyRange {
-    fn from(range: Range) -> Self {
+impl From<KeyRangeParams> for KeyRange {
+    fn from(range: KeyRangeParams) -> Self {
         Self {
             prefix: range.prefix.into(),
             from: range.start.into(),

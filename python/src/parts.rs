@@ -7,10 +7,10 @@ use meridian_client::{Moment, Part, PartsQuery};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-use crate::columns::Columns;
-use crate::errors::Failure;
+use crate::columns::ArrowBatch;
+use crate::errors::CallError;
 use crate::keyspace::Keyspace;
-use crate::options::Range;
+use crate::options::KeyRangeParams;
 use crate::pending::{Pending, locked};
 use crate::runtime::{ProcessLocal, runtime};
 
@@ -30,7 +30,7 @@ pub(crate) struct Parts {
 #[pyfunction]
 pub(crate) fn open_parts(
     keyspace: &Keyspace,
-    range: Range,
+    range: KeyRangeParams,
     per_shard: u32,
     moment: &str,
 ) -> PyResult<Pending> {
@@ -92,7 +92,7 @@ impl PartRows {
     #[new]
     fn new(py: Python<'_>, keyspace: &Keyspace, part: &[u8], newest_only: bool) -> PyResult<Self> {
         let part =
-            Part::from_bytes(part).map_err(|error| Failure::from(error).into_exception(py))?;
+            Part::from_bytes(part).map_err(|error| CallError::from(error).into_exception(py))?;
         let client = keyspace.client()?;
         let _context = runtime(py)?.enter();
         let rows = ProcessLocal::new(Arc::new(client.read_part(&part).into()));
@@ -106,11 +106,11 @@ impl PartRows {
     fn next(&self) -> PyResult<Pending> {
         let (rows, newest_only) = (Arc::clone(self.rows.get()?), self.newest_only);
         Ok(Pending::new(async move {
-            let (mut rows, mut batch) = (rows.lock().await, None::<Columns>);
-            while !batch.as_ref().is_some_and(Columns::is_full)
+            let (mut rows, mut batch) = (rows.lock().await, None::<ArrowBatch>);
+            while !batch.as_ref().is_some_and(ArrowBatch::is_full)
                 && let Some(page) = rows.next_page().await?
             {
-                let batch = batch.get_or_insert_with(Columns::new);
+                let batch = batch.get_or_insert_with(ArrowBatch::new);
                 batch.is_of_moment &= page.is_of_moment;
                 let selected = page.rows.iter().filter(|row| !(newest_only && row.older));
                 selected.for_each(|row| batch.push(row));

@@ -18,7 +18,7 @@ use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use tokio::time::timeout;
 
-use crate::errors::Failure;
+use crate::errors::CallError;
 use crate::runtime::{ProcessLocal, runtime};
 use crate::waker::waker;
 
@@ -26,7 +26,7 @@ use crate::waker::waker;
 const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 type ResultConverter = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
-type CallFuture = Pin<Box<dyn Future<Output = Result<ResultConverter, Failure>> + Send>>;
+type CallFuture = Pin<Box<dyn Future<Output = Result<ResultConverter, CallError>> + Send>>;
 
 /// A client operation that Python has requested and that has not completed yet. Python either
 /// blocks on it or polls it from an event loop.
@@ -34,7 +34,9 @@ type CallFuture = Pin<Box<dyn Future<Output = Result<ResultConverter, Failure>> 
 pub(crate) struct Pending(Mutex<Option<ProcessLocal<CallFuture>>>);
 
 impl Pending {
-    pub(crate) fn new<T>(future: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Self
+    pub(crate) fn new<T>(
+        future: impl Future<Output = Result<T, CallError>> + Send + 'static,
+    ) -> Self
     where
         T: for<'py> IntoPyObject<'py> + Send + 'static,
     {
@@ -48,7 +50,7 @@ impl Pending {
 
     /// Wraps a future that has no result, so that Python receives `None` when it completes.
     pub(crate) fn without_result(
-        future: impl Future<Output = Result<(), Failure>> + Send + 'static,
+        future: impl Future<Output = Result<(), CallError>> + Send + 'static,
     ) -> Self {
         Self::new(async move {
             future.await?;
@@ -118,7 +120,10 @@ pub(crate) fn wait_for<T: Send>(
     }
 }
 
-fn into_py_result(py: Python<'_>, result: Result<ResultConverter, Failure>) -> PyResult<Py<PyAny>> {
+fn into_py_result(
+    py: Python<'_>,
+    result: Result<ResultConverter, CallError>,
+) -> PyResult<Py<PyAny>> {
     match result {
         Ok(convert) => convert(py),
         Err(failure) => Err(failure.into_exception(py)),

@@ -32,7 +32,7 @@ struct SiblingDict {
 /// The result of a successful write: its id, the zones in which it is durable, and the causal
 /// context with which a later write can replace it.
 #[derive(IntoPyObject)]
-pub(crate) struct WrittenDict {
+pub(crate) struct WriteResultDict {
     dot: String,
     mode: String,
     level: String,
@@ -44,7 +44,7 @@ pub(crate) struct WrittenDict {
 
 /// One change reported by a watch.
 #[derive(IntoPyObject)]
-pub(crate) struct ChangeDict {
+pub(crate) struct WatchEventDict {
     key: Bytes,
     value: Option<Bytes>,
     expired: bool,
@@ -86,7 +86,7 @@ impl From<(Sibling, Option<Expiry>)> for SiblingDict {
     }
 }
 
-impl From<Written> for WrittenDict {
+impl From<Written> for WriteResultDict {
     fn from(written: Written) -> Self {
         let receipt = written.receipt;
         Self {
@@ -105,7 +105,7 @@ impl From<Written> for WrittenDict {
     }
 }
 
-impl From<WatchEvent> for ChangeDict {
+impl From<WatchEvent> for WatchEventDict {
     fn from(event: WatchEvent) -> Self {
         Self {
             key: event.key,

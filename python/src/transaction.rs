@@ -6,9 +6,9 @@ use std::time::Duration;
 use meridian_client::{KeyRange, Txn, TxnOptions};
 use pyo3::prelude::*;
 
-use crate::errors::Failure;
+use crate::errors::CallError;
 use crate::keyspace::Keyspace;
-use crate::options::Range;
+use crate::options::KeyRangeParams;
 use crate::pending::Pending;
 use crate::results::EntryDict;
 use crate::runtime::ProcessLocal;
@@ -37,7 +37,7 @@ impl Transaction {
     }
 
     /// Reads a range. The call resolves to a list of all its entries.
-    fn scan(&self, range: Range) -> PyResult<Pending> {
+    fn scan(&self, range: KeyRangeParams) -> PyResult<Pending> {
         let (txn, range) = (self.0.get()?.clone(), KeyRange::from(range));
         Ok(Pending::new(async move {
             let entries = txn.entries(&range).await?.into_iter();
@@ -47,12 +47,12 @@ impl Transaction {
 
     fn put(&self, py: Python<'_>, key: Vec<u8>, value: Vec<u8>) -> PyResult<()> {
         let put = self.0.get()?.put(key, value);
-        put.map_err(|error| Failure::from(error).into_exception(py))
+        put.map_err(|error| CallError::from(error).into_exception(py))
     }
 
     fn delete(&self, py: Python<'_>, key: Vec<u8>) -> PyResult<()> {
         let deleted = self.0.get()?.delete(key);
-        deleted.map_err(|error| Failure::from(error).into_exception(py))
+        deleted.map_err(|error| CallError::from(error).into_exception(py))
     }
 
     fn commit(&self) -> PyResult<Pending> {

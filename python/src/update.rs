@@ -10,14 +10,14 @@ use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use tokio::task::block_in_place;
 
-use crate::errors::Failure;
+use crate::errors::CallError;
 use crate::pending::Pending;
-use crate::results::{EntryDict, WrittenDict};
+use crate::results::{EntryDict, WriteResultDict};
 
 /// The return value of the Python callback that computes a key's new value. `None` leaves the key
 /// unchanged. Otherwise it is the new value and its TTL in milliseconds, where a missing value
 /// deletes the key.
-type CallbackResult = Option<(Option<Vec<u8>>, Option<u64>)>;
+type UpdateCallbackResult = Option<(Option<Vec<u8>>, Option<u64>)>;
 
 /// Updates `key` with the callback `change`. The call resolves to `None` if the key was left
 /// unchanged.
@@ -32,8 +32,8 @@ pub(crate) fn update(keyspace: Keyspace, key: Vec<u8>, change: Py<PyAny>) -> Pen
         });
         let written = written.await?;
         match raised {
-            Some(error) => Err(Failure::from(error)),
-            None => Ok(written.map(WrittenDict::from)),
+            Some(error) => Err(CallError::from(error)),
+            None => Ok(written.map(WriteResultDict::from)),
         }
     })
 }
@@ -43,7 +43,7 @@ fn run_callback(change: &Py<PyAny>, entry: &Entry) -> PyResult<Change> {
     let result = block_in_place(|| {
         Python::try_attach(|py| {
             let result = change.call1(py, (entry.into_py_any(py)?,))?;
-            result.extract::<CallbackResult>(py)
+            result.extract::<UpdateCallbackResult>(py)
         })
     });
     // If the interpreter is shutting down, the callback cannot run, so leave the key unchanged.

@@ -13,9 +13,9 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep_until};
 
-use super::store::{Store, StoreClient};
+use super::store::{StoreClient, StoreConfig};
 use crate::cpu::CpuSample;
-use crate::latency::{self, Latencies};
+use crate::latency::{self, LatencySummary};
 use crate::values::ValueGenerator;
 
 /// Number of concurrent puts that preload the keys before gets are measured.
@@ -32,7 +32,7 @@ pub(super) enum Workload {
 
 /// The parameters of one measurement: the operation, the value size, the concurrency, the number of
 /// keys and the duration.
-pub(super) struct Case {
+pub(super) struct MeasurementCase {
     pub(super) workload: Workload,
     pub(super) value_bytes: usize,
     pub(super) in_flight: usize,
@@ -46,7 +46,7 @@ pub(super) struct Case {
 #[derive(Clone, Default)]
 pub(super) struct Measurement {
     pub(super) per_second: f64,
-    pub(super) latencies: Latencies,
+    pub(super) latencies: LatencySummary,
     /// The servers' resource usage per operation, or `None` if the store's process ids are not
     /// known.
     pub(super) cost: Option<CostPerOperation>,
@@ -63,7 +63,7 @@ pub(super) struct CostPerOperation {
 }
 
 /// Collects the latencies and failures of a measurement. Its concurrent clients share this state.
-struct Recorder {
+struct MeasurementRecorder {
     /// The measurement window. Only operations that complete within it are counted.
     window: Range<Instant>,
     values: ValueGenerator,
@@ -71,9 +71,9 @@ struct Recorder {
     result: RefCell<Measurement>,
 }
 
-impl Case {
+impl MeasurementCase {
     /// Writes every key once.
-    pub(super) async fn fill(&self, store: &Store) -> Result<(), String> {
+    pub(super) async fn fill(&self, store: &StoreConfig) -> Result<(), String> {
         let values = &ValueGenerator::new(self.value_bytes);
         let clients = store.connect(FILL_IN_FLIGHT).await?;
         let writers = (0..).zip(clients).map(async |(first, mut client)| {
@@ -90,11 +90,11 @@ impl Case {
     }
 
     /// Runs the load for the warm-up and the measurement window, and returns the measurement.
-    pub(super) async fn measure(&self, store: &Store) -> Result<Measurement, String> {
+    pub(super) async fn measure(&self, store: &StoreConfig) -> Result<Measurement, String> {
         let clients = store.connect(self.in_flight).await?;
         let values = ValueGenerator::new(self.value_bytes);
         let start = Instant::now() + self.warm_up;
-        let recorder = Recorder {
+        let recorder = MeasurementRecorder {
             window: start..start + self.length,
             values,
             latencies: RefCell::new(latency::histogram()),
@@ -103,7 +103,7 @@ impl Case {
         let loops = (0..).zip(clients);
         let loops = loops.map(|(seed, client)| self.run_client(store, client, seed, &recorder));
         let (cost, _) = try_join(measure_cost(store, &recorder), try_join_all(loops)).await?;
-        let latencies = Latencies::from_histogram(&recorder.latencies.into_inner());
+        let latencies = LatencySummary::from_histogram(&recorder.latencies.into_inner());
         Ok(Measurement {
             per_second: latencies.count as f64 / self.length.as_secs_f64(),
             latencies,
@@ -115,10 +115,10 @@ impl Case {
     /// Sends one request after another until the measurement period ends.
     async fn run_client(
         &self,
-        store: &Store,
+        store: &StoreConfig,
         mut client: StoreClient,
         seed: u64,
-        recorder: &Recorder,
+        recorder: &MeasurementRecorder,
     ) -> Result<(), String> {
         let mut rng = SmallRng::seed_from_u64(seed);
         while Instant::now() < recorder.window.end {
@@ -143,7 +143,7 @@ impl Case {
     }
 }
 
-impl Recorder {
+impl MeasurementRecorder {
     fn record_success(&self, sent: Instant) {
         let now = Instant::now();
         if self.window.contains(&now) {
@@ -165,8 +165,8 @@ fn key(number: u64) -> Bytes {
 /// Returns the servers' CPU time and disk writes per operation, from samples at the start and the
 /// end of the measurement period. Returns `None` if their process ids are not known.
 async fn measure_cost(
-    store: &Store,
-    recorder: &Recorder,
+    store: &StoreConfig,
+    recorder: &MeasurementRecorder,
 ) -> Result<Option<CostPerOperation>, String> {
     if store.pids.is_empty() {
         return Ok(None);

@@ -15,8 +15,8 @@ use std::num::{NonZeroU64, NonZeroUsize};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use self::measure::{Case, Measurement, Workload};
-use self::store::Store;
+use self::measure::{Measurement, MeasurementCase, Workload};
+use self::store::StoreConfig;
 
 /// Options of `kv-bench compare`.
 #[derive(Debug, clap::Args)]
@@ -27,7 +27,7 @@ pub(crate) struct CompareArgs {
     /// `pid` (a server process whose CPU time and disk writes are counted; can be repeated), `keyspace` and `zone` (Meridian), and
     /// `wait` (Redis: the number of replicas that each put waits for). Example: kind=redis,addr=127.0.0.1:6379,wait=2,pid=4711
     #[arg(long = "store", value_name = "SETTINGS", required = true)]
-    stores: Vec<Store>,
+    stores: Vec<StoreConfig>,
     /// Operations to measure.
     #[arg(long, value_delimiter = ',', default_value = "put,get")]
     workloads: Vec<Workload>,
@@ -74,11 +74,11 @@ impl CompareArgs {
         Ok(code)
     }
 
-    fn cases(&self) -> Vec<Case> {
+    fn cases(&self) -> Vec<MeasurementCase> {
         let mut cases = Vec::new();
         for &workload in &self.workloads {
             for &value_bytes in &self.value_bytes {
-                cases.extend(self.in_flight.iter().map(|in_flight| Case {
+                cases.extend(self.in_flight.iter().map(|in_flight| MeasurementCase {
                     workload,
                     value_bytes,
                     in_flight: in_flight.get(),
@@ -93,7 +93,7 @@ impl CompareArgs {
 
     /// Measures `case` on every store, once per round (`--rounds`). Returns the measurements of
     /// each store in the order in which they were taken.
-    async fn measure(&self, case: &Case) -> Result<Vec<Vec<Measurement>>, String> {
+    async fn measure(&self, case: &MeasurementCase) -> Result<Vec<Vec<Measurement>>, String> {
         let mut results = vec![Vec::new(); self.stores.len()];
         for round in 0..self.rounds.get() {
             for (store, rounds) in self.stores.iter().zip(&mut results) {

@@ -30,7 +30,7 @@ enum StoreKind {
 
 /// The settings of one store to benchmark (Meridian, etcd or Redis), parsed from a `--store` flag.
 #[derive(Clone, Debug)]
-pub(super) struct Store {
+pub(super) struct StoreConfig {
     /// The store's label in the result table.
     pub(super) name: String,
     /// The process ids of the store's servers.
@@ -42,7 +42,7 @@ pub(super) struct Store {
     wait_replicas: u32,
 }
 
-impl FromStr for Store {
+impl FromStr for StoreConfig {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -90,7 +90,7 @@ impl FromStr for Store {
     }
 }
 
-impl Store {
+impl StoreConfig {
     /// Opens one client for each of `count` concurrent requests. Clients share connections where
     /// the protocol multiplexes requests.
     pub(super) async fn connect(&self, count: usize) -> Result<Vec<StoreClient>, String> {
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn repeated_settings_accumulate_in_any_order() {
-        let store: Store = "addr=a:1,pid=7,kind=redis,addr=b:2,pid=8,wait=2"
+        let store: StoreConfig = "addr=a:1,pid=7,kind=redis,addr=b:2,pid=8,wait=2"
             .parse()
             .unwrap();
         assert_eq!((store.name.as_str(), store.wait_replicas), ("Redis", 2));
@@ -204,7 +204,7 @@ mod tests {
             ),
             ("kind=etcd,addr=a:1,pid=x", "pid=x"),
         ] {
-            let error = text.parse::<Store>().unwrap_err();
+            let error = text.parse::<StoreConfig>().unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

@@ -1,7 +1,7 @@
 //! Formats the results of `kv-bench compare` as a Markdown table. Each measurement is repeated for
 //! several rounds, and a cell shows the median.
 
-use super::measure::{Case, Measurement, Workload};
+use super::measure::{Measurement, MeasurementCase, Workload};
 
 pub(super) const HEADER: &str = "\
 | operation | value bytes | in flight | store | per second (range) | ratio | p50 ms | p99 ms | CPU µs per op | disk bytes per op | failed |
@@ -12,7 +12,7 @@ pub(super) const HEADER: &str = "\
 /// compares the store's rate with `baseline` within each round, which cancels changes in the
 /// machine's speed between rounds.
 pub(super) fn row(
-    case: &Case,
+    case: &MeasurementCase,
     store: &str,
     rounds: &[Measurement],
     baseline: &[Measurement],
@@ -76,7 +76,7 @@ mod tests {
 
     use super::*;
 
-    const CASE: Case = Case {
+    const CASE: MeasurementCase = MeasurementCase {
         workload: Workload::Put,
         value_bytes: 100,
         in_flight: 64,

@@ -27,22 +27,22 @@ use meridian_core::ids::KeyspaceId;
 
 use super::causal_history::CausalHistory;
 use super::dots::ObservedEffect;
-use super::final_state::FinalState;
+use super::final_state::FinalClusterState;
 use super::key_history::{KeyHistory, KeyRead};
 use super::promotions::{self, is_linearizable};
-use crate::sim::history::History;
-use crate::sim::keyspace_history::Lineage;
+use crate::sim::history::OperationHistory;
+use crate::sim::keyspace_history::KeyspaceLineage;
 use crate::sim::node::zone_id;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// Checks that a keyspace created by a mode change accepts no new write before it has taken over
 /// the name of the keyspace that it replaces.
-pub(super) fn check_opened(
+pub(super) fn check_no_early_write(
     now: u64,
     effect: &ObservedEffect,
     causal: &CausalHistory,
-    lineage: &Lineage,
+    lineage: &KeyspaceLineage,
 ) -> CheckerResult {
     let keyspace = effect.group.keyspace;
     if lineage.is_opened(keyspace) || causal.has_write(&effect.key, effect.dot) {
@@ -58,7 +58,7 @@ pub(super) fn check_opened(
 
 /// Checks that the linearizable reads and mirror reads of a key observe the writes that were made
 /// before a mode change replaced the keyspace.
-pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
+pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalClusterState) -> CheckerResult {
     let is_mirror_read = |read: &KeyRead| {
         read.is_eventual
             && state
@@ -102,7 +102,11 @@ pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResu
 
 /// Checks that a keyspace that a mode change has replaced serves no linearizable operation that was
 /// sent after its replacement completed one.
-pub(super) fn check_cutover(history: &History, lineage: &Lineage, at_ns: u64) -> CheckerResult {
+pub(super) fn check_cutover(
+    history: &OperationHistory,
+    lineage: &KeyspaceLineage,
+    at_ns: u64,
+) -> CheckerResult {
     let mut first_response: BTreeMap<KeyspaceId, (u64, usize)> = BTreeMap::new();
     let completed = || {
         let operations = history.operations.iter().enumerate();

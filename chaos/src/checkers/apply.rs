@@ -11,7 +11,7 @@ use crate::sim::violation::{CheckerResult, Violation};
 
 /// Identifies an entry in a group's Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct EntryId {
+pub(super) struct LogEntryId {
     /// The group whose log contains the entry.
     pub(super) group: GroupId,
     /// The entry's log index.
@@ -22,7 +22,7 @@ pub(super) struct EntryId {
 #[derive(Debug, Default)]
 pub(super) struct ApplyChecker {
     /// For each entry, the hash of its writes and the node that applied it first.
-    writes: BTreeMap<EntryId, (u64, usize)>,
+    writes: BTreeMap<LogEntryId, (u64, usize)>,
     leaders: BTreeMap<(GroupId, u64), usize>,
 }
 
@@ -31,7 +31,7 @@ impl ApplyChecker {
         &mut self,
         now: u64,
         node: usize,
-        entry: EntryId,
+        entry: LogEntryId,
         hash: u64,
     ) -> CheckerResult {
         let (first_hash, first_node) = *self.writes.entry(entry).or_insert((hash, node));
@@ -78,7 +78,7 @@ impl ApplyChecker {
 mod tests {
     use super::*;
 
-    const ENTRY: EntryId = EntryId {
+    const ENTRY: LogEntryId = LogEntryId {
         group: GroupId::CONTROL,
         index: 7,
     };

@@ -19,14 +19,15 @@ use super::bit_set::BitSet;
 use super::dots::ObservedEffect;
 use super::key_history::{KeyHistory, KeyRead, KeyWrite, covered_by, may_be_tombstone};
 use crate::sim::history::{
-    Action, History, Operation, Outcome, format_content, format_context, format_set,
+    ClientAction, Operation, OperationHistory, OperationOutcome, format_content, format_context,
+    format_set,
 };
 use crate::sim::rng::MS;
 use crate::sim::violation::Violation;
 
 /// A write that at least one Raft group has applied.
 #[derive(Clone, Debug)]
-struct Effect {
+struct AppliedWrite {
     op_id: Option<OpId>,
     seen_ns: u64,
     /// The keyspace that accepted the write from the client. It is the keyspace of the first Raft
@@ -39,14 +40,14 @@ struct Effect {
 /// The writes that were applied to each key, from which the per-key histories are built.
 #[derive(Debug, Default)]
 pub(super) struct CausalHistory {
-    keys: BTreeMap<Bytes, BTreeMap<Dot, Effect>>,
+    keys: BTreeMap<Bytes, BTreeMap<Dot, AppliedWrite>>,
 }
 
 impl CausalHistory {
     /// Records an applied write, unless a Raft group has already reported it.
     pub(super) fn record_effect(&mut self, now: u64, effect: ObservedEffect) {
         let effects = self.keys.entry(effect.key).or_default();
-        effects.entry(effect.dot).or_insert(Effect {
+        effects.entry(effect.dot).or_insert(AppliedWrite {
             op_id: effect.op_id,
             seen_ns: now,
             origin: effect.group.keyspace,
@@ -63,7 +64,7 @@ impl CausalHistory {
     /// Builds the history of every key that was written or read.
     pub(super) fn key_histories<'a>(
         &self,
-        history: &'a History,
+        history: &'a OperationHistory,
         at_ns: u64,
     ) -> Result<Vec<KeyHistory<'a>>, Box<Violation>> {
         let mut by_key: BTreeMap<Bytes, KeyHistory<'a>> = BTreeMap::new();
@@ -99,9 +100,9 @@ impl CausalHistory {
 
     fn key_writes<'a>(
         &self,
-        history: &'a History,
+        history: &'a OperationHistory,
         name: &Bytes,
-        effects: &BTreeMap<Dot, Effect>,
+        effects: &BTreeMap<Dot, AppliedWrite>,
         ops: &BTreeMap<OpId, usize>,
         at_ns: u64,
     ) -> Result<Vec<KeyWrite<'a>>, Box<Violation>> {
@@ -123,7 +124,7 @@ impl CausalHistory {
                 )
                 .with_details(describe_key(history, self, name)));
             };
-            let Action::Write {
+            let ClientAction::Write {
                 content,
                 intent,
                 op_id,
@@ -133,7 +134,7 @@ impl CausalHistory {
             else {
                 continue;
             };
-            if let Outcome::Fail(error) = &operation.outcome {
+            if let OperationOutcome::Fail(error) = &operation.outcome {
                 return Err(Violation::new(
                     "effects",
                     at_ns,
@@ -163,21 +164,23 @@ impl CausalHistory {
     }
 }
 
-fn index_by_op_id(history: &History) -> BTreeMap<OpId, usize> {
+fn index_by_op_id(history: &OperationHistory) -> BTreeMap<OpId, usize> {
     let writes = history
         .operations
         .iter()
         .enumerate()
         .filter_map(|(number, operation)| match &operation.action {
-            Action::Write { op_id, .. } => Some((*op_id, number)),
-            Action::Get { .. } | Action::Scan { .. } | Action::Visit { .. } => None,
+            ClientAction::Write { op_id, .. } => Some((*op_id, number)),
+            ClientAction::Get { .. } | ClientAction::Scan { .. } | ClientAction::Visit { .. } => {
+                None
+            }
         });
     writes.collect()
 }
 
 /// Computes, for each write to a key, the other writes that it certainly replaced and those that it
 /// possibly replaced. The sets contain positions in `dots`, the sorted ids of the key's writes.
-fn fill_replaced(history: &History, dots: &[Dot], writes: &mut [KeyWrite<'_>]) {
+fn fill_replaced(history: &OperationHistory, dots: &[Dot], writes: &mut [KeyWrite<'_>]) {
     let tombstones = positions_where(writes, may_be_tombstone);
     let seen_times: Vec<u64> = writes.iter().map(|write| write.seen_ns).collect();
     for (position, write) in writes.iter_mut().enumerate() {
@@ -274,7 +277,11 @@ fn add_read(
 
 /// Returns all client operations on a key, and the writes that replicas applied to it, as lines of
 /// text in time order.
-pub(super) fn describe_key(history: &History, causal: &CausalHistory, key: &Bytes) -> Vec<String> {
+pub(super) fn describe_key(
+    history: &OperationHistory,
+    causal: &CausalHistory,
+    key: &Bytes,
+) -> Vec<String> {
     let mut lines: Vec<(u64, String)> = Vec::new();
     for (number, operation) in history.operations.iter().enumerate() {
         let found = operation
@@ -319,9 +326,9 @@ pub(super) fn describe_key(history: &History, causal: &CausalHistory, key: &Byte
         .collect()
 }
 
-pub(super) fn describe_action(action: &Action) -> String {
+pub(super) fn describe_action(action: &ClientAction) -> String {
     match action {
-        Action::Write {
+        ClientAction::Write {
             content,
             intent,
             ttl_ms,
@@ -340,9 +347,9 @@ pub(super) fn describe_action(action: &Action) -> String {
             };
             format!("write{expires} {} {intent}", format_content(content))
         }
-        Action::Get { level, .. } => format!("get {level:?}"),
-        Action::Scan { level, .. } => format!("scan {level:?}"),
-        Action::Visit {
+        ClientAction::Get { level, .. } => format!("get {level:?}"),
+        ClientAction::Scan { level, .. } => format!("scan {level:?}"),
+        ClientAction::Visit {
             level, zone, after, ..
         } => format!(
             "get in zone {} at read level {level:?}, in a session that has seen the writes up to {after:?}",

@@ -7,11 +7,11 @@
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 
-use super::final_state::{FinalState, ReplicaState};
+use super::final_state::{FinalClusterState, ReplicaState};
 use crate::sim::history::format_set;
 use crate::sim::violation::{CheckerResult, Violation};
 
-pub(super) fn check(state: &FinalState) -> CheckerResult {
+pub(super) fn check(state: &FinalClusterState) -> CheckerResult {
     let Some(first) = state.replicas.first() else {
         return Ok(());
     };
@@ -130,9 +130,9 @@ mod tests {
     }
 
     fn check_sets(a: SiblingSet, b: SiblingSet) -> CheckerResult {
-        check(&FinalState {
+        check(&FinalClusterState {
             replicas: vec![replica(0, a), replica(1, b)],
-            ..FinalState::default()
+            ..FinalClusterState::default()
         })
     }
 
@@ -156,9 +156,9 @@ mod tests {
         let mut one = replica(0, set(Content::Value(Bytes::from_static(b"v"))));
         one.scanned.clear();
         assert!(
-            check(&FinalState {
+            check(&FinalClusterState {
                 replicas: vec![one],
-                ..FinalState::default()
+                ..FinalClusterState::default()
             })
             .is_err()
         );

@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, OpId, Version};
+use meridian_causal::{Dot, GroupedVersion, OpId};
 
 use super::dots::ObservedEffect;
-use super::final_state::FinalState;
-use super::visibility::Visibility;
+use super::final_state::FinalClusterState;
+use super::visibility::WriteVisibility;
 use crate::sim::keys::TTL_COUNTER_PREFIX;
 use crate::sim::violation::{CheckerResult, Violation};
 
@@ -34,7 +34,7 @@ pub struct CounterUpdate {
 #[derive(Debug, Default)]
 pub(super) struct CounterChecker {
     updates: BTreeMap<u128, CounterUpdate>,
-    visibility: Visibility,
+    visibility: WriteVisibility,
     /// For each counter reset, by op id: the write ids (dots) under which it was applied, each with
     /// the number of mirror promotions that preceded its keyspace.
     resets: BTreeMap<u128, BTreeMap<Dot, usize>>,
@@ -99,7 +99,7 @@ impl CounterChecker {
         }
     }
 
-    pub(super) fn check(&self, state: &FinalState) -> CheckerResult {
+    pub(super) fn check(&self, state: &FinalClusterState) -> CheckerResult {
         let updates = self.updates.iter();
         let lost = updates
             .clone()
@@ -131,7 +131,7 @@ impl CounterChecker {
                     .map(meridian_causal::SiblingSet::versions)
                     .unwrap_or_default();
                 let live = versions.iter().filter(|version| version.is_live());
-                let found = live.clone().find_map(Version::number).unwrap_or(0);
+                let found = live.clone().find_map(GroupedVersion::number).unwrap_or(0);
                 if live.count() > 1 || found < *min || found > *max {
                     let node = replica.node + 1;
                     let message = format!(

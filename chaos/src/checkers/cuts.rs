@@ -50,12 +50,12 @@ impl CutHistory {
             }
             Observation::Applied { .. }
             | Observation::Committed { .. }
-            | Observation::Ended { .. }
+            | Observation::VersionExpired { .. }
             | Observation::WriteChecked { .. }
             | Observation::Effect { .. }
-            | Observation::Stage { .. }
+            | Observation::CrashPointReached { .. }
             | Observation::Durable { .. }
-            | Observation::Leads { .. } => {}
+            | Observation::BecameLeader { .. } => {}
         }
     }
 
@@ -100,7 +100,7 @@ impl CutHistory {
         keyspace: KeyspaceId,
         shard: ShardId,
         view: u64,
-        check: impl Fn(GroupState<'_>) -> Option<String>,
+        check: impl Fn(GroupStateAtIndex<'_>) -> Option<String>,
     ) -> Option<String> {
         let no_keys = BTreeMap::new();
         let mut first = None;
@@ -109,7 +109,7 @@ impl CutHistory {
         for (group, index) in keyspace_pins {
             let keys = self.stored.get(group).unwrap_or(&no_keys);
             // A match at any one of the indexes is enough.
-            let mismatch = check(GroupState {
+            let mismatch = check(GroupStateAtIndex {
                 keys,
                 index: *index,
             })?;
@@ -125,12 +125,12 @@ impl CutHistory {
 }
 
 /// The keys that a Raft group stored at one log index, as digests of their live versions.
-pub(super) struct GroupState<'p> {
+pub(super) struct GroupStateAtIndex<'p> {
     keys: &'p BTreeMap<Bytes, DigestHistory>,
     pub(super) index: u64,
 }
 
-impl GroupState<'_> {
+impl GroupStateAtIndex<'_> {
     fn live_digest(&self, key: &Bytes) -> Option<[u8; 16]> {
         let (_, live) = self.keys.get(key)?.range(..=self.index).next_back()?;
         *live

@@ -35,7 +35,7 @@ pub(super) struct ObservedEffect {
 type ShardDot = (ShardId, Dot);
 
 #[derive(Debug, Default)]
-struct GroupLog {
+struct GroupDotLog {
     /// The ids of the writes in each log entry, in order, by log index.
     entries: BTreeMap<u64, Vec<Dot>>,
     /// The last sequence number that the group applied from each incarnation (the id under which a
@@ -56,7 +56,7 @@ struct GroupLog {
 #[derive(Debug, Default)]
 pub(super) struct DotChecker {
     uses: BTreeMap<ShardDot, (Bytes, Option<OpId>)>,
-    groups: BTreeMap<GroupId, GroupLog>,
+    groups: BTreeMap<GroupId, GroupDotLog>,
     /// The position of each replica: its current log entry, and the number of that entry's writes
     /// that it has reported.
     replicas: BTreeMap<(usize, GroupId), (u64, usize)>,
@@ -140,7 +140,7 @@ impl DotChecker {
     }
 }
 
-impl GroupLog {
+impl GroupDotLog {
     fn check_gap(&mut self, now: u64, effect: &ObservedEffect) -> CheckerResult {
         let incarnation = effect.dot.incarnation;
         let last = self

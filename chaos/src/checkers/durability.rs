@@ -5,12 +5,12 @@
 //! a write is not among the key's siblings, another write that may have replaced it must have taken
 //! effect. `no_lost_updates` checks whether that write was allowed to replace it.
 
-use super::final_state::FinalState;
+use super::final_state::FinalClusterState;
 use super::key_history::KeyHistory;
 use crate::sim::history::format_set;
 use crate::sim::violation::{CheckerResult, Violation};
 
-pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
+pub(super) fn check(key: &KeyHistory<'_>, state: &FinalClusterState) -> CheckerResult {
     let expected = key.surviving(state);
     let maybe_replaced = key.possibly_replaced_by(&key.writes_where(|_| true));
     let tombstones = key.tombstones();

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_causal::{NEVER_MS, OpId};
 
-use super::final_state::FinalState;
-use crate::sim::history::{Action, format_set};
+use super::final_state::FinalClusterState;
+use crate::sim::history::{ClientAction, format_set};
 use crate::sim::keys::RATE_LIMIT_KEY;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
@@ -35,8 +35,8 @@ pub(super) struct ExpiryChecker {
 }
 
 impl ExpiryChecker {
-    pub(super) fn record_start(&mut self, now: u64, action: &Action) {
-        if let Action::Write {
+    pub(super) fn record_start(&mut self, now: u64, action: &ClientAction) {
+        if let ClientAction::Write {
             op_id,
             ttl_ms: Some(ttl_ms),
             ..
@@ -85,7 +85,7 @@ pub(super) fn check_write(
     Err(Violation::new("expiry", now, message))
 }
 
-pub(super) fn check(state: &FinalState) -> CheckerResult {
+pub(super) fn check(state: &FinalClusterState) -> CheckerResult {
     check_rate_limiter(state)?;
     for replica in &state.replicas {
         let overdue = replica.sets.iter().find(|(_, set)| {
@@ -116,7 +116,7 @@ pub(super) fn check(state: &FinalState) -> CheckerResult {
 /// Every client whose increment returned 1 has set a TTL on the counter, and all of those TTLs have
 /// elapsed. The check is skipped after a failover to a mirror. The counter in the mirror may not
 /// have had a TTL yet, and the old home zone's increments arrive later as recovered writes.
-fn check_rate_limiter(state: &FinalState) -> CheckerResult {
+fn check_rate_limiter(state: &FinalClusterState) -> CheckerResult {
     if !state.cuts.is_empty() {
         return Ok(());
     }
@@ -155,7 +155,7 @@ mod tests {
     fn early_expiry_is_detected() {
         let op_id = OpId { stamp_ms: 7, id: 1 };
         let mut checker = ExpiryChecker::default();
-        let action = Action::Write {
+        let action = ClientAction::Write {
             key: Bytes::new(),
             content: Content::Value(Bytes::new()),
             intent: WriteIntent::Blind,

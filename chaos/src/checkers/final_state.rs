@@ -9,7 +9,7 @@ use meridian_core::api::recovered_writes::RecoveredWrite;
 use meridian_core::api::request::ShardDigest;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-use crate::sim::keyspace_history::Lineage;
+use crate::sim::keyspace_history::KeyspaceLineage;
 
 /// The position of a consistent snapshot (cut) in each shard's Raft log: the first and the last
 /// index at which the shard took that snapshot.
@@ -21,14 +21,14 @@ pub type RecoveredWrites = BTreeMap<Bytes, Vec<RecoveredWrite>>;
 
 /// The contents of all storage engines at the end of a run, and the facts needed to interpret them.
 #[derive(Debug, Default)]
-pub struct FinalState {
+pub struct FinalClusterState {
     /// The state of each node.
     pub replicas: Vec<ReplicaState>,
     /// When the state was read.
     pub at_ns: u64,
     /// The sequence of keyspaces that have served the clients. A mode change or a mirror promotion
     /// replaces the current keyspace with a new one.
-    pub lineage: Lineage,
+    pub lineage: KeyspaceLineage,
     /// For each keyspace created by promoting a mirror, the log indexes of the snapshot that it was
     /// created from.
     pub cuts: BTreeMap<KeyspaceId, CutIndexes>,

@@ -10,7 +10,7 @@ use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
 use super::bit_set::BitSet;
-use super::final_state::FinalState;
+use super::final_state::FinalClusterState;
 
 /// A write that took effect.
 #[derive(Clone, Debug)]
@@ -156,7 +156,7 @@ impl<'a> KeyHistory<'a> {
     }
 
     /// Returns all writes except those that existed only in a permanently lost zone.
-    pub(super) fn surviving(&self, state: &FinalState) -> BitSet {
+    pub(super) fn surviving(&self, state: &FinalClusterState) -> BitSet {
         let mut lost = self.writes_where(|write| Some(write.dot.zone()) == state.retired);
         let replicas = state.replicas.iter();
         for set in replicas.filter_map(|replica| replica.sets.get(&self.name)) {

@@ -17,15 +17,15 @@
 use std::collections::BTreeMap;
 
 use super::bit_set::BitSet;
-use super::final_state::FinalState;
+use super::final_state::FinalClusterState;
 use super::key_history::{KeyHistory, KeyRead};
-use crate::sim::keyspace_history::{ConsistencyDomain, Lineage};
+use crate::sim::keyspace_history::{ConsistencyDomain, KeyspaceLineage};
 use crate::sim::node::zone_id;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// Checks that every version that was read was written, has the content of its write, and was not
 /// read before it was sent. This applies at every read level.
-pub(super) fn check_values(key: &KeyHistory<'_>, _: &FinalState) -> CheckerResult {
+pub(super) fn check_values(key: &KeyHistory<'_>, _: &FinalClusterState) -> CheckerResult {
     for read in &key.reads {
         if let Some(dot) = read.unknown_dot {
             let message = format!(
@@ -61,7 +61,7 @@ pub(super) fn check_values(key: &KeyHistory<'_>, _: &FinalState) -> CheckerResul
 
 /// Checks the order of the linearizable operations in each keyspace. If the zones have separate
 /// groups, each zone is checked separately.
-pub(super) fn check_order(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
+pub(super) fn check_order(key: &KeyHistory<'_>, state: &FinalClusterState) -> CheckerResult {
     let mut domains: BTreeMap<ConsistencyDomain, Vec<&KeyRead>> = BTreeMap::new();
     for read in key.reads.iter().filter(|read| read.is_linearizable) {
         let domain = state.lineage.domain(read.keyspace, zone_id(read.zone));
@@ -120,7 +120,7 @@ fn check_pairs(key: &KeyHistory<'_>, reads: &[&KeyRead]) -> CheckerResult {
 
 /// The start or end of a read, or the acknowledgment of a write. These events are replayed in time
 /// order to check a zone's reads.
-enum Event<'a> {
+enum RealTimeEvent<'a> {
     ReadCall(&'a KeyRead),
     ReadReturn(&'a KeyRead),
     WriteAck(usize),
@@ -129,30 +129,30 @@ enum Event<'a> {
 fn check_real_time(
     key: &KeyHistory<'_>,
     domain: ConsistencyDomain,
-    lineage: &Lineage,
+    lineage: &KeyspaceLineage,
     reads: &[&KeyRead],
 ) -> CheckerResult {
-    let mut events: Vec<(u64, u8, Event<'_>)> = Vec::new();
+    let mut events: Vec<(u64, u8, RealTimeEvent<'_>)> = Vec::new();
     for read in reads {
-        events.push((read.call_ns, 0, Event::ReadCall(read)));
-        events.push((read.return_ns, 1, Event::ReadReturn(read)));
+        events.push((read.call_ns, 0, RealTimeEvent::ReadCall(read)));
+        events.push((read.return_ns, 1, RealTimeEvent::ReadReturn(read)));
     }
     for (position, write) in key.writes.iter().enumerate() {
         let is_local = lineage.domain(write.origin, write.dot.zone()) == domain;
         if let Some(at) = write.acked_ns.filter(|_| is_local) {
-            events.push((at, 1, Event::WriteAck(position)));
+            events.push((at, 1, RealTimeEvent::WriteAck(position)));
         }
     }
     events.sort_by_key(|(at, rank, _)| (*at, *rank));
     let (mut known, mut removed) = (key.empty_set(), key.empty_set());
     for (_, _, event) in events {
         match event {
-            Event::ReadCall(read) => check_read(key, read, &known, &removed)?,
-            Event::ReadReturn(read) => {
+            RealTimeEvent::ReadCall(read) => check_read(key, read, &known, &removed)?,
+            RealTimeEvent::ReadReturn(read) => {
                 known.union_with(&read.covered);
                 removed.union_with(&read.covered.minus(&read.returned));
             }
-            Event::WriteAck(position) => {
+            RealTimeEvent::WriteAck(position) => {
                 known.insert(position);
                 if let Some(replaced) = key
                     .writes

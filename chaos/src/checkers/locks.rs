@@ -15,7 +15,7 @@ use crate::sim::violation::{CheckerResult, Violation};
 /// Identifies a lock (a named lease) from its holder's point of view: its keyspace, its name, and
 /// the zones in which it excludes other holders.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Lock {
+pub struct LockId {
     /// The original id of the lock's keyspace. It stays the same when a mode change replaces the
     /// keyspace with a new one.
     pub keyspace: KeyspaceId,
@@ -25,7 +25,7 @@ pub struct Lock {
     pub name: Bytes,
 }
 
-impl Lock {
+impl LockId {
     /// Returns whether a holder of this lock excludes a holder of `other`.
     fn overlaps(&self, other: &Self) -> bool {
         let shares_zone = self
@@ -38,7 +38,7 @@ impl Lock {
 
 /// A client that holds a lease according to the responses that it has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct LockHolder {
     /// The index of the client.
     pub client: usize,
     /// The fencing token that the client was granted.
@@ -50,14 +50,19 @@ pub struct Holder {
 /// Tracks the current holders and the greatest fencing token of each lease.
 #[derive(Debug, Default)]
 pub(super) struct LockChecker {
-    holders: Vec<(Lock, Holder)>,
-    max_tokens: BTreeMap<Lock, u64>,
+    holders: Vec<(LockId, LockHolder)>,
+    max_tokens: BTreeMap<LockId, u64>,
 }
 
 impl LockChecker {
     /// Records that a client acquired or renewed a lease, and checks mutual exclusion and the
     /// fencing token.
-    pub(super) fn check_grant(&mut self, now: u64, lock: &Lock, holder: Holder) -> CheckerResult {
+    pub(super) fn check_grant(
+        &mut self,
+        now: u64,
+        lock: &LockId,
+        holder: LockHolder,
+    ) -> CheckerResult {
         self.record_release(lock, holder.client);
         self.holders.retain(|(_, other)| other.good_until > now);
         if let Some(other) = self
@@ -92,7 +97,7 @@ impl LockChecker {
     }
 
     /// Records that a client no longer holds `lock`.
-    pub(super) fn record_release(&mut self, lock: &Lock, client: usize) {
+    pub(super) fn record_release(&mut self, lock: &LockId, client: usize) {
         self.holders
             .retain(|(other_lock, holder)| holder.client != client || !other_lock.overlaps(lock));
     }
@@ -102,16 +107,16 @@ impl LockChecker {
 mod tests {
     use super::*;
 
-    fn lock() -> Lock {
-        Lock {
+    fn lock() -> LockId {
+        LockId {
             keyspace: KeyspaceId::DEFAULT,
             zone: Some(0),
             name: Bytes::from_static(b"l"),
         }
     }
 
-    const fn holder(client: usize, token: u64, good_until: u64) -> Holder {
-        Holder {
+    const fn holder(client: usize, token: u64, good_until: u64) -> LockHolder {
+        LockHolder {
             client,
             token,
             good_until,
@@ -134,7 +139,7 @@ mod tests {
 
     #[test]
     fn global_lock_excludes_zone_locks_but_zones_do_not_exclude_each_other() {
-        let in_zone = |zone| Lock { zone, ..lock() };
+        let in_zone = |zone| LockId { zone, ..lock() };
         let mut locks = LockChecker::default();
         assert!(
             locks

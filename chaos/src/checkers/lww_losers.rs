@@ -22,11 +22,11 @@ const CORRECT_CLOCKS_SPREAD_MS: u64 = 1_000;
 /// Detects when the losing version of a last-writer-wins conflict is removed too early. Stores the
 /// time and the retention period, both in milliseconds, of each request to enable last-writer-wins.
 #[derive(Debug, Default)]
-pub(super) struct LoserChecker {
+pub(super) struct LwwLoserChecker {
     requests: Vec<(u64, u64)>,
 }
 
-impl LoserChecker {
+impl LwwLoserChecker {
     /// Records a requested change of the conflict policy, which sets how long last-writer-wins
     /// retains losing versions.
     ///
@@ -71,9 +71,9 @@ mod tests {
     #[test]
     fn early_removal_is_detected_regardless_of_the_age_of_the_version() {
         let key = Bytes::from_static(b"k");
-        let mut losers = LoserChecker::default();
+        let mut losers = LwwLoserChecker::default();
         let can_remove_at =
-            |losers: &LoserChecker, now_ms| losers.check_removal(0, now_ms, &key).is_ok();
+            |losers: &LwwLoserChecker, now_ms| losers.check_removal(0, now_ms, &key).is_ok();
         losers.record_policy(100_000, ConflictPolicy::Newest { keep_ms: 60_000 }, 600);
         assert!(!can_remove_at(&losers, 101_000) && can_remove_at(&losers, 160_000));
         losers.record_policy(110_000, ConflictPolicy::Newest { keep_ms: 500 }, 600);
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn allowance_for_skew_is_limited_to_the_cluster_clock_tolerance() {
-        let mut losers = LoserChecker::default();
+        let mut losers = LwwLoserChecker::default();
         losers.record_policy(100_000, ConflictPolicy::Newest { keep_ms: 60_000 }, 40_000);
         let can_remove_at = |now_ms| losers.check_removal(0, now_ms, &"k".into()).is_ok();
         assert!(!can_remove_at(154_000) && can_remove_at(155_000));

@@ -15,8 +15,8 @@ use meridian_core::api::request::Write;
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::GroupId;
 
-use super::final_state::FinalState;
-use super::visibility::Visibility;
+use super::final_state::FinalClusterState;
+use super::visibility::WriteVisibility;
 use crate::sim::keys::MAP_PREFIX;
 use crate::sim::violation::{CheckerResult, Violation};
 
@@ -54,7 +54,7 @@ struct AllowedValues<'a> {
 #[derive(Debug, Default)]
 pub(super) struct MapChecker {
     updates: BTreeMap<u128, MapUpdate>,
-    visibility: Visibility,
+    visibility: WriteVisibility,
 }
 
 impl MapChecker {
@@ -136,7 +136,7 @@ impl MapChecker {
         all
     }
 
-    pub(super) fn check(&self, state: &FinalState) -> CheckerResult {
+    pub(super) fn check(&self, state: &FinalClusterState) -> CheckerResult {
         let mut updates = self.updates.iter();
         if let Some((id, update)) =
             updates.find(|(id, update)| update.acked && !self.visibility.took_effect(**id))

@@ -15,29 +15,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_core::api::mirror::MirrorStamp;
+use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::ReadResult;
 use meridian_core::catalog::shard_of;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
 use super::cuts::CutHistory;
-use crate::sim::history::Action;
+use crate::sim::history::ClientAction;
 use crate::sim::keyspace_history::PromotedKeyspace;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// Identifies a mirror's numbered copy of one snapshot (a generation) by keyspace, zone and
 /// generation number.
-type Generation = (KeyspaceId, usize, u64);
+type MirrorGenerationId = (KeyspaceId, usize, u64);
 
 /// Checks mirror responses against the home zone's snapshots, and that each of a mirror's numbered
 /// copies (generations) always refers to the same snapshot.
 #[derive(Debug, Default)]
 pub(super) struct MirrorChecker {
-    views: BTreeMap<Generation, u64>,
+    views: BTreeMap<MirrorGenerationId, u64>,
     /// The number of mirror responses checked.
     pub(super) checked: u64,
     /// The mirrors' numbered snapshot copies (generations) that the checked responses came from.
-    pub(super) generations: BTreeSet<Generation>,
+    pub(super) generations: BTreeSet<MirrorGenerationId>,
 }
 
 /// Checks that a keyspace created by promoting a mirror contains exactly the snapshot that the
@@ -75,11 +75,11 @@ pub struct MirrorRead<'a> {
     /// The keyspace that was read.
     pub keyspace: KeyspaceId,
     /// The client's request.
-    pub action: &'a Action,
+    pub action: &'a ClientAction,
     /// The mirror's response.
     pub response: &'a ReadResult,
     /// Identifies the snapshot, and the mirror's copy of it, from which the response was read.
-    pub stamp: MirrorStamp,
+    pub stamp: MirrorReadInfo,
 }
 
 impl MirrorChecker {
@@ -113,21 +113,24 @@ impl MirrorChecker {
             return Err(Violation::new("mirrors", now, message));
         }
         let mismatch = match (action, response) {
-            (Action::Get { key, .. } | Action::Visit { key, .. }, ReadResult::Key(set)) => {
+            (
+                ClientAction::Get { key, .. } | ClientAction::Visit { key, .. },
+                ReadResult::Key(set),
+            ) => {
                 let shard = shard_of(key, shards);
                 cuts.mismatch_at_view(keyspace, shard, stamp.view, |source| {
                     source.key_mismatch(key, set)
                 })
             }
-            (Action::Scan { shard, from, .. }, ReadResult::Page { keys, more }) => cuts
+            (ClientAction::Scan { shard, from, .. }, ReadResult::Page { keys, more }) => cuts
                 .mismatch_at_view(keyspace, ShardId(*shard), stamp.view, |source| {
                     source.page_mismatch(from, keys, *more)
                 }),
             (
-                Action::Get { .. }
-                | Action::Scan { .. }
-                | Action::Write { .. }
-                | Action::Visit { .. },
+                ClientAction::Get { .. }
+                | ClientAction::Scan { .. }
+                | ClientAction::Write { .. }
+                | ClientAction::Visit { .. },
                 _,
             ) => Some("the mirror's response is of the wrong type for the request".to_owned()),
         };
@@ -198,18 +201,18 @@ mod tests {
     ) -> CheckerResult {
         let level = ReadLevel::Eventual;
         let action = if matches!(response, ReadResult::Page { .. }) {
-            Action::Scan {
+            ClientAction::Scan {
                 shard: 0,
                 from: Bytes::new(),
                 level,
             }
         } else {
-            Action::Get {
+            ClientAction::Get {
                 key: Bytes::from_static(b"k"),
                 level,
             }
         };
-        let stamp = MirrorStamp {
+        let stamp = MirrorReadInfo {
             generation: 1,
             view,
             cut_ms: 0,

@@ -61,9 +61,9 @@ use meridian_core::catalog::{Catalog, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId};
 
 use crate::sim::backup::CompletedBackup;
-use crate::sim::history::{Action, History};
+use crate::sim::history::{ClientAction, OperationHistory};
 use crate::sim::keys::COUNTER_PREFIX;
-use crate::sim::keyspace_history::{Lineage, PromotedKeyspace};
+use crate::sim::keyspace_history::{KeyspaceLineage, PromotedKeyspace};
 use crate::sim::rng::MS;
 use crate::sim::transact::program::is_transactional;
 use crate::sim::violation::CheckerResult;
@@ -71,15 +71,15 @@ use crate::sim::violation::CheckerResult;
 pub use backups::check_restored;
 pub use caches::CacheChecker;
 pub use counters::CounterUpdate;
-pub use final_state::{CutIndexes, FinalState, RecoveredWrites, ReplicaState};
-pub use locks::{Holder, Lock};
+pub use final_state::{CutIndexes, FinalClusterState, RecoveredWrites, ReplicaState};
+pub use locks::{LockHolder, LockId};
 pub use mirrors::MirrorRead;
 pub use placement::find_misplacement;
 pub use sync_durability::WriteAck;
 
 /// Receives the events of a simulated run and passes them to the checkers.
 #[derive(Debug, Default)]
-pub struct Observer {
+pub struct RunObserver {
     apply: apply::ApplyChecker,
     dots: dots::DotChecker,
     op_ids: op_ids::OpIdChecker,
@@ -87,11 +87,11 @@ pub struct Observer {
     causal_history: CausalHistory,
     cuts: cuts::CutHistory,
     mirrors: mirrors::MirrorChecker,
-    lineage: Lineage,
+    lineage: KeyspaceLineage,
     expiry: expiry::ExpiryChecker,
     counters: counters::CounterChecker,
     maps: maps::MapChecker,
-    losers: lww_losers::LoserChecker,
+    losers: lww_losers::LwwLoserChecker,
     locks: locks::LockChecker,
     /// Keys from which the store removed the losing version of a last-writer-wins conflict. No
     /// client requested such a removal.
@@ -101,11 +101,11 @@ pub struct Observer {
     wiped_zones: BTreeSet<usize>,
 }
 
-impl Observer {
+impl RunObserver {
     /// Creates an observer for a keyspace whose initial replication policy is `policy`.
     pub fn new(policy: Policy) -> Self {
         Self {
-            lineage: Lineage::new(policy),
+            lineage: KeyspaceLineage::new(policy),
             ..Self::default()
         }
     }
@@ -133,7 +133,7 @@ impl Observer {
 
     /// Returns the sequence of keyspaces that have served the clients. A mode change or a mirror
     /// promotion replaces the current keyspace with a new one.
-    pub const fn lineage(&self) -> &Lineage {
+    pub const fn lineage(&self) -> &KeyspaceLineage {
         &self.lineage
     }
 
@@ -161,18 +161,23 @@ impl Observer {
 
     /// Records that a client was granted a lease, and checks mutual exclusion and the fencing
     /// token.
-    pub fn check_lock_grant(&mut self, now: u64, lock: &Lock, holder: Holder) -> CheckerResult {
+    pub fn check_lock_grant(
+        &mut self,
+        now: u64,
+        lock: &LockId,
+        holder: LockHolder,
+    ) -> CheckerResult {
         self.locks.check_grant(now, lock, holder)
     }
 
     /// Records that a client no longer holds a lease.
-    pub fn record_unlock(&mut self, lock: &Lock, client: usize) {
+    pub fn record_unlock(&mut self, lock: &LockId, client: usize) {
         self.locks.record_release(lock, client);
     }
 
     /// Records that a client has started an operation, so that a TTL that expires too early can be
     /// detected. Call this only in runs where at most one wall clock at a time is far off.
-    pub fn record_op_start(&mut self, now: u64, action: &Action) {
+    pub fn record_op_start(&mut self, now: u64, action: &ClientAction) {
         self.expiry.record_start(now, action);
     }
 
@@ -251,9 +256,10 @@ impl Observer {
                 group,
                 index,
                 writes_hash,
-            } => self
-                .apply
-                .check_applied(now, node, apply::EntryId { group, index }, writes_hash),
+            } => {
+                self.apply
+                    .check_applied(now, node, apply::LogEntryId { group, index }, writes_hash)
+            }
             Observation::Effect {
                 group,
                 index,
@@ -291,7 +297,7 @@ impl Observer {
                     self.keys_with_removed_losers.insert(effect.key);
                     return Ok(());
                 }
-                alter::check_opened(now, &effect, &self.causal_history, &self.lineage)?;
+                alter::check_no_early_write(now, &effect, &self.causal_history, &self.lineage)?;
                 self.op_ids.check_effect(now, &effect, &self.lineage)?;
                 self.causal_history.record_effect(now, effect);
                 Ok(())
@@ -300,16 +306,18 @@ impl Observer {
                 self.op_ids
                     .check_commit(now, op_id, group.keyspace, &self.lineage)
             }
-            Observation::Ended { op_id } => self.expiry.check_expired(now, node, op_id),
+            Observation::VersionExpired { op_id } => self.expiry.check_expired(now, node, op_id),
             Observation::WriteChecked {
                 key,
                 agreed_ms,
                 earliest_expiry_ms: expiry_ms,
             } => expiry::check_write(now, node, &key, agreed_ms, expiry_ms),
-            Observation::Leads { group, term } => self.apply.check_leader(now, node, group, term),
-            Observation::Stage { .. } | Observation::Stored { .. } | Observation::Pinned { .. } => {
-                Ok(())
+            Observation::BecameLeader { group, term } => {
+                self.apply.check_leader(now, node, group, term)
             }
+            Observation::CrashPointReached { .. }
+            | Observation::Stored { .. }
+            | Observation::Pinned { .. } => Ok(()),
             Observation::Durable { group, index, term } => {
                 self.sync.record_durable(node, group, index, term);
                 Ok(())
@@ -337,7 +345,11 @@ impl Observer {
     }
 
     /// Runs the end-of-run checks on the client history and the final state.
-    pub fn check_run(&self, history: &History, state: &FinalState) -> CheckerResult {
+    pub fn check_run(
+        &self,
+        history: &OperationHistory,
+        state: &FinalClusterState,
+    ) -> CheckerResult {
         convergence::check(state)?;
         expiry::check(state)?;
         self.counters.check(state)?;
@@ -370,7 +382,7 @@ impl Observer {
     }
 
     /// Returns everything known about a key as lines of text, for debugging a violation.
-    pub fn describe_key(&self, history: &History, key: &Bytes) -> Vec<String> {
+    pub fn describe_key(&self, history: &OperationHistory, key: &Bytes) -> Vec<String> {
         describe_key(history, &self.causal_history, key)
     }
 }

@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 
 use meridian_core::api::write::WriteIntent;
 
-use super::final_state::FinalState;
+use super::final_state::FinalClusterState;
 use super::key_history::{KeyHistory, KeyWrite, may_be_tombstone};
 use crate::sim::violation::{CheckerResult, Violation};
 
-pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
+pub(super) fn check(key: &KeyHistory<'_>, state: &FinalClusterState) -> CheckerResult {
     // Under last-writer-wins, a write replaces the version that reads return, together with any
     // sibling tombstones.
     let mut blind = key.writes.iter().filter(|_| !state.used_lww);

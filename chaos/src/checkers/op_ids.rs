@@ -12,14 +12,14 @@ use meridian_causal::{Dot, OpId, ZoneId};
 use meridian_core::ids::KeyspaceId;
 
 use super::dots::ObservedEffect;
-use crate::sim::history::History;
-use crate::sim::keyspace_history::Lineage;
+use crate::sim::history::OperationHistory;
+use crate::sim::keyspace_history::KeyspaceLineage;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// One execution of a client operation: the write id (dot) that it got, and the keyspace and zone
 /// that assigned this id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Execution {
+struct OpExecution {
     keyspace: KeyspaceId,
     zone: ZoneId,
     dot: Dot,
@@ -29,7 +29,7 @@ struct Execution {
 /// twice.
 #[derive(Debug, Default)]
 pub(super) struct OpIdChecker {
-    executions: BTreeMap<OpId, Vec<Execution>>,
+    executions: BTreeMap<OpId, Vec<OpExecution>>,
     /// The keyspace in which each transaction committed last.
     commits: BTreeMap<OpId, KeyspaceId>,
 }
@@ -42,7 +42,7 @@ impl OpIdChecker {
         now: u64,
         op_id: OpId,
         keyspace: KeyspaceId,
-        lineage: &Lineage,
+        lineage: &KeyspaceLineage,
     ) -> CheckerResult {
         let other = self.commits.insert(op_id, keyspace);
         match other
@@ -65,7 +65,7 @@ impl OpIdChecker {
         &mut self,
         now: u64,
         effect: &ObservedEffect,
-        lineage: &Lineage,
+        lineage: &KeyspaceLineage,
     ) -> CheckerResult {
         let Some(op_id) = effect.op_id else {
             return Ok(());
@@ -74,7 +74,7 @@ impl OpIdChecker {
         if executions.iter().any(|earlier| earlier.dot == effect.dot) {
             return Ok(());
         }
-        let current = Execution {
+        let current = OpExecution {
             keyspace: effect.group.keyspace,
             zone: effect.dot.zone(),
             dot: effect.dot,
@@ -103,7 +103,7 @@ impl OpIdChecker {
 
 /// Checks that no two operations on a key were acknowledged with the same write id (dot). Each
 /// operation gets one response, which contains one dot.
-pub(super) fn check_receipts(history: &History) -> CheckerResult {
+pub(super) fn check_receipts(history: &OperationHistory) -> CheckerResult {
     let mut owners: BTreeMap<(&[u8], Dot), usize> = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate() {
         let (Some(receipt), Some(key)) = (operation.receipt(), operation.key()) else {
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn operation_applied_in_two_zones_passes() {
-        let (mut op_ids, lineage) = (OpIdChecker::default(), Lineage::default());
+        let (mut op_ids, lineage) = (OpIdChecker::default(), KeyspaceLineage::default());
         assert!(op_ids.check_effect(0, &observed(1, 1, 1), &lineage).is_ok());
         assert!(op_ids.check_effect(0, &observed(2, 2, 1), &lineage).is_ok());
         assert!(op_ids.check_effect(0, &observed(1, 2, 1), &lineage).is_ok());
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn transaction_that_commits_in_two_keyspaces_is_detected() {
-        let (mut op_ids, lineage) = (OpIdChecker::default(), Lineage::default());
+        let (mut op_ids, lineage) = (OpIdChecker::default(), KeyspaceLineage::default());
         let op_id = OpId { stamp_ms: 1, id: 2 };
         let mut commit = |keyspace| op_ids.check_commit(0, op_id, KeyspaceId(keyspace), &lineage);
         assert!(commit(1).is_ok() && commit(1).is_ok());
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn operation_applied_twice_in_a_zone_is_detected() {
-        let (mut op_ids, lineage) = (OpIdChecker::default(), Lineage::default());
+        let (mut op_ids, lineage) = (OpIdChecker::default(), KeyspaceLineage::default());
         assert!(op_ids.check_effect(0, &observed(1, 1, 1), &lineage).is_ok());
         assert_eq!(
             op_ids

@@ -25,13 +25,13 @@ pub fn find_misplacement(catalog: &Catalog) -> Option<String> {
     let is_stable = |keyspace: &&Keyspace| {
         keyspace.is_open() && keyspace.alter.is_none() && keyspace.predecessor.is_none()
     };
-    let mut loads = Loads::new();
+    let mut loads = ShardsPerNode::new();
     for group in catalog.keyspaces.values().flat_map(|one| &one.groups) {
         for voter in &group.voters {
             *loads.entry(voter.node()).or_default() += 1;
         }
     }
-    let mut mirrored = Loads::new();
+    let mut mirrored = ShardsPerNode::new();
     for node in catalog.members.mirrors.values().flat_map(|one| &one.nodes) {
         *mirrored.entry(*node).or_default() += 1;
     }
@@ -87,9 +87,9 @@ fn find_quorum_critical_zone(catalog: &Catalog) -> Option<String> {
 }
 
 /// The number of replicas or mirrored shards on each node.
-type Loads = BTreeMap<NodeId, usize>;
+type ShardsPerNode = BTreeMap<NodeId, usize>;
 
-fn find_imbalance(catalog: &Catalog, zone: ZoneId, loads: &Loads) -> Option<String> {
+fn find_imbalance(catalog: &Catalog, zone: ZoneId, loads: &ShardsPerNode) -> Option<String> {
     let load = |node: &NodeId| loads.get(node).copied().unwrap_or(0);
     let eligible: Vec<NodeId> = catalog.eligible_nodes(zone).map(|(node, _)| node).collect();
     let min = eligible.iter().map(load).min()?;

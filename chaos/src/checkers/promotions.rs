@@ -16,15 +16,15 @@
 //! cut contains every entry up to the index at which that shard took its snapshot. If the shard
 //! took the snapshot more than once, the writes between those indexes are not checked.
 
-use meridian_core::api::recovered_writes::RecoveryOutcome;
+use meridian_core::api::recovered_writes::RecoveredWriteOutcome;
 use meridian_core::api::request::ReadLevel;
 use meridian_core::ids::KeyspaceId;
 use meridian_core::limits::RECOVERED_WRITES_MAX;
 
-use super::final_state::FinalState;
+use super::final_state::FinalClusterState;
 use super::key_history::{KeyHistory, KeyWrite, may_be_tombstone};
-use crate::sim::history::{History, Operation, Outcome};
-use crate::sim::keyspace_history::Lineage;
+use crate::sim::history::{Operation, OperationHistory, OperationOutcome};
+use crate::sim::keyspace_history::KeyspaceLineage;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 
@@ -32,7 +32,7 @@ use crate::sim::violation::{CheckerResult, Violation};
 /// a mirror was promoted in between, this depends on whether the mirror's snapshot contained the
 /// write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Inheritance {
+enum WriteInheritance {
     /// The write was in the promoted mirror's snapshot, or no mirror promotion was involved.
     Certain,
     /// It is unknown whether the promoted mirror had the write. Either the shard took the snapshot
@@ -46,32 +46,44 @@ enum Inheritance {
 
 /// Determines whether `keyspace` started out with a write that was accepted by an earlier keyspace,
 /// which it replaced in a mode change or a failover.
-fn inheritance(state: &FinalState, write: &KeyWrite<'_>, keyspace: KeyspaceId) -> Inheritance {
+fn inheritance(
+    state: &FinalClusterState,
+    write: &KeyWrite<'_>,
+    keyspace: KeyspaceId,
+) -> WriteInheritance {
     let Some(promoted) = state.lineage.promotion_between(write.origin, keyspace) else {
-        return Inheritance::Certain;
+        return WriteInheritance::Certain;
     };
     if write.origin < promoted.predecessor {
         // The mirror's source keyspace contained the write from its creation.
-        return Inheritance::Certain;
+        return WriteInheritance::Certain;
     }
     let (shard, index) = write.log_position;
     let promoted_cut = state.cuts.get(&promoted.keyspace);
     match promoted_cut.and_then(|cut| cut.get(&shard)) {
-        Some((first, _)) if index <= *first => Inheritance::Certain,
-        Some((_, last)) if index > *last => Inheritance::AfterCut,
-        Some(_) | None => Inheritance::Possible,
+        Some((first, _)) if index <= *first => WriteInheritance::Certain,
+        Some((_, last)) if index > *last => WriteInheritance::AfterCut,
+        Some(_) | None => WriteInheritance::Possible,
     }
 }
 
 /// Returns whether `write` was accepted by a keyspace that `keyspace` replaced, and was certainly
 /// present in `keyspace` from its creation.
-pub(super) fn is_inherited(state: &FinalState, write: &KeyWrite<'_>, keyspace: KeyspaceId) -> bool {
-    write.origin < keyspace && inheritance(state, write, keyspace) == Inheritance::Certain
+pub(super) fn is_inherited(
+    state: &FinalClusterState,
+    write: &KeyWrite<'_>,
+    keyspace: KeyspaceId,
+) -> bool {
+    write.origin < keyspace && inheritance(state, write, keyspace) == WriteInheritance::Certain
 }
 
 /// Checks that a keyspace that was replaced in a failover serves no linearizable operation that is
 /// sent after it has reported its last write.
-pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> CheckerResult {
+pub(super) fn check_fence(
+    history: &OperationHistory,
+    lineage: &KeyspaceLineage,
+    at_ns: u64,
+) -> CheckerResult {
     for (number, operation) in history.operations.iter().enumerate() {
         let ended = lineage.finalized_ns(operation.keyspace);
         let late = ended.filter(|ended| *ended < operation.attempt_ns);
@@ -91,7 +103,7 @@ pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> C
 
 /// Checks the writes to a key that the store lists as recovered from the old home zone after a
 /// failover. The list must contain the writes that the promoted mirror lacked, and no others.
-pub(super) fn check_recovered(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
+pub(super) fn check_recovered(key: &KeyHistory<'_>, state: &FinalClusterState) -> CheckerResult {
     let serving = state.lineage.serving();
     let Some(recovered) = &state.recovered else {
         return Ok(());
@@ -109,7 +121,8 @@ pub(super) fn check_recovered(key: &KeyHistory<'_>, state: &FinalState) -> Check
         let position = key.dots.binary_search(&row.dot).ok();
         let write = position.and_then(|position| key.writes.get(position));
         if write.is_none_or(|write| {
-            write.origin >= serving || inheritance(state, write, serving) == Inheritance::Certain
+            write.origin >= serving
+                || inheritance(state, write, serving) == WriteInheritance::Certain
         }) {
             let message = format!(
                 "write {} to key {:?} is wrongly listed as recovered after the failover (status: {}); only writes that the old \
@@ -129,7 +142,7 @@ pub(super) fn check_recovered(key: &KeyHistory<'_>, state: &FinalState) -> Check
     let replaced = key.possibly_replaced_by(&before);
     for (position, write) in key.writes.iter().enumerate() {
         let missed_cut = write.origin == promoted.predecessor
-            && inheritance(state, write, serving) == Inheritance::AfterCut;
+            && inheritance(state, write, serving) == WriteInheritance::AfterCut;
         let may_be_missing = replaced.contains(position)
             || may_be_tombstone(write)
             || rows.len() >= RECOVERED_WRITES_MAX
@@ -148,11 +161,11 @@ pub(super) fn check_recovered(key: &KeyHistory<'_>, state: &FinalState) -> Check
     Ok(())
 }
 
-const fn outcome_name(outcome: RecoveryOutcome) -> &'static str {
+const fn outcome_name(outcome: RecoveredWriteOutcome) -> &'static str {
     match outcome {
-        RecoveryOutcome::Newest => "newest",
-        RecoveryOutcome::Sibling => "sibling",
-        RecoveryOutcome::Unseen => "unseen",
+        RecoveredWriteOutcome::Newest => "newest",
+        RecoveredWriteOutcome::Sibling => "sibling",
+        RecoveredWriteOutcome::Unseen => "unseen",
     }
 }
 
@@ -160,8 +173,8 @@ const fn outcome_name(outcome: RecoveryOutcome) -> &'static str {
 /// attempt executed rather than deduplicated.
 pub(super) fn is_linearizable(operation: &Operation) -> bool {
     match &operation.outcome {
-        Outcome::Written(receipt) => !receipt.repeated,
-        Outcome::Read(_) => operation.level() == Some(ReadLevel::Linearizable),
-        Outcome::Info | Outcome::Fail(_) => false,
+        OperationOutcome::Written(receipt) => !receipt.repeated,
+        OperationOutcome::Read(_) => operation.level() == Some(ReadLevel::Linearizable),
+        OperationOutcome::Info | OperationOutcome::Fail(_) => false,
     }
 }

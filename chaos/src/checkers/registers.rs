@@ -26,14 +26,14 @@ use meridian_causal::Content;
 use meridian_core::api::request::ReadLevel;
 use meridian_core::api::write::WriteIntent;
 
-use crate::sim::history::{Action, History, Operation};
-use crate::sim::keyspace_history::Lineage;
+use crate::sim::history::{ClientAction, Operation, OperationHistory};
+use crate::sim::keyspace_history::KeyspaceLineage;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// The operations on one value of a register: its write, and the reads that returned it. Gibbons
 /// and Korach call this a cluster.
 #[derive(Clone, Debug, Default)]
-struct Cluster {
+struct ValueOperations {
     first_return: Option<u64>,
     last_call: u64,
     write_call: Option<u64>,
@@ -41,7 +41,7 @@ struct Cluster {
     operations: Vec<usize>,
 }
 
-impl Cluster {
+impl ValueOperations {
     fn add(&mut self, number: usize, call_ns: u64, return_ns: Option<u64>) {
         self.last_call = self.last_call.max(call_ns);
         self.first_return = [self.first_return, return_ns].into_iter().flatten().min();
@@ -51,13 +51,13 @@ impl Cluster {
 
 /// The operations on each register (a key that is overwritten and read), grouped by the value that
 /// they wrote or read. The empty value represents an absent key.
-type Registers<'a> = BTreeMap<&'a Bytes, BTreeMap<Bytes, Cluster>>;
+type RegisterHistories<'a> = BTreeMap<&'a Bytes, BTreeMap<Bytes, ValueOperations>>;
 
 /// Checks that every register (a key that a single zone overwrites and reads) is linearizable,
 /// except those of `wiped_zones`, which lost their only disk.
 pub(super) fn check(
-    history: &History,
-    lineage: &Lineage,
+    history: &OperationHistory,
+    lineage: &KeyspaceLineage,
     wiped_zones: &BTreeSet<usize>,
 ) -> CheckerResult {
     let prefixes = wiped_zones.iter().map(|zone| format!("r/{zone}/"));
@@ -66,7 +66,7 @@ pub(super) fn check(
         let is_skipped = skipped.iter().any(|zone| key.starts_with(zone.as_bytes()));
         key.starts_with(b"r/") && !is_skipped
     };
-    let mut registers = Registers::new();
+    let mut registers = RegisterHistories::new();
     for (number, operation) in history.operations.iter().enumerate() {
         if let Some(key) = operation.key().filter(is_checked) {
             let first_era = lineage.era(operation.keyspace) == 0;
@@ -85,13 +85,13 @@ pub(super) fn check(
 }
 
 fn add_operation(
-    clusters: &mut BTreeMap<Bytes, Cluster>,
+    clusters: &mut BTreeMap<Bytes, ValueOperations>,
     number: usize,
     operation: &Operation,
     first_era: bool,
 ) -> CheckerResult {
     match &operation.action {
-        Action::Write {
+        ClientAction::Write {
             content: Content::Value(value),
             intent: WriteIntent::Overwrite,
             ..
@@ -104,18 +104,19 @@ fn add_operation(
             cluster.add(number, operation.call_ns, acked);
             Ok(())
         }
-        Action::Get {
+        ClientAction::Get {
             level: ReadLevel::Linearizable,
             ..
         } if first_era => add_read(clusters, number, operation),
-        Action::Write { .. } | Action::Get { .. } | Action::Scan { .. } | Action::Visit { .. } => {
-            Ok(())
-        }
+        ClientAction::Write { .. }
+        | ClientAction::Get { .. }
+        | ClientAction::Scan { .. }
+        | ClientAction::Visit { .. } => Ok(()),
     }
 }
 
 fn add_read(
-    clusters: &mut BTreeMap<Bytes, Cluster>,
+    clusters: &mut BTreeMap<Bytes, ValueOperations>,
     number: usize,
     operation: &Operation,
 ) -> CheckerResult {
@@ -153,15 +154,15 @@ fn add_read(
 /// The interval between the earliest return and the latest call among the operations on one
 /// register value. It is *forward* if that return comes first. Gibbons and Korach call this
 /// interval a zone.
-struct Span<'a> {
+struct ValueSpan<'a> {
     from: u64,
     to: u64,
     is_forward: bool,
-    cluster: &'a Cluster,
+    cluster: &'a ValueOperations,
 }
 
-fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, Cluster>) -> CheckerResult {
-    let mut spans: Vec<Span<'_>> = Vec::new();
+fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, ValueOperations>) -> CheckerResult {
+    let mut spans: Vec<ValueSpan<'_>> = Vec::new();
     for (value, cluster) in clusters {
         let absent = value.is_empty();
         if let Some(read) = cluster.first_read_return
@@ -185,7 +186,7 @@ fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, Cluster>) -> CheckerRe
         } else {
             (cluster.last_call, first_return)
         };
-        spans.push(Span {
+        spans.push(ValueSpan {
             from,
             to,
             is_forward,
@@ -196,11 +197,11 @@ fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, Cluster>) -> CheckerRe
     check_spans(key, &spans)
 }
 
-fn check_spans(key: &Bytes, spans: &[Span<'_>]) -> CheckerResult {
+fn check_spans(key: &Bytes, spans: &[ValueSpan<'_>]) -> CheckerResult {
     for (position, span) in spans.iter().enumerate() {
         for other in spans.iter().skip(position + 1) {
             let overlap = span.is_forward && other.is_forward && other.from < span.to;
-            let within = |inner: &Span<'_>, outer: &Span<'_>| {
+            let within = |inner: &ValueSpan<'_>, outer: &ValueSpan<'_>| {
                 outer.is_forward
                     && !inner.is_forward
                     && outer.from < inner.from
@@ -225,8 +226,8 @@ fn check_spans(key: &Bytes, spans: &[Span<'_>]) -> CheckerResult {
 mod tests {
     use super::*;
 
-    fn cluster(first_return: u64, last_call: u64) -> Cluster {
-        Cluster {
+    fn cluster(first_return: u64, last_call: u64) -> ValueOperations {
+        ValueOperations {
             first_return: Some(first_return),
             last_call,
             write_call: Some(0),
@@ -235,7 +236,7 @@ mod tests {
         }
     }
 
-    fn check_clusters(clusters: &[(&'static str, Cluster)]) -> CheckerResult {
+    fn check_clusters(clusters: &[(&'static str, ValueOperations)]) -> CheckerResult {
         let clusters = clusters
             .iter()
             .map(|(value, cluster)| (Bytes::from_static(value.as_bytes()), cluster.clone()));

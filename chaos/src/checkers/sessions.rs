@@ -30,9 +30,9 @@ use meridian_core::api::request::{ReadLevel, ReadResult};
 use meridian_core::ids::KeyspaceId;
 
 use super::causal_history::{describe_action, describe_outcome};
-use crate::sim::history::{Action, History, Operation, Outcome};
+use crate::sim::history::{ClientAction, Operation, OperationHistory, OperationOutcome};
 use crate::sim::keys::TTL_PREFIX;
-use crate::sim::keyspace_history::Lineage;
+use crate::sim::keyspace_history::KeyspaceLineage;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 
@@ -50,7 +50,7 @@ struct SessionRead<'a> {
     set: &'a SiblingSet,
 }
 
-pub(super) fn check(history: &History, lineage: &Lineage) -> CheckerResult {
+pub(super) fn check(history: &OperationHistory, lineage: &KeyspaceLineage) -> CheckerResult {
     let mut by_key: BTreeMap<&Bytes, Vec<usize>> = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate() {
         if let Some(key) = operation.key() {
@@ -69,11 +69,14 @@ pub(super) fn check(history: &History, lineage: &Lineage) -> CheckerResult {
     Ok(())
 }
 
-fn session_reads(history: &History) -> impl Iterator<Item = SessionRead<'_>> {
+fn session_reads(history: &OperationHistory) -> impl Iterator<Item = SessionRead<'_>> {
     let operations = history.operations.iter().enumerate();
     operations.filter_map(
         |(number, operation)| match (&operation.action, &operation.outcome) {
-            (Action::Visit { key, .. }, Outcome::Read(ReadResult::Annotated(response))) => {
+            (
+                ClientAction::Visit { key, .. },
+                OperationOutcome::Read(ReadResult::Annotated(response)),
+            ) => {
                 let ReadResult::Key(set) = &response.result else {
                     return None;
                 };
@@ -86,10 +89,10 @@ fn session_reads(history: &History) -> impl Iterator<Item = SessionRead<'_>> {
                 })
             }
             (
-                Action::Visit { .. }
-                | Action::Write { .. }
-                | Action::Get { .. }
-                | Action::Scan { .. },
+                ClientAction::Visit { .. }
+                | ClientAction::Write { .. }
+                | ClientAction::Get { .. }
+                | ClientAction::Scan { .. },
                 _,
             ) => None,
         },
@@ -98,12 +101,12 @@ fn session_reads(history: &History) -> impl Iterator<Item = SessionRead<'_>> {
 
 /// Returns the writes that a read must observe, as pairs of operation number and write id.
 fn required_writes(
-    history: &History,
+    history: &OperationHistory,
     read: &SessionRead<'_>,
     key_ops: &[usize],
-    lineage: &Lineage,
+    lineage: &KeyspaceLineage,
 ) -> Result<Vec<(usize, Dot)>, Box<Violation>> {
-    let Action::Visit { level, since, .. } = &read.operation.action else {
+    let ClientAction::Visit { level, since, .. } = &read.operation.action else {
         return Ok(Vec::new());
     };
     let earlier = key_ops.iter().filter_map(|number| {
@@ -184,16 +187,16 @@ fn revealed_dots(operation: &Operation) -> Vec<Dot> {
     let sibling_dots =
         |set: &SiblingSet| set.siblings().iter().map(|sibling| sibling.dot).collect();
     match &operation.outcome {
-        Outcome::Written(receipt) => vec![receipt.dot],
-        Outcome::Read(ReadResult::Key(set)) => sibling_dots(set),
-        Outcome::Read(ReadResult::Annotated(response)) => {
+        OperationOutcome::Written(receipt) => vec![receipt.dot],
+        OperationOutcome::Read(ReadResult::Key(set)) => sibling_dots(set),
+        OperationOutcome::Read(ReadResult::Annotated(response)) => {
             if let ReadResult::Key(set) = &response.result {
                 sibling_dots(set)
             } else {
                 Vec::new()
             }
         }
-        Outcome::Read(
+        OperationOutcome::Read(
             ReadResult::Page { .. }
             | ReadResult::Digest(_)
             | ReadResult::Count(_)
@@ -206,14 +209,19 @@ fn revealed_dots(operation: &Operation) -> Vec<Dot> {
             | ReadResult::BackupDelta(_)
             | ReadResult::RecoveredWrites { .. },
         )
-        | Outcome::Info
-        | Outcome::Fail(_) => Vec::new(),
+        | OperationOutcome::Info
+        | OperationOutcome::Fail(_) => Vec::new(),
     }
 }
 
 /// Returns whether a read observed the write with the id `dot`, or a delete or expiry explains why
 /// it did not.
-fn is_observed(history: &History, read: &SessionRead<'_>, key_ops: &[usize], dot: Dot) -> bool {
+fn is_observed(
+    history: &OperationHistory,
+    read: &SessionRead<'_>,
+    key_ops: &[usize],
+    dot: Dot,
+) -> bool {
     if read.set.context().covers(dot) {
         return true;
     }
@@ -222,7 +230,7 @@ fn is_observed(history: &History, read: &SessionRead<'_>, key_ops: &[usize], dot
         history.operations.get(*number).is_some_and(|operation| {
             let deletes = matches!(
                 operation.action,
-                Action::Write {
+                ClientAction::Write {
                     content: Content::Tombstone,
                     ..
                 }
@@ -245,7 +253,7 @@ fn is_observed(history: &History, read: &SessionRead<'_>, key_ops: &[usize], dot
 /// This requires that the delete may have seen the write, that all siblings that the read returned
 /// were written after the delete, and that the delete had seen none of them.
 fn is_collected_before(
-    history: &History,
+    history: &OperationHistory,
     read: &SessionRead<'_>,
     key_ops: &[usize],
     delete: usize,
@@ -279,7 +287,7 @@ fn is_collected_before(
 
 /// Returns whether the operation `write` may have seen the write with the id `dot`, directly or
 /// through other writes that it had seen.
-fn may_have_seen(history: &History, key_ops: &[usize], write: usize, dot: Dot) -> bool {
+fn may_have_seen(history: &OperationHistory, key_ops: &[usize], write: usize, dot: Dot) -> bool {
     let receipt = |number: &usize| history.operations.get(*number)?.receipt();
     let (mut pending, mut visited) = (vec![write], BTreeSet::new());
     while let Some(number) = pending.pop() {
@@ -300,7 +308,7 @@ fn may_have_seen(history: &History, key_ops: &[usize], write: usize, dot: Dot) -
 }
 
 fn report_missed_write(
-    history: &History,
+    history: &OperationHistory,
     read: &SessionRead<'_>,
     number: usize,
     dot: Dot,
@@ -355,14 +363,14 @@ mod tests {
             return_ns: Some((at_ms + 1) * MS),
             attempts: 1,
             keyspace: KeyspaceId::DEFAULT,
-            action: Action::Write {
+            action: ClientAction::Write {
                 key: Bytes::from_static(b"k"),
                 content: Content::Value(Bytes::from_static(b"v")),
                 intent: WriteIntent::Blind,
                 op_id,
                 ttl_ms: None,
             },
-            outcome: Outcome::Written(Receipt {
+            outcome: OperationOutcome::Written(Receipt {
                 dot: dot(counter),
                 context: CausalContext::from_dot(dot(counter)),
                 zones: (1..=zones).map(ZoneId).collect(),
@@ -388,14 +396,14 @@ mod tests {
             set.apply(sibling, &CausalContext::new(), &VersionVector::new());
         }
         Operation {
-            action: Action::Visit {
+            action: ClientAction::Visit {
                 key: Bytes::from_static(b"k"),
                 zone: 1,
                 level,
                 after: VersionVector::new(),
                 since: 0,
             },
-            outcome: Outcome::Read(ReadResult::Annotated(Box::new(AnnotatedRead {
+            outcome: OperationOutcome::Read(ReadResult::Annotated(Box::new(AnnotatedRead {
                 result: ReadResult::Key(set),
                 served_by: NodeId(1),
                 seen: VersionVector::new(),
@@ -413,9 +421,12 @@ mod tests {
             zones: (1..=3).map(ZoneId).collect(),
             ..Policy::default()
         };
-        check(&History { operations }, &Lineage::new(policy))
-            .err()
-            .map(|violation| violation.check)
+        check(
+            &OperationHistory { operations },
+            &KeyspaceLineage::new(policy),
+        )
+        .err()
+        .map(|violation| violation.check)
     }
 
     #[test]
@@ -441,10 +452,10 @@ mod tests {
             context.insert(dot(*seen));
         }
         let mut operation = write(3, at_ms, counter, 1);
-        if let Outcome::Written(receipt) = &mut operation.outcome {
+        if let OperationOutcome::Written(receipt) = &mut operation.outcome {
             receipt.context = context;
         }
-        if let Action::Write {
+        if let ClientAction::Write {
             content: written, ..
         } = &mut operation.action
         {

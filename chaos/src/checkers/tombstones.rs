@@ -6,12 +6,12 @@
 //! sibling. It is not enough that the read's causal context covers the replacing write, because a
 //! client may bring a context from another zone whose writes have not arrived yet.
 
-use super::final_state::FinalState;
+use super::final_state::FinalClusterState;
 use super::key_history::KeyHistory;
 use crate::sim::history::format_set;
 use crate::sim::violation::{CheckerResult, Violation};
 
-pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> CheckerResult {
+pub(super) fn check(key: &KeyHistory<'_>, state: &FinalClusterState) -> CheckerResult {
     let replaced = key.certainly_replaced_by(&key.surviving(state));
     for replica in &state.replicas {
         let Some(set) = replica.sets.get(&key.name) else {

@@ -15,7 +15,7 @@ type OpIdSet = BTreeSet<u128>;
 /// Tracks where and in which order operations took effect, to determine which of them each
 /// operation had certainly or possibly seen.
 #[derive(Debug, Default)]
-pub(super) struct Visibility {
+pub(super) struct WriteVisibility {
     /// The operations that each group has applied.
     applied: BTreeMap<GroupId, OpIdSet>,
     /// The position of each operation in the order in which operations first took effect anywhere.
@@ -26,7 +26,7 @@ pub(super) struct Visibility {
     reruns: BTreeMap<u128, usize>,
 }
 
-impl Visibility {
+impl WriteVisibility {
     /// Records that a replica of `group` has applied the operation `id`. `replaces` indicates that
     /// the operation replaces the writes that it has seen, so that those must be recorded.
     pub(super) fn record_effect(&mut self, group: GroupId, id: u128, replaces: bool) {

@@ -19,13 +19,13 @@ use std::process::ExitCode;
 use clap::{Args, ValueEnum};
 
 use super::experiment::Experiment;
-use super::outcome::{FORMAT, GuaranteeStatus, Outcome, Run, ZoneSeries};
-use super::simulated::Trial;
+use super::outcome::{ExperimentOutcome, FORMAT, GuaranteeStatus, KeyspaceRun, ZoneSeries};
+use super::simulated::SimulatedTrial;
 use super::text_report::{check_writable, report_outcome};
 use super::{builtin, file};
 use crate::sim::injected_bugs::InjectedBug;
 use crate::sim::run::build_commit;
-use crate::sim::trace::Trace;
+use crate::sim::trace::TraceWriter;
 
 /// Runs an experiment and reports which guarantees held.
 #[derive(Clone, Debug, Args)]
@@ -177,21 +177,21 @@ fn load_experiment(name: &str) -> Result<Experiment, String> {
 /// The result is the outcome of the first seed that broke a guarantee, otherwise of the first that
 /// did not exercise every required guarantee, otherwise of the first seed. The simulator runs one
 /// seed per CPU in parallel.
-fn run_seeds(args: &RunArgs, experiment: &Experiment) -> Result<Outcome, String> {
+fn run_seeds(args: &RunArgs, experiment: &Experiment) -> Result<ExperimentOutcome, String> {
     let parallelism = match args.on {
         RunTarget::Sim => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
         #[cfg(feature = "local")]
         RunTarget::Local | RunTarget::Docker => 1,
     };
     let seeds: Vec<u64> = (args.seed..).take(seed_count(args.seeds)).collect();
-    let mut reported: Option<Outcome> = None;
+    let mut reported: Option<ExperimentOutcome> = None;
     for batch in seeds.chunks(parallelism) {
         for outcome in run_in_parallel(args, experiment, batch) {
             let outcome = outcome?;
             if outcome.verdict == GuaranteeStatus::Broken {
                 return Ok(outcome);
             }
-            let is_worse_than = |other: &Outcome| {
+            let is_worse_than = |other: &ExperimentOutcome| {
                 other.verdict == GuaranteeStatus::Held
                     && outcome.verdict == GuaranteeStatus::NotTried
             };
@@ -211,7 +211,7 @@ fn run_in_parallel(
     args: &RunArgs,
     experiment: &Experiment,
     seeds: &[u64],
-) -> Vec<Result<Outcome, String>> {
+) -> Vec<Result<ExperimentOutcome, String>> {
     std::thread::scope(|scope| {
         let handles = seeds
             .iter()
@@ -225,22 +225,26 @@ fn run_in_parallel(
     })
 }
 
-fn run_seed(args: &RunArgs, experiment: &Experiment, seed: u64) -> Result<Outcome, String> {
+fn run_seed(
+    args: &RunArgs,
+    experiment: &Experiment,
+    seed: u64,
+) -> Result<ExperimentOutcome, String> {
     let injected_bugs = args.plant.map(InjectedBug::switches).unwrap_or_default();
     let keyspaces = experiment.keyspaces.iter();
     let runs = keyspaces.map(|keyspace| match args.on {
         RunTarget::Sim => {
-            let trial = Trial {
+            let trial = SimulatedTrial {
                 experiment,
                 keyspace,
                 seed,
                 injected_bugs,
             };
-            Ok(trial.run(Trace::default()))
+            Ok(trial.run(TraceWriter::default()))
         }
         #[cfg(feature = "local")]
         RunTarget::Local | RunTarget::Docker => {
-            let trial = super::real::Trial {
+            let trial = super::real::RealTrial {
                 experiment,
                 keyspace,
                 seed,
@@ -255,7 +259,7 @@ fn run_seed(args: &RunArgs, experiment: &Experiment, seed: u64) -> Result<Outcom
     let plant = args.plant.map(|plant| format!(" --plant {}", plant.name()));
     let name = args.experiment.as_deref().unwrap_or_default();
     let on = args.on.name();
-    let outcome = Outcome {
+    let outcome = ExperimentOutcome {
         format: FORMAT,
         name: experiment.name.clone(),
         about: experiment.about.clone(),
@@ -271,13 +275,13 @@ fn run_seed(args: &RunArgs, experiment: &Experiment, seed: u64) -> Result<Outcom
         verdict: GuaranteeStatus::NotTried,
         runs,
     };
-    Ok(outcome.finalized())
+    Ok(outcome.with_verdict_and_summaries())
 }
 
-fn read_outcome(path: &Path) -> Result<Outcome, String> {
+fn read_outcome(path: &Path) -> Result<ExperimentOutcome, String> {
     let with_path = |message: String| format!("{}: {message}", path.display());
     let text = std::fs::read_to_string(path).map_err(|error| with_path(error.to_string()))?;
-    let mut outcome: Outcome = serde_json::from_str(&text).map_err(|error| {
+    let mut outcome: ExperimentOutcome = serde_json::from_str(&text).map_err(|error| {
         with_path(format!(
             "the file does not contain the output of `kv-chaos run --json`: {error}"
         ))
@@ -297,7 +301,7 @@ fn read_outcome(path: &Path) -> Result<Outcome, String> {
 
 /// Merges the results of several experiments for a side-by-side report. Each keyspace's results are
 /// labeled with the experiment name or backend that distinguishes them from the others.
-fn merge_outcomes(outcomes: Vec<Outcome>) -> Result<Outcome, String> {
+fn merge_outcomes(outcomes: Vec<ExperimentOutcome>) -> Result<ExperimentOutcome, String> {
     let names: Vec<String> = outcomes.iter().map(|result| result.name.clone()).collect();
     let is_same_experiment = names.iter().all(|name| Some(name) == names.first());
     let backends: BTreeSet<String> = outcomes.iter().map(|result| result.on.clone()).collect();
@@ -306,9 +310,9 @@ fn merge_outcomes(outcomes: Vec<Outcome>) -> Result<Outcome, String> {
         .iter()
         .map(|result| result.repeat.clone())
         .collect();
-    let mut runs: Vec<Run> = Vec::new();
+    let mut runs: Vec<KeyspaceRun> = Vec::new();
     for outcome in outcomes {
-        runs.extend(outcome.runs.into_iter().map(|run| Run {
+        runs.extend(outcome.runs.into_iter().map(|run| KeyspaceRun {
             label: match (is_same_experiment, backends.len()) {
                 (true, 0 | 1) => run.label,
                 (true, _) => format!("{} on {}", run.label, outcome.on),
@@ -317,7 +321,7 @@ fn merge_outcomes(outcomes: Vec<Outcome>) -> Result<Outcome, String> {
             ..run
         }));
     }
-    let merged = Outcome {
+    let merged = ExperimentOutcome {
         name: if is_same_experiment {
             first.name
         } else {
@@ -332,5 +336,5 @@ fn merge_outcomes(outcomes: Vec<Outcome>) -> Result<Outcome, String> {
         runs,
         ..first
     };
-    Ok(merged.finalized())
+    Ok(merged.with_verdict_and_summaries())
 }

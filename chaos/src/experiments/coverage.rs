@@ -4,10 +4,10 @@
 //! A run in which every operation was rejected finds no violation, but it is no evidence that a
 //! guarantee holds either.
 
-use super::experiment::{Experiment, Keyspace};
+use super::experiment::{Experiment, ExperimentKeyspace};
 use super::guarantee::Guarantee;
 use super::operation::RecordedOp;
-use super::outcome::{GuaranteeStatus, Verdict};
+use super::outcome::{GuaranteeStatus, GuaranteeVerdict};
 
 /// The period from the start of the first fault to the end of the last, or the entire run if there
 /// are no faults. Only operations within it count as evidence that a guarantee held.
@@ -56,7 +56,7 @@ impl FaultPeriod {
 
 /// The number and kind of operations that could have revealed a violation of a guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Coverage {
+pub(super) struct GuaranteeCoverage {
     pub(super) count: usize,
     /// A description of the counted operations for the report, such as "acknowledged writes".
     pub(super) description: &'static str,
@@ -64,17 +64,17 @@ pub(super) struct Coverage {
 
 /// The status of one guarantee in a run, with the reason and any counterexample.
 #[derive(Debug)]
-pub(super) struct Assessment {
+pub(super) struct GuaranteeAssessment {
     status: GuaranteeStatus,
     reason: String,
     counterexample: Vec<String>,
 }
 
-impl Assessment {
+impl GuaranteeAssessment {
     /// Assesses a guarantee for which no violation was found: it held if at least one operation
     /// exercised it, and was not tried otherwise.
-    pub(super) fn from_coverage(period: FaultPeriod, coverage: &Coverage) -> Self {
-        let Coverage { count, description } = coverage;
+    pub(super) fn from_coverage(period: FaultPeriod, coverage: &GuaranteeCoverage) -> Self {
+        let GuaranteeCoverage { count, description } = coverage;
         let (status, number) = match count {
             0 => (GuaranteeStatus::NotTried, "no".to_owned()),
             _ => (GuaranteeStatus::Held, count.to_string()),
@@ -107,10 +107,10 @@ impl Assessment {
     pub(super) fn into_verdict(
         self,
         guarantee: Guarantee,
-        keyspace: &Keyspace,
+        keyspace: &ExperimentKeyspace,
         is_required: bool,
-    ) -> Verdict {
-        Verdict {
+    ) -> GuaranteeVerdict {
+        GuaranteeVerdict {
             promise: guarantee.name().to_owned(),
             says: guarantee.statement(keyspace.policy.mode).to_owned(),
             verdict: self.status,
@@ -152,11 +152,11 @@ mod tests {
         assert_eq!((both.from_ns, both.to_ns), (5 * second, 30 * second));
         let none = fault_period("");
         assert_eq!((none.from_ns, none.to_ns), (0, 30 * second));
-        let coverage = Coverage {
+        let coverage = GuaranteeCoverage {
             count: 2,
             description: "reads",
         };
-        let assessment = Assessment::from_coverage(none, &coverage);
+        let assessment = GuaranteeAssessment::from_coverage(none, &coverage);
         assert_eq!(
             assessment.reason,
             "2 reads during the run, which had no faults"

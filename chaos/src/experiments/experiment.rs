@@ -21,9 +21,9 @@ pub struct Experiment {
     /// The duration of the load and the fault schedule.
     pub length_ms: u64,
     /// The client workload.
-    pub load: Load,
+    pub load: ExperimentLoad,
     /// The keyspaces to test. Each gets a separate run with the same faults.
-    pub keyspaces: Vec<Keyspace>,
+    pub keyspaces: Vec<ExperimentKeyspace>,
     /// The faults to inject, in file order.
     pub faults: Vec<Fault>,
 }
@@ -76,7 +76,7 @@ impl ClusterTopology {
 
 /// The client workload of an experiment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Load {
+pub struct ExperimentLoad {
     /// The number of clients in each zone that run single-key operations.
     pub clients: u16,
     /// The number of clients in each zone that run transactions.
@@ -95,7 +95,7 @@ pub struct Load {
     pub reads: ReadConsistency,
 }
 
-impl Load {
+impl ExperimentLoad {
     /// Returns whether every run with this load sends operations that exercise `guarantee`. Whether
     /// the other guarantees are exercised depends on the seed.
     pub const fn always_exercises(self, guarantee: Guarantee) -> bool {
@@ -106,10 +106,11 @@ impl Load {
             | Guarantee::Mirrors
             | Guarantee::Receipts => self.clients > 0,
             Guarantee::Serializable => self.txn_clients > 0,
-            Guarantee::Moves | Guarantee::Equal | Guarantee::Recovers => true,
-            Guarantee::Sessions | Guarantee::Staleness | Guarantee::Once | Guarantee::Deleted => {
-                false
-            }
+            Guarantee::SurvivesModeChange | Guarantee::Convergence | Guarantee::Recovers => true,
+            Guarantee::Sessions
+            | Guarantee::Staleness
+            | Guarantee::AtMostOnce
+            | Guarantee::NoResurrection => false,
         }
     }
 }
@@ -125,7 +126,7 @@ pub enum ReadConsistency {
 
 /// A keyspace that an experiment tests.
 #[derive(Clone, Debug)]
-pub struct Keyspace {
+pub struct ExperimentKeyspace {
     /// The name of the keyspace in the report.
     pub label: String,
     /// The keyspace's settings. Zones are numbered from 1, in file order.
@@ -137,13 +138,13 @@ pub struct Keyspace {
     pub has_hold_list: bool,
 }
 
-impl Keyspace {
+impl ExperimentKeyspace {
     /// Returns whether the experiment must exercise `guarantee`, that is, whether it exits with an
     /// error if no operation tested the guarantee.
     ///
     /// If the experiment file lists guarantees, each of them is required. Otherwise only those that
     /// `load` always exercises are required.
-    pub const fn requires(&self, guarantee: Guarantee, load: Load) -> bool {
+    pub const fn requires(&self, guarantee: Guarantee, load: ExperimentLoad) -> bool {
         self.has_hold_list || load.always_exercises(guarantee)
     }
 }
@@ -164,11 +165,11 @@ pub struct Fault {
 pub enum FaultType {
     /// A network partition: the links drop all messages. If an interval in milliseconds is given,
     /// the links flap: they alternate between down and up for that long each.
-    Cut(Vec<(usize, usize)>, Option<u64>),
+    Partition(Vec<(usize, usize)>, Option<u64>),
     /// The links drop a quarter of all messages.
-    Loss(Vec<(usize, usize)>),
+    MessageLoss(Vec<(usize, usize)>),
     /// The links delay messages by this many additional milliseconds.
-    Slow(Vec<(usize, usize)>, u64),
+    Delay(Vec<(usize, usize)>, u64),
     /// The nodes lose power, and restart when the fault ends.
     Kill(FaultTarget),
     /// The nodes are frozen, and resume with their state intact when the fault ends.
@@ -182,7 +183,7 @@ pub enum FaultType {
     /// The nodes' wall clocks jump by this many milliseconds.
     SetClock(Vec<usize>, i64),
     /// The keyspace is changed to this replication mode.
-    Alter(meridian_core::catalog::Mode),
+    ChangeMode(meridian_core::catalog::Mode),
     /// The mirror in this zone is promoted, so that the zone becomes the home zone.
     Promote(usize),
 }
@@ -201,10 +202,10 @@ impl Fault {
     /// until the end of the load, at `length_ms`.
     pub const fn end_ms(&self, length_ms: u64) -> u64 {
         match self.kind {
-            FaultType::SetClock(..) | FaultType::Alter(_) | FaultType::Promote(_) => length_ms,
-            FaultType::Cut(..)
-            | FaultType::Loss(_)
-            | FaultType::Slow(..)
+            FaultType::SetClock(..) | FaultType::ChangeMode(_) | FaultType::Promote(_) => length_ms,
+            FaultType::Partition(..)
+            | FaultType::MessageLoss(_)
+            | FaultType::Delay(..)
             | FaultType::Kill(_)
             | FaultType::Pause(_)
             | FaultType::Restart(_)
@@ -216,17 +217,17 @@ impl Fault {
     /// Returns a human-readable description of the fault.
     pub fn describe(&self, topology: &ClusterTopology) -> String {
         match &self.kind {
-            FaultType::Cut(links, None) => {
+            FaultType::Partition(links, None) => {
                 format!("network partition: {}", describe_links(links, topology))
             }
-            FaultType::Cut(links, Some(flap_ms)) => {
+            FaultType::Partition(links, Some(flap_ms)) => {
                 let links = describe_links(links, topology);
                 format!("network partition that toggles every {flap_ms} ms: {links}")
             }
-            FaultType::Loss(links) => {
+            FaultType::MessageLoss(links) => {
                 format!("25% message loss: {}", describe_links(links, topology))
             }
-            FaultType::Slow(links, by_ms) => {
+            FaultType::Delay(links, by_ms) => {
                 format!(
                     "{by_ms} ms of added delay: {}",
                     describe_links(links, topology)
@@ -251,7 +252,7 @@ impl Fault {
                 let nodes = FaultTarget::Nodes(nodes.clone());
                 format!("clock shifted by {by}: {}", nodes.describe(topology))
             }
-            FaultType::Alter(mode) => format!("mode changed to {}", mode.name()),
+            FaultType::ChangeMode(mode) => format!("mode changed to {}", mode.name()),
             FaultType::Promote(zone) => format!(
                 "failover to the read-only mirror in zone {}",
                 topology.zones.get(*zone).map_or("", String::as_str)
@@ -263,9 +264,9 @@ impl Fault {
     /// mode or promotes a mirror, these are all zones.
     pub fn affected_zones(&self, topology: &ClusterTopology) -> Vec<usize> {
         let mut zones: Vec<usize> = match &self.kind {
-            FaultType::Cut(links, _) | FaultType::Loss(links) | FaultType::Slow(links, _) => {
-                links.iter().flat_map(|(a, b)| [*a, *b]).collect()
-            }
+            FaultType::Partition(links, _)
+            | FaultType::MessageLoss(links)
+            | FaultType::Delay(links, _) => links.iter().flat_map(|(a, b)| [*a, *b]).collect(),
             FaultType::Kill(target)
             | FaultType::Pause(target)
             | FaultType::LoseDisk(target)
@@ -276,7 +277,7 @@ impl Fault {
             FaultType::Restart(nodes) | FaultType::SetClock(nodes, _) => {
                 zones_of_nodes(nodes, topology)
             }
-            FaultType::Alter(_) | FaultType::Promote(_) => (0..topology.zones.len()).collect(),
+            FaultType::ChangeMode(_) | FaultType::Promote(_) => (0..topology.zones.len()).collect(),
         };
         zones.sort_unstable();
         zones.dedup();

@@ -23,15 +23,15 @@ pub enum Guarantee {
     /// A read-only mirror serves one complete, consistent snapshot of its source keyspace.
     Mirrors,
     /// A retried write takes effect only once.
-    Once,
+    AtMostOnce,
     /// A write is durable in every zone that its acknowledgment lists.
     Receipts,
     /// Deleted and expired values do not reappear.
-    Deleted,
+    NoResurrection,
     /// Acknowledged writes survive a change of the keyspace's replication mode or home zone.
-    Moves,
+    SurvivesModeChange,
     /// All replicas converge after the faults end.
-    Equal,
+    Convergence,
     /// The cluster resumes normal operation after the faults end.
     Recovers,
 }
@@ -46,11 +46,11 @@ impl Guarantee {
         Self::Sessions,
         Self::Staleness,
         Self::Mirrors,
-        Self::Once,
+        Self::AtMostOnce,
         Self::Receipts,
-        Self::Deleted,
-        Self::Moves,
-        Self::Equal,
+        Self::NoResurrection,
+        Self::SurvivesModeChange,
+        Self::Convergence,
         Self::Recovers,
     ];
 
@@ -64,11 +64,11 @@ impl Guarantee {
             Self::Sessions => "sessions",
             Self::Staleness => "staleness",
             Self::Mirrors => "mirrors",
-            Self::Once => "once",
+            Self::AtMostOnce => "once",
             Self::Receipts => "receipts",
-            Self::Deleted => "deleted",
-            Self::Moves => "moves",
-            Self::Equal => "equal",
+            Self::NoResurrection => "deleted",
+            Self::SurvivesModeChange => "moves",
+            Self::Convergence => "equal",
             Self::Recovers => "recovers",
         }
     }
@@ -102,13 +102,15 @@ impl Guarantee {
             (Self::Mirrors, _) => {
                 "A read-only mirror serves one complete, consistent snapshot of its source keyspace."
             }
-            (Self::Once, _) => "A retried write takes effect only once.",
+            (Self::AtMostOnce, _) => "A retried write takes effect only once.",
             (Self::Receipts, _) => "A write is durable in every zone listed in its acknowledgment.",
-            (Self::Deleted, _) => "Deleted and expired values do not reappear.",
-            (Self::Moves, _) => {
+            (Self::NoResurrection, _) => "Deleted and expired values do not reappear.",
+            (Self::SurvivesModeChange, _) => {
                 "Acknowledged writes survive a change of the keyspace's mode or home zone."
             }
-            (Self::Equal, _) => "After the faults end, all replicas converge to the same data.",
+            (Self::Convergence, _) => {
+                "After the faults end, all replicas converge to the same data."
+            }
             (Self::Recovers, _) => {
                 "After the faults end, every zone recovers without operator action."
             }
@@ -125,13 +127,13 @@ impl Guarantee {
             Self::Sessions => "a session missed its own earlier reads or writes",
             Self::Staleness => "bounded-staleness reads were older than their bound",
             Self::Mirrors => "a read-only mirror served an inconsistent snapshot",
-            Self::Once => "a write took effect twice",
+            Self::AtMostOnce => "a write took effect twice",
             Self::Receipts => "a write was missing in a zone listed in its acknowledgment",
-            Self::Deleted => "a deleted or expired value reappeared",
-            Self::Moves => {
+            Self::NoResurrection => "a deleted or expired value reappeared",
+            Self::SurvivesModeChange => {
                 "writes were missing after the keyspace's replication mode or home zone changed"
             }
-            Self::Equal => "replicas did not converge after the faults ended",
+            Self::Convergence => "replicas did not converge after the faults ended",
             Self::Recovers => "the cluster did not recover after the faults ended",
         }
     }
@@ -154,10 +156,10 @@ impl Guarantee {
             | Self::Siblings
             | Self::Linearizable
             | Self::Serializable
-            | Self::Once
-            | Self::Deleted
-            | Self::Moves
-            | Self::Equal
+            | Self::AtMostOnce
+            | Self::NoResurrection
+            | Self::SurvivesModeChange
+            | Self::Convergence
             | Self::Recovers => true,
         })
         .collect()
@@ -173,11 +175,11 @@ impl Guarantee {
             "session" => Self::Sessions,
             "staleness" => Self::Staleness,
             "mirrors" => Self::Mirrors,
-            "op-ids" | "dots" | "effects" => Self::Once,
+            "op-ids" | "dots" | "effects" => Self::AtMostOnce,
             "zones" => Self::Receipts,
-            "tombstones" | "expiry" => Self::Deleted,
-            "moves" | "promotion" | "fence" => Self::Moves,
-            "convergence" | "divergence" | "apply" | "leaders" => Self::Equal,
+            "tombstones" | "expiry" => Self::NoResurrection,
+            "moves" | "promotion" | "fence" => Self::SurvivesModeChange,
+            "convergence" | "divergence" | "apply" | "leaders" => Self::Convergence,
             "liveness" | "open" | "panic" | "trace" => Self::Recovers,
             // A transaction anomaly is reported under the name of the anomaly.
             _ => Self::Serializable,

@@ -1,7 +1,7 @@
 //! Renders an experiment's report as one self-contained HTML file, by embedding the results in a
 //! page template.
 
-use super::outcome::Outcome;
+use super::outcome::ExperimentOutcome;
 
 const TEMPLATE: &str = include_str!("html_report.html");
 
@@ -14,7 +14,7 @@ const DATA_PLACEHOLDER: &str = "__DATA__";
 
 /// Renders the HTML report. The outcome is embedded as JSON in a script element, so `<`, the only
 /// character that could end the element, is escaped.
-pub(super) fn render(outcome: &Outcome) -> Result<String, serde_json::Error> {
+pub(super) fn render(outcome: &ExperimentOutcome) -> Result<String, serde_json::Error> {
     let data = serde_json::to_string(outcome)?.replace('<', "\\u003c");
     let page = TEMPLATE
         .replacen("__CHART_STYLE__", CHART_STYLE, 1)

@@ -36,13 +36,13 @@ mod unreplicated_writes;
 pub use command::heal;
 pub use command::{CompareArgs, RunArgs, compare, run};
 
-use experiment::{Experiment, Keyspace};
-use meridian_core::catalog::{Ack, Mode, OnZoneLoss};
-use outcome::{FaultSummary, Run};
+use experiment::{Experiment, ExperimentKeyspace};
+use meridian_core::catalog::{AckRequirement, Mode, OnZoneLoss};
+use outcome::{FaultSummary, KeyspaceRun};
 
 /// Creates the result record for one keyspace of an experiment, with only the fields that are known
 /// before the experiment starts.
-fn new_run(experiment: &Experiment, keyspace: &Keyspace) -> Run {
+fn new_run(experiment: &Experiment, keyspace: &ExperimentKeyspace) -> KeyspaceRun {
     let topology = &experiment.topology;
     let zone_names = |zones: Vec<usize>| {
         let zone_names = zones
@@ -57,7 +57,7 @@ fn new_run(experiment: &Experiment, keyspace: &Keyspace) -> Run {
         zones: zone_names(fault.affected_zones(topology)),
     });
     let load = &experiment.load;
-    Run {
+    KeyspaceRun {
         label: keyspace.label.clone(),
         mode: keyspace.policy.mode.name().to_owned(),
         settings: describe_settings(experiment, keyspace),
@@ -74,11 +74,11 @@ fn new_run(experiment: &Experiment, keyspace: &Keyspace) -> Run {
         length_ms: experiment.length_ms,
         step_ms: time_series::step_ms(experiment.length_ms),
         faults: faults.collect(),
-        ..Run::default()
+        ..KeyspaceRun::default()
     }
 }
 
-fn describe_settings(experiment: &Experiment, keyspace: &Keyspace) -> String {
+fn describe_settings(experiment: &Experiment, keyspace: &ExperimentKeyspace) -> String {
     let policy = &keyspace.policy;
     let home = policy
         .home
@@ -86,7 +86,7 @@ fn describe_settings(experiment: &Experiment, keyspace: &Keyspace) -> String {
     let home = home.and_then(|home| experiment.topology.zones.get(home));
     let mut settings = vec![policy.mode.name().to_owned()];
     if policy.mode == Mode::Sync {
-        let all = policy.ack == Ack::All;
+        let all = policy.ack == AckRequirement::All;
         settings.push(format!("ack {}", if all { "all" } else { "majority" }));
         if policy.on_zone_loss == OnZoneLoss::Degrade {
             settings.push("degrades on zone loss".to_owned());

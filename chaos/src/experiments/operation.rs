@@ -2,7 +2,7 @@
 //! or a linearizable read), because outages are measured per kind.
 
 use super::outcome::OpKind;
-use crate::histories::samples::Sample;
+use crate::histories::samples::OperationSample;
 
 /// One operation or transaction, as its client observed it.
 #[derive(Clone, Debug)]
@@ -10,5 +10,5 @@ pub(super) struct RecordedOp {
     /// The kind of the operation, for measuring outages per kind. `None` if the operation does not
     /// indicate a zone's availability, for example because its consistency level is rarely used.
     pub(super) kind: Option<OpKind>,
-    pub(super) sample: Sample,
+    pub(super) sample: OperationSample,
 }

@@ -26,7 +26,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::operation::RecordedOp;
-use super::outcome::{Interval, OpKind, Outages};
+use super::outcome::{OpKind, Outages, TimeInterval};
 
 const STEP_MS: u64 = 250;
 const STEADY_MS: u64 = 2_000;
@@ -62,10 +62,10 @@ pub(super) fn find_in_zone(
     let found = kinds
         .values()
         .map(|intervals| intervals.find_outages(length_ms));
-    let found: Vec<Vec<Interval>> = found.collect();
+    let found: Vec<Vec<TimeInterval>> = found.collect();
     let outages = kinds.iter().zip(&found).map(|((of, intervals), times)| {
         let times = times.iter();
-        let times = times.map(|item| Interval {
+        let times = times.map(|item| TimeInterval {
             from_ms: intervals.blocked_since(*item, found.iter().flatten()),
             to_ms: item.to_ms,
         });
@@ -81,14 +81,14 @@ pub(super) fn find_in_zone(
 /// lists are sorted by end time.
 #[derive(Default)]
 struct OpIntervals {
-    succeeded: Vec<Interval>,
-    failed: Vec<Interval>,
+    succeeded: Vec<TimeInterval>,
+    failed: Vec<TimeInterval>,
 }
 
 impl OpIntervals {
     fn record(&mut self, op: &RecordedOp, begin_ns: u64) {
         let at_ms = |ns: u64| ns.saturating_sub(begin_ns) / 1_000_000;
-        let interval = Interval {
+        let interval = TimeInterval {
             from_ms: at_ms(op.sample.call_ns),
             to_ms: at_ms(op.sample.return_ns),
         };
@@ -100,15 +100,16 @@ impl OpIntervals {
         }
     }
 
-    fn find_outages(&self, length_ms: u64) -> Vec<Interval> {
+    fn find_outages(&self, length_ms: u64) -> Vec<TimeInterval> {
         let unavailable = self.unavailable_steps(length_ms);
         let outages = unavailable.chunk_by(|item, next| !self.is_steady_between(*item, *next));
-        let mut outages: Vec<Interval> = outages.flat_map(|steps| self.outages_in(steps)).collect();
-        let is_disjoint = |stall: &Interval| {
+        let mut outages: Vec<TimeInterval> =
+            outages.flat_map(|steps| self.outages_in(steps)).collect();
+        let is_disjoint = |stall: &TimeInterval| {
             let mut others = outages.iter();
             others.all(|item| item.to_ms <= stall.from_ms || stall.to_ms <= item.from_ms)
         };
-        let stalls: Vec<Interval> = self.stalls().filter(is_disjoint).collect();
+        let stalls: Vec<TimeInterval> = self.stalls().filter(is_disjoint).collect();
         outages.extend(stalls);
         outages.sort_unstable_by_key(|item| item.from_ms);
         for outage in &mut outages {
@@ -119,7 +120,7 @@ impl OpIntervals {
     }
 
     /// Returns the successful operations that ended in `from_ms..to_ms`.
-    fn successes(&self, from_ms: u64, to_ms: u64) -> &[Interval] {
+    fn successes(&self, from_ms: u64, to_ms: u64) -> &[TimeInterval] {
         ended_between(&self.succeeded, from_ms, to_ms)
     }
 
@@ -153,9 +154,9 @@ impl OpIntervals {
     /// Converts unavailable time steps into outages. Returns a single outage that spans all of
     /// `steps` if more operations failed than succeeded in it, and otherwise one outage for each
     /// run of consecutive steps.
-    fn outages_in(&self, steps: &[u64]) -> Vec<Interval> {
+    fn outages_in(&self, steps: &[u64]) -> Vec<TimeInterval> {
         let combined = self.covering_outage(steps);
-        let is_single_outage = combined.is_some_and(|Interval { from_ms, to_ms }| {
+        let is_single_outage = combined.is_some_and(|TimeInterval { from_ms, to_ms }| {
             let failed = ended_between(&self.failed, from_ms, to_ms + 1).len();
             failed > self.successes(from_ms + 1, to_ms).len()
         });
@@ -169,7 +170,7 @@ impl OpIntervals {
 
     /// Returns the outage that covers `steps`, the time steps in which the zone was unavailable. It
     /// lasts until the first success after them, or until the last failure if no success follows.
-    fn covering_outage(&self, steps: &[u64]) -> Option<Interval> {
+    fn covering_outage(&self, steps: &[u64]) -> Option<TimeInterval> {
         let (first, last) = (steps.first()? * STEP_MS, steps.last()? * STEP_MS);
         let before = self.successes(0, first).last().map_or(0, |op| op.to_ms);
         let failing = self.failed.iter().filter(|op| op.to_ms >= before);
@@ -177,12 +178,12 @@ impl OpIntervals {
         let next = self.successes(last + STEP_MS, u64::MAX).first();
         let next = next.map(|op| op.to_ms);
         let to_ms = next.or_else(|| self.failed.iter().map(|op| op.to_ms).max())?;
-        Some(Interval { from_ms, to_ms })
+        Some(TimeInterval { from_ms, to_ms })
     }
 
     /// Returns the stalls: successful operations that took much longer than those before and after
     /// them, while no other operation succeeded.
-    fn stalls(&self) -> impl Iterator<Item = Interval> {
+    fn stalls(&self) -> impl Iterator<Item = TimeInterval> {
         let slow = self.succeeded.iter().copied();
         let slow = slow.filter(|op| op.duration_ms() >= OUTAGE_MS_MIN);
         slow.filter(|stall| {
@@ -200,7 +201,11 @@ impl OpIntervals {
     /// Returns the start of `outage`, moved earlier if the clients were already blocked by another
     /// of the zone's outages (`all`). The start never moves before the last successful operation of
     /// the kind that `outage` affects.
-    fn blocked_since<'a>(&self, outage: Interval, all: impl Iterator<Item = &'a Interval>) -> u64 {
+    fn blocked_since<'a>(
+        &self,
+        outage: TimeInterval,
+        all: impl Iterator<Item = &'a TimeInterval>,
+    ) -> u64 {
         let before = self.successes(0, outage.from_ms + 1).last();
         let before_ms = before.map_or(0, |interval| interval.to_ms);
         let ongoing =
@@ -213,7 +218,7 @@ impl OpIntervals {
 }
 
 /// Returns the operations that ended in `from_ms..to_ms`. `operations` must be sorted by end time.
-fn ended_between(operations: &[Interval], from_ms: u64, to_ms: u64) -> &[Interval] {
+fn ended_between(operations: &[TimeInterval], from_ms: u64, to_ms: u64) -> &[TimeInterval] {
     let before = |ms: u64| operations.partition_point(|op| op.to_ms < ms);
     let times = before(from_ms)..before(to_ms);
     operations.get(times).unwrap_or_default()
@@ -222,7 +227,7 @@ fn ended_between(operations: &[Interval], from_ms: u64, to_ms: u64) -> &[Interva
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::histories::samples::Sample;
+    use crate::histories::samples::OperationSample;
 
     const LENGTH_MS: u64 = 30_000;
     const NONE: [(u64, u64); 0] = [];
@@ -230,7 +235,7 @@ mod tests {
     fn ended_between(call_ms: u64, return_ms: u64, error: Option<&str>) -> RecordedOp {
         RecordedOp {
             kind: Some(OpKind::Writes),
-            sample: Sample {
+            sample: OperationSample {
                 zone: 0,
                 is_write: true,
                 call_ns: call_ms * 1_000_000,

@@ -13,7 +13,7 @@ pub const FORMAT: u32 = 1;
 
 /// The results of one execution of an experiment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Outcome {
+pub struct ExperimentOutcome {
     /// The format version, [`FORMAT`].
     pub format: u32,
     /// The experiment's name.
@@ -37,12 +37,12 @@ pub struct Outcome {
     #[serde(default)]
     pub verdict: GuaranteeStatus,
     /// The results for each keyspace.
-    pub runs: Vec<Run>,
+    pub runs: Vec<KeyspaceRun>,
 }
 
 /// The results of an experiment for one keyspace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Run {
+pub struct KeyspaceRun {
     /// The name of the keyspace in the report.
     pub label: String,
     /// The keyspace's replication mode.
@@ -69,7 +69,7 @@ pub struct Run {
     /// The faults that were injected.
     pub faults: Vec<FaultSummary>,
     /// The verdict for each guarantee.
-    pub verdicts: Vec<Verdict>,
+    pub verdicts: Vec<GuaranteeVerdict>,
     /// The metrics of each zone over time.
     pub zones: Vec<ZoneSeries>,
 }
@@ -104,7 +104,7 @@ pub enum GuaranteeStatus {
 
 /// The result of checking one guarantee.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct GuaranteeVerdict {
     /// The name of the guarantee.
     pub promise: String,
     /// The statement of the guarantee, as one sentence.
@@ -146,7 +146,7 @@ pub struct Outages {
     /// The kind of operation.
     pub of: OpKind,
     /// The outages in chronological order. Empty if the zone served this kind throughout the run.
-    pub times: Vec<Interval>,
+    pub times: Vec<TimeInterval>,
 }
 
 /// The metrics of one zone over time.
@@ -181,19 +181,19 @@ pub struct OpSeries {
     pub errors: std::collections::BTreeMap<String, Vec<u64>>,
     /// The longest outage; for reads, the longest at any read level. [`ZoneSeries::outages`] lists
     /// all outages.
-    pub longest_gap: Option<Interval>,
+    pub longest_gap: Option<TimeInterval>,
 }
 
 /// A period of time, such as an outage as the `outages` module defines it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Interval {
+pub struct TimeInterval {
     /// The start time.
     pub from_ms: u64,
     /// The end time. For an outage that did not end earlier, this is the end of the run.
     pub to_ms: u64,
 }
 
-impl Interval {
+impl TimeInterval {
     /// Returns the length of the interval.
     pub const fn duration_ms(self) -> u64 {
         self.to_ms.saturating_sub(self.from_ms)
@@ -214,7 +214,7 @@ impl OpKind {
 
 impl Outages {
     /// Returns the longest outage, if there is any.
-    pub fn longest(&self) -> Option<Interval> {
+    pub fn longest(&self) -> Option<TimeInterval> {
         self.times
             .iter()
             .copied()
@@ -257,12 +257,12 @@ impl OpSeries {
     }
 }
 
-impl Outcome {
+impl ExperimentOutcome {
     /// Returns this outcome with the overall verdict and the summary sentence of each run filled
     /// in.
     #[must_use]
-    pub fn finalized(mut self) -> Self {
-        let statuses: Vec<GuaranteeStatus> = self.runs.iter().map(Run::verdict).collect();
+    pub fn with_verdict_and_summaries(mut self) -> Self {
+        let statuses: Vec<GuaranteeStatus> = self.runs.iter().map(KeyspaceRun::verdict).collect();
         for run in &mut self.runs {
             run.summary = summary::summarize(run);
         }
@@ -273,12 +273,13 @@ impl Outcome {
     }
 }
 
-impl Run {
+impl KeyspaceRun {
     /// Returns the combined verdict of all required guarantees. A broken guarantee counts even if
     /// it is not required.
     pub fn verdict(&self) -> GuaranteeStatus {
-        let is_relevant =
-            |result: &&Verdict| result.is_required() || result.verdict == GuaranteeStatus::Broken;
+        let is_relevant = |result: &&GuaranteeVerdict| {
+            result.is_required() || result.verdict == GuaranteeStatus::Broken
+        };
         let statuses: Vec<GuaranteeStatus> = self
             .verdicts
             .iter()
@@ -289,14 +290,14 @@ impl Run {
     }
 
     /// Returns the verdicts of the required guarantees that were not exercised.
-    pub fn unexercised(&self) -> impl Iterator<Item = &Verdict> {
+    pub fn unexercised(&self) -> impl Iterator<Item = &GuaranteeVerdict> {
         let verdicts = self.verdicts.iter();
         verdicts
             .filter(|result| result.is_required() && result.verdict == GuaranteeStatus::NotTried)
     }
 }
 
-impl Verdict {
+impl GuaranteeVerdict {
     /// Returns whether the guarantee is required. In the output of older releases, every guarantee
     /// that held or was broken counts as required.
     fn is_required(&self) -> bool {
@@ -324,21 +325,21 @@ mod tests {
     use super::*;
 
     fn overall_verdict(verdicts: &[(GuaranteeStatus, Option<bool>)]) -> GuaranteeStatus {
-        let verdict = |(verdict, required): &(GuaranteeStatus, Option<bool>)| Verdict {
+        let verdict = |(verdict, required): &(GuaranteeStatus, Option<bool>)| GuaranteeVerdict {
             verdict: *verdict,
             asked: *required,
-            ..Verdict::default()
+            ..GuaranteeVerdict::default()
         };
-        let run = Run {
+        let run = KeyspaceRun {
             verdicts: verdicts.iter().map(verdict).collect(),
-            ..Run::default()
+            ..KeyspaceRun::default()
         };
         run.verdict()
     }
 
     #[test]
     fn longest_gap_from_an_older_release_becomes_an_outage() {
-        let gap = Interval {
+        let gap = TimeInterval {
             from_ms: 5_000,
             to_ms: 9_000,
         };

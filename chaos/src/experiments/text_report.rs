@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use super::html_report;
-use super::outcome::{GuaranteeStatus, Outages, Outcome, Run, Verdict};
+use super::outcome::{ExperimentOutcome, GuaranteeStatus, GuaranteeVerdict, KeyspaceRun, Outages};
 
 /// Maximum number of counterexample lines to print. The HTML report contains all of them.
 const COUNTEREXAMPLE_LINES_MAX: usize = 12;
@@ -30,7 +30,7 @@ pub(super) fn check_writable(report: Option<&Path>) -> Result<(), String> {
 /// Prints the results of an experiment, writes the HTML report if a path is given, and returns the
 /// exit code for the overall verdict.
 pub(super) fn report_outcome(
-    outcome: &Outcome,
+    outcome: &ExperimentOutcome,
     report: Option<&Path>,
     json: bool,
 ) -> Result<ExitCode, String> {
@@ -65,7 +65,7 @@ fn print_stdout(text: &str) -> Result<(), String> {
 
 /// Formats the human-readable report: a summary sentence for each keyspace, with broken guarantees
 /// first, followed by the details.
-fn format_outcome(outcome: &Outcome) -> Vec<String> {
+fn format_outcome(outcome: &ExperimentOutcome) -> Vec<String> {
     let (broken, others): (Vec<_>, Vec<_>) = outcome
         .runs
         .iter()
@@ -82,7 +82,7 @@ fn format_outcome(outcome: &Outcome) -> Vec<String> {
 }
 
 /// Prints the required guarantees that the run did not exercise, and how to fix the experiment.
-fn warn_unexercised(run: &Run) {
+fn warn_unexercised(run: &KeyspaceRun) {
     let missing: Vec<&str> = run
         .unexercised()
         .map(|result| result.promise.as_str())
@@ -102,7 +102,7 @@ fn warn_unexercised(run: &Run) {
     }
 }
 
-fn format_run(run: &Run) -> Vec<String> {
+fn format_run(run: &KeyspaceRun) -> Vec<String> {
     let mut lines = vec![String::new(), format!("{} ({})", run.label, run.settings)];
     lines.extend(run.verdicts.iter().flat_map(format_verdict));
     for zone in &run.zones {
@@ -112,7 +112,7 @@ fn format_run(run: &Run) -> Vec<String> {
     lines
 }
 
-fn format_verdict(verdict: &Verdict) -> Vec<String> {
+fn format_verdict(verdict: &GuaranteeVerdict) -> Vec<String> {
     let status = match verdict.verdict {
         GuaranteeStatus::Held => "held",
         GuaranteeStatus::Broken => "BROKEN",
@@ -146,20 +146,20 @@ fn format_outages(outages: &Outages) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::experiments::outcome::{Interval, OpKind};
+    use crate::experiments::outcome::{OpKind, TimeInterval};
 
     #[test]
     fn summaries_come_first_starting_with_a_broken_guarantee() {
-        let run = |label: &str, verdict| Run {
+        let run = |label: &str, verdict| KeyspaceRun {
             label: label.to_owned(),
-            verdicts: vec![Verdict {
+            verdicts: vec![GuaranteeVerdict {
                 verdict,
-                ..Verdict::default()
+                ..GuaranteeVerdict::default()
             }],
             summary: "so it went.".to_owned(),
-            ..Run::default()
+            ..KeyspaceRun::default()
         };
-        let outcome = Outcome {
+        let outcome = ExperimentOutcome {
             format: 1,
             name: "cut".to_owned(),
             about: "what a cut costs".to_owned(),
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn longest_outage_is_printed_with_its_duration_and_start() {
-        let gap = |from_ms, to_ms| Interval { from_ms, to_ms };
+        let gap = |from_ms, to_ms| TimeInterval { from_ms, to_ms };
         let describe = |times| {
             let of = OpKind::Linearizable;
             format_outages(&Outages { of, times })

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::operation::RecordedOp;
 use super::outages;
-use super::outcome::{Interval, OpKind, OpSeries, Outages, ZoneSeries};
-use crate::histories::samples::Sample;
+use super::outcome::{OpKind, OpSeries, Outages, TimeInterval, ZoneSeries};
+use crate::histories::samples::OperationSample;
 
 /// The approximate number of time intervals (steps) into which a chart divides a run.
 const STEPS: u64 = 100;
@@ -59,7 +59,7 @@ pub(super) fn by_zone(
 }
 
 /// Returns the longest outage of any of `kinds`.
-fn longest_outage(outages: &[Outages], kinds: &[OpKind]) -> Option<Interval> {
+fn longest_outage(outages: &[Outages], kinds: &[OpKind]) -> Option<TimeInterval> {
     let matching = outages.iter().filter(|item| kinds.contains(&item.of));
     let longest_per_kind = matching.filter_map(Outages::longest);
     longest_per_kind.max_by_key(|item| item.duration_ms())
@@ -79,7 +79,7 @@ impl TimeAxis {
 
     /// Returns the index of the time interval in which an operation ended, or `None` if it ended
     /// before or after the load.
-    fn step_index(self, sample: &Sample) -> Option<usize> {
+    fn step_index(self, sample: &OperationSample) -> Option<usize> {
         if sample.return_ns < self.begin_ns {
             return None;
         }
@@ -87,7 +87,7 @@ impl TimeAxis {
         (step < self.steps).then_some(step)
     }
 
-    fn count_per_step<'a>(self, samples: impl Iterator<Item = &'a Sample>) -> Vec<u64> {
+    fn count_per_step<'a>(self, samples: impl Iterator<Item = &'a OperationSample>) -> Vec<u64> {
         let mut counts = vec![0; self.steps];
         for sample in samples {
             if let Some(count) = self
@@ -100,7 +100,7 @@ impl TimeAxis {
         counts
     }
 
-    fn op_series(self, samples: &[&Sample]) -> OpSeries {
+    fn op_series(self, samples: &[&OperationSample]) -> OpSeries {
         let ok = || samples.iter().copied().filter(|op| op.error.is_none());
         let mut latencies: Vec<Vec<u64>> = vec![Vec::new(); self.steps];
         for sample in ok() {
@@ -121,7 +121,7 @@ impl TimeAxis {
             };
             latencies.iter().map(at).collect()
         };
-        let mut errors: BTreeMap<&str, Vec<&Sample>> = BTreeMap::new();
+        let mut errors: BTreeMap<&str, Vec<&OperationSample>> = BTreeMap::new();
         for sample in samples {
             if let Some(reason) = &sample.error {
                 errors.entry(reason).or_default().push(sample);
@@ -160,7 +160,7 @@ mod tests {
     ) -> RecordedOp {
         RecordedOp {
             kind: Some(kind),
-            sample: Sample {
+            sample: OperationSample {
                 zone,
                 is_write: kind == OpKind::Writes,
                 call_ns: call_ms * 1_000_000,

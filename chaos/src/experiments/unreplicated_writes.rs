@@ -9,7 +9,9 @@ use std::ops::Range;
 
 use meridian_core::catalog::Mode;
 
-use super::experiment::{ClusterTopology, Experiment, Fault, FaultTarget, FaultType, Keyspace};
+use super::experiment::{
+    ClusterTopology, Experiment, ExperimentKeyspace, Fault, FaultTarget, FaultType,
+};
 use super::operation::RecordedOp;
 
 /// The interval at which the fault schedule is sampled, to find the periods in which a zone is
@@ -20,7 +22,7 @@ const STEP_MS: usize = 50;
 /// to any other zone. The load started at `begin_ns`.
 pub(super) fn longest_period_ms(
     experiment: &Experiment,
-    keyspace: &Keyspace,
+    keyspace: &ExperimentKeyspace,
     operations: &[RecordedOp],
     begin_ns: u64,
 ) -> u64 {
@@ -99,8 +101,8 @@ fn blocks_link(
         return false;
     };
     let is_blocked = match &fault.kind {
-        FaultType::Cut(links, None) => links.contains(&(from, to)),
-        FaultType::Cut(links, Some(flap_ms)) => {
+        FaultType::Partition(links, None) => links.contains(&(from, to)),
+        FaultType::Partition(links, Some(flap_ms)) => {
             links.contains(&(from, to)) && (since_ms / flap_ms.max(&1)).is_multiple_of(2)
         }
         FaultType::Kill(FaultTarget::Nodes(nodes))
@@ -111,12 +113,12 @@ fn blocks_link(
         FaultType::Kill(FaultTarget::Leader)
         | FaultType::Pause(FaultTarget::Leader)
         | FaultType::LoseDisk(FaultTarget::Leader)
-        | FaultType::Loss(_)
-        | FaultType::Slow(..)
+        | FaultType::MessageLoss(_)
+        | FaultType::Delay(..)
         | FaultType::Restart(_)
         | FaultType::FillDisk(_)
         | FaultType::SetClock(..)
-        | FaultType::Alter(_)
+        | FaultType::ChangeMode(_)
         | FaultType::Promote(_) => false,
     };
     is_blocked && since_ms < fault.for_ms
@@ -126,7 +128,7 @@ fn blocks_link(
 mod tests {
     use super::*;
     use crate::experiments::file::parse;
-    use crate::histories::samples::Sample;
+    use crate::histories::samples::OperationSample;
 
     /// Returns how long, at most, the writes of `zone` stay unreplicated under `faults`, if the
     /// zone acknowledges one write every 100 ms for 20 s.
@@ -134,7 +136,7 @@ mod tests {
         let text = format!("about = \"\"\nlength = \"20s\"\n{faults}");
         let write = |n: u64| RecordedOp {
             kind: None,
-            sample: Sample {
+            sample: OperationSample {
                 zone,
                 is_write: true,
                 call_ns: n * 100_000_000,

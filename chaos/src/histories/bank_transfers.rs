@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::HistoryError;
 use super::edn::Edn;
-use super::jepsen_log::{self, Entry};
-use crate::serializability::Status;
+use super::jepsen_log::{self, JepsenOperation};
+use crate::serializability::OperationStatus;
 use crate::serializability::anomaly::Finding;
 use crate::serializability::bank::{self, BankRead, FinalBankState, InitialBalances, Transfer};
 
@@ -60,7 +60,7 @@ fn decode_balances(value: &Edn) -> Option<BTreeMap<u64, i64>> {
     balances.collect()
 }
 
-fn decode_transfer(entry: &Entry) -> Option<Transfer> {
+fn decode_transfer(entry: &JepsenOperation) -> Option<Transfer> {
     let number = |name: &str| entry.request.get(name).and_then(Edn::as_u64);
     Some(Transfer {
         number: number("receipt")?,
@@ -72,12 +72,12 @@ fn decode_transfer(entry: &Entry) -> Option<Transfer> {
 }
 
 /// Checks a bank history. The first read provides the opening balances.
-pub fn check(entries: &[Entry]) -> Vec<Finding> {
+pub fn check(entries: &[JepsenOperation]) -> Vec<Finding> {
     let acknowledged = |function: &'static str| {
         let matching = entries
             .iter()
             .filter(move |entry| entry.function == function);
-        matching.filter(|entry| entry.status == Status::Ok)
+        matching.filter(|entry| entry.status == OperationStatus::Ok)
     };
     let mut reads: Vec<BankRead> = acknowledged(READ).filter_map(decode_read).collect();
     reads.sort_by_key(|read| read.complete_ns);
@@ -105,7 +105,7 @@ pub fn check(entries: &[Entry]) -> Vec<Finding> {
     findings
 }
 
-fn decode_read(entry: &Entry) -> Option<BankRead> {
+fn decode_read(entry: &JepsenOperation) -> Option<BankRead> {
     Some(BankRead {
         complete_ns: entry.complete_ns?,
         balances: decode_balances(&entry.response)?,
@@ -172,7 +172,7 @@ mod tests {
             from: 0,
             to: 1,
             amount: 4,
-            status: Status::Ok,
+            status: OperationStatus::Ok,
         };
         assert_eq!(
             encode_transfer(&request).to_string(),

@@ -16,7 +16,7 @@ pub enum Workload {
     /// Transactions that append to lists and read them.
     Append,
     /// Transactions that write registers and read them.
-    Rw,
+    RegisterTxns,
     /// Transfers between accounts, and reads of all of them.
     Bank,
     /// Additions to a set, followed by a final read of the set.
@@ -28,7 +28,7 @@ impl Workload {
     pub const ALL: [(&'static str, Self); 5] = [
         ("register", Self::Register),
         ("append", Self::Append),
-        ("rw", Self::Rw),
+        ("rw", Self::RegisterTxns),
         ("bank", Self::Bank),
         ("set", Self::Set),
     ];
@@ -45,7 +45,7 @@ impl Workload {
         } else {
             match KeyType::detect(text) {
                 KeyType::Lists => Self::Append,
-                KeyType::Registers => Self::Rw,
+                KeyType::Registers => Self::RegisterTxns,
             }
         }
     }
@@ -72,7 +72,7 @@ impl fmt::Display for Workload {
 
 /// The result of checking a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CheckResult {
+pub struct HistoryCheckResult {
     /// The number of operations that were checked.
     pub operations: usize,
     /// The anomalies that were found.
@@ -83,14 +83,14 @@ pub struct CheckResult {
 }
 
 /// Parses a history of `workload` and checks it.
-pub fn check_history(workload: Workload, text: &str) -> Result<CheckResult, HistoryError> {
+pub fn check_history(workload: Workload, text: &str) -> Result<HistoryCheckResult, HistoryError> {
     match workload {
         Workload::Register => Ok(check_registers(&registers::read(text)?)),
         Workload::Append => check_txns(text, KeyType::Lists),
-        Workload::Rw => check_txns(text, KeyType::Registers),
+        Workload::RegisterTxns => check_txns(text, KeyType::Registers),
         Workload::Bank => {
             let entries = jepsen_log::read(text)?;
-            Ok(CheckResult {
+            Ok(HistoryCheckResult {
                 operations: entries.len(),
                 findings: bank_transfers::check(&entries),
                 undecided: Vec::new(),
@@ -100,9 +100,9 @@ pub fn check_history(workload: Workload, text: &str) -> Result<CheckResult, Hist
     }
 }
 
-fn check_txns(text: &str, keys: KeyType) -> Result<CheckResult, HistoryError> {
+fn check_txns(text: &str, keys: KeyType) -> Result<HistoryCheckResult, HistoryError> {
     let txns = transactions::read(text, Some(keys))?;
-    Ok(CheckResult {
+    Ok(HistoryCheckResult {
         operations: txns.len(),
         findings: serializability::find_anomalies(&txns),
         undecided: Vec::new(),
@@ -110,12 +110,12 @@ fn check_txns(text: &str, keys: KeyType) -> Result<CheckResult, HistoryError> {
 }
 
 /// Checks single-key operations for linearizability.
-pub fn check_registers(records: &[registers::Record]) -> CheckResult {
+pub fn check_registers(records: &[registers::RegisterRecord]) -> HistoryCheckResult {
     let result = registers::check(records);
     let undecided = result.undecided.iter();
     let undecided = undecided
         .map(|key| format!("the linearizability check of key {key:?} exceeded its search limit"));
-    CheckResult {
+    HistoryCheckResult {
         operations: records.len(),
         undecided: undecided.collect(),
         findings: result.findings,
@@ -123,13 +123,13 @@ pub fn check_registers(records: &[registers::Record]) -> CheckResult {
 }
 
 /// Checks a history of the set workload.
-pub fn check_set(entries: &[jepsen_log::Entry]) -> CheckResult {
+pub fn check_set(entries: &[jepsen_log::JepsenOperation]) -> HistoryCheckResult {
     let findings = set::check(entries);
     let undecided = match &findings {
         Some(_) => Vec::new(),
         None => vec!["the history has no successful read of the set".to_owned()],
     };
-    CheckResult {
+    HistoryCheckResult {
         operations: entries.len(),
         findings: findings.unwrap_or_default(),
         undecided,
@@ -150,7 +150,7 @@ mod tests {
         let cases = [
             ("{\"client\":0}".to_owned(), Workload::Register),
             (line("txn", "[[:r 1 nil] [:append 1 1]]"), Workload::Append),
-            (line("txn", "[[:r 1 nil] [:w 1 1]]"), Workload::Rw),
+            (line("txn", "[[:r 1 nil] [:w 1 1]]"), Workload::RegisterTxns),
             (line("transfer", "{}"), Workload::Bank),
             (line("add", "1"), Workload::Set),
         ];

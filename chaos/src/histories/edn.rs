@@ -96,7 +96,7 @@ impl Edn {
 
     /// Parses `text` as exactly one value. Trailing input is an error.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut parser = Parser {
+        let mut parser = EdnParser {
             chars: text.chars().peekable(),
         };
         let value = parser.parse_value(0)?;
@@ -128,11 +128,11 @@ impl fmt::Display for Edn {
     }
 }
 
-struct Parser<'a> {
+struct EdnParser<'a> {
     chars: Peekable<Chars<'a>>,
 }
 
-impl Parser<'_> {
+impl EdnParser<'_> {
     /// Skips whitespace, which in EDN includes commas.
     fn skip_whitespace(&mut self) {
         while self

@@ -10,11 +10,11 @@ use std::io::{self, Write};
 
 use super::HistoryError;
 use super::edn::Edn;
-use crate::serializability::Status;
+use crate::serializability::OperationStatus;
 
 /// One operation of a Jepsen history, from its invocation to its completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct JepsenOperation {
     /// The Jepsen process number of the client that invoked the operation.
     pub process: u64,
     /// The time of the invocation.
@@ -22,7 +22,7 @@ pub struct Entry {
     /// The time at which the response arrived or the client gave up. `None` if neither happened.
     pub complete_ns: Option<u64>,
     /// The outcome of the operation.
-    pub status: Status,
+    pub status: OperationStatus,
     /// The line number of the invocation, or 0 if the entry was not read from a file.
     pub line: usize,
     /// The operation's function name (the `:f` field), such as `txn`, `transfer`, `read` or `add`.
@@ -37,12 +37,12 @@ pub struct Entry {
 /// The Jepsen process number under which a worker (a sequential client) currently runs. The number
 /// changes after each operation with an unknown outcome.
 #[derive(Clone, Copy, Debug)]
-pub struct Process {
+pub struct JepsenProcess {
     number: u64,
     workers: u64,
 }
 
-impl Process {
+impl JepsenProcess {
     /// Returns the process under which the client `worker` starts, out of `workers` clients that
     /// are numbered from 0.
     pub const fn first(worker: u64, workers: u64) -> Self {
@@ -60,10 +60,10 @@ impl Process {
     /// Returns the process under which the client continues after an operation ended with `status`:
     /// a new one if the outcome is unknown, and otherwise the same.
     #[must_use]
-    pub const fn after(self, status: Status) -> Self {
+    pub const fn after(self, status: OperationStatus) -> Self {
         match status {
-            Status::Ok | Status::Fail => self,
-            Status::Info => Self {
+            OperationStatus::Ok | OperationStatus::Fail => self,
+            OperationStatus::Info => Self {
                 number: self.number + self.workers,
                 workers: self.workers,
             },
@@ -71,19 +71,19 @@ impl Process {
     }
 }
 
-const fn type_name(status: Status) -> &'static str {
+const fn type_name(status: OperationStatus) -> &'static str {
     match status {
-        Status::Ok => "ok",
-        Status::Fail => "fail",
-        Status::Info => "info",
+        OperationStatus::Ok => "ok",
+        OperationStatus::Fail => "fail",
+        OperationStatus::Info => "info",
     }
 }
 
 /// Writes `entries` as invocation and completion lines, sorted by time.
-pub fn write(entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
-    let mut sorted: Vec<&Entry> = entries.iter().collect();
+pub fn write(entries: &[JepsenOperation], out: &mut dyn Write) -> io::Result<()> {
+    let mut sorted: Vec<&JepsenOperation> = entries.iter().collect();
     sorted.sort_by_key(|entry| (entry.invoke_ns, entry.complete_ns, entry.process));
-    let mut lines: Vec<(u64, u8, (&Entry, bool))> = Vec::new();
+    let mut lines: Vec<(u64, u8, (&JepsenOperation, bool))> = Vec::new();
     for entry in sorted {
         lines.push((entry.invoke_ns, 1, (entry, true)));
         if let Some(time) = entry.complete_ns {
@@ -100,10 +100,10 @@ pub fn write(entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
     out.flush()
 }
 
-fn event_to_edn(entry: &Entry, is_invoke: bool, time: u64, index: u64) -> Edn {
+fn event_to_edn(entry: &JepsenOperation, is_invoke: bool, time: u64, index: u64) -> Edn {
     let (kind, value) = match (is_invoke, entry.status) {
         (true, _) => ("invoke", &entry.request),
-        (false, Status::Ok) => ("ok", &entry.response),
+        (false, OperationStatus::Ok) => ("ok", &entry.response),
         (false, status) => (type_name(status), &entry.request),
     };
     let field = |name: &str, value: Edn| (Edn::keyword(name), value);
@@ -121,9 +121,9 @@ fn event_to_edn(entry: &Entry, is_invoke: bool, time: u64, index: u64) -> Edn {
 ///
 /// An operation that was invoked but never completed has an unknown outcome. Lines whose `:process`
 /// is not a number, such as those of Jepsen's fault injector (the nemesis), are skipped.
-pub fn read(text: &str) -> Result<Vec<Entry>, HistoryError> {
+pub fn read(text: &str) -> Result<Vec<JepsenOperation>, HistoryError> {
     let mut pending: BTreeMap<u64, usize> = BTreeMap::new();
-    let mut entries: Vec<Entry> = Vec::new();
+    let mut entries: Vec<JepsenOperation> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() {
             continue;
@@ -156,7 +156,7 @@ pub fn read(text: &str) -> Result<Vec<Entry>, HistoryError> {
                     "this event's :process invokes an operation before its previous one has completed",
                 ));
             }
-            entries.push(Entry {
+            entries.push(JepsenOperation {
                 line: number,
                 ..pending_entry(process, time, function, value)
             });
@@ -180,12 +180,12 @@ pub fn read(text: &str) -> Result<Vec<Entry>, HistoryError> {
     Ok(entries)
 }
 
-fn pending_entry(process: u64, time: u64, function: &str, value: Edn) -> Entry {
-    Entry {
+fn pending_entry(process: u64, time: u64, function: &str, value: Edn) -> JepsenOperation {
+    JepsenOperation {
         process,
         invoke_ns: time,
         complete_ns: None,
-        status: Status::Info,
+        status: OperationStatus::Info,
         line: 0,
         function: function.to_owned(),
         request: value.clone(),
@@ -193,18 +193,22 @@ fn pending_entry(process: u64, time: u64, function: &str, value: Edn) -> Entry {
     }
 }
 
-fn parse_status(kind: &str) -> Option<Status> {
-    [Status::Ok, Status::Fail, Status::Info]
-        .into_iter()
-        .find(|status| type_name(*status) == kind)
+fn parse_status(kind: &str) -> Option<OperationStatus> {
+    [
+        OperationStatus::Ok,
+        OperationStatus::Fail,
+        OperationStatus::Info,
+    ]
+    .into_iter()
+    .find(|status| type_name(*status) == kind)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn entry(process: u64, times: (u64, Option<u64>), status: Status) -> Entry {
-        Entry {
+    fn entry(process: u64, times: (u64, Option<u64>), status: OperationStatus) -> JepsenOperation {
+        JepsenOperation {
             process,
             invoke_ns: times.0,
             complete_ns: times.1,
@@ -216,7 +220,7 @@ mod tests {
         }
     }
 
-    fn write_to_string(entries: &[Entry]) -> String {
+    fn write_to_string(entries: &[JepsenOperation]) -> String {
         let mut out = Vec::new();
         write(entries, &mut out).unwrap();
         String::from_utf8(out).unwrap()
@@ -225,9 +229,9 @@ mod tests {
     #[test]
     fn lines_are_sorted_by_time_and_numbered() {
         let entries = [
-            entry(0, (5, Some(9)), Status::Ok),
-            entry(1, (6, Some(7)), Status::Fail),
-            entry(2, (8, None), Status::Info),
+            entry(0, (5, Some(9)), OperationStatus::Ok),
+            entry(1, (6, Some(7)), OperationStatus::Fail),
+            entry(2, (8, None), OperationStatus::Info),
         ];
         let expected = [
             "{:type :invoke, :f :read, :value nil, :process 0, :time 5, :index 0}",
@@ -245,15 +249,15 @@ mod tests {
     #[test]
     fn entries_round_trip() {
         let mut entries = vec![
-            entry(0, (5, Some(5)), Status::Ok),
-            entry(0, (5, Some(9)), Status::Ok),
-            entry(1, (6, None), Status::Info),
+            entry(0, (5, Some(5)), OperationStatus::Ok),
+            entry(0, (5, Some(9)), OperationStatus::Ok),
+            entry(1, (6, None), OperationStatus::Info),
         ];
         entries[2].response = Edn::Nil;
         let read = read(&write_to_string(&entries)).unwrap();
-        let read: Vec<Entry> = read
+        let read: Vec<JepsenOperation> = read
             .into_iter()
-            .map(|entry| Entry { line: 0, ..entry })
+            .map(|entry| JepsenOperation { line: 0, ..entry })
             .collect();
         assert_eq!(read, entries);
     }
@@ -273,8 +277,14 @@ mod tests {
 
     #[test]
     fn worker_gets_a_unique_process_number_after_an_unknown_outcome() {
-        let process = Process::first(1, 4);
-        assert_eq!(process.after(Status::Ok).number(), 1);
-        assert_eq!(process.after(Status::Info).after(Status::Info).number(), 9);
+        let process = JepsenProcess::first(1, 4);
+        assert_eq!(process.after(OperationStatus::Ok).number(), 1);
+        assert_eq!(
+            process
+                .after(OperationStatus::Info)
+                .after(OperationStatus::Info)
+                .number(),
+            9
+        );
     }
 }

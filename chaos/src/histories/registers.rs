@@ -6,9 +6,11 @@ use std::io::{self, Write};
 use serde::{Deserialize, Serialize};
 
 use super::HistoryError;
-use crate::serializability::Status;
+use crate::serializability::OperationStatus;
 use crate::serializability::anomaly::Finding;
-use crate::serializability::linearizability::{self, Action, Operation, Verdict};
+use crate::serializability::linearizability::{
+    self, LinearizabilityVerdict, RegisterAction, RegisterOperation,
+};
 
 /// The type of a single-key operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,18 +39,18 @@ pub enum RecordStatus {
 }
 
 impl RecordStatus {
-    const fn to_status(self) -> Status {
+    const fn to_status(self) -> OperationStatus {
         match self {
-            Self::Ok => Status::Ok,
-            Self::Fail => Status::Fail,
-            Self::Info => Status::Info,
+            Self::Ok => OperationStatus::Ok,
+            Self::Fail => OperationStatus::Fail,
+            Self::Info => OperationStatus::Info,
         }
     }
 }
 
 /// One single-key operation in a history, including all its retries by the client library.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct RegisterRecord {
     /// The client's number. Each client runs one operation at a time.
     pub client: u64,
     /// The type of the operation.
@@ -77,8 +79,8 @@ pub struct Record {
 }
 
 /// Writes `records` as one JSON object per line, sorted by call time.
-pub fn write(records: &[Record], out: &mut dyn Write) -> io::Result<()> {
-    let mut sorted: Vec<&Record> = records.iter().collect();
+pub fn write(records: &[RegisterRecord], out: &mut dyn Write) -> io::Result<()> {
+    let mut sorted: Vec<&RegisterRecord> = records.iter().collect();
     sorted.sort_by_key(|record| (record.call, record.client));
     for record in sorted {
         writeln!(out, "{}", serde_json::to_string(record)?)?;
@@ -87,7 +89,7 @@ pub fn write(records: &[Record], out: &mut dyn Write) -> io::Result<()> {
 }
 
 /// Parses a history of single-key operations, with one JSON object per line.
-pub fn read(text: &str) -> Result<Vec<Record>, HistoryError> {
+pub fn read(text: &str) -> Result<Vec<RegisterRecord>, HistoryError> {
     let lines = (1..)
         .zip(text.lines())
         .filter(|(_, line)| !line.trim().is_empty());
@@ -123,8 +125,8 @@ impl<'a> ValueIds<'a> {
 }
 
 /// Checks the operations on each key for linearizability.
-pub fn check(records: &[Record]) -> RegisterCheckResult {
-    let mut keys: BTreeMap<&str, (ValueIds<'_>, Vec<Operation>)> = BTreeMap::new();
+pub fn check(records: &[RegisterRecord]) -> RegisterCheckResult {
+    let mut keys: BTreeMap<&str, (ValueIds<'_>, Vec<RegisterOperation>)> = BTreeMap::new();
     for record in records {
         let (values, operations) = keys.entry(&record.key).or_default();
         operations.extend(to_operation(record, values));
@@ -132,9 +134,9 @@ pub fn check(records: &[Record]) -> RegisterCheckResult {
     let mut result = RegisterCheckResult::default();
     for (key, (values, operations)) in &keys {
         match linearizability::check(key, operations, &|number| values.resolve(number)) {
-            Verdict::Linearizable => {}
-            Verdict::NotLinearizable(finding) => result.findings.push(*finding),
-            Verdict::Undecided => result.undecided.push((*key).to_owned()),
+            LinearizabilityVerdict::Linearizable => {}
+            LinearizabilityVerdict::NotLinearizable(finding) => result.findings.push(*finding),
+            LinearizabilityVerdict::Undecided => result.undecided.push((*key).to_owned()),
         }
     }
     result
@@ -142,19 +144,22 @@ pub fn check(records: &[Record]) -> RegisterCheckResult {
 
 /// Converts a record to the checker's input. Returns `None` if the record is missing a field that
 /// its operation type needs.
-fn to_operation<'a>(record: &'a Record, values: &mut ValueIds<'a>) -> Option<Operation> {
+fn to_operation<'a>(
+    record: &'a RegisterRecord,
+    values: &mut ValueIds<'a>,
+) -> Option<RegisterOperation> {
     let value = values.intern(record.value.as_deref());
     let action = match record.op {
-        RegisterOp::Put => Action::Put(value?),
-        RegisterOp::Get if record.found == Some(false) => Action::Get(None),
-        RegisterOp::Get => Action::Get(values.intern(record.output.as_deref())),
-        RegisterOp::Cas => Action::Cas {
+        RegisterOp::Put => RegisterAction::Put(value?),
+        RegisterOp::Get if record.found == Some(false) => RegisterAction::Get(None),
+        RegisterOp::Get => RegisterAction::Get(values.intern(record.output.as_deref())),
+        RegisterOp::Cas => RegisterAction::Cas {
             expected: values.intern(record.expected.as_deref())?,
             value: value?,
         },
-        RegisterOp::Del => Action::Delete,
+        RegisterOp::Del => RegisterAction::Delete,
     };
-    Some(Operation {
+    Some(RegisterOperation {
         call_ns: record.call,
         return_ns: record.returned.unwrap_or(u64::MAX),
         status: record.status.to_status(),
@@ -166,10 +171,10 @@ fn to_operation<'a>(record: &'a Record, values: &mut ValueIds<'a>) -> Option<Ope
 mod tests {
     use super::*;
 
-    fn record(op: RegisterOp, times: (u64, u64), value: Option<&str>) -> Record {
+    fn record(op: RegisterOp, times: (u64, u64), value: Option<&str>) -> RegisterRecord {
         let is_get = op == RegisterOp::Get;
         let value = value.map(str::to_owned);
-        Record {
+        RegisterRecord {
             client: 0,
             op,
             key: "k".to_owned(),

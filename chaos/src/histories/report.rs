@@ -7,14 +7,14 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use super::check::{CheckResult, Workload, check_history};
+use super::check::{HistoryCheckResult, Workload, check_history};
 
 /// The maximum number of anomalies that are printed with their details.
 const PRINTED_FINDINGS_MAX: usize = 5;
 
 /// Prints a check result and returns the exit code, which is 0 if no anomaly was found.
-pub fn print_result(result: &CheckResult) -> ExitCode {
-    let CheckResult {
+pub fn print_result(result: &HistoryCheckResult) -> ExitCode {
+    let HistoryCheckResult {
         operations,
         findings,
         undecided,
@@ -55,7 +55,7 @@ pub fn check_file(path: &Path, workload: Option<Workload>) -> ExitCode {
     }
 }
 
-fn read_and_check(path: &Path, workload: Option<Workload>) -> Result<CheckResult, String> {
+fn read_and_check(path: &Path, workload: Option<Workload>) -> Result<HistoryCheckResult, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let workload = workload.unwrap_or_else(|| Workload::detect(&text));
     println!("workload {workload}");

@@ -2,7 +2,7 @@
 
 /// One completed operation, as its client observed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sample {
+pub struct OperationSample {
     /// The index of the zone that received the request, starting at 0.
     pub zone: usize,
     /// Whether the operation was a write.

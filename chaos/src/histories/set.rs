@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use super::HistoryError;
 use super::edn::Edn;
-use super::jepsen_log::{self, Entry};
-use crate::serializability::Status;
+use super::jepsen_log::{self, JepsenOperation};
+use crate::serializability::OperationStatus;
 use crate::serializability::anomaly::Finding;
 use crate::serializability::sets::{self, SetAdd};
 
@@ -20,11 +20,11 @@ pub const READ: &str = "read";
 /// That read should begin after every addition has completed; an addition that completes later
 /// counts as having an unknown outcome. Returns `None` if there is no such read, because nothing
 /// can be checked then.
-pub fn check(entries: &[Entry]) -> Option<Vec<Finding>> {
-    let has_function = |entry: &&Entry, function: &str| entry.function == function;
+pub fn check(entries: &[JepsenOperation]) -> Option<Vec<Finding>> {
+    let has_function = |entry: &&JepsenOperation, function: &str| entry.function == function;
     let read = entries
         .iter()
-        .filter(|entry| has_function(entry, READ) && entry.status == Status::Ok);
+        .filter(|entry| has_function(entry, READ) && entry.status == OperationStatus::Ok);
     let read = read.max_by_key(|entry| entry.invoke_ns)?;
     let elements: BTreeSet<u64> = read
         .response
@@ -38,10 +38,10 @@ pub fn check(entries: &[Entry]) -> Option<Vec<Finding>> {
         Some(SetAdd {
             element: entry.request.as_u64()?,
             status: match entry.status {
-                Status::Ok if is_late => Status::Info,
-                Status::Ok => Status::Ok,
-                Status::Fail => Status::Fail,
-                Status::Info => Status::Info,
+                OperationStatus::Ok if is_late => OperationStatus::Info,
+                OperationStatus::Ok => OperationStatus::Ok,
+                OperationStatus::Fail => OperationStatus::Fail,
+                OperationStatus::Info => OperationStatus::Info,
             },
         })
     });

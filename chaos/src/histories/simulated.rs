@@ -10,14 +10,14 @@ use meridian_causal::{Content, SiblingSet};
 use meridian_core::api::request::{ReadLevel, ReadResult};
 
 use super::check::Workload;
-use super::registers::{Record, RecordStatus, RegisterOp};
+use super::registers::{RecordStatus, RegisterOp, RegisterRecord};
 use super::{registers, transactions};
 use crate::serializability::{MicroOp, Txn};
-use crate::sim::history::{Action, Operation, Outcome};
+use crate::sim::history::{ClientAction, Operation, OperationOutcome};
 use crate::sim::keyspace_history::is_in_first_era;
-use crate::sim::run::Report;
+use crate::sim::run::RunReport;
 use crate::sim::transact::check;
-use crate::sim::transact::program::Program;
+use crate::sim::transact::program::TxnProgram;
 
 /// The size of each zone's range of key numbers. A zone's keys start at a multiple of this value.
 const KEYS_PER_ZONE: u64 = 1_000_000;
@@ -29,7 +29,7 @@ pub(crate) const REGISTER_PREFIX: &[u8] = b"r/";
 /// Writes the operations of a simulated run that belong to `workload` as a history file. Returns an
 /// error with the reason if the simulator does not record that workload.
 pub fn write(
-    report: &Report,
+    report: &RunReport,
     workload: Workload,
     out: &mut dyn std::io::Write,
 ) -> std::io::Result<()> {
@@ -37,7 +37,7 @@ pub fn write(
         Workload::Register => {
             registers::write(&register_records(report, ReadLevel::Linearizable), out)
         }
-        Workload::Append | Workload::Rw => {
+        Workload::Append | Workload::RegisterTxns => {
             transactions::write(&collect_txns(report, workload), out)
         }
         Workload::Bank | Workload::Set => Err(std::io::Error::new(
@@ -48,7 +48,7 @@ pub fn write(
 }
 
 /// Returns the register operations of a run: all writes, and the reads at `read_level`.
-pub(crate) fn register_records(report: &Report, read_level: ReadLevel) -> Vec<Record> {
+pub(crate) fn register_records(report: &RunReport, read_level: ReadLevel) -> Vec<RegisterRecord> {
     let operations = report.history.operations.iter();
     let record = |operation: &Operation| {
         let mut record = register_record(operation, read_level)?;
@@ -63,12 +63,12 @@ pub(crate) fn register_records(report: &Report, read_level: ReadLevel) -> Vec<Re
     operations.filter_map(record).collect()
 }
 
-fn register_record(operation: &Operation, read_level: ReadLevel) -> Option<Record> {
+fn register_record(operation: &Operation, read_level: ReadLevel) -> Option<RegisterRecord> {
     let key = operation
         .key()
         .filter(|key| key.starts_with(REGISTER_PREFIX))?;
     let (op, value) = match &operation.action {
-        Action::Write { content, .. } => match content {
+        ClientAction::Write { content, .. } => match content {
             Content::Value(value) => (RegisterOp::Put, Some(lossy_string(value))),
             Content::Tombstone => (RegisterOp::Del, None),
             Content::Counter(_)
@@ -82,17 +82,19 @@ fn register_record(operation: &Operation, read_level: ReadLevel) -> Option<Recor
             | Content::Map(_)
             | Content::Nothing => return None,
         },
-        Action::Get { level, .. } if *level == read_level => (RegisterOp::Get, None),
-        Action::Get { .. } | Action::Scan { .. } | Action::Visit { .. } => return None,
+        ClientAction::Get { level, .. } if *level == read_level => (RegisterOp::Get, None),
+        ClientAction::Get { .. } | ClientAction::Scan { .. } | ClientAction::Visit { .. } => {
+            return None;
+        }
     };
     let (status, read_value) = match &operation.outcome {
-        Outcome::Info => (RecordStatus::Info, None),
-        Outcome::Fail(_) => (RecordStatus::Fail, None),
-        Outcome::Written(_) => (RecordStatus::Ok, None),
-        Outcome::Read(ReadResult::Key(set)) => (RecordStatus::Ok, Some(first_value(set))),
-        Outcome::Read(_) => (RecordStatus::Ok, None),
+        OperationOutcome::Info => (RecordStatus::Info, None),
+        OperationOutcome::Fail(_) => (RecordStatus::Fail, None),
+        OperationOutcome::Written(_) => (RecordStatus::Ok, None),
+        OperationOutcome::Read(ReadResult::Key(set)) => (RecordStatus::Ok, Some(first_value(set))),
+        OperationOutcome::Read(_) => (RecordStatus::Ok, None),
     };
-    Some(Record {
+    Some(RegisterRecord {
         client: u64::try_from(operation.client).unwrap_or(0),
         op,
         key: lossy_string(key),
@@ -108,7 +110,9 @@ fn register_record(operation: &Operation, read_level: ReadLevel) -> Option<Recor
 
 fn first_value(set: &SiblingSet) -> Option<String> {
     let versions = set.versions();
-    let value = versions.iter().find_map(meridian_causal::Version::value);
+    let value = versions
+        .iter()
+        .find_map(meridian_causal::GroupedVersion::value);
     value.as_ref().map(lossy_string)
 }
 
@@ -116,18 +120,18 @@ fn lossy_string(bytes: &bytes::Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn collect_txns(report: &Report, workload: Workload) -> Vec<Txn> {
+fn collect_txns(report: &RunReport, workload: Workload) -> Vec<Txn> {
     let is_in_workload = |record: &check::TxnRecord| match record.program {
-        Program::Lists(..) => workload == Workload::Append,
-        Program::Registers(..) | Program::Swap { .. } => workload == Workload::Rw,
-        Program::Transfer { .. }
-        | Program::Audit(_)
-        | Program::Withdraw { .. }
-        | Program::ReadPair(..)
-        | Program::Claim { .. }
-        | Program::ScanGroup(_)
-        | Program::ForkWrite { .. }
-        | Program::ForkRead(..) => false,
+        TxnProgram::Lists(..) => workload == Workload::Append,
+        TxnProgram::Registers(..) | TxnProgram::Swap { .. } => workload == Workload::RegisterTxns,
+        TxnProgram::Transfer { .. }
+        | TxnProgram::Audit(_)
+        | TxnProgram::Withdraw { .. }
+        | TxnProgram::ReadPair(..)
+        | TxnProgram::Claim { .. }
+        | TxnProgram::ScanGroup(_)
+        | TxnProgram::ForkWrite { .. }
+        | TxnProgram::ForkRead(..) => false,
     };
     let to_txn = |record: &check::TxnRecord| {
         let key_offset = u64::try_from(record.key_zone).unwrap_or(0) * KEYS_PER_ZONE;

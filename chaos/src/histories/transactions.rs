@@ -9,8 +9,8 @@ use std::io::{self, Write};
 
 use super::HistoryError;
 use super::edn::Edn;
-use super::jepsen_log::{self, Entry};
-use crate::serializability::{MicroOp, Status, Txn};
+use super::jepsen_log::{self, JepsenOperation};
+use crate::serializability::{MicroOp, OperationStatus, Txn};
 
 /// The data type of a key in a transaction history: list or register. It must be inferred, because
 /// a read has the same syntax for both types.
@@ -36,18 +36,18 @@ impl KeyType {
 
 /// Writes a history of transactions.
 pub fn write(txns: &[Txn], out: &mut dyn Write) -> io::Result<()> {
-    let entries: Vec<Entry> = txns.iter().map(to_entry).collect();
+    let entries: Vec<JepsenOperation> = txns.iter().map(to_entry).collect();
     jepsen_log::write(&entries, out)
 }
 
-fn to_entry(txn: &Txn) -> Entry {
+fn to_entry(txn: &Txn) -> JepsenOperation {
     let request: Vec<Edn> = txn
         .ops
         .iter()
         .map(|op| to_edn(&op.without_result()))
         .collect();
     let response: Vec<Edn> = txn.ops.iter().map(to_edn).collect();
-    Entry {
+    JepsenOperation {
         process: txn.process,
         invoke_ns: txn.invoke_ns,
         complete_ns: txn.complete_ns,
@@ -103,7 +103,7 @@ struct KeyTypeMap {
 }
 
 impl KeyTypeMap {
-    fn infer(entries: &[Entry], default_type: KeyType) -> Self {
+    fn infer(entries: &[JepsenOperation], default_type: KeyType) -> Self {
         let steps = entries
             .iter()
             .flat_map(|entry| [&entry.request, &entry.response]);
@@ -134,8 +134,8 @@ fn implied_key_type(name: &str, value: &Edn) -> Option<KeyType> {
     }
 }
 
-fn to_txn(entry: &Entry, key_types: &KeyTypeMap) -> Option<Txn> {
-    let is_acknowledged = entry.status == Status::Ok;
+fn to_txn(entry: &JepsenOperation, key_types: &KeyTypeMap) -> Option<Txn> {
+    let is_acknowledged = entry.status == OperationStatus::Ok;
     let ops = if is_acknowledged {
         &entry.response
     } else {
@@ -201,7 +201,7 @@ fn parse_read(key: u64, key_type: KeyType, response: Option<&Edn>) -> Option<Mic
 mod tests {
     use super::*;
 
-    fn txn(status: Status, ops: Vec<MicroOp>) -> Txn {
+    fn txn(status: OperationStatus, ops: Vec<MicroOp>) -> Txn {
         Txn {
             process: 0,
             invoke_ns: 123,
@@ -226,13 +226,13 @@ mod tests {
         ];
         let expected = "{:type :invoke, :f :txn, :value [[:append 5 1] [:r 3 nil]], :process 0, :time 123, :index 0}\n\
                         {:type :ok, :f :txn, :value [[:append 5 1] [:r 3 [1 2]]], :process 0, :time 456, :index 1}\n";
-        assert_eq!(write_to_string(&[txn(Status::Ok, ops)]), expected);
+        assert_eq!(write_to_string(&[txn(OperationStatus::Ok, ops)]), expected);
     }
 
     #[test]
     fn transactions_round_trip() {
         let lists = [txn(
-            Status::Ok,
+            OperationStatus::Ok,
             vec![
                 MicroOp::Append { key: 5, value: 1 },
                 MicroOp::ReadList {
@@ -243,7 +243,7 @@ mod tests {
         )];
         assert_eq!(read(&write_to_string(&lists), None).unwrap(), lists);
         let registers = [txn(
-            Status::Ok,
+            OperationStatus::Ok,
             vec![
                 MicroOp::Write { key: 5, value: 1 },
                 MicroOp::ReadRegister {
@@ -254,7 +254,7 @@ mod tests {
         )];
         assert_eq!(read(&write_to_string(&registers), None).unwrap(), registers);
         let unknown = [txn(
-            Status::Info,
+            OperationStatus::Info,
             vec![
                 MicroOp::Write { key: 5, value: 1 },
                 MicroOp::ReadRegister {
@@ -294,9 +294,9 @@ mod tests {
             },
         ];
         let mixed = [
-            txn(Status::Ok, ops),
+            txn(OperationStatus::Ok, ops),
             txn(
-                Status::Info,
+                OperationStatus::Info,
                 vec![
                     MicroOp::ReadRegister {
                         key: 3,

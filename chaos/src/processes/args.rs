@@ -8,7 +8,7 @@ use super::topology::ClusterShape;
 
 /// Kills real processes under load, and checks that no acknowledged write is lost.
 #[derive(Clone, Debug, Args)]
-pub struct LocalArgs {
+pub struct KillExperimentArgs {
     /// Random seed for the targets and timing of the kills. Runs on real processes are not otherwise reproducible.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
@@ -42,7 +42,7 @@ pub struct LocalArgs {
     pub keep: Option<PathBuf>,
 }
 
-impl LocalArgs {
+impl KillExperimentArgs {
     /// Returns the command line that repeats this run.
     pub fn command_line(&self) -> String {
         let Self {

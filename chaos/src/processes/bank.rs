@@ -25,12 +25,12 @@ use super::cluster::{Cluster, ClusterConfig};
 use super::process::log_tail;
 use super::signals::ShutdownSignals;
 use super::topology::ClusterShape;
-use crate::histories::check::CheckResult;
+use crate::histories::check::HistoryCheckResult;
 use crate::histories::report::print_result;
 use crate::histories::{bank_transfers, jepsen_log};
 use crate::serializability::Anomaly;
 use crate::serializability::anomaly::Finding;
-use crate::workloads::{BankRun, Session, WorkloadSettings, drive_bank};
+use crate::workloads::{BankRun, WorkloadSession, WorkloadSettings, drive_bank};
 
 /// The timeout of a client call. It is longer than a zone needs to elect a new leader.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
@@ -111,7 +111,7 @@ pub fn main(args: &BankArgs) -> ExitCode {
     }
 }
 
-async fn run_experiment(args: &BankArgs) -> Result<CheckResult, String> {
+async fn run_experiment(args: &BankArgs) -> Result<HistoryCheckResult, String> {
     let dir = tempfile::Builder::new().prefix("kv-chaos-bank-").tempdir();
     let dir = dir.map_err(|error| error.to_string())?;
     // Handle signals, so that an interrupted experiment leaves no process behind.
@@ -122,7 +122,7 @@ async fn run_experiment(args: &BankArgs) -> Result<CheckResult, String> {
     }
 }
 
-async fn run_in_dir(args: &BankArgs, dir: &Path) -> Result<CheckResult, String> {
+async fn run_in_dir(args: &BankArgs, dir: &Path) -> Result<HistoryCheckResult, String> {
     let mut cluster = start_cluster(args, dir).await?;
     let zone = cluster
         .topology
@@ -139,7 +139,7 @@ async fn run_in_dir(args: &BankArgs, dir: &Path) -> Result<CheckResult, String> 
         rate: None,
         writes_percent: None,
     };
-    let session = Session::new(client.map_err(|error| error.to_string())?, settings);
+    let session = WorkloadSession::new(client.map_err(|error| error.to_string())?, settings);
     let bank = session.clone();
     let load = tokio::spawn(async move { drive_bank(&bank).await });
     let fault_result = kill_and_restart(args, &mut cluster, &session).await;
@@ -170,7 +170,7 @@ async fn start_cluster(args: &BankArgs, dir: &Path) -> Result<Cluster, String> {
 async fn kill_and_restart(
     args: &BankArgs,
     cluster: &mut Cluster,
-    session: &Session,
+    session: &WorkloadSession,
 ) -> Result<(), String> {
     let deadline = Instant::now() + args.duration();
     let interval = Duration::from_secs(args.kill_every.max(1));
@@ -213,7 +213,11 @@ fn print_summary(run: &BankRun) {
     }
 }
 
-fn check_run(run: BankRun, session: &Session, fault_result: Result<(), String>) -> CheckResult {
+fn check_run(
+    run: BankRun,
+    session: &WorkloadSession,
+    fault_result: Result<(), String>,
+) -> HistoryCheckResult {
     let finding = |anomaly, message| Finding::new(anomaly, session.now_ns(), message);
     let anomalies = session.anomalies().into_iter();
     let mut findings: Vec<Finding> = anomalies
@@ -231,7 +235,7 @@ fn check_run(run: BankRun, session: &Session, fault_result: Result<(), String>) 
         )
     }));
     findings.extend(bank_transfers::check(&run.entries));
-    CheckResult {
+    HistoryCheckResult {
         operations: run.entries.len(),
         findings,
         undecided: Vec::new(),

@@ -11,7 +11,7 @@ use meridian_client::{Client, ClientBuilder, ReadOptions};
 
 use super::process::{LaunchConfig, NodeProcess};
 use super::tls::TlsSetup;
-use super::topology::{ClusterShape, Node, Topology};
+use super::topology::{ClusterShape, Topology, TopologyNode};
 
 const READY_TIME_MAX: Duration = Duration::from_mins(1);
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
@@ -145,7 +145,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn spawn(&mut self, node: &Node) -> Result<(), String> {
+    fn spawn(&mut self, node: &TopologyNode) -> Result<(), String> {
         let launch = self.launch_config(&node.name);
         let process = NodeProcess::start(node, &launch)
             .map_err(|error| format!("cannot start {}: {error}", launch.program.display()))?;
@@ -153,7 +153,7 @@ impl Cluster {
         Ok(())
     }
 
-    async fn wait_ready(&mut self, node: &Node) -> Result<(), String> {
+    async fn wait_ready(&mut self, node: &TopologyNode) -> Result<(), String> {
         let launch = self.launch_config(&node.name);
         let process = self
             .processes
@@ -164,14 +164,14 @@ impl Cluster {
     }
 
     /// Starts a node, and waits until it is ready.
-    pub async fn start(&mut self, node: &Node) -> Result<(), String> {
+    pub async fn start(&mut self, node: &TopologyNode) -> Result<(), String> {
         self.spawn(node)?;
         self.wait_ready(node).await
     }
 
     /// Starts several nodes, and then waits until all are ready. Use this for nodes that may need
     /// each other to become ready.
-    pub async fn start_several(&mut self, nodes: &[Node]) -> Result<(), String> {
+    pub async fn start_several(&mut self, nodes: &[TopologyNode]) -> Result<(), String> {
         for node in nodes {
             self.spawn(node)?;
         }

@@ -30,14 +30,14 @@ const PRINTED_FAILURES_MAX: usize = 20;
 
 /// The broken guarantees and the missed performance targets that an experiment found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Failures {
+pub(super) struct ExperimentFailures {
     /// One message for each violated guarantee.
     pub(super) broken: Vec<String>,
     /// One message for each missed performance target, such as a failover that took too long.
     pub(super) missed: Vec<String>,
 }
 
-impl Failures {
+impl ExperimentFailures {
     /// Records a missed performance target with the text from `message`, unless `reached` is
     /// `true`.
     pub(super) fn check_target(&mut self, reached: bool, message: impl FnOnce() -> String) {
@@ -48,7 +48,7 @@ impl Failures {
 }
 
 /// Runs one experiment with a time limit, and prints its report.
-pub(super) struct Experiment {
+pub(super) struct ExperimentRunner {
     /// The name of the experiment's subcommand.
     pub(super) name: &'static str,
     /// The command that reproduces the run, including the seed if the experiment has one.
@@ -62,7 +62,7 @@ pub(super) struct Experiment {
 /// The result of an experiment, which can be printed as text or as JSON.
 pub(super) trait ExperimentReport: Serialize {
     /// Returns the violated guarantees and the missed performance targets.
-    fn failures(&self) -> &Failures;
+    fn failures(&self) -> &ExperimentFailures;
     /// Prints the report as human-readable text.
     fn print_text(&self);
 }
@@ -85,7 +85,7 @@ pub(super) fn raise_cpu_priority() {
     }
 }
 
-impl Experiment {
+impl ExperimentRunner {
     /// Runs `measure` in a temporary directory and prints its report. The exit code is 0 without
     /// failures, 1 with failures, and 2 if the experiment could not be run.
     pub(super) fn run<R: ExperimentReport>(
@@ -147,8 +147,8 @@ impl Experiment {
 
     /// Returns the lines that describe `failures`, or no lines if there are none. The last line has
     /// the command that reproduces the run.
-    fn failure_lines(&self, failures: &Failures) -> Vec<String> {
-        let Failures { broken, missed } = failures;
+    fn failure_lines(&self, failures: &ExperimentFailures) -> Vec<String> {
+        let ExperimentFailures { broken, missed } = failures;
         if broken.is_empty() && missed.is_empty() {
             return Vec::new();
         }
@@ -177,8 +177,8 @@ impl Experiment {
 mod tests {
     use super::*;
 
-    fn experiment() -> Experiment {
-        Experiment {
+    fn experiment() -> ExperimentRunner {
+        ExperimentRunner {
             name: "lag",
             command: "kv-chaos lag --seed 7".to_owned(),
             time_max: Duration::from_secs(1),
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn failure_ends_with_a_reproduce_line_and_success_prints_nothing() {
-        let mut failures = Failures::default();
+        let mut failures = ExperimentFailures::default();
         failures.check_target(true, || "never".to_owned());
         assert_eq!(experiment().failure_lines(&failures), Vec::<String>::new());
         failures.check_target(false, || "zone-1 to zone-2 took 99 ms".to_owned());

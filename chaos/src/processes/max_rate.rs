@@ -21,7 +21,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_mins(3);
 
 /// The maximum put rates of a cluster, in puts per second.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct MaxRate {
+pub(super) struct MaxPutRate {
     /// The rate at which puts were acknowledged while the load ran.
     pub(super) acknowledged: f64,
     /// The rate at which puts were replicated to every zone.
@@ -35,7 +35,7 @@ pub(super) async fn measure_max_rate(
     puts: &PutLoad,
     in_flight: usize,
     seconds: u64,
-) -> Result<MaxRate, String> {
+) -> Result<MaxPutRate, String> {
     let start = Instant::now();
     let load = puts.start_closed_loop(in_flight.max(1));
     tokio::time::sleep(WARM_UP).await;
@@ -49,7 +49,7 @@ pub(super) async fn measure_max_rate(
     if acked == 0 {
         return Err(format!("no put was acknowledged: {:?}", results.errors));
     }
-    Ok(MaxRate {
+    Ok(MaxPutRate {
         acknowledged: acked as f64
             / window_end
                 .saturating_duration_since(window_start)

@@ -54,6 +54,6 @@ pub mod topology;
 pub mod watch;
 pub(crate) mod workload;
 
-pub use args::LocalArgs;
+pub use args::KillExperimentArgs;
 pub use bank::{BankArgs, main as bank_main};
 pub use run::main;

@@ -24,12 +24,12 @@ pub(super) fn format_result<T>((latency, result): &TimedResult<T>) -> String {
 /// A client of one node that measures the latency of each request and never retries it. It sends
 /// requests as a client in the node's zone would.
 #[derive(Clone, Debug)]
-pub(super) struct Probe {
+pub(super) struct TimedClient {
     client: KvClient<Channel>,
     deadline: Duration,
 }
 
-impl Probe {
+impl TimedClient {
     pub(super) async fn connect(addr: &str, deadline: Duration) -> Result<Self, String> {
         let endpoint = Channel::from_shared(format!("http://{addr}"));
         let channel = endpoint.map_err(|error| error.to_string())?.connect().await;
@@ -92,7 +92,7 @@ impl Probe {
 
 /// Builds the consistency level of a read from a `kind` that takes no parameter, such as
 /// linearizable or eventual.
-pub(super) fn level(kind: wire::read_level::Kind) -> wire::ReadLevel {
+pub(super) fn read_level_of(kind: wire::read_level::Kind) -> wire::ReadLevel {
     wire::ReadLevel {
         kind: kind.into(),
         ..wire::ReadLevel::default()

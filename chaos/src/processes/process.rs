@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use super::topology::Node;
+use super::topology::TopologyNode;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const LOG_TAIL_LINES: usize = 12;
@@ -47,7 +47,7 @@ pub struct NodeProcess {
 
 impl NodeProcess {
     /// Spawns the process for `node`, without waiting until it is ready.
-    pub fn start(node: &Node, launch: &LaunchConfig) -> io::Result<Self> {
+    pub fn start(node: &TopologyNode, launch: &LaunchConfig) -> io::Result<Self> {
         let log = OpenOptions::new()
             .create(true)
             .append(true)

@@ -46,14 +46,14 @@ pub(super) struct AckedPut {
 
 /// The results of all puts of a load.
 #[derive(Debug, Default)]
-pub(super) struct LoadResults {
+pub(super) struct PutLoadResults {
     /// The acknowledged puts, grouped by the task that sent them and not ordered by time.
     pub(super) acked: Vec<AckedPut>,
     /// The number of failed puts, by error reason.
     pub(super) errors: BTreeMap<String, u64>,
 }
 
-impl LoadResults {
+impl PutLoadResults {
     /// Returns the puts that were acknowledged in the time range `from..to`.
     pub(super) fn acked_between(&self, from: Instant, to: Instant) -> Vec<AckedPut> {
         let puts = self.acked.iter();
@@ -86,7 +86,7 @@ impl LoadResults {
 
 /// The schedule on which one sender task starts its puts.
 #[derive(Clone, Copy, Debug)]
-enum Schedule {
+enum PutSchedule {
     /// A closed loop: each put starts as soon as the previous one completes.
     Closed,
     /// An open loop: the first put is due at `first`, and the following puts at a fixed `interval`.
@@ -94,18 +94,18 @@ enum Schedule {
 }
 
 /// A load of puts that runs until `finish` is called.
-pub(super) struct RunningLoad {
+pub(super) struct RunningPutLoad {
     stop: watch::Sender<bool>,
-    slots: Vec<tokio::task::JoinHandle<LoadResults>>,
+    senders: Vec<tokio::task::JoinHandle<PutLoadResults>>,
 }
 
-impl RunningLoad {
+impl RunningPutLoad {
     /// Stops the load, and returns the results of all puts.
-    pub(super) async fn finish(self) -> Result<LoadResults, String> {
+    pub(super) async fn finish(self) -> Result<PutLoadResults, String> {
         self.stop.send_replace(true);
-        let mut all = LoadResults::default();
-        for slot in self.slots {
-            all.merge(slot.await.map_err(|error| error.to_string())?);
+        let mut all = PutLoadResults::default();
+        for sender in self.senders {
+            all.merge(sender.await.map_err(|error| error.to_string())?);
         }
         Ok(all)
     }
@@ -114,47 +114,47 @@ impl RunningLoad {
 impl PutLoad {
     /// Starts a closed loop, which keeps a total of `in_flight` puts running by starting a new put
     /// whenever one completes.
-    pub(super) fn start_closed_loop(&self, in_flight: usize) -> RunningLoad {
-        self.start((0..in_flight).map(|_| Schedule::Closed))
+    pub(super) fn start_closed_loop(&self, in_flight: usize) -> RunningPutLoad {
+        self.start((0..in_flight).map(|_| PutSchedule::Closed))
     }
 
     /// Starts an open loop, which schedules a total of `per_second` puts per second, whether or not
     /// earlier puts have completed.
-    pub(super) fn start_open_loop(&self, per_second: f64) -> RunningLoad {
-        let slots = self.clients.len() * IN_FLIGHT_MAX;
-        let interval = Duration::from_secs_f64(slots as f64 / per_second.max(1.0));
+    pub(super) fn start_open_loop(&self, per_second: f64) -> RunningPutLoad {
+        let senders = self.clients.len() * IN_FLIGHT_MAX;
+        let interval = Duration::from_secs_f64(senders as f64 / per_second.max(1.0));
         let start = Instant::now();
         // Stagger the senders, so that their puts are evenly spaced in time.
-        let first = move |slot: usize| start + interval.mul_f64(slot as f64 / slots as f64);
-        self.start((0..slots).map(move |slot| Schedule::Open {
-            first: first(slot),
+        let first = move |sender: usize| start + interval.mul_f64(sender as f64 / senders as f64);
+        self.start((0..senders).map(move |sender| PutSchedule::Open {
+            first: first(sender),
             interval,
         }))
     }
 
-    fn start(&self, schedules: impl Iterator<Item = Schedule>) -> RunningLoad {
+    fn start(&self, schedules: impl Iterator<Item = PutSchedule>) -> RunningPutLoad {
         let (stop, stopped) = watch::channel(false);
         let clients = self.clients.iter().cloned().enumerate().cycle();
-        let slots = schedules.zip(clients).zip(0_u64..);
-        let slots = slots.map(|((schedule, (zone, client)), slot)| {
-            let slot = LoadSlot {
+        let senders = schedules.zip(clients).zip(0_u64..);
+        let senders = senders.map(|((schedule, (zone, client)), sender)| {
+            let sender = PutSender {
                 puts: self.clone(),
                 client,
                 zone,
-                rng: SmallRng::seed_from_u64(self.seed.wrapping_add(slot)),
+                rng: SmallRng::seed_from_u64(self.seed.wrapping_add(sender)),
                 stopped: stopped.clone(),
             };
-            tokio::spawn(slot.run(schedule))
+            tokio::spawn(sender.run(schedule))
         });
-        RunningLoad {
-            slots: slots.collect(),
+        RunningPutLoad {
+            senders: senders.collect(),
             stop,
         }
     }
 }
 
 /// A task that sends puts sequentially, with at most one in flight.
-struct LoadSlot {
+struct PutSender {
     puts: PutLoad,
     client: Client,
     /// The index of the zone that this task writes to, and of its client in `PutLoad::clients`.
@@ -163,13 +163,13 @@ struct LoadSlot {
     stopped: watch::Receiver<bool>,
 }
 
-impl LoadSlot {
-    async fn run(mut self, schedule: Schedule) -> LoadResults {
-        let mut results = LoadResults::default();
+impl PutSender {
+    async fn run(mut self, schedule: PutSchedule) -> PutLoadResults {
+        let mut results = PutLoadResults::default();
         for round in 0_u32.. {
             let due = match schedule {
-                Schedule::Closed => Instant::now(),
-                Schedule::Open { first, interval } => first + interval * round,
+                PutSchedule::Closed => Instant::now(),
+                PutSchedule::Open { first, interval } => first + interval * round,
             };
             if self.wait_or_stop(due).await {
                 break;

@@ -18,15 +18,15 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinHandle;
 
 use super::acked_writes::{WriteAttempt, WriteLedger};
-use super::args::LocalArgs;
+use super::args::KillExperimentArgs;
 use super::cluster::{Cluster, ClusterConfig};
 use super::converge::{check_zone, wait_for_convergence};
 use super::lossy_fs::disk::LostChanges;
 use super::lossy_fs::{LossyDisk, unavailable_reason};
 use super::process::log_tail;
 use super::signals::ShutdownSignals;
-use super::topology::Node;
-use super::workload::Writer;
+use super::topology::TopologyNode;
+use super::workload::RecordingWriter;
 
 /// The timeout of a writer's operation.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(3);
@@ -39,7 +39,7 @@ const PRINTED_VIOLATIONS_MAX: usize = 20;
 
 /// Runs the experiment. The exit code is 0 if all guarantees held, 1 if one was violated, and 2 if
 /// the experiment could not be run.
-pub fn main(args: &LocalArgs) -> ExitCode {
+pub fn main(args: &KillExperimentArgs) -> ExitCode {
     if args.lossy
         && let Some(message) = unavailable_reason()
     {
@@ -84,7 +84,7 @@ fn report_error(message: &str) -> ExitCode {
 /// The state of one run of `kv-chaos local`: the cluster and, with `--lossy`, the nodes' disks,
 /// which lose unsynced data in a kill.
 struct KillExperiment<'a> {
-    args: &'a LocalArgs,
+    args: &'a KillExperimentArgs,
     rng: SmallRng,
     cluster: Cluster,
     disks: BTreeMap<String, LossyDisk>,
@@ -92,7 +92,7 @@ struct KillExperiment<'a> {
 }
 
 /// Runs the experiment and returns the violations, or `Err` if the experiment could not be run.
-async fn run_experiment(args: &LocalArgs) -> Result<Vec<String>, String> {
+async fn run_experiment(args: &KillExperimentArgs) -> Result<Vec<String>, String> {
     let dir = tempfile::Builder::new()
         .prefix("kv-chaos-local-")
         .tempdir()
@@ -111,7 +111,7 @@ async fn run_experiment(args: &LocalArgs) -> Result<Vec<String>, String> {
     outcome
 }
 
-async fn run_in_dir(args: &LocalArgs, dir: &Path) -> Result<Vec<String>, String> {
+async fn run_in_dir(args: &KillExperimentArgs, dir: &Path) -> Result<Vec<String>, String> {
     let mut run = KillExperiment::start(args, dir).await?;
     let start = Instant::now();
     let stop = Arc::new(AtomicBool::new(false));
@@ -147,7 +147,7 @@ async fn run_in_dir(args: &LocalArgs, dir: &Path) -> Result<Vec<String>, String>
 }
 
 impl<'a> KillExperiment<'a> {
-    async fn start(args: &'a LocalArgs, dir: &Path) -> Result<Self, String> {
+    async fn start(args: &'a KillExperimentArgs, dir: &Path) -> Result<Self, String> {
         let cluster = Cluster::create(&ClusterConfig {
             shape: args.cluster,
             program: args.node_bin.clone(),
@@ -198,8 +198,11 @@ impl<'a> KillExperiment<'a> {
                 .await
                 .map_err(|error| error.to_string())?;
             for number in 1..=self.args.writers {
-                let writer =
-                    Writer::new(format!("{zone}.{number}"), client.clone(), Arc::clone(stop));
+                let writer = RecordingWriter::new(
+                    format!("{zone}.{number}"),
+                    client.clone(),
+                    Arc::clone(stop),
+                );
                 writers.push(tokio::spawn(writer.run()));
             }
         }
@@ -249,7 +252,7 @@ impl<'a> KillExperiment<'a> {
     /// Kills a node and, if its disk simulates power loss (`--lossy`), discards changes that it had
     /// not fsynced. In half of the kills all unsynced changes are lost. Otherwise a random part of
     /// them survives in each file and directory.
-    fn kill(&mut self, node: &Node) -> Result<(), String> {
+    fn kill(&mut self, node: &TopologyNode) -> Result<(), String> {
         self.cluster.kill(&node.name)?;
         let Some(disk) = self.disks.get_mut(&node.name) else {
             return Ok(());

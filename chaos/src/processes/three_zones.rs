@@ -13,7 +13,7 @@ use meridian_client::proto::kv::v1::read_level::Kind;
 use meridian_client::{Admin, Client, Error, NodeAdmin};
 
 use super::cluster::{Cluster, ClusterConfig};
-use super::probe::{Probe, level};
+use super::probe::{TimedClient, read_level_of};
 use super::topology::ClusterShape;
 
 /// The pairs of zones, in the order in which their delays are specified: 1-2, 2-3, 1-3.
@@ -34,7 +34,7 @@ pub(super) struct ThreeZoneCluster {
     /// The names of the zones.
     pub(super) names: Vec<String>,
     /// For each zone, a client that measures the latency of its requests and never retries them.
-    pub(super) probes: Vec<Probe>,
+    pub(super) timed_clients: Vec<TimedClient>,
     /// The client for administrative calls, which may go to any zone.
     pub(super) client: Client,
     /// The one-way delays between the zones, in the order of `PAIRS`.
@@ -57,7 +57,7 @@ pub(super) fn three_delays(delays_ms: &[u64]) -> Result<[u64; 3], String> {
 
 /// The options for starting a three-zone cluster: the directory for all its files, and the node
 /// settings from the command line.
-pub(super) struct StartOptions<'a> {
+pub(super) struct ThreeZoneOptions<'a> {
     pub(super) dir: &'a std::path::Path,
     pub(super) program: Option<std::path::PathBuf>,
     pub(super) core_threads: u32,
@@ -66,14 +66,14 @@ pub(super) struct StartOptions<'a> {
 
 impl ThreeZoneCluster {
     /// Starts the nodes, waits until each zone serves requests, and applies the network delays.
-    pub(super) async fn start(options: StartOptions<'_>) -> Result<Self, String> {
+    pub(super) async fn start(options: ThreeZoneOptions<'_>) -> Result<Self, String> {
         Self::start_configured(options, Ok).await
     }
 
     /// Starts the cluster like [`ThreeZoneCluster::start`], but calls `configure` on it before the
     /// nodes start.
     pub(super) async fn start_configured(
-        options: StartOptions<'_>,
+        options: ThreeZoneOptions<'_>,
         configure: impl FnOnce(Cluster) -> Result<Cluster, String>,
     ) -> Result<Self, String> {
         let shape = ClusterShape {
@@ -90,9 +90,9 @@ impl ThreeZoneCluster {
         let mut cluster = configure(cluster.allow_faults())?;
         cluster.start_all().await?;
         let names = cluster.topology.zones();
-        let mut probes = Vec::new();
+        let mut timed_clients = Vec::new();
         for node in cluster.topology.nodes() {
-            probes.push(Probe::connect(&node.addr(), REQUEST_TIME_MAX).await?);
+            timed_clients.push(TimedClient::connect(&node.addr(), REQUEST_TIME_MAX).await?);
         }
         let first = names.first().ok_or("the cluster has no zones")?;
         let client = cluster
@@ -102,7 +102,7 @@ impl ThreeZoneCluster {
         let zones = Self {
             cluster,
             names,
-            probes,
+            timed_clients,
             client,
             delays: options.delays_ms.map(Duration::from_millis),
         };
@@ -119,9 +119,9 @@ impl ThreeZoneCluster {
         self.names.len()
     }
 
-    pub(super) fn probe(&self, zone: usize) -> Result<&Probe, String> {
-        let probe = self.probes.get(zone);
-        probe.ok_or_else(|| format!("the cluster has no zone {}", zone + 1))
+    pub(super) fn timed_client(&self, zone: usize) -> Result<&TimedClient, String> {
+        let timed_client = self.timed_clients.get(zone);
+        timed_client.ok_or_else(|| format!("the cluster has no zone {}", zone + 1))
     }
 
     pub(super) fn name(&self, zone: usize) -> Result<String, String> {
@@ -250,10 +250,13 @@ impl ThreeZoneCluster {
         zone: usize,
     ) -> Result<(), String> {
         let deadline = Instant::now() + CALL_TIME_MAX;
-        let probe = self.probe(zone)?;
+        let timed_client = self.timed_client(zone)?;
         for n in 0..PROBE_KEYS {
             let key = format!("probe-{n}");
-            while let (_, Err(error)) = probe.get(keyspace, &key, level(Kind::Eventual)).await {
+            while let (_, Err(error)) = timed_client
+                .get(keyspace, &key, read_level_of(Kind::Eventual))
+                .await
+            {
                 if Instant::now() >= deadline {
                     let zone = zone + 1;
                     return Err(format!(

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use meridian_tls::authority::{Authority, write};
+use meridian_tls::authority::{CertAuthority, write};
 use meridian_tls::{Identity, Role, TlsError};
 
 use super::topology::{CLUSTER_NAME, Topology};
@@ -39,7 +39,7 @@ fn issue_certificates(dir: &Path, topology: Topology) -> Result<PathBuf, TlsErro
         source,
     })?;
     let expires_at = SystemTime::now() + CERT_VALIDITY;
-    let authority = Authority::create(dir, CLUSTER_NAME, expires_at)?;
+    let authority = CertAuthority::create(dir, CLUSTER_NAME, expires_at)?;
     let issue = |role, name: &str| {
         let identity = Identity::new(CLUSTER_NAME, role, name)
             .ok_or_else(|| TlsError::Invalid(format!("{name} is not a valid certificate name")))?;

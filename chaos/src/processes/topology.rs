@@ -55,7 +55,7 @@ impl fmt::Display for ClusterShape {
 
 /// One node of a cluster's topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
+pub struct TopologyNode {
     /// The name of the node.
     pub name: String,
     /// The name of the node's zone.
@@ -64,7 +64,7 @@ pub struct Node {
     host: String,
 }
 
-impl Node {
+impl TopologyNode {
     /// Returns the address to which clients connect.
     pub fn addr(&self) -> String {
         format!("{}:{CLIENT_PORT}", self.host)
@@ -114,10 +114,10 @@ impl Topology {
     }
 
     /// Returns the nodes, which are named n1, n2, … and ordered by zone.
-    pub fn nodes(self) -> Vec<Node> {
+    pub fn nodes(self) -> Vec<TopologyNode> {
         let positions = (1..=self.shape.zones)
             .flat_map(|zone| (1..=self.shape.nodes_per_zone).map(move |node| (zone, node)));
-        let nodes = (1..).zip(positions).map(|(id, (zone, node))| Node {
+        let nodes = (1..).zip(positions).map(|(id, (zone, node))| TopologyNode {
             name: format!("n{id}"),
             zone: format!("zone-{zone}"),
             id,
@@ -137,7 +137,7 @@ impl Topology {
         );
         for node in self.nodes() {
             let [addr, peer_addr, metrics_addr] = node.addrs();
-            let Node {
+            let TopologyNode {
                 name,
                 zone,
                 id,
@@ -174,7 +174,7 @@ mod tests {
             subnet: 9,
         };
         let nodes = topology.nodes();
-        let mut addrs: Vec<_> = nodes.iter().flat_map(Node::addrs).collect();
+        let mut addrs: Vec<_> = nodes.iter().flat_map(TopologyNode::addrs).collect();
         addrs.sort();
         addrs.dedup();
         assert_eq!((nodes.len(), addrs.len()), (9, 27));

@@ -15,7 +15,7 @@ use std::time::Duration;
 use meridian_client::{Client, Context, Effect, ReadOptions, Versions, WriteOptions};
 
 use super::acked_writes::{ObservedSibling, WriteAttempt, WriteOutcome};
-use crate::workloads::Session;
+use crate::workloads::WorkloadSession;
 
 /// The number of its own keys that each writer cycles through.
 const OWN_KEYS: u64 = 25;
@@ -28,25 +28,25 @@ const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The values that the next write of a key replaces, and the causal context that identifies them to
 /// the store.
-struct KeyContext {
+struct KeyCausalContext {
     context: Context,
     values: Vec<String>,
 }
 
 /// A client that writes unique values with causal contexts, and records the outcome of each write.
-pub(crate) struct Writer {
+pub(crate) struct RecordingWriter {
     name: String,
     client: Client,
     stop: Arc<AtomicBool>,
-    contexts: BTreeMap<String, KeyContext>,
+    contexts: BTreeMap<String, KeyCausalContext>,
     attempts: Vec<WriteAttempt>,
     sequence: u64,
     /// The state shared with a workload's other clients, in which the writer records the latency
     /// and result of each operation. `None` if the writer is not part of such a workload.
-    session: Option<Session>,
+    session: Option<WorkloadSession>,
 }
 
-impl Writer {
+impl RecordingWriter {
     /// Creates a writer whose values start with `name`.
     pub(super) fn new(name: String, client: Client, stop: Arc<AtomicBool>) -> Self {
         Self {
@@ -62,7 +62,11 @@ impl Writer {
 
     /// Creates a writer that runs as part of a workload's `session`: it uses the session's client,
     /// follows its rate limit, and records the latency and result of each operation in it.
-    pub(crate) fn from_session(name: String, session: Session, stop: Arc<AtomicBool>) -> Self {
+    pub(crate) fn from_session(
+        name: String,
+        session: WorkloadSession,
+        stop: Arc<AtomicBool>,
+    ) -> Self {
         Self {
             session: Some(session.clone()),
             ..Self::new(name, session.client, stop)
@@ -79,7 +83,7 @@ impl Writer {
             } else {
                 format!("own-{}-{}", self.name, number % OWN_KEYS)
             };
-            let start_ns = self.session.as_ref().map(Session::now_ns);
+            let start_ns = self.session.as_ref().map(WorkloadSession::now_ns);
             if !self.write(key, number).await {
                 tokio::time::sleep(FAILURE_PAUSE).await;
             }
@@ -93,11 +97,11 @@ impl Writer {
     /// Returns the values that the next write of `key` replaces, with the causal context that
     /// identifies them. Uses the result of the previous write if there is one, and otherwise reads
     /// the key. Returns `None` if the read fails.
-    async fn take_or_read_context(&mut self, key: &str) -> Option<KeyContext> {
+    async fn take_or_read_context(&mut self, key: &str) -> Option<KeyCausalContext> {
         if let Some(known) = self.contexts.remove(key) {
             return Some(known);
         }
-        let call_ns = self.session.as_ref().map(Session::now_ns);
+        let call_ns = self.session.as_ref().map(WorkloadSession::now_ns);
         let read = self
             .client
             .get(key.to_owned(), &ReadOptions::default())
@@ -110,7 +114,7 @@ impl Writer {
             .into_iter()
             .map(|sibling| sibling.value)
             .collect();
-        Some(KeyContext {
+        Some(KeyCausalContext {
             context: versions.context,
             values,
         })
@@ -118,11 +122,12 @@ impl Writer {
 
     /// Writes `key` once and records the attempt. Returns whether the write was acknowledged.
     async fn write(&mut self, key: String, number: u64) -> bool {
-        let Some(KeyContext { context, values }) = self.take_or_read_context(&key).await else {
+        let Some(KeyCausalContext { context, values }) = self.take_or_read_context(&key).await
+        else {
             return false;
         };
         let value = format!("{}:{number}", self.name);
-        let call_ns = self.session.as_ref().map(Session::now_ns);
+        let call_ns = self.session.as_ref().map(WorkloadSession::now_ns);
         let written = self
             .client
             .put(
@@ -142,7 +147,7 @@ impl Writer {
         let outcome = match written {
             Ok(written) => {
                 if key.starts_with("own-") {
-                    let known = KeyContext {
+                    let known = KeyCausalContext {
                         context: written.context,
                         values: vec![value.clone()],
                     };

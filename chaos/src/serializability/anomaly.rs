@@ -30,12 +30,12 @@ pub enum Anomaly {
     /// The dependencies between transactions form a cycle.
     Cycle(CycleKind, CycleOrder),
     /// The total balance of a bank's accounts changed.
-    Total,
+    TotalChanged,
     /// An account had a negative balance.
-    Negative,
+    NegativeBalance,
     /// An acknowledged bank transfer is missing from the final state, a failed one is present, or
     /// the final balances do not match the recorded transfers.
-    Transfer,
+    TransferLost,
     /// Two transactions each preserved an invariant, but together violated it.
     WriteSkew,
     /// Two reads observed two writes in opposite orders.
@@ -91,9 +91,9 @@ impl Anomaly {
             Self::DirtyUpdate => "dirty-update",
             Self::LostUpdate => "lost-update",
             Self::Cycle(kind, order) => kind.name(order),
-            Self::Total => "total-changed",
-            Self::Negative => "negative-balance",
-            Self::Transfer => "transfer-lost",
+            Self::TotalChanged => "total-changed",
+            Self::NegativeBalance => "negative-balance",
+            Self::TransferLost => "transfer-lost",
             Self::WriteSkew => "write-skew",
             Self::LongFork => "long-fork",
             Self::LostElement => "lost-element",

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomaly::{Anomaly, Finding};
-use super::model::Status;
+use super::model::OperationStatus;
 
 /// The maximum number of findings reported for each kind of anomaly.
 const FINDINGS_MAX: usize = 5;
@@ -36,7 +36,7 @@ pub struct Transfer {
     /// The amount transferred.
     pub amount: i64,
     /// The outcome of the transfer.
-    pub status: Status,
+    pub status: OperationStatus,
 }
 
 /// The account balances at the end of a run, and the receipts (records written by each transfer)
@@ -78,13 +78,21 @@ fn check_total(initial: &InitialBalances, total: i64, read: &BankRead) -> Option
         read.balances.len(),
         initial.len()
     );
-    Some(Finding::new(Anomaly::Total, read.complete_ns, message))
+    Some(Finding::new(
+        Anomaly::TotalChanged,
+        read.complete_ns,
+        message,
+    ))
 }
 
 fn check_negative(read: &BankRead) -> Option<Finding> {
     let (account, balance) = read.balances.iter().find(|(_, balance)| **balance < 0)?;
     let message = format!("account {account} has the negative balance {balance}");
-    Some(Finding::new(Anomaly::Negative, read.complete_ns, message))
+    Some(Finding::new(
+        Anomaly::NegativeBalance,
+        read.complete_ns,
+        message,
+    ))
 }
 
 /// Checks that the final state is the result of applying the transfers to the initial balances.
@@ -110,31 +118,31 @@ pub fn check_final_state(
         let message = format!(
             "account {account} has balance {actual:?}, but the recorded transfers add up to {balance}"
         );
-        findings.push(Finding::new(Anomaly::Transfer, state.at_ns, message));
+        findings.push(Finding::new(Anomaly::TransferLost, state.at_ns, message));
     }
     findings
 }
 
 fn check_receipts(transfers: &[Transfer], state: &FinalBankState) -> Vec<Finding> {
-    let statuses: BTreeMap<u64, Status> = transfers
+    let statuses: BTreeMap<u64, OperationStatus> = transfers
         .iter()
         .map(|transfer| (transfer.number, transfer.status))
         .collect();
-    let lost = statuses
-        .iter()
-        .filter(|(number, status)| **status == Status::Ok && !state.receipts.contains(number));
+    let lost = statuses.iter().filter(|(number, status)| {
+        **status == OperationStatus::Ok && !state.receipts.contains(number)
+    });
     let lost = lost.map(|(number, _)| {
         format!("transfer {number} was acknowledged, but its record is missing")
     });
     let unexpected = state.receipts.iter().filter(|number| {
         let status = statuses.get(number);
-        status.is_none_or(|status| *status == Status::Fail)
+        status.is_none_or(|status| *status == OperationStatus::Fail)
     });
     let unexpected = unexpected
         .map(|number| format!("transfer {number} failed or was never sent, but its record exists"));
     let messages = lost.take(FINDINGS_MAX).chain(unexpected.take(FINDINGS_MAX));
     messages
-        .map(|message| Finding::new(Anomaly::Transfer, state.at_ns, message))
+        .map(|message| Finding::new(Anomaly::TransferLost, state.at_ns, message))
         .collect()
 }
 
@@ -146,7 +154,7 @@ mod tests {
         (0..).zip(amounts.iter().copied()).collect()
     }
 
-    fn transfer(number: u64, amount: i64, status: Status) -> Transfer {
+    fn transfer(number: u64, amount: i64, status: OperationStatus) -> Transfer {
         Transfer {
             number,
             from: 0,
@@ -189,7 +197,7 @@ mod tests {
 
     #[test]
     fn acknowledged_transfer_must_have_a_receipt_and_change_the_balances() {
-        let done = [transfer(1, 4, Status::Ok)];
+        let done = [transfer(1, 4, OperationStatus::Ok)];
         assert!(final_anomalies(&done, &[6, 14], &[1]).is_empty());
         assert_eq!(final_anomalies(&done, &[10, 10], &[]), ["transfer-lost"]);
         assert_eq!(
@@ -200,10 +208,14 @@ mod tests {
 
     #[test]
     fn transfer_with_unknown_outcome_may_have_a_receipt_but_a_failed_one_may_not() {
-        assert!(final_anomalies(&[transfer(1, 4, Status::Info)], &[6, 14], &[1]).is_empty());
-        assert!(final_anomalies(&[transfer(1, 4, Status::Info)], &[10, 10], &[]).is_empty());
+        assert!(
+            final_anomalies(&[transfer(1, 4, OperationStatus::Info)], &[6, 14], &[1]).is_empty()
+        );
+        assert!(
+            final_anomalies(&[transfer(1, 4, OperationStatus::Info)], &[10, 10], &[]).is_empty()
+        );
         assert_eq!(
-            final_anomalies(&[transfer(1, 4, Status::Fail)], &[6, 14], &[1]),
+            final_anomalies(&[transfer(1, 4, OperationStatus::Fail)], &[6, 14], &[1]),
             ["transfer-lost"]
         );
     }

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 
 use super::anomaly::{CycleKind, CycleOrder};
-use super::graph::{Edge, EdgeKind, Graph, Layer, PerNode};
+use super::graph::{DependencyGraph, Edge, EdgeKind, EvidenceLayer, PerNodeArray};
 use super::scc::find_components;
 
 /// The maximum number of cycles that are reported. Each comes from a different strongly connected
@@ -28,7 +28,7 @@ const EXTRA_STARTS_MAX: usize = 256;
 /// (auxiliary nodes that are not transactions). The first edge gives the reason, and the last edge
 /// reaches the later transaction.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Step {
+pub(super) struct CycleStep {
     /// The earlier transaction.
     pub(super) from: usize,
     /// The later transaction.
@@ -40,7 +40,7 @@ pub(super) struct Step {
     pub(super) last: Edge,
     /// The most indirect kind of evidence (values, process order or real time) that any edge
     /// between the two transactions relies on.
-    pub(super) layer: Layer,
+    pub(super) layer: EvidenceLayer,
 }
 
 /// A sequence of transactions in which each must precede the next, and the last must precede the
@@ -48,7 +48,7 @@ pub(super) struct Step {
 #[derive(Clone, Debug)]
 pub(super) struct Cycle {
     /// The dependencies that form the cycle, in order.
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<CycleStep>,
 }
 
 impl Cycle {
@@ -60,7 +60,7 @@ impl Cycle {
                 .filter(|step| step.first.kind == kind)
                 .count()
         };
-        match (count(EdgeKind::Rw), count(EdgeKind::Wr)) {
+        match (count(EdgeKind::ReadWrite), count(EdgeKind::WriteRead)) {
             (0, 0) => CycleKind::G0,
             (0, _) => CycleKind::G1c,
             (1, _) => CycleKind::GSingle,
@@ -72,10 +72,10 @@ impl Cycle {
     /// or real-time order.
     pub(super) fn order(&self) -> CycleOrder {
         let highest = self.steps.iter().map(|step| step.layer).max();
-        match highest.unwrap_or(Layer::Values) {
-            Layer::Values => CycleOrder::Dependencies,
-            Layer::Process => CycleOrder::Process,
-            Layer::Realtime | Layer::Reads => CycleOrder::Realtime,
+        match highest.unwrap_or(EvidenceLayer::Values) {
+            EvidenceLayer::Values => CycleOrder::Dependencies,
+            EvidenceLayer::Process => CycleOrder::Process,
+            EvidenceLayer::Realtime | EvidenceLayer::Reads => CycleOrder::Realtime,
         }
     }
 }
@@ -83,15 +83,17 @@ impl Cycle {
 /// Returns dependency cycles that rely on as few kinds of evidence as possible: values alone, then
 /// also process order, then also real time. The result is empty if the transactions can be put into
 /// a serial order.
-pub(super) fn find_cycles(graph: &Graph) -> Vec<Cycle> {
-    let found = Layer::ALL.into_iter().map(|layer| cycles_at(graph, layer));
+pub(super) fn find_cycles(graph: &DependencyGraph) -> Vec<Cycle> {
+    let found = EvidenceLayer::ALL
+        .into_iter()
+        .map(|layer| cycles_at(graph, layer));
     found
         .into_iter()
         .find(|cycles| !cycles.is_empty())
         .unwrap_or_default()
 }
 
-fn cycles_at(graph: &Graph, layer: Layer) -> Vec<Cycle> {
+fn cycles_at(graph: &DependencyGraph, layer: EvidenceLayer) -> Vec<Cycle> {
     let all = find_components(graph, |edge| edge.layer <= layer);
     if all.is_empty() {
         return Vec::new();
@@ -99,11 +101,11 @@ fn cycles_at(graph: &Graph, layer: Layer) -> Vec<Cycle> {
     let mut finder = CycleFinder {
         graph,
         layer,
-        covered: PerNode::new(graph.node_count(), false),
+        covered: PerNodeArray::new(graph.node_count(), false),
         cycles: Vec::new(),
     };
-    finder.search_subgraph(CycleKind::G0, EdgeKind::Ww);
-    finder.search_subgraph(CycleKind::G1c, EdgeKind::Wr);
+    finder.search_subgraph(CycleKind::G0, EdgeKind::WriteWrite);
+    finder.search_subgraph(CycleKind::G1c, EdgeKind::WriteRead);
     for component in all {
         finder.search_rw_cycles(&component);
     }
@@ -114,16 +116,16 @@ fn cycles_at(graph: &Graph, layer: Layer) -> Vec<Cycle> {
 /// edge.
 const fn allows_edge(cycle_kind: CycleKind, kind: EdgeKind) -> bool {
     match kind {
-        EdgeKind::Ww | EdgeKind::Order | EdgeKind::PassThrough => true,
-        EdgeKind::Wr => !matches!(cycle_kind, CycleKind::G0),
-        EdgeKind::Rw => matches!(cycle_kind, CycleKind::G2),
+        EdgeKind::WriteWrite | EdgeKind::Order | EdgeKind::PassThrough => true,
+        EdgeKind::WriteRead => !matches!(cycle_kind, CycleKind::G0),
+        EdgeKind::ReadWrite => matches!(cycle_kind, CycleKind::G2),
     }
 }
 
 struct CycleFinder<'a> {
-    graph: &'a Graph,
-    layer: Layer,
-    covered: PerNode<bool>,
+    graph: &'a DependencyGraph,
+    layer: EvidenceLayer,
+    covered: PerNodeArray<bool>,
     cycles: Vec<Cycle>,
 }
 
@@ -142,8 +144,8 @@ impl CycleFinder<'_> {
     /// Searches a strongly connected component for a cycle with read-write edges, unless a more
     /// severe cycle was already found in it.
     fn search_rw_cycles(&mut self, component: &[usize]) {
-        if !self.search_component(component, CycleKind::GSingle, EdgeKind::Rw) {
-            self.search_component(component, CycleKind::G2, EdgeKind::Rw);
+        if !self.search_component(component, CycleKind::GSingle, EdgeKind::ReadWrite) {
+            self.search_component(component, CycleKind::G2, EdgeKind::ReadWrite);
         }
     }
 
@@ -180,20 +182,20 @@ type Predecessor = Option<(usize, usize)>;
 
 /// A search for shortest cycles within one strongly connected component of the dependency graph.
 struct ShortestCycleSearch<'a, F> {
-    graph: &'a Graph,
+    graph: &'a DependencyGraph,
     component: &'a [usize],
-    inside: PerNode<bool>,
+    inside: PerNodeArray<bool>,
     accepts: F,
-    visited_in_round: PerNode<usize>,
-    predecessor: PerNode<Predecessor>,
+    visited_in_round: PerNodeArray<usize>,
+    predecessor: PerNodeArray<Predecessor>,
     rounds: usize,
     edges_examined: usize,
 }
 
 impl<'a, F: Fn(&Edge) -> bool> ShortestCycleSearch<'a, F> {
-    fn new(graph: &'a Graph, component: &'a [usize], accepts: F) -> Self {
+    fn new(graph: &'a DependencyGraph, component: &'a [usize], accepts: F) -> Self {
         let nodes = graph.node_count();
-        let mut inside = PerNode::new(nodes, false);
+        let mut inside = PerNodeArray::new(nodes, false);
         for node in component {
             inside.set(*node, true);
         }
@@ -202,8 +204,8 @@ impl<'a, F: Fn(&Edge) -> bool> ShortestCycleSearch<'a, F> {
             component,
             inside,
             accepts,
-            visited_in_round: PerNode::new(nodes, 0),
-            predecessor: PerNode::new(nodes, None),
+            visited_in_round: PerNodeArray::new(nodes, 0),
+            predecessor: PerNodeArray::new(nodes, None),
             rounds: 0,
             edges_examined: 0,
         }
@@ -211,7 +213,7 @@ impl<'a, F: Fn(&Edge) -> bool> ShortestCycleSearch<'a, F> {
 
     /// Tries the edges of `kind` as the first edge of a cycle until the search budget is spent, and
     /// returns the shortest cycle found.
-    fn shortest_starting_with(&mut self, kind: EdgeKind, layer: Layer) -> Option<Cycle> {
+    fn shortest_starting_with(&mut self, kind: EdgeKind, layer: EvidenceLayer) -> Option<Cycle> {
         let mut best: Option<Cycle> = None;
         let mut tried = 0;
         for from in self.component {
@@ -300,8 +302,8 @@ fn shorter(best: Option<Cycle>, other: Option<Cycle>) -> Option<Cycle> {
 
 /// Converts a path of graph edges into steps from one transaction to the next, by merging the edges
 /// that pass through auxiliary junction nodes. The first edge must leave a transaction.
-fn to_steps(graph: &Graph, edges: &[(usize, usize)]) -> Vec<Step> {
-    let mut steps: Vec<Step> = Vec::new();
+fn to_steps(graph: &DependencyGraph, edges: &[(usize, usize)]) -> Vec<CycleStep> {
+    let mut steps: Vec<CycleStep> = Vec::new();
     for (from, number) in edges {
         let Some(edge) = graph.edge(*number) else {
             continue;
@@ -312,7 +314,7 @@ fn to_steps(graph: &Graph, edges: &[(usize, usize)]) -> Vec<Step> {
                 step.last = *edge;
                 step.layer = step.layer.max(edge.layer);
             }
-            None => steps.push(Step {
+            None => steps.push(CycleStep {
                 from: *from,
                 to: edge.to,
                 first: *edge,

@@ -2,8 +2,8 @@
 //! the reason why each must precede the next.
 
 use super::anomaly::{Anomaly, Finding};
-use super::cycles::{Cycle, Step};
-use super::graph::{EdgeKind, Layer};
+use super::cycles::{Cycle, CycleStep};
+use super::graph::{EdgeKind, EvidenceLayer};
 use super::write_index::WriteIndex;
 
 /// Converts a dependency cycle into a reportable anomaly that explains why each of its transactions
@@ -27,8 +27,8 @@ pub(super) fn explain(cycle: &Cycle, index: &WriteIndex<'_>) -> Finding {
         .with_details(reasons.collect())
 }
 
-fn explain_step(step: &Step, index: &WriteIndex<'_>) -> String {
-    let Step {
+fn explain_step(step: &CycleStep, index: &WriteIndex<'_>) -> String {
+    let CycleStep {
         from,
         to,
         first,
@@ -39,31 +39,31 @@ fn explain_step(step: &Step, index: &WriteIndex<'_>) -> String {
     let before = format_version(first.label.from);
     let after = format_version(last.label.to.or(first.label.to));
     let inferred = match layer {
-        Layer::Values | Layer::Process => "",
-        Layer::Realtime => {
+        EvidenceLayer::Values | EvidenceLayer::Process => "",
+        EvidenceLayer::Realtime => {
             " (order inferred from timing: the older value was visible before the newer write started)"
         }
-        Layer::Reads => {
+        EvidenceLayer::Reads => {
             " (order inferred from timing: the older value was visible before the newer one was read)"
         }
     };
     match first.kind {
-        EdgeKind::Ww => {
+        EdgeKind::WriteWrite => {
             format!("T{from} wrote {before} to key {key} before T{to} wrote {after}{inferred}")
         }
-        EdgeKind::Wr => format!("T{to} read {before} from key {key}, which T{from} wrote"),
-        EdgeKind::Rw => format!(
+        EdgeKind::WriteRead => format!("T{to} read {before} from key {key}, which T{from} wrote"),
+        EdgeKind::ReadWrite => format!(
             "T{from} read {before} from key {key} and missed {after}, which T{to} wrote{inferred}"
         ),
         EdgeKind::Order | EdgeKind::PassThrough => explain_order(step, index),
     }
 }
 
-fn explain_order(step: &Step, index: &WriteIndex<'_>) -> String {
-    let Step {
+fn explain_order(step: &CycleStep, index: &WriteIndex<'_>) -> String {
+    let CycleStep {
         from, to, layer, ..
     } = step;
-    if *layer == Layer::Process {
+    if *layer == EvidenceLayer::Process {
         return format!(
             "process {} started T{to} after T{from}",
             index.process(*from)

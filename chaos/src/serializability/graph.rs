@@ -13,12 +13,12 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EdgeKind {
     /// Write-write dependency: the target's write followed the source's write.
-    Ww,
+    WriteWrite,
     /// Write-read dependency: the target read the source's write.
-    Wr,
+    WriteRead,
     /// Read-write dependency (anti-dependency): the target replaced the version that the source
     /// read.
-    Rw,
+    ReadWrite,
     /// The source completed before the target started, either in the same client process or in real
     /// time.
     Order,
@@ -31,7 +31,7 @@ pub(super) enum EdgeKind {
 /// (values) to the most indirect (the timing of reads). A cycle of edges from the lower layers
 /// proves an anomaly without relying on any higher layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Layer {
+pub(super) enum EvidenceLayer {
     /// Inferred only from the values that were read and written.
     Values,
     /// Inferred from the order of one process's transactions.
@@ -42,7 +42,7 @@ pub(super) enum Layer {
     Reads,
 }
 
-impl Layer {
+impl EvidenceLayer {
     /// All kinds of evidence, in the order in which the cycle search adds their edges.
     pub(super) const ALL: [Self; 4] = [Self::Values, Self::Process, Self::Realtime, Self::Reads];
 }
@@ -67,16 +67,16 @@ pub(super) struct Edge {
     /// The kind of dependency.
     pub(super) kind: EdgeKind,
     /// The evidence from which the edge was inferred.
-    pub(super) layer: Layer,
+    pub(super) layer: EvidenceLayer,
     /// The key and values that explain the edge.
     pub(super) label: EdgeLabel,
 }
 
 /// An array with one value for each node of the graph.
 #[derive(Clone, Debug)]
-pub(super) struct PerNode<T>(Vec<T>);
+pub(super) struct PerNodeArray<T>(Vec<T>);
 
-impl<T: Copy> PerNode<T> {
+impl<T: Copy> PerNodeArray<T> {
     /// Creates an array in which every node has `value`.
     pub(super) fn new(nodes: usize, value: T) -> Self {
         Self(vec![value; nodes])
@@ -128,7 +128,7 @@ impl GraphBuilder {
     }
 
     /// Groups the edges by source node and returns the finished graph.
-    pub(super) fn build(mut self) -> Graph {
+    pub(super) fn build(mut self) -> DependencyGraph {
         self.edges.sort_by_key(|(from, _)| *from);
         let mut starts = vec![0; self.nodes + 1];
         for (from, _) in &self.edges {
@@ -141,7 +141,7 @@ impl GraphBuilder {
             sum += *start;
             *start = sum;
         }
-        Graph {
+        DependencyGraph {
             txns: self.txns,
             starts,
             edges: self.edges.into_iter().map(|(_, edge)| edge).collect(),
@@ -151,13 +151,13 @@ impl GraphBuilder {
 
 /// An immutable dependency graph, with its edges grouped by source node.
 #[derive(Debug)]
-pub(super) struct Graph {
+pub(super) struct DependencyGraph {
     txns: usize,
     starts: Vec<usize>,
     edges: Vec<Edge>,
 }
 
-impl Graph {
+impl DependencyGraph {
     /// Returns the number of nodes: the transactions and the auxiliary junction nodes between them.
     pub(super) const fn node_count(&self) -> usize {
         self.starts.len().saturating_sub(1)

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomaly::{Anomaly, Finding};
-use super::graph::{Edge, EdgeKind, EdgeLabel, GraphBuilder, Layer};
-use super::model::{MicroOp, Status, Txn};
+use super::graph::{Edge, EdgeKind, EdgeLabel, EvidenceLayer, GraphBuilder};
+use super::model::{MicroOp, OperationStatus, Txn};
 use super::time_order::pass_through;
 use super::write_index::WriteIndex;
 
@@ -39,9 +39,9 @@ struct ListHistory<'a> {
 
 /// The histories of all lists, by key.
 #[derive(Debug, Default)]
-pub(super) struct Lists<'a>(BTreeMap<u64, ListHistory<'a>>);
+pub(super) struct ListHistories<'a>(BTreeMap<u64, ListHistory<'a>>);
 
-impl<'a> Lists<'a> {
+impl<'a> ListHistories<'a> {
     /// Groups a history's reads and appends by list. Also returns an anomaly for each read that
     /// contradicts its own transaction's earlier steps.
     pub(super) fn new(txns: &'a [Txn], index: &WriteIndex<'_>) -> (Self, Vec<Finding>) {
@@ -64,7 +64,7 @@ impl<'a> Lists<'a> {
                 MicroOp::ReadList {
                     key,
                     list: Some(list),
-                } if txn.status == Status::Ok => {
+                } if txn.status == OperationStatus::Ok => {
                     self.add_read(number, *key, list);
                     if !accesses.entry(*key).or_default().check_read(list) {
                         let message = format!(
@@ -197,7 +197,7 @@ impl<'a> ListHistory<'a> {
                 findings.push(index.finding(Anomaly::GarbageRead, &[reader], message));
                 continue;
             };
-            if index.status(source.txn) == Some(Status::Fail) {
+            if index.status(source.txn) == Some(OperationStatus::Fail) {
                 let message = format!(
                     "T{reader} read {value} from key {key}, which the aborted transaction T{} appended",
                     source.txn
@@ -265,7 +265,7 @@ impl<'a> ListHistory<'a> {
             if let (Some(earlier), Some(later)) = (writer(*from), writer(*to)) {
                 graph.add_edge(
                     earlier,
-                    value_edge(EdgeKind::Ww, later, key, Some(*from), Some(*to)),
+                    value_edge(EdgeKind::WriteWrite, later, key, Some(*from), Some(*to)),
                 );
             }
         }
@@ -275,7 +275,7 @@ impl<'a> ListHistory<'a> {
             .last()
             .and_then(|last| Some((*last, writer(*last)?)))
         {
-            unread.order_after(graph, earlier, EdgeKind::Ww, Some(last));
+            unread.order_after(graph, earlier, EdgeKind::WriteWrite, Some(last));
         }
         for (number, base) in self
             .bases
@@ -284,18 +284,21 @@ impl<'a> ListHistory<'a> {
         {
             let last = base.last().copied();
             if let Some(earlier) = last.and_then(writer) {
-                graph.add_edge(earlier, value_edge(EdgeKind::Wr, *number, key, last, None));
+                graph.add_edge(
+                    earlier,
+                    value_edge(EdgeKind::WriteRead, *number, key, last, None),
+                );
             }
             match self.order.get(base.len()) {
                 Some(next) => {
                     if let Some(later) = writer(*next) {
                         graph.add_edge(
                             *number,
-                            value_edge(EdgeKind::Rw, later, key, last, Some(*next)),
+                            value_edge(EdgeKind::ReadWrite, later, key, last, Some(*next)),
                         );
                     }
                 }
-                None => unread.order_after(graph, *number, EdgeKind::Rw, last),
+                None => unread.order_after(graph, *number, EdgeKind::ReadWrite, last),
             }
         }
     }
@@ -331,7 +334,11 @@ impl UnreadAppends {
             if let Some(junction) = junction {
                 graph.add_edge(
                     junction,
-                    pass_through(*number, Layer::Values, edge_label(key, None, Some(*value))),
+                    pass_through(
+                        *number,
+                        EvidenceLayer::Values,
+                        edge_label(key, None, Some(*value)),
+                    ),
                 );
             }
         }
@@ -397,7 +404,7 @@ const fn value_edge(
     Edge {
         to,
         kind,
-        layer: Layer::Values,
+        layer: EvidenceLayer::Values,
         label: edge_label(key, from, value),
     }
 }

@@ -12,7 +12,7 @@ use super::anomaly::{Anomaly, Finding};
 
 /// One read of a group of keys that are each written at most once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupRead {
+pub struct KeyGroupRead {
     /// When the read started.
     pub invoke_ns: u64,
     /// When the response arrived.
@@ -25,15 +25,15 @@ pub struct GroupRead {
 
 /// Returns an anomaly for each group of keys whose reads disagree about the order of the writes, or
 /// in which a read misses a write that an earlier read observed.
-pub fn find_anomalies(reads: &[GroupRead]) -> Vec<Finding> {
-    let mut groups: BTreeMap<u64, Vec<&GroupRead>> = BTreeMap::new();
+pub fn find_anomalies(reads: &[KeyGroupRead]) -> Vec<Finding> {
+    let mut groups: BTreeMap<u64, Vec<&KeyGroupRead>> = BTreeMap::new();
     for read in reads {
         groups.entry(read.group).or_default().push(read);
     }
     groups.into_values().filter_map(check_group).collect()
 }
 
-fn check_group(mut reads: Vec<&GroupRead>) -> Option<Finding> {
+fn check_group(mut reads: Vec<&KeyGroupRead>) -> Option<Finding> {
     reads.sort_by_key(|read| (read.written.len(), read.complete_ns));
     for (smaller, greater) in reads.iter().zip(reads.iter().skip(1)) {
         if !smaller.written.is_subset(&greater.written) {
@@ -49,8 +49,8 @@ fn check_group(mut reads: Vec<&GroupRead>) -> Option<Finding> {
 
 /// Checks that a read does not observe fewer writes than a read that completed before it started.
 /// `sorted` is in ascending order of the number of observed writes, and is traversed from its end.
-fn check_real_time(sorted: &[&GroupRead]) -> Option<Finding> {
-    let mut greater: Option<&GroupRead> = None;
+fn check_real_time(sorted: &[&KeyGroupRead]) -> Option<Finding> {
+    let mut greater: Option<&KeyGroupRead> = None;
     for equal in sorted
         .chunk_by(|one, other| one.written.len() == other.written.len())
         .rev()
@@ -73,8 +73,8 @@ fn check_real_time(sorted: &[&GroupRead]) -> Option<Finding> {
     None
 }
 
-fn long_fork_finding(one: &GroupRead, other: &GroupRead, reason: &str) -> Finding {
-    let describe = |read: &GroupRead| {
+fn long_fork_finding(one: &KeyGroupRead, other: &KeyGroupRead, reason: &str) -> Finding {
+    let describe = |read: &KeyGroupRead| {
         format!(
             "a multi-key read of key set {} (started at {} ns, finished at {} ns) saw {:?}",
             read.group, read.invoke_ns, read.complete_ns, read.written
@@ -93,8 +93,8 @@ fn long_fork_finding(one: &GroupRead, other: &GroupRead, reason: &str) -> Findin
 mod tests {
     use super::*;
 
-    fn read(invoke_ns: u64, complete_ns: u64, written: &[u64]) -> GroupRead {
-        GroupRead {
+    fn read(invoke_ns: u64, complete_ns: u64, written: &[u64]) -> KeyGroupRead {
+        KeyGroupRead {
             invoke_ns,
             complete_ns,
             group: 1,

@@ -40,11 +40,11 @@ mod write_index;
 pub mod write_skew;
 
 pub use anomaly::{Anomaly, Finding, findings_to_result};
-pub use model::{MicroOp, Status, Txn};
+pub use model::{MicroOp, OperationStatus, Txn};
 
 use graph::GraphBuilder;
-use lists::Lists;
-use registers::Registers;
+use lists::ListHistories;
+use registers::RegisterHistories;
 use write_index::WriteIndex;
 
 /// Returns the anomalies in a history of transactions. The result is empty if the history may be
@@ -54,9 +54,9 @@ pub fn find_anomalies(txns: &[Txn]) -> Vec<Finding> {
     if !findings.is_empty() {
         return findings;
     }
-    let (lists, internal) = Lists::new(txns, &index);
+    let (lists, internal) = ListHistories::new(txns, &index);
     findings.extend(internal);
-    let (registers, internal) = Registers::new(txns, &index);
+    let (registers, internal) = RegisterHistories::new(txns, &index);
     findings.extend(internal);
     lists.record_reads(&mut index);
     registers.record_reads(&mut index);

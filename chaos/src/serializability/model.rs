@@ -5,7 +5,7 @@ use std::fmt;
 
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Status {
+pub enum OperationStatus {
     /// The transaction took effect.
     Ok,
     /// The transaction certainly had no effect.
@@ -130,7 +130,7 @@ pub struct Txn {
     /// When the response arrived, or `None` if it never did.
     pub complete_ns: Option<u64>,
     /// The outcome of the transaction.
-    pub status: Status,
+    pub status: OperationStatus,
     /// The transaction's reads and writes, in order.
     pub ops: Vec<MicroOp>,
 }
@@ -140,8 +140,8 @@ impl Txn {
     /// not acknowledged. A transaction with an unknown outcome may take effect at any later time.
     pub const fn ended_ns(&self) -> Option<u64> {
         match self.status {
-            Status::Ok => self.complete_ns,
-            Status::Fail | Status::Info => None,
+            OperationStatus::Ok => self.complete_ns,
+            OperationStatus::Fail | OperationStatus::Info => None,
         }
     }
 }
@@ -151,9 +151,9 @@ impl fmt::Display for Txn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ops: Vec<String> = self.ops.iter().map(MicroOp::to_string).collect();
         let status = match self.status {
-            Status::Ok => "ok",
-            Status::Fail => "fail",
-            Status::Info => "info",
+            OperationStatus::Ok => "ok",
+            OperationStatus::Fail => "fail",
+            OperationStatus::Info => "info",
         };
         write!(f, "process {} {status} [{}]", self.process, ops.join(" "))
     }

@@ -17,9 +17,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomaly::{Anomaly, Finding};
-use super::graph::{Edge, EdgeKind, EdgeLabel, GraphBuilder, Layer};
-use super::model::{MicroOp, Status, Txn};
-use super::time_order::{Timeline, pass_through};
+use super::graph::{Edge, EdgeKind, EdgeLabel, EvidenceLayer, GraphBuilder};
+use super::model::{MicroOp, OperationStatus, Txn};
+use super::time_order::{JunctionTimeline, pass_through};
 use super::write_index::WriteIndex;
 
 /// The maximum number of concurrent writers that `add_overtaking_edges` orders after one
@@ -28,7 +28,7 @@ use super::write_index::WriteIndex;
 const OVERTAKING_WRITES_MAX: usize = 64;
 
 /// The value of a register, or `None` if it is absent.
-type Version = Option<u64>;
+type RegisterVersion = Option<u64>;
 
 /// One transaction's reads and writes of one register.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ struct RegisterAccess {
     txn: usize,
     /// The version that the transaction read before its own writes to the register, or `None` if it
     /// made no such read.
-    read: Option<Version>,
+    read: Option<RegisterVersion>,
     /// The last value that the transaction wrote.
     written: Option<u64>,
 }
@@ -44,22 +44,22 @@ struct RegisterAccess {
 impl RegisterAccess {
     /// Returns the register's version at the end of the transaction, as far as the transaction
     /// knows.
-    fn final_version(&self) -> Option<Version> {
+    fn final_version(&self) -> Option<RegisterVersion> {
         self.written.map(Some).or(self.read)
     }
 
     /// Returns the first version that the transaction read, unless the transaction wrote that
     /// version itself.
-    fn first_read(&self) -> Option<Version> {
+    fn first_read(&self) -> Option<RegisterVersion> {
         self.read
     }
 }
 
 /// The accesses to all registers of a history, by key.
 #[derive(Debug, Default)]
-pub(super) struct Registers(BTreeMap<u64, Vec<RegisterAccess>>);
+pub(super) struct RegisterHistories(BTreeMap<u64, Vec<RegisterAccess>>);
 
-impl Registers {
+impl RegisterHistories {
     /// Groups a history's reads and writes by register. Also returns an anomaly for each read that
     /// contradicts its own transaction's earlier steps.
     pub(super) fn new(txns: &[Txn], index: &WriteIndex<'_>) -> (Self, Vec<Finding>) {
@@ -87,7 +87,7 @@ impl Registers {
                 MicroOp::ReadRegister {
                     key,
                     value: Some(value),
-                } if txn.status == Status::Ok => {
+                } if txn.status == OperationStatus::Ok => {
                     let access = accesses.entry(*key).or_insert(fresh);
                     let expected = access.final_version().unwrap_or(*value);
                     if access.final_version().is_none() {
@@ -162,7 +162,7 @@ fn check_read(key: u64, access: &RegisterAccess, index: &WriteIndex<'_>) -> Vec<
     };
     let both = [source.txn, number];
     let mut findings = Vec::new();
-    if index.status(source.txn) == Some(Status::Fail) {
+    if index.status(source.txn) == Some(OperationStatus::Fail) {
         let message = format!(
             "T{number} read {value} from key {key}, which the aborted transaction T{} wrote",
             source.txn
@@ -191,7 +191,7 @@ fn check_lost_updates(
     accesses: &[RegisterAccess],
     index: &WriteIndex<'_>,
 ) -> Option<Finding> {
-    let mut updates: BTreeMap<Version, usize> = BTreeMap::new();
+    let mut updates: BTreeMap<RegisterVersion, usize> = BTreeMap::new();
     let updated = accesses
         .iter()
         .filter(|access| access.written.is_some() && index.is_effective(access.txn));
@@ -213,7 +213,7 @@ struct VersionOrder<'a, 'b> {
     key: u64,
     index: &'a WriteIndex<'b>,
     writers: BTreeMap<u64, usize>,
-    junctions: BTreeMap<Version, usize>,
+    junctions: BTreeMap<RegisterVersion, usize>,
 }
 
 impl<'a, 'b> VersionOrder<'a, 'b> {
@@ -247,7 +247,7 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
             let junction = self.junction(Some(value), graph);
             graph.add_edge(
                 access.txn,
-                self.value_edge(EdgeKind::Ww, junction, Some(value), None),
+                self.value_edge(EdgeKind::WriteWrite, junction, Some(value), None),
             );
         }
         let Some(version) = access.read else {
@@ -256,7 +256,7 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
         if let Some(writer) = version.and_then(|value| self.writers.get(&value)) {
             graph.add_edge(
                 *writer,
-                self.value_edge(EdgeKind::Wr, access.txn, version, None),
+                self.value_edge(EdgeKind::WriteRead, access.txn, version, None),
             );
         }
         // A transaction that replaced the version that it read must not be ordered after itself, so
@@ -266,32 +266,38 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
             let junction = self.junction(version, graph);
             graph.add_edge(
                 access.txn,
-                self.value_edge(EdgeKind::Rw, junction, version, None),
+                self.value_edge(EdgeKind::ReadWrite, junction, version, None),
             );
         }
     }
 
-    fn is_known(&self, version: Version) -> bool {
+    fn is_known(&self, version: RegisterVersion) -> bool {
         version.is_none_or(|value| self.writers.contains_key(&value))
     }
 
-    fn junction(&mut self, version: Version, graph: &mut GraphBuilder) -> usize {
+    fn junction(&mut self, version: RegisterVersion, graph: &mut GraphBuilder) -> usize {
         *self
             .junctions
             .entry(version)
             .or_insert_with(|| graph.add_junction())
     }
 
-    fn value_edge(&self, kind: EdgeKind, to: usize, from: Version, value: Version) -> Edge {
+    fn value_edge(
+        &self,
+        kind: EdgeKind,
+        to: usize,
+        from: RegisterVersion,
+        value: RegisterVersion,
+    ) -> Edge {
         Edge {
             to,
             kind,
-            layer: Layer::Values,
+            layer: EvidenceLayer::Values,
             label: self.label(from, value),
         }
     }
 
-    fn label(&self, from: Version, to: Version) -> EdgeLabel {
+    fn label(&self, from: RegisterVersion, to: RegisterVersion) -> EdgeLabel {
         EdgeLabel {
             key: Some(self.key),
             from,
@@ -306,7 +312,11 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
             if let Some(junction) = self.junctions.get(&None) {
                 graph.add_edge(
                     *junction,
-                    pass_through(*writer, Layer::Values, self.label(None, Some(*value))),
+                    pass_through(
+                        *writer,
+                        EvidenceLayer::Values,
+                        self.label(None, Some(*value)),
+                    ),
                 );
             }
         }
@@ -317,7 +327,11 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
             if let Some(junction) = self.junctions.get(&read) {
                 graph.add_edge(
                     *junction,
-                    pass_through(access.txn, Layer::Values, self.label(read, Some(written))),
+                    pass_through(
+                        access.txn,
+                        EvidenceLayer::Values,
+                        self.label(read, Some(written)),
+                    ),
                 );
             }
         }
@@ -328,7 +342,7 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
     /// replaced the same version. These edges are direct, because the auxiliary junction node that
     /// precedes all writes after that version would lead back to the transaction itself.
     fn add_update_edges(&self, accesses: &[RegisterAccess], graph: &mut GraphBuilder) {
-        let mut updates: BTreeMap<Version, Vec<(usize, u64)>> = BTreeMap::new();
+        let mut updates: BTreeMap<RegisterVersion, Vec<(usize, u64)>> = BTreeMap::new();
         for access in accesses {
             if let (Some(read), Some(written)) = (access.read, access.written) {
                 updates.entry(read).or_default().push((access.txn, written));
@@ -338,7 +352,7 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
             for ((earlier, _), (later, written)) in all.iter().zip(all.iter().cycle().skip(1)) {
                 graph.add_edge(
                     *earlier,
-                    self.value_edge(EdgeKind::Rw, *later, *read, Some(*written)),
+                    self.value_edge(EdgeKind::ReadWrite, *later, *read, Some(*written)),
                 );
             }
         }
@@ -349,7 +363,7 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
     /// it and completed. Real-time order alone covers only the writers that started after the
     /// read-modify-write completed.
     fn add_overtaking_edges(&self, accesses: &[RegisterAccess], graph: &mut GraphBuilder) {
-        let mut known_since: BTreeMap<Version, u64> = BTreeMap::from([(None, 0)]);
+        let mut known_since: BTreeMap<RegisterVersion, u64> = BTreeMap::from([(None, 0)]);
         for access in accesses {
             if let (Some(version), Some(end)) =
                 (access.final_version(), self.index.ended_ns(access.txn))
@@ -375,9 +389,9 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
                 continue;
             };
             let layer = if version.is_none() {
-                Layer::Values
+                EvidenceLayer::Values
             } else {
-                Layer::Realtime
+                EvidenceLayer::Realtime
             };
             let until = self.index.ended_ns(access.txn).unwrap_or(u64::MAX);
             let from = started.partition_point(|(start, _, _)| *start <= since);
@@ -387,7 +401,7 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
                 .skip(from)
                 .take_while(|(start, _, _)| *start <= until);
             for (_, later, written) in writes.take(OVERTAKING_WRITES_MAX) {
-                let edge = self.value_edge(EdgeKind::Rw, *later, version, Some(*written));
+                let edge = self.value_edge(EdgeKind::ReadWrite, *later, version, Some(*written));
                 graph.add_edge(access.txn, Edge { layer, ..edge });
             }
         }
@@ -401,11 +415,15 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
             .filter_map(|access| self.completion(access))
             .collect();
         ends.sort_unstable();
-        let timeline = Timeline::new(graph, ends.iter().map(|(end, _)| *end), Layer::Realtime);
+        let timeline = JunctionTimeline::new(
+            graph,
+            ends.iter().map(|(end, _)| *end),
+            EvidenceLayer::Realtime,
+        );
         for ((_, junction), time_node) in ends.iter().zip(timeline.junctions()) {
             graph.add_edge(
                 *junction,
-                pass_through(time_node, Layer::Realtime, EdgeLabel::default()),
+                pass_through(time_node, EvidenceLayer::Realtime, EdgeLabel::default()),
             );
         }
         for access in accesses {
@@ -413,7 +431,11 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
             if let (Some(time_node), Some(written)) = (time_node, access.written) {
                 graph.add_edge(
                     time_node,
-                    pass_through(access.txn, Layer::Realtime, self.label(None, Some(written))),
+                    pass_through(
+                        access.txn,
+                        EvidenceLayer::Realtime,
+                        self.label(None, Some(written)),
+                    ),
                 );
             }
         }
@@ -446,7 +468,7 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
         ended.sort_by_key(|access| self.index.ended_ns(access.txn));
         let mut ended = ended.into_iter().peekable();
         let mut last: Vec<&RegisterAccess> = Vec::new();
-        let mut pairs: BTreeSet<(Version, Version)> = BTreeSet::new();
+        let mut pairs: BTreeSet<(RegisterVersion, RegisterVersion)> = BTreeSet::new();
         for access in started {
             let start = self.index.invoked_ns(access.txn);
             while let Some(completed) =
@@ -474,17 +496,22 @@ impl<'a, 'b> VersionOrder<'a, 'b> {
         }
     }
 
-    fn add_pair_edge(&self, earlier: Version, later: Version, graph: &mut GraphBuilder) {
+    fn add_pair_edge(
+        &self,
+        earlier: RegisterVersion,
+        later: RegisterVersion,
+        graph: &mut GraphBuilder,
+    ) {
         let writer = later.and_then(|value| self.writers.get(&value));
         if let (Some(junction), Some(writer)) = (self.junctions.get(&earlier), writer) {
             graph.add_edge(
                 *junction,
-                pass_through(*writer, Layer::Reads, self.label(earlier, later)),
+                pass_through(*writer, EvidenceLayer::Reads, self.label(earlier, later)),
             );
         }
     }
 }
 
-fn format_version(version: Version) -> String {
+fn format_version(version: RegisterVersion) -> String {
     version.map_or_else(|| "nothing".to_owned(), |value| value.to_string())
 }

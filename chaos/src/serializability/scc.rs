@@ -4,17 +4,17 @@
 //! Source: Tarjan, "Depth-first search and linear graph algorithms" (1972). This implementation
 //! uses an explicit stack instead of recursion.
 
-use super::graph::{Edge, Graph, PerNode};
+use super::graph::{DependencyGraph, Edge, PerNodeArray};
 
 /// The discovery index of a node that has not been visited yet.
 const UNVISITED: usize = usize::MAX;
 
 struct TarjanSearch<'a, F> {
-    graph: &'a Graph,
+    graph: &'a DependencyGraph,
     accepts: F,
-    discovery: PerNode<usize>,
-    low_link: PerNode<usize>,
-    on_stack: PerNode<bool>,
+    discovery: PerNodeArray<usize>,
+    low_link: PerNodeArray<usize>,
+    on_stack: PerNodeArray<bool>,
     visited: usize,
     stack: Vec<usize>,
     components: Vec<Vec<usize>>,
@@ -22,14 +22,17 @@ struct TarjanSearch<'a, F> {
 
 /// Returns the strongly connected components with more than one node, using only the edges that
 /// `accepts` selects. The nodes of each component are sorted.
-pub(super) fn find_components(graph: &Graph, accepts: impl Fn(&Edge) -> bool) -> Vec<Vec<usize>> {
+pub(super) fn find_components(
+    graph: &DependencyGraph,
+    accepts: impl Fn(&Edge) -> bool,
+) -> Vec<Vec<usize>> {
     let nodes = graph.node_count();
     let mut search = TarjanSearch {
         graph,
         accepts,
-        discovery: PerNode::new(nodes, UNVISITED),
-        low_link: PerNode::new(nodes, UNVISITED),
-        on_stack: PerNode::new(nodes, false),
+        discovery: PerNodeArray::new(nodes, UNVISITED),
+        low_link: PerNodeArray::new(nodes, UNVISITED),
+        on_stack: PerNodeArray::new(nodes, false),
         visited: 0,
         stack: Vec::new(),
         components: Vec::new(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::anomaly::{Anomaly, Finding};
-use super::model::Status;
+use super::model::OperationStatus;
 
 /// The maximum number of lost or unexpected elements that the message of one anomaly lists.
 const LISTED_ELEMENTS_MAX: usize = 10;
@@ -14,18 +14,18 @@ pub struct SetAdd {
     /// The element, which is unique in the history.
     pub element: u64,
     /// The outcome of the attempt.
-    pub status: Status,
+    pub status: OperationStatus,
 }
 
 /// Checks that the final read contains every acknowledged element, and only elements that may have
 /// been added.
 pub fn find_anomalies(adds: &[SetAdd], last_read: &BTreeSet<u64>, at_ns: u64) -> Vec<Finding> {
-    let elements_with = |predicate: fn(Status) -> bool| -> BTreeSet<u64> {
+    let elements_with = |predicate: fn(OperationStatus) -> bool| -> BTreeSet<u64> {
         let adds = adds.iter().filter(|add| predicate(add.status));
         adds.map(|add| add.element).collect()
     };
-    let acknowledged = elements_with(|status| status == Status::Ok);
-    let possible = elements_with(|status| status != Status::Fail);
+    let acknowledged = elements_with(|status| status == OperationStatus::Ok);
+    let possible = elements_with(|status| status != OperationStatus::Fail);
     let lost: Vec<u64> = acknowledged.difference(last_read).copied().collect();
     let unexpected: Vec<u64> = last_read.difference(&possible).copied().collect();
     let problems = [
@@ -63,7 +63,7 @@ pub fn find_anomalies(adds: &[SetAdd], last_read: &BTreeSet<u64>, at_ns: u64) ->
 mod tests {
     use super::*;
 
-    const fn add(element: u64, status: Status) -> SetAdd {
+    const fn add(element: u64, status: OperationStatus) -> SetAdd {
         SetAdd { element, status }
     }
 
@@ -75,9 +75,9 @@ mod tests {
     #[test]
     fn additions_with_unknown_outcome_may_be_present_or_absent() {
         let adds = [
-            add(1, Status::Ok),
-            add(2, Status::Info),
-            add(3, Status::Fail),
+            add(1, OperationStatus::Ok),
+            add(2, OperationStatus::Info),
+            add(3, OperationStatus::Fail),
         ];
         assert!(anomaly_names(&adds, &[1]).is_empty());
         assert!(anomaly_names(&adds, &[1, 2]).is_empty());
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn lost_and_unexpected_elements_are_detected() {
-        let adds = [add(1, Status::Ok), add(3, Status::Fail)];
+        let adds = [add(1, OperationStatus::Ok), add(3, OperationStatus::Fail)];
         assert_eq!(anomaly_names(&adds, &[]), ["lost-element"]);
         assert_eq!(anomaly_names(&adds, &[1, 3]), ["unexpected-element"]);
         assert_eq!(anomaly_names(&adds, &[1, 9]), ["unexpected-element"]);

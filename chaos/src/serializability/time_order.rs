@@ -9,23 +9,23 @@
 
 use std::collections::BTreeMap;
 
-use super::graph::{Edge, EdgeKind, EdgeLabel, GraphBuilder, Layer};
+use super::graph::{Edge, EdgeKind, EdgeLabel, EvidenceLayer, GraphBuilder};
 use super::write_index::WriteIndex;
 
 /// Represents real time in the dependency graph as a chain of junctions: auxiliary nodes, one for
 /// each point in time, that precede everything that started later.
 #[derive(Debug, Default)]
-pub(super) struct Timeline {
+pub(super) struct JunctionTimeline {
     chain: Vec<(u64, usize)>,
 }
 
-impl Timeline {
+impl JunctionTimeline {
     /// Adds a junction (an auxiliary node) to `graph` for each of `times`, which must be sorted,
     /// and an edge from each junction to the next.
     pub(super) fn new(
         graph: &mut GraphBuilder,
         times: impl Iterator<Item = u64>,
-        layer: Layer,
+        layer: EvidenceLayer,
     ) -> Self {
         let chain: Vec<(u64, usize)> = times.map(|time| (time, graph.add_junction())).collect();
         for ((_, earlier), (_, later)) in chain.iter().zip(chain.iter().skip(1)) {
@@ -49,7 +49,7 @@ impl Timeline {
 
 /// Creates an edge that leaves a junction (an auxiliary node between transactions). It only
 /// continues the dependency that entered the junction.
-pub(super) const fn pass_through(to: usize, layer: Layer, label: EdgeLabel) -> Edge {
+pub(super) const fn pass_through(to: usize, layer: EvidenceLayer, label: EdgeLabel) -> Edge {
     Edge {
         to,
         kind: EdgeKind::PassThrough,
@@ -69,7 +69,7 @@ pub(super) fn add_process_edges(index: &WriteIndex<'_>, graph: &mut GraphBuilder
         for (earlier, later) in numbers.iter().zip(numbers.iter().skip(1)) {
             let end = index.ended_ns(*earlier);
             if end.is_some_and(|end| end <= index.invoked_ns(*later)) {
-                graph.add_edge(*earlier, order_edge(*later, Layer::Process));
+                graph.add_edge(*earlier, order_edge(*later, EvidenceLayer::Process));
             }
         }
     }
@@ -82,21 +82,25 @@ pub(super) fn add_real_time_edges(index: &WriteIndex<'_>, graph: &mut GraphBuild
         .filter_map(|(number, txn)| Some((txn.ended_ns()?, number)));
     let mut ends: Vec<(u64, usize)> = ended.collect();
     ends.sort_unstable();
-    let timeline = Timeline::new(graph, ends.iter().map(|(end, _)| *end), Layer::Realtime);
+    let timeline = JunctionTimeline::new(
+        graph,
+        ends.iter().map(|(end, _)| *end),
+        EvidenceLayer::Realtime,
+    );
     for ((_, number), junction) in ends.iter().zip(timeline.junctions()) {
-        graph.add_edge(*number, order_edge(junction, Layer::Realtime));
+        graph.add_edge(*number, order_edge(junction, EvidenceLayer::Realtime));
     }
     for (number, txn) in index.effective_txns() {
         if let Some(junction) = timeline.junction_before(txn.invoke_ns) {
             graph.add_edge(
                 junction,
-                pass_through(number, Layer::Realtime, EdgeLabel::default()),
+                pass_through(number, EvidenceLayer::Realtime, EdgeLabel::default()),
             );
         }
     }
 }
 
-fn order_edge(to: usize, layer: Layer) -> Edge {
+fn order_edge(to: usize, layer: EvidenceLayer) -> Edge {
     Edge {
         to,
         kind: EdgeKind::Order,

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomaly::{Anomaly, Finding};
-use super::model::{Status, Txn};
+use super::model::{OperationStatus, Txn};
 
 /// The transaction that wrote a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ValueSource {
+pub(super) struct ValueWriter {
     /// The index of the transaction in the history.
     pub(super) txn: usize,
     /// Whether the value is the last one that the transaction wrote to the key.
@@ -22,7 +22,7 @@ pub(super) struct ValueSource {
 #[derive(Debug)]
 pub(super) struct WriteIndex<'a> {
     txns: &'a [Txn],
-    sources: BTreeMap<(u64, u64), ValueSource>,
+    sources: BTreeMap<(u64, u64), ValueWriter>,
     observed: BTreeSet<usize>,
 }
 
@@ -48,7 +48,7 @@ impl<'a> WriteIndex<'a> {
             let Some(value) = op.written() else {
                 continue;
             };
-            let source = ValueSource {
+            let source = ValueWriter {
                 txn: number,
                 is_last: true,
             };
@@ -72,7 +72,7 @@ impl<'a> WriteIndex<'a> {
     }
 
     /// Returns the transaction that wrote `value` to `key`.
-    pub(super) fn source(&self, key: u64, value: u64) -> Option<ValueSource> {
+    pub(super) fn source(&self, key: u64, value: u64) -> Option<ValueWriter> {
         self.sources.get(&(key, value)).copied()
     }
 
@@ -80,20 +80,20 @@ impl<'a> WriteIndex<'a> {
     /// outcome was unknown.
     pub(super) fn record_read(&mut self, key: u64, value: u64) {
         if let Some(source) = self.source(key, value)
-            && self.status(source.txn) == Some(Status::Info)
+            && self.status(source.txn) == Some(OperationStatus::Info)
         {
             self.observed.insert(source.txn);
         }
     }
 
     /// Returns the outcome of a transaction.
-    pub(super) fn status(&self, number: usize) -> Option<Status> {
+    pub(super) fn status(&self, number: usize) -> Option<OperationStatus> {
         self.txns.get(number).map(|txn| txn.status)
     }
 
     /// Returns whether a transaction certainly took effect.
     pub(super) fn is_effective(&self, number: usize) -> bool {
-        self.status(number) == Some(Status::Ok) || self.observed.contains(&number)
+        self.status(number) == Some(OperationStatus::Ok) || self.observed.contains(&number)
     }
 
     /// Iterates over the transactions that certainly took effect.

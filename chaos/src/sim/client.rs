@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, OpId, SessionVector};
 use meridian_core::Error;
-use meridian_core::api::levels::{OnBehind, Session};
+use meridian_core::api::levels::{OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{
-    Filter, Query, Read, ReadLevel, ReadResult, Request, Response, Write,
+    Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter, Write,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::shard_of;
@@ -22,9 +22,9 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use crate::sim::history::{Action, Outcome};
+use crate::sim::history::{ClientAction, OperationOutcome};
 use crate::sim::keys::TTL_PREFIX;
-use crate::sim::rng::Draw;
+use crate::sim::rng::RandomDraws;
 use crate::sim::scenario::{Scenario, WorkloadProfile};
 
 /// A client picks each operation by drawing a number below 100. Numbers from this one up select an
@@ -40,7 +40,7 @@ const REGISTER_SHARE: f64 = 0.3;
 #[derive(Clone, Debug)]
 pub struct WorkloadKeys {
     hot: Vec<Bytes>,
-    wide: Vec<Bytes>,
+    cold: Vec<Bytes>,
     expiring: Vec<Bytes>,
     /// The register keys (keys that are only read and overwritten) of each zone. If all zones form
     /// one linearizable store, all clients share the keys of the first zone.
@@ -64,7 +64,7 @@ impl WorkloadKeys {
         };
         Self {
             hot: make_keys("h", profile.hot_keys),
-            wide: make_keys("w", profile.cold_keys),
+            cold: make_keys("w", profile.cold_keys),
             expiring: make_keys("ttl", profile.ttl_keys),
             registers: zones
                 .map(|zone| make_keys(&format!("r/{zone}"), profile.register_keys))
@@ -77,7 +77,7 @@ impl WorkloadKeys {
     pub fn all(&self) -> impl Iterator<Item = &Bytes> {
         self.hot
             .iter()
-            .chain(&self.wide)
+            .chain(&self.cold)
             .chain(&self.expiring)
             .chain(self.registers.iter().flatten())
     }
@@ -103,21 +103,21 @@ pub struct RunningOp {
     /// Whether an earlier attempt may have taken effect.
     pub may_have_effect: bool,
     /// The requested action.
-    pub action: Action,
+    pub action: ClientAction,
 }
 
 /// Whether a client finishes or retries its operation after a response or a timeout.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RetryDecision {
     /// The operation has finished with this outcome.
-    Done(Outcome),
+    Done(OperationOutcome),
     /// The operation must be retried.
     Retry,
 }
 
 /// A simulated key-value client that belongs to one zone.
 #[derive(Debug)]
-pub struct Client {
+pub struct KeyValueClient {
     /// The index of the client among the clients of all zones.
     pub index: usize,
     /// The zero-based index of the client's zone.
@@ -139,7 +139,7 @@ pub struct Client {
     put_contexts: BTreeMap<Bytes, CausalContext>,
 }
 
-impl Client {
+impl KeyValueClient {
     /// Creates a client that has not run any operation.
     pub fn new(index: usize, zone: usize, profile: WorkloadProfile, rng: SmallRng) -> Self {
         Self {
@@ -164,7 +164,7 @@ impl Client {
 
     /// Chooses the client's next action. `stamp_ms` is the timestamp for the op id (idempotency
     /// key) of a new write.
-    pub fn next_action(&mut self, keys: &WorkloadKeys, stamp_ms: u64) -> Action {
+    pub fn next_action(&mut self, keys: &WorkloadKeys, stamp_ms: u64) -> ClientAction {
         if self.rng.chance(0.08) {
             return self.visit_action(keys);
         }
@@ -177,7 +177,7 @@ impl Client {
         } else if self.rng.chance(0.7) {
             self.rng.pick(&keys.hot)
         } else {
-            self.rng.pick(&keys.wide)
+            self.rng.pick(&keys.cold)
         };
         let key = key.cloned().unwrap_or_default();
         let read_context = self.read_contexts.get(&key).cloned();
@@ -210,15 +210,15 @@ impl Client {
                 read_context.map(WriteIntent::Context),
                 stamp_ms,
             ),
-            60..86 => Action::Get {
+            60..86 => ClientAction::Get {
                 key,
                 level: self.read_level(),
             },
-            86..93 => Action::Get {
+            86..93 => ClientAction::Get {
                 key,
                 level: ReadLevel::Eventual,
             },
-            _ => Action::Scan {
+            _ => ClientAction::Scan {
                 shard: keys.shard_of(&key).0,
                 from: key,
                 level: ReadLevel::Linearizable,
@@ -250,7 +250,7 @@ impl Client {
 
     /// Returns an action that reads a key in a random zone, as if the client had moved there. The
     /// read carries the client's read-your-writes session token.
-    fn visit_action(&mut self, keys: &WorkloadKeys) -> Action {
+    fn visit_action(&mut self, keys: &WorkloadKeys) -> ClientAction {
         let key = self.rng.pick(&keys.hot).cloned().unwrap_or_default();
         let level = match self.rng.between(0, 10) {
             0..=5 => ReadLevel::Session,
@@ -261,7 +261,7 @@ impl Client {
             8 => ReadLevel::Linearizable,
             _ => ReadLevel::Eventual,
         };
-        Action::Visit {
+        ClientAction::Visit {
             after: self.session.for_shard(keys.shard_of(&key).0),
             key,
             zone: self.rng.index(keys.registers.len()),
@@ -272,19 +272,28 @@ impl Client {
 
     /// Adds the versions that a finished operation read or wrote to the client's session. If a read
     /// with the session fails, the client may abandon the session and start a new one.
-    pub fn update_session(&mut self, keys: &WorkloadKeys, running: &RunningOp, outcome: &Outcome) {
+    pub fn update_session(
+        &mut self,
+        keys: &WorkloadKeys,
+        running: &RunningOp,
+        outcome: &OperationOutcome,
+    ) {
         let key = match &running.action {
-            Action::Write { key, .. } | Action::Get { key, .. } | Action::Visit { key, .. } => key,
-            Action::Scan { .. } => return,
+            ClientAction::Write { key, .. }
+            | ClientAction::Get { key, .. }
+            | ClientAction::Visit { key, .. } => key,
+            ClientAction::Scan { .. } => return,
         };
         let shard = keys.shard_of(key).0;
         match outcome {
-            Outcome::Written(receipt) => {
+            OperationOutcome::Written(receipt) => {
                 self.session.join_context(shard, &receipt.context);
                 self.session.join_dot(shard, receipt.dot);
             }
-            Outcome::Read(ReadResult::Key(set)) => self.session.join_context(shard, set.context()),
-            Outcome::Read(ReadResult::Annotated(annotated)) => {
+            OperationOutcome::Read(ReadResult::Key(set)) => {
+                self.session.join_context(shard, set.context())
+            }
+            OperationOutcome::Read(ReadResult::Annotated(annotated)) => {
                 if let ReadResult::Key(set) = &annotated.result
                     && !set.is_empty()
                 {
@@ -293,9 +302,9 @@ impl Client {
                     self.session.join(shard, &annotated.seen);
                 }
             }
-            Outcome::Read(_) => {}
-            Outcome::Info | Outcome::Fail(_) => {
-                if matches!(running.action, Action::Visit { .. }) && self.rng.chance(0.3) {
+            OperationOutcome::Read(_) => {}
+            OperationOutcome::Info | OperationOutcome::Fail(_) => {
+                if matches!(running.action, ClientAction::Visit { .. }) && self.rng.chance(0.3) {
                     self.session = SessionVector::new();
                     self.session_start = running.operation + 1;
                 }
@@ -303,7 +312,7 @@ impl Client {
         }
     }
 
-    fn register_action(&mut self, keys: &WorkloadKeys, stamp_ms: u64) -> Action {
+    fn register_action(&mut self, keys: &WorkloadKeys, stamp_ms: u64) -> ClientAction {
         let registers = keys
             .registers
             .get(self.zone)
@@ -320,7 +329,7 @@ impl Client {
             self.write(key, value, WriteIntent::Overwrite, stamp_ms)
         } else {
             let level = self.read_level();
-            Action::Get { key, level }
+            ClientAction::Get { key, level }
         }
     }
 
@@ -339,9 +348,9 @@ impl Client {
         content: Content,
         intent: WriteIntent,
         stamp_ms: u64,
-    ) -> Action {
+    ) -> ClientAction {
         let ttl_ms = self.draw_ttl_ms(&key, &content);
-        Action::Write {
+        ClientAction::Write {
             key,
             content,
             intent,
@@ -367,10 +376,10 @@ impl Client {
         content: Content,
         intent: Option<WriteIntent>,
         stamp_ms: u64,
-    ) -> Action {
+    ) -> ClientAction {
         match intent {
             Some(intent) => self.write(key, content, intent, stamp_ms),
-            None => Action::Get {
+            None => ClientAction::Get {
                 key,
                 level: ReadLevel::Linearizable,
             },
@@ -382,19 +391,19 @@ impl Client {
         let Some(running) = &mut self.running else {
             return RetryDecision::Retry;
         };
-        let is_write = matches!(running.action, Action::Write { .. });
+        let is_write = matches!(running.action, ClientAction::Write { .. });
         match result {
             Ok(Response::Written(receipt)) => {
-                if let Action::Write { key, .. } = &running.action {
+                if let ClientAction::Write { key, .. } = &running.action {
                     self.put_contexts
                         .insert(key.clone(), receipt.context.clone());
                 }
-                RetryDecision::Done(Outcome::Written(receipt))
+                RetryDecision::Done(OperationOutcome::Written(receipt))
             }
             Ok(Response::Read(read)) => {
                 let read = read.without_mirror_stamp();
                 self.remember_context(&read);
-                RetryDecision::Done(Outcome::Read(read))
+                RetryDecision::Done(OperationOutcome::Read(read))
             }
             Ok(
                 Response::KeyspaceCreated(_)
@@ -417,7 +426,7 @@ impl Client {
                 | Response::LeaseEnded
                 | Response::Mirror(_)
                 | Response::MirrorGeneration(_),
-            ) => RetryDecision::Done(Outcome::Info),
+            ) => RetryDecision::Done(OperationOutcome::Info),
             Err(error) => {
                 running.may_have_effect |= is_write && error.effect() != EffectStatus::None;
                 if should_retry(&error) && now < running.give_up_at {
@@ -425,9 +434,9 @@ impl Client {
                 }
                 let is_unknown = running.may_have_effect;
                 RetryDecision::Done(if is_unknown {
-                    Outcome::Info
+                    OperationOutcome::Info
                 } else {
-                    Outcome::Fail(error)
+                    OperationOutcome::Fail(error)
                 })
             }
         }
@@ -438,17 +447,17 @@ impl Client {
         let Some(running) = &mut self.running else {
             return RetryDecision::Retry;
         };
-        running.may_have_effect |= matches!(running.action, Action::Write { .. });
+        running.may_have_effect |= matches!(running.action, ClientAction::Write { .. });
         if now < running.give_up_at {
             RetryDecision::Retry
         } else {
-            RetryDecision::Done(Outcome::Info)
+            RetryDecision::Done(OperationOutcome::Info)
         }
     }
 
     fn remember_context(&mut self, result: &ReadResult) {
         let Some(RunningOp {
-            action: Action::Get { key, .. },
+            action: ClientAction::Get { key, .. },
             ..
         }) = &self.running
         else {
@@ -480,10 +489,10 @@ pub fn should_retry(error: &Error) -> bool {
 
 /// Builds the request for an action. The request refers to the keyspace by name and carries a TTL.
 /// The receiving node resolves these to a keyspace id and an expiry time.
-pub fn build_request(action: &Action) -> Request {
+pub fn build_request(action: &ClientAction) -> Request {
     let keyspace = KeyspaceId::DEFAULT;
     match action {
-        Action::Write {
+        ClientAction::Write {
             key,
             content,
             intent,
@@ -497,30 +506,30 @@ pub fn build_request(action: &Action) -> Request {
             op_id: *op_id,
             expires_at_ms: *ttl_ms,
         }),
-        Action::Get { key, level } => Request::Read(Read {
+        ClientAction::Get { key, level } => Request::Read(Read {
             keyspace,
             level: *level,
             query: Query::Get { key: key.clone() },
             session: None,
         }),
-        Action::Visit {
+        ClientAction::Visit {
             key, level, after, ..
         } => Request::Read(Read {
             keyspace,
             level: *level,
             query: Query::Get { key: key.clone() },
-            session: Some(Box::new(Session {
+            session: Some(Box::new(ShardSession {
                 after: after.clone(),
-                on_behind: OnBehind::Wait,
+                on_behind: OnReplicaBehind::Wait,
             })),
         }),
-        Action::Scan { shard, from, level } => {
+        ClientAction::Scan { shard, from, level } => {
             let query = Query::Scan {
                 shard: ShardId(*shard),
                 from: from.clone(),
                 to: None,
                 limit: 5,
-                filter: Filter::Live,
+                filter: ScanFilter::Live,
                 keys_only: false,
             };
             Request::Read(Read {

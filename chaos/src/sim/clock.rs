@@ -6,7 +6,7 @@
 use meridian_core::Now;
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::{Draw, MS, SEC};
+use crate::sim::rng::{MS, RandomDraws, SEC};
 use crate::sim::scenario::FaultProfile;
 
 /// The true wall-clock time at the start of every run, in milliseconds: 2026-01-01.
@@ -90,21 +90,21 @@ impl NodeClock {
 mod tests {
     use super::*;
     use crate::sim::rng::RngStreams;
-    use crate::sim::scenario::{Options, Scenario};
+    use crate::sim::scenario::{RunOptions, Scenario};
     use meridian_core::config::InjectedBugs;
 
     fn clock(seed: u64) -> NodeClock {
-        let options = Options {
+        let options = RunOptions {
             seed,
             seconds: 60,
             topology: None,
             mode: meridian_core::catalog::Mode::Async,
-            alters: crate::sim::scenario::Occurrence::Never,
-            members: crate::sim::scenario::Occurrence::Never,
-            backups: crate::sim::scenario::Occurrence::Never,
-            retires: crate::sim::scenario::Occurrence::Never,
-            caches: crate::sim::scenario::Occurrence::Never,
-            corruption: crate::sim::scenario::Occurrence::Never,
+            alters: crate::sim::scenario::ScenarioToggle::Never,
+            members: crate::sim::scenario::ScenarioToggle::Never,
+            backups: crate::sim::scenario::ScenarioToggle::Never,
+            retires: crate::sim::scenario::ScenarioToggle::Never,
+            caches: crate::sim::scenario::ScenarioToggle::Never,
+            corruption: crate::sim::scenario::ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         };
         NodeClock::new(

@@ -11,12 +11,12 @@ use meridian_causal::parse_integer;
 use meridian_core::config::InjectedBugs;
 use meridian_core::log::value_locator;
 use meridian_storage::{
-    Batch, Durability, Engine, FileBackend, InjectedValueBugs, MemoryEngine, MemoryFiles,
-    StorageError, ValueLogEngine, ValueOptions,
+    Batch, Durability, Engine, InjectedValueBugs, MemoryEngine, MemoryFiles, StorageError,
+    ValueFileBackend, ValueLogEngine, ValueLogOptions,
 };
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::Draw;
+use crate::sim::rng::RandomDraws;
 
 /// The file and the offset of a stored value.
 pub type ValueLocation = (u32, u32);
@@ -39,7 +39,7 @@ fn open_engine(
     files: &Arc<MemoryFiles>,
     injected_bugs: InjectedBugs,
 ) -> Arc<ValueLogEngine> {
-    let options = ValueOptions {
+    let options = ValueLogOptions {
         locate: value_locator::locate,
         value_bytes_min: 4,
         write_bytes_min: 8,
@@ -50,7 +50,7 @@ fn open_engine(
             skip_back_refs: injected_bugs.collect_referenced_values,
         },
     };
-    let files: Arc<dyn FileBackend> = Arc::clone(files) as Arc<dyn FileBackend>;
+    let files: Arc<dyn ValueFileBackend> = Arc::clone(files) as Arc<dyn ValueFileBackend>;
     let records: Arc<dyn Engine> = Arc::clone(records) as Arc<dyn Engine>;
     #[expect(
         clippy::expect_used,

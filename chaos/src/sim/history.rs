@@ -20,7 +20,7 @@ use crate::sim::transact::program::is_transactional;
 
 /// The request of a client operation.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Action {
+pub enum ClientAction {
     /// A put or delete.
     Write {
         /// The key to write.
@@ -68,7 +68,7 @@ pub enum Action {
     },
 }
 
-impl Action {
+impl ClientAction {
     /// Returns the target zone of a `Visit` (a read by a client that has moved to that zone), or
     /// `None` for other actions.
     pub const fn visited_zone(&self) -> Option<usize> {
@@ -81,7 +81,7 @@ impl Action {
 
 /// The result of a client operation.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Outcome {
+pub enum OperationOutcome {
     /// The outcome is unknown: the operation is still running, or never received a definite
     /// response.
     Info,
@@ -113,27 +113,27 @@ pub struct Operation {
     /// the keyspace name.
     pub keyspace: KeyspaceId,
     /// The read or write that the client requested.
-    pub action: Action,
+    pub action: ClientAction,
     /// The result that the client received, or `Info` if it is unknown.
-    pub outcome: Outcome,
+    pub outcome: OperationOutcome,
 }
 
 impl Operation {
     /// Returns the key of a write or of a single-key read, or `None` for a scan.
     pub const fn key(&self) -> Option<&Bytes> {
         match &self.action {
-            Action::Write { key, .. } | Action::Get { key, .. } | Action::Visit { key, .. } => {
-                Some(key)
-            }
-            Action::Scan { .. } => None,
+            ClientAction::Write { key, .. }
+            | ClientAction::Get { key, .. }
+            | ClientAction::Visit { key, .. } => Some(key),
+            ClientAction::Scan { .. } => None,
         }
     }
 
     /// Returns the server's acknowledgment (receipt) if the operation is a write that succeeded.
     pub const fn receipt(&self) -> Option<&Receipt> {
         match &self.outcome {
-            Outcome::Written(receipt) => Some(receipt),
-            Outcome::Info | Outcome::Read(_) | Outcome::Fail(_) => None,
+            OperationOutcome::Written(receipt) => Some(receipt),
+            OperationOutcome::Info | OperationOutcome::Read(_) | OperationOutcome::Fail(_) => None,
         }
     }
 
@@ -143,8 +143,10 @@ impl Operation {
     /// checked through the reads of the transactions instead.
     pub fn keys_read(&self) -> Vec<(&Bytes, &SiblingSet)> {
         match (&self.action, &self.outcome) {
-            (Action::Get { key, .. }, Outcome::Read(ReadResult::Key(set))) => vec![(key, set)],
-            (Action::Scan { .. }, Outcome::Read(ReadResult::Page { keys, .. })) => {
+            (ClientAction::Get { key, .. }, OperationOutcome::Read(ReadResult::Key(set))) => {
+                vec![(key, set)]
+            }
+            (ClientAction::Scan { .. }, OperationOutcome::Read(ReadResult::Page { keys, .. })) => {
                 let checked = keys
                     .iter()
                     .filter(|(key, _)| !is_transactional(key) && !key.starts_with(COUNTER_PREFIX));
@@ -152,10 +154,10 @@ impl Operation {
             }
             // The checker of read levels checks the result of a `Visit`.
             (
-                Action::Write { .. }
-                | Action::Get { .. }
-                | Action::Scan { .. }
-                | Action::Visit { .. },
+                ClientAction::Write { .. }
+                | ClientAction::Get { .. }
+                | ClientAction::Scan { .. }
+                | ClientAction::Visit { .. },
                 _,
             ) => Vec::new(),
         }
@@ -164,33 +166,33 @@ impl Operation {
     /// Returns the read level, or `None` for a write.
     pub const fn level(&self) -> Option<ReadLevel> {
         match &self.action {
-            Action::Get { level, .. }
-            | Action::Scan { level, .. }
-            | Action::Visit { level, .. } => Some(*level),
-            Action::Write { .. } => None,
+            ClientAction::Get { level, .. }
+            | ClientAction::Scan { level, .. }
+            | ClientAction::Visit { level, .. } => Some(*level),
+            ClientAction::Write { .. } => None,
         }
     }
 
     /// Returns the status of the operation: `ok`, `fail`, or `info` if its outcome is unknown.
     pub const fn status(&self) -> &'static str {
         match &self.outcome {
-            Outcome::Info => "info",
-            Outcome::Written(_) | Outcome::Read(_) => "ok",
-            Outcome::Fail(_) => "fail",
+            OperationOutcome::Info => "info",
+            OperationOutcome::Written(_) | OperationOutcome::Read(_) => "ok",
+            OperationOutcome::Fail(_) => "fail",
         }
     }
 }
 
 /// All operations that the key-value clients invoked in a simulation run, with their outcomes.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub struct OperationHistory {
     /// The operations, in the order in which their first attempts were sent.
     pub operations: Vec<Operation>,
 }
 
 /// The JSON form of an operation. Each one is written as one line.
 #[derive(Debug, Serialize)]
-struct JsonLine {
+struct OperationJson {
     client: usize,
     zone: usize,
     op: &'static str,
@@ -205,21 +207,21 @@ struct JsonLine {
     output: Option<String>,
 }
 
-impl History {
+impl OperationHistory {
     /// Writes every operation as a line of JSON.
     pub fn write(&self, out: &mut dyn Write) -> std::io::Result<()> {
         for operation in &self.operations {
-            let line = serde_json::to_string(&JsonLine::from_operation(operation))?;
+            let line = serde_json::to_string(&OperationJson::from_operation(operation))?;
             writeln!(out, "{line}")?;
         }
         out.flush()
     }
 }
 
-impl JsonLine {
+impl OperationJson {
     fn from_operation(operation: &Operation) -> Self {
         let (key, value, op_id) = match &operation.action {
-            Action::Write {
+            ClientAction::Write {
                 key,
                 content,
                 op_id,
@@ -229,8 +231,10 @@ impl JsonLine {
                 content.value().map(lossy_text),
                 Some(op_id.to_string()),
             ),
-            Action::Get { key, .. } | Action::Visit { key, .. } => (lossy_text(key), None, None),
-            Action::Scan { shard, from, .. } => {
+            ClientAction::Get { key, .. } | ClientAction::Visit { key, .. } => {
+                (lossy_text(key), None, None)
+            }
+            ClientAction::Scan { shard, from, .. } => {
                 (format!("{shard}/{}", lossy_text(from)), None, None)
             }
         };
@@ -269,18 +273,18 @@ pub const fn level_name(level: ReadLevel) -> &'static str {
 }
 
 /// Returns the name of an action, as used in reports, such as `put` or `get`.
-pub const fn action_name(action: &Action) -> &'static str {
+pub const fn action_name(action: &ClientAction) -> &'static str {
     match action {
-        Action::Write {
+        ClientAction::Write {
             content: Content::Tombstone,
             intent: WriteIntent::Blind,
             ..
         } => "delete",
-        Action::Write {
+        ClientAction::Write {
             content: Content::Tombstone,
             ..
         } => "delete-context",
-        Action::Write { intent, .. } => match intent {
+        ClientAction::Write { intent, .. } => match intent {
             WriteIntent::Blind => "put",
             WriteIntent::Context(_) => "put-context",
             WriteIntent::Overwrite => "overwrite",
@@ -288,16 +292,16 @@ pub const fn action_name(action: &Action) -> &'static str {
             WriteIntent::IfContext(_) => "put-if-context",
             WriteIntent::IfValue(_) => "put-if-value",
         },
-        Action::Get { .. } => "get",
-        Action::Scan { .. } => "scan",
-        Action::Visit { .. } => "visit",
+        ClientAction::Get { .. } => "get",
+        ClientAction::Scan { .. } => "scan",
+        ClientAction::Visit { .. } => "visit",
     }
 }
 
 fn format_output(operation: &Operation) -> Option<String> {
     match &operation.outcome {
-        Outcome::Info => None,
-        Outcome::Written(receipt) => {
+        OperationOutcome::Info => None,
+        OperationOutcome::Written(receipt) => {
             let repeated = if receipt.repeated { " repeated" } else { "" };
             Some(format!(
                 "{}{repeated} {}",
@@ -305,7 +309,7 @@ fn format_output(operation: &Operation) -> Option<String> {
                 format_context(&receipt.context)
             ))
         }
-        Outcome::Read(
+        OperationOutcome::Read(
             ReadResult::Digest(_)
             | ReadResult::Count(_)
             | ReadResult::Invalidation(_)
@@ -317,13 +321,13 @@ fn format_output(operation: &Operation) -> Option<String> {
             | ReadResult::RecoveredWrites { .. }
             | ReadResult::Mirrored(..),
         ) => None,
-        Outcome::Read(ReadResult::Annotated(annotated)) => {
+        OperationOutcome::Read(ReadResult::Annotated(annotated)) => {
             let ReadResult::Key(set) = &annotated.result else {
                 return None;
             };
             Some(format!("{} age {:?} ms", format_set(set), annotated.age_ms))
         }
-        Outcome::Read(ReadResult::Key(_) | ReadResult::Page { .. }) => {
+        OperationOutcome::Read(ReadResult::Key(_) | ReadResult::Page { .. }) => {
             let sets = operation.keys_read();
             Some(
                 sets.iter()
@@ -332,7 +336,7 @@ fn format_output(operation: &Operation) -> Option<String> {
                     .join("; "),
             )
         }
-        Outcome::Fail(error) => Some(error.to_string()),
+        OperationOutcome::Fail(error) => Some(error.to_string()),
     }
 }
 

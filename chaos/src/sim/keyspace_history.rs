@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use meridian_causal::ZoneId;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{
-    Alter, Catalog, Keyspace, Mode, Policy, PromotionPoint, RecoveryStatus,
+    Catalog, Keyspace, KeyspaceReplacement, Mode, Policy, PromotionPoint, WriteRecoveryStatus,
 };
 use meridian_core::ids::KeyspaceId;
 
@@ -32,7 +32,7 @@ pub type ConsistencyDomain = (KeyspaceId, ZoneId);
 /// The recorded state of one keyspace that has had the name `default`, or was created to take it
 /// over.
 #[derive(Clone, Debug)]
-struct KeyspaceInfo {
+struct TrackedKeyspace {
     policy: Policy,
     is_opened: bool,
     /// The largest number of zones that have stored the keyspace. The policy may list fewer,
@@ -61,7 +61,7 @@ pub fn is_in_first_era(keyspace: KeyspaceId, first_promoted: Option<KeyspaceId>)
 
 /// The number of alters (changes of the keyspace's replication policy) in a run, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AlterCounts {
+pub struct PolicyChangeCounts {
     /// Policy changes that got as far as creating a new keyspace to replace the current one.
     pub started: u64,
     /// Policy changes that finished by moving the keyspace name to the new keyspace.
@@ -79,11 +79,11 @@ pub struct AlterCounts {
 /// The sequence of keyspaces that have had, or were created to take over, the name `default`. Each
 /// change of the replication policy, including the promotion of a mirror, adds one.
 #[derive(Clone, Debug)]
-pub struct Lineage {
+pub struct KeyspaceLineage {
     revision: u64,
-    keyspaces: BTreeMap<KeyspaceId, KeyspaceInfo>,
+    keyspaces: BTreeMap<KeyspaceId, TrackedKeyspace>,
     serving: KeyspaceId,
-    current_alter: Option<Alter>,
+    current_alter: Option<KeyspaceReplacement>,
     /// For each replacement keyspace, the id of the last observed attempt to seal its predecessor
     /// (stop its writes), or 0 if none was in progress.
     sealing_rounds: BTreeMap<KeyspaceId, u64>,
@@ -94,7 +94,7 @@ pub struct Lineage {
     /// The keyspaces whose home zone was deposed (replaced by a promoted mirror without its
     /// cooperation) and that may still have writes to deliver, according to the newest cluster
     /// metadata.
-    deposed: BTreeMap<KeyspaceId, Alter>,
+    deposed: BTreeMap<KeyspaceId, KeyspaceReplacement>,
     /// For each keyspace that a forced failover replaced, the time since which all of its Raft
     /// groups are known to have made their last write.
     finalized_ns: BTreeMap<KeyspaceId, u64>,
@@ -107,17 +107,17 @@ pub struct Lineage {
     serving_at_upgrade: Option<KeyspaceId>,
 }
 
-impl Default for Lineage {
+impl Default for KeyspaceLineage {
     fn default() -> Self {
         Self::new(Policy::default())
     }
 }
 
-impl Lineage {
+impl KeyspaceLineage {
     /// Creates a lineage that contains only the original keyspace, with the replication policy
     /// `policy`.
     pub fn new(policy: Policy) -> Self {
-        let first = KeyspaceInfo {
+        let first = TrackedKeyspace {
             zones_max: policy.zones.len(),
             policy,
             is_opened: true,
@@ -154,7 +154,7 @@ impl Lineage {
             let policy = keyspace.policy.clone();
             let previous = self.keyspaces.get(&keyspace.id);
             let zones_max = previous.map_or(0, |previous| previous.zones_max);
-            let info = KeyspaceInfo {
+            let info = TrackedKeyspace {
                 zones_max: policy.zones.len().max(zones_max),
                 policy,
                 is_opened,
@@ -177,7 +177,7 @@ impl Lineage {
             .divergence
             .as_ref()
             .map(|divergence| divergence.recovery);
-        if recovery == Some(RecoveryStatus::Complete) {
+        if recovery == Some(WriteRecoveryStatus::Complete) {
             self.caught_up_ns.entry(keyspace.id).or_insert(now);
         }
         let Some(alter) = &keyspace.alter else {
@@ -203,7 +203,7 @@ impl Lineage {
         }
     }
 
-    fn observe_alter(&mut self, alter: Option<&Alter>) {
+    fn observe_alter(&mut self, alter: Option<&KeyspaceReplacement>) {
         self.current_alter = alter.cloned();
         if let Some(alter) = alter {
             let round = self.sealing_rounds.entry(alter.successor).or_default();
@@ -237,7 +237,7 @@ impl Lineage {
 
     /// Returns the change of replication policy that is in progress, according to the newest
     /// cluster metadata.
-    pub const fn current_alter(&self) -> Option<&Alter> {
+    pub const fn current_alter(&self) -> Option<&KeyspaceReplacement> {
         self.current_alter.as_ref()
     }
 
@@ -289,7 +289,7 @@ impl Lineage {
 
     /// Returns a keyspace that a forced failover replaced and that has not been deleted yet,
     /// together with the record of that failover.
-    pub fn deposed(&self) -> Option<(KeyspaceId, &Alter)> {
+    pub fn deposed(&self) -> Option<(KeyspaceId, &KeyspaceReplacement)> {
         let (id, alter) = self.deposed.first_key_value()?;
         Some((*id, alter))
     }
@@ -322,8 +322,8 @@ impl Lineage {
     }
 
     /// Returns the number of replication policy changes so far, by outcome.
-    pub fn counts(&self) -> AlterCounts {
-        let count = |predicate: &dyn Fn(&KeyspaceInfo) -> bool| {
+    pub fn counts(&self) -> PolicyChangeCounts {
+        let count = |predicate: &dyn Fn(&TrackedKeyspace) -> bool| {
             let successors = self.keyspaces.iter();
             let successors = successors.filter(|(id, _)| **id != KeyspaceId::DEFAULT);
             let matching = successors.filter(|(_, info)| predicate(info)).count();
@@ -331,7 +331,7 @@ impl Lineage {
         };
         let (started, completed) = (count(&|_| true), count(&|info| info.is_opened));
         let in_progress = u64::from(self.current_alter.is_some());
-        AlterCounts {
+        PolicyChangeCounts {
             started,
             completed,
             promoted: u64::try_from(self.promotions().count()).unwrap_or(u64::MAX),
@@ -344,7 +344,7 @@ impl Lineage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::catalog::Promotion;
+    use meridian_core::catalog::MirrorPromotion;
 
     fn keyspace(id: u32, predecessor: Option<u32>) -> Keyspace {
         let name = if predecessor.is_some() { "" } else { "default" };
@@ -356,7 +356,7 @@ mod tests {
 
     fn keyspaces_during_alter(successor: u32, sealing: u64) -> Vec<Keyspace> {
         let mut old = keyspace(1, None);
-        old.alter = Some(Alter {
+        old.alter = Some(KeyspaceReplacement {
             successor: KeyspaceId(successor),
             filled: [].into(),
             sealing,
@@ -367,8 +367,8 @@ mod tests {
         vec![old, keyspace(successor, Some(1))]
     }
 
-    fn lineage_from_catalogs(catalogs: Vec<Vec<Keyspace>>) -> Lineage {
-        let mut lineage = Lineage::default();
+    fn lineage_from_catalogs(catalogs: Vec<Vec<Keyspace>>) -> KeyspaceLineage {
+        let mut lineage = KeyspaceLineage::default();
         for (revision, keyspaces) in (1..).zip(catalogs) {
             let keyspaces = keyspaces.into_iter().map(|one| (one.id, one));
             let catalog = Catalog {
@@ -393,7 +393,7 @@ mod tests {
             keyspaces_during_alter(3, 0),
             vec![moved, keyspace(3, None)],
         ]);
-        let counts = AlterCounts {
+        let counts = PolicyChangeCounts {
             started: 2,
             completed: 1,
             promoted: 0,
@@ -431,7 +431,7 @@ mod tests {
             ..PromotionPoint::default()
         };
         let promotion = old[0].alter.as_mut().map(|alter| {
-            alter.promotion.insert(Promotion {
+            alter.promotion.insert(MirrorPromotion {
                 zone: ZoneId(2),
                 point: Some(point),
             })

@@ -10,7 +10,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 
 use super::keys::{MAP_PREFIX, TTL_MAP_PREFIX};
-use super::rng::Draw;
+use super::rng::RandomDraws;
 
 /// One write to a map key.
 #[derive(Debug)]

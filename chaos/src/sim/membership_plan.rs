@@ -6,7 +6,7 @@
 
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::Draw;
+use crate::sim::rng::RandomDraws;
 
 /// A change of cluster membership that the simulated operator requests. Each variant holds the
 /// index of the machine.
@@ -26,7 +26,7 @@ pub enum MembershipChange {
 
 /// The indexes of all machines, grouped by their membership status.
 #[derive(Clone, Debug, Default)]
-pub struct MembershipState {
+pub struct MachinesByMembership {
     /// The members that are draining.
     pub draining: Vec<usize>,
     /// The members that are not draining.
@@ -37,7 +37,7 @@ pub struct MembershipState {
 
 /// Chooses the next membership change.
 pub fn draw_membership_change(
-    nodes: &MembershipState,
+    nodes: &MachinesByMembership,
     rng: &mut SmallRng,
 ) -> Option<MembershipChange> {
     let mut pick = |nodes: &[usize], change: fn(usize) -> MembershipChange| {
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn draining_nodes_are_usually_removed_and_members_are_not_added_again() {
-        let nodes = MembershipState {
+        let nodes = MachinesByMembership {
             draining: vec![1],
             active: vec![0, 2],
             absent: vec![3],
@@ -85,7 +85,7 @@ mod tests {
                 && changes.contains(&MembershipChange::Add(3))
         );
         assert_eq!(
-            draw_membership_change(&MembershipState::default(), &mut rng),
+            draw_membership_change(&MachinesByMembership::default(), &mut rng),
             None
         );
     }

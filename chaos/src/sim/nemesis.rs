@@ -9,7 +9,7 @@
 use meridian_core::api::node_condition::NodeCondition;
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::sim::scenario::{FaultProfile, Topology};
 
 /// The maximum offset that the `WrongClocks` fault applies to one node's wall clock while the other
@@ -554,7 +554,7 @@ fn draw_down_ns(rng: &mut SmallRng) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::scenario::{Options, Scenario};
+    use crate::sim::scenario::{RunOptions, Scenario};
     use meridian_core::catalog::Mode;
     use meridian_core::config::InjectedBugs;
 
@@ -563,17 +563,17 @@ mod tests {
     }
 
     fn nemesis_in_mode(seed: u64, topology: Topology, mode: Mode) -> Nemesis {
-        let options = Options {
+        let options = RunOptions {
             seed,
             seconds: 60,
             topology: Some(topology),
             mode,
-            alters: crate::sim::scenario::Occurrence::Never,
-            members: crate::sim::scenario::Occurrence::Never,
-            backups: crate::sim::scenario::Occurrence::Never,
-            retires: crate::sim::scenario::Occurrence::Never,
-            caches: crate::sim::scenario::Occurrence::Never,
-            corruption: crate::sim::scenario::Occurrence::Never,
+            alters: crate::sim::scenario::ScenarioToggle::Never,
+            members: crate::sim::scenario::ScenarioToggle::Never,
+            backups: crate::sim::scenario::ScenarioToggle::Never,
+            retires: crate::sim::scenario::ScenarioToggle::Never,
+            caches: crate::sim::scenario::ScenarioToggle::Never,
+            corruption: crate::sim::scenario::ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         };
         Nemesis::new(

@@ -8,7 +8,7 @@
 
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::{Draw, RngStreams};
+use crate::sim::rng::{RandomDraws, RngStreams};
 use crate::sim::scenario::{NetworkProfile, Scenario, Topology};
 
 /// The arrival times of a message and of its duplicate. Both are `None` if the message is lost.
@@ -22,7 +22,7 @@ pub struct DeliveryTimes {
 
 /// The state of one directed link, including its active faults.
 #[derive(Clone, Copy, Debug, Default)]
-struct Link {
+struct DirectedLink {
     blocks: u32,
     bursts: u32,
     extra_delay_ns: u64,
@@ -35,7 +35,7 @@ pub struct Network {
     topology: Topology,
     profile: NetworkProfile,
     rng: SmallRng,
-    links: Vec<Link>,
+    links: Vec<DirectedLink>,
     /// The one-way delay for each pair of zones.
     delays_ns: Vec<Vec<u64>>,
     /// The additional fraction of messages that a link drops, and that it duplicates, during a loss
@@ -52,7 +52,7 @@ impl Network {
             topology,
             profile: scenario.network,
             rng: streams.stream("network", 0),
-            links: vec![Link::default(); nodes * nodes],
+            links: vec![DirectedLink::default(); nodes * nodes],
             delays_ns: scenario.delays_ns.clone(),
             burst_rate: 0.25,
         }
@@ -154,7 +154,7 @@ impl Network {
         self.profile.duplication = 0.0;
     }
 
-    fn link_mut(&mut self, from: usize, to: usize) -> Option<&mut Link> {
+    fn link_mut(&mut self, from: usize, to: usize) -> Option<&mut DirectedLink> {
         let index = from * self.topology.nodes() + to;
         self.links.get_mut(index)
     }
@@ -175,22 +175,22 @@ impl Network {
 mod tests {
     use super::*;
     use crate::sim::rng::MS;
-    use crate::sim::scenario::{Occurrence, Options};
+    use crate::sim::scenario::{RunOptions, ScenarioToggle};
     use meridian_core::catalog::Mode;
     use meridian_core::config::InjectedBugs;
 
     fn reliable_network() -> Network {
-        let mut scenario = Scenario::draw(&Options {
+        let mut scenario = Scenario::draw(&RunOptions {
             seed: 1,
             seconds: 1,
             topology: Some(Topology::THREE_BY_ONE),
             mode: Mode::Async,
-            alters: Occurrence::Never,
-            members: Occurrence::Never,
-            backups: Occurrence::Never,
-            retires: Occurrence::Never,
-            caches: Occurrence::Never,
-            corruption: Occurrence::Never,
+            alters: ScenarioToggle::Never,
+            members: ScenarioToggle::Never,
+            backups: ScenarioToggle::Never,
+            retires: ScenarioToggle::Never,
+            caches: ScenarioToggle::Never,
+            corruption: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         });
         scenario.network = NetworkProfile::RELIABLE;

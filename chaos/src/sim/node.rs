@@ -21,9 +21,9 @@ use meridian_core::api::request::ReadResult;
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::catalog::users::Users;
 use meridian_core::catalog::{Catalog, NodeRecord};
-use meridian_core::config::{ClusterSeed, CoreConfig, NodeSeed, Timing, ZoneSeed};
+use meridian_core::config::{ClusterSeed, CoreConfig, NodeSeed, TimingConfig, ZoneSeed};
 use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
-use meridian_core::{Core, Error, Input, Outputs, Turn};
+use meridian_core::{Core, Error, Input, Outputs, TurnBatch};
 use meridian_storage::{Durability, Engine, StorageError};
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -31,7 +31,7 @@ use rand::rngs::SmallRng;
 use crate::sim::clock::NodeClock;
 use crate::sim::cluster_clock::SimClusterClock;
 use crate::sim::disk::SimDisk;
-use crate::sim::rng::{Draw, RngStreams};
+use crate::sim::rng::{RandomDraws, RngStreams};
 use crate::sim::scenario::{DiskProfile, Scenario, Topology};
 
 /// How long the cluster waits after its last node is upgraded before it raises the feature level
@@ -55,18 +55,18 @@ pub enum NextCoreStep {
 
 /// One of a node's cores (the state machines that run its replicas), with its queued inputs and its
 /// disk write in progress.
-struct CoreSlot {
+struct RunningCore {
     core: Core,
     inbox: Vec<Input>,
-    pending_write: Option<PendingWrite>,
+    pending_write: Option<PendingSyncedWrite>,
     in_turn: bool,
     /// Whether a wakeup is already scheduled for the time that the core requested.
     has_wakeup: bool,
 }
 
 /// The write batch of one iteration of a core's event loop, while it is being synced to disk.
-struct PendingWrite {
-    turn: Turn,
+struct PendingSyncedWrite {
+    turn: TurnBatch,
     /// The events that tell the checkers which log entries the core applied. They are held back
     /// until the write completes.
     applied: Vec<Observation>,
@@ -104,7 +104,7 @@ pub struct SimNode {
     /// this node started, by node index.
     pub peer_conditions: BTreeMap<usize, NodeCondition>,
     config: CoreConfig,
-    slots: Vec<CoreSlot>,
+    slots: Vec<RunningCore>,
     unconfirmed: Vec<UnconfirmedBatch>,
     /// The events for the checkers about log entries whose write survived the last power loss,
     /// although it was never confirmed to the core.
@@ -183,9 +183,9 @@ impl SimNode {
             entropy: [0; 32],
             default_shards: scenario.shards,
             default_policy: scenario.policy.clone(),
-            timing: Timing {
+            timing: TimingConfig {
                 upgrade_wait_ms: UPGRADE_WAIT_MS,
-                ..Timing::default()
+                ..TimingConfig::default()
             },
             bounds: scenario.bounds,
             announcement: VersionAnnouncement::default(),
@@ -358,7 +358,7 @@ impl SimNode {
             })?;
             self.clock
                 .observe_stamp(virtual_ns, core.max_op_id_stamp_ms());
-            self.slots.push(CoreSlot {
+            self.slots.push(RunningCore {
                 core,
                 inbox: Vec::new(),
                 pending_write: None,
@@ -373,7 +373,7 @@ impl SimNode {
     pub fn crash(&mut self) -> usize {
         for slot in std::mem::take(&mut self.slots) {
             let reaches_disk = self.crash_rng.chance(0.5);
-            if let Some(PendingWrite { turn, applied }) =
+            if let Some(PendingSyncedWrite { turn, applied }) =
                 slot.pending_write.filter(|_| reaches_disk)
             {
                 // The core never learns the result of this write, so only the disk's contents
@@ -479,7 +479,7 @@ impl SimNode {
     /// wakeup is returned only once.
     pub fn wake_after_ns(&mut self, core: usize, virtual_ns: u64) -> Option<u64> {
         let now = self.clock.now(virtual_ns);
-        let is_idle = |slot: &&mut CoreSlot| !slot.has_wakeup && slot.pending_write.is_none();
+        let is_idle = |slot: &&mut RunningCore| !slot.has_wakeup && slot.pending_write.is_none();
         let slot = self.slots.get_mut(core).filter(is_idle)?;
         let at_ns = slot.core.next_wakeup_ns()?;
         slot.has_wakeup = true;
@@ -531,7 +531,7 @@ impl SimNode {
                 let observed = out.observations.split_off(before);
                 let (stages, applied) = observed.into_iter().partition(is_stage);
                 out.observations.extend::<Vec<_>>(stages);
-                slot.pending_write = Some(PendingWrite { turn, applied });
+                slot.pending_write = Some(PendingSyncedWrite { turn, applied });
                 NextCoreStep::Write(self.draw_sync_ns())
             }
             Durability::Buffered => self.write(core, virtual_ns, turn, Vec::new(), out),
@@ -545,7 +545,7 @@ impl SimNode {
         virtual_ns: u64,
         out: &mut Outputs,
     ) -> NextCoreStep {
-        let Some(PendingWrite { turn, applied }) = self
+        let Some(PendingSyncedWrite { turn, applied }) = self
             .slots
             .get_mut(core)
             .and_then(|slot| slot.pending_write.take())
@@ -559,7 +559,7 @@ impl SimNode {
         &mut self,
         core: usize,
         virtual_ns: u64,
-        turn: Turn,
+        turn: TurnBatch,
         applied: Vec<Observation>,
         out: &mut Outputs,
     ) -> NextCoreStep {
@@ -597,7 +597,7 @@ impl SimNode {
 /// Such an event is a point at which the simulator may crash the node, and does not report applied
 /// state.
 const fn is_stage(observation: &Observation) -> bool {
-    matches!(observation, Observation::Stage { .. })
+    matches!(observation, Observation::CrashPointReached { .. })
 }
 
 impl std::fmt::Debug for SimNode {

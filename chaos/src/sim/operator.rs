@@ -8,11 +8,11 @@
 //! `world::operators` sends the requests.
 
 use meridian_causal::ZoneId;
-use meridian_core::catalog::{Ack, Mode, OnZoneLoss, Policy, PolicyChange};
+use meridian_core::catalog::{AckRequirement, Mode, OnZoneLoss, Policy, PolicyChange};
 use rand::rngs::SmallRng;
 
 use crate::sim::node::zone_id;
-use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::sim::scenario::{Scenario, Topology};
 
 /// An administrative action of the simulated operator.
@@ -152,7 +152,7 @@ pub fn draw_policy_change(
         Mode::Async => {}
         Mode::Sync => {
             if rng.chance(0.3) {
-                change.ack = Some(Ack::All);
+                change.ack = Some(AckRequirement::All);
                 change.on_zone_loss = rng.chance(0.5).then_some(OnZoneLoss::Degrade);
             }
         }

@@ -10,13 +10,13 @@ use std::collections::BinaryHeap;
 /// A priority queue of events, ordered by virtual time. It also holds the current time.
 #[derive(Debug)]
 pub struct EventQueue<E> {
-    heap: BinaryHeap<Entry<E>>,
+    heap: BinaryHeap<ScheduledEvent<E>>,
     now: u64,
     sequence: u64,
 }
 
 #[derive(Debug)]
-struct Entry<E> {
+struct ScheduledEvent<E> {
     at: u64,
     sequence: u64,
     event: E,
@@ -42,7 +42,7 @@ impl<E> EventQueue<E> {
     pub fn at(&mut self, at: u64, event: E) {
         let at = at.max(self.now);
         self.sequence += 1;
-        self.heap.push(Entry {
+        self.heap.push(ScheduledEvent {
             at,
             sequence: self.sequence,
             event,
@@ -62,21 +62,21 @@ impl<E> EventQueue<E> {
     }
 }
 
-impl<E> PartialEq for Entry<E> {
+impl<E> PartialEq for ScheduledEvent<E> {
     fn eq(&self, other: &Self) -> bool {
         self.sequence == other.sequence
     }
 }
 
-impl<E> Eq for Entry<E> {}
+impl<E> Eq for ScheduledEvent<E> {}
 
-impl<E> PartialOrd for Entry<E> {
+impl<E> PartialOrd for ScheduledEvent<E> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<E> Ord for Entry<E> {
+impl<E> Ord for ScheduledEvent<E> {
     /// Compares in reverse order, so that the greatest entry of the max-heap is the earliest event.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.sequence).cmp(&(self.at, self.sequence))

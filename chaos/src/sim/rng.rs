@@ -40,7 +40,7 @@ impl RngStreams {
 }
 
 /// Helpers for the kinds of random draws that are used throughout the simulator.
-pub trait Draw {
+pub trait RandomDraws {
     /// Returns true with probability `p`.
     fn chance(&mut self, p: f64) -> bool;
     /// Returns a random number in `[low, high)`, or `low` if the range is empty.
@@ -54,7 +54,7 @@ pub trait Draw {
     fn index(&mut self, len: usize) -> usize;
 }
 
-impl Draw for SmallRng {
+impl RandomDraws for SmallRng {
     fn chance(&mut self, p: f64) -> bool {
         p > 0.0 && self.random::<f64>() < p
     }

@@ -5,24 +5,24 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use meridian_core::ids::KeyspaceId;
 
 use crate::sim::arrivals::EffectArrivals;
-use crate::sim::history::History;
+use crate::sim::history::OperationHistory;
 use crate::sim::injected_bugs::InjectedBug;
-use crate::sim::scenario::{Occurrence, Options, Scenario, Topology};
-use crate::sim::trace::Trace;
+use crate::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
+use crate::sim::trace::TraceWriter;
 use crate::sim::violation::Violation;
-use crate::sim::world::{Stats, World};
+use crate::sim::world::{RunStats, World};
 
 /// The result of a simulation run.
 #[derive(Debug)]
-pub struct Report {
+pub struct RunReport {
     /// The options of the run.
-    pub options: Options,
+    pub options: RunOptions,
     /// The size of the simulated cluster.
     pub topology: Topology,
     /// The statistics of the run.
-    pub stats: Stats,
+    pub stats: RunStats,
     /// The client requests and their responses. Empty after a panic.
-    pub history: History,
+    pub history: OperationHistory,
     /// The transactions of the run. Empty after a panic.
     pub records: Vec<crate::sim::transact::check::TxnRecord>,
     /// The first keyspace that was created by promoting a mirror to be the home zone, if any.
@@ -35,13 +35,13 @@ pub struct Report {
 }
 
 /// Runs the scenario that `options` and their seed determine.
-pub fn run(options: Options, trace: Trace) -> Report {
+pub fn run(options: RunOptions, trace: TraceWriter) -> RunReport {
     run_scenario(options, Scenario::draw(&options), trace)
 }
 
 /// Runs the given scenario. A panic in the code under test is reported as a violation like any
 /// other.
-pub fn run_scenario(options: Options, scenario: Scenario, trace: Trace) -> Report {
+pub fn run_scenario(options: RunOptions, scenario: Scenario, trace: TraceWriter) -> RunReport {
     let topology = scenario.topology;
     let result = catch_unwind(AssertUnwindSafe(|| World::new(scenario, trace).run()));
     match result {
@@ -50,7 +50,7 @@ pub fn run_scenario(options: Options, scenario: Scenario, trace: Trace) -> Repor
             let trace_violation =
                 trace_error.map(|error| Violation::new("trace", 0, error.to_string()));
             let violation = finished.violation.or(trace_violation);
-            Report {
+            RunReport {
                 options,
                 topology,
                 stats: finished.stats,
@@ -67,11 +67,11 @@ pub fn run_scenario(options: Options, scenario: Scenario, trace: Trace) -> Repor
                 .or_else(|| panic.downcast_ref::<&str>().copied())
                 .unwrap_or("a panic without a message");
             let violation = Some(Violation::new("panic", 0, text.to_string()));
-            Report {
+            RunReport {
                 options,
                 topology,
-                stats: Stats::default(),
-                history: History::default(),
+                stats: RunStats::default(),
+                history: OperationHistory::default(),
                 records: Vec::new(),
                 first_promoted: None,
                 violation,
@@ -81,7 +81,7 @@ pub fn run_scenario(options: Options, scenario: Scenario, trace: Trace) -> Repor
     }
 }
 
-impl Report {
+impl RunReport {
     /// Returns the line that describes the failure and contains the command to reproduce it, or
     /// `None` if the run passed.
     pub fn failure_line(&self) -> Option<String> {
@@ -110,10 +110,12 @@ impl Report {
 
 /// Formats an option as a command-line flag. Returns an empty string if the option has its default
 /// value.
-fn format_flag(name: &str, occurrence: Occurrence) -> String {
+fn format_flag(name: &str, occurrence: ScenarioToggle) -> String {
     match occurrence {
-        Occurrence::BySeed => String::new(),
-        Occurrence::Always | Occurrence::Never => format!(" --{name} {}", occurrence.name()),
+        ScenarioToggle::BySeed => String::new(),
+        ScenarioToggle::Always | ScenarioToggle::Never => {
+            format!(" --{name} {}", occurrence.name())
+        }
     }
 }
 

@@ -4,12 +4,12 @@
 //! A script involves no randomness. An experiment disables all random faults, so only those of its
 //! script occur.
 
-use meridian_core::api::request::AlterRequest;
+use meridian_core::api::request::AlterAction;
 
 use crate::sim::nemesis::FaultAction;
 
 /// The scripted faults of a run, each with its time since the start.
-pub type Script = Vec<(u64, ScriptedFault)>;
+pub type FaultScript = Vec<(u64, ScriptedFault)>;
 
 /// One step of a fixed fault schedule: a fault or an operator request.
 #[derive(Clone, Debug)]
@@ -20,16 +20,16 @@ pub enum ScriptedFault {
     /// from the node's index and the given duration.
     OnLeader(fn(usize, u64) -> FaultAction, u64),
     /// An operator request to change the keyspace's replication policy or to promote a mirror.
-    Request(AlterRequest),
+    Request(AlterAction),
 }
 
 /// Returns the number of steps in `script` that request a change of the replication policy, and the
 /// number that request the promotion of a mirror.
-pub fn count_alters(script: &Script) -> (u32, u32) {
+pub fn count_alters(script: &FaultScript) -> (u32, u32) {
     let count = |promotes: bool| {
         let requests = script.iter().filter(|(_, step)| match step {
             ScriptedFault::Request(request) => {
-                matches!(request, AlterRequest::Promote { .. }) == promotes
+                matches!(request, AlterAction::Promote { .. }) == promotes
             }
             ScriptedFault::Fault(_) | ScriptedFault::OnLeader(..) => false,
         });

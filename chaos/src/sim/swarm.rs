@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use meridian_core::api::output::Stage;
+use meridian_core::api::output::CrashPoint;
 
 use crate::sim::nemesis::FaultKind;
 use crate::sim::rng::SEC;
-use crate::sim::run::{Report, run};
-use crate::sim::scenario::Options;
-use crate::sim::trace::Trace;
-use crate::sim::world::Stats;
+use crate::sim::run::{RunReport, run};
+use crate::sim::scenario::RunOptions;
+use crate::sim::trace::TraceWriter;
+use crate::sim::world::RunStats;
 
 /// The stop conditions and the parallelism of a swarm (a batch of simulation runs with consecutive
 /// seeds).
@@ -40,7 +40,7 @@ pub struct SwarmTotals {
     /// The number of seeds per topology.
     pub topologies: BTreeMap<String, u64>,
     /// The statistics, summed over all seeds.
-    pub stats: Stats,
+    pub stats: RunStats,
     /// The CPU time spent on runs, summed over all threads. Wall-clock time is used if the system
     /// does not report CPU time.
     pub cpu_time: Duration,
@@ -53,7 +53,7 @@ pub struct SwarmTotals {
 
 /// Runs consecutive seeds starting at `first.seed`, and calls `progress` after each run.
 pub fn run_seeds(
-    first: Options,
+    first: RunOptions,
     limits: SwarmLimits,
     progress: &(dyn Fn(&SwarmTotals) + Sync),
 ) -> SwarmTotals {
@@ -71,12 +71,12 @@ pub fn run_seeds(
                     if limits.seeds.is_some_and(|seeds| number >= seeds) {
                         break;
                     }
-                    let options = Options {
+                    let options = RunOptions {
                         seed: first.seed.wrapping_add(number),
                         ..first
                     };
                     let started = (Instant::now(), cpu_time());
-                    let report = run(options, Trace::default());
+                    let report = run(options, TraceWriter::default());
                     let wall = started.0.elapsed();
                     let elapsed = cpu_time()
                         .zip(started.1)
@@ -107,7 +107,7 @@ fn cpu_time() -> Option<Duration> {
 }
 
 impl SwarmTotals {
-    fn add(&mut self, report: &Report, elapsed: Duration) {
+    fn add(&mut self, report: &RunReport, elapsed: Duration) {
         self.seeds += 1;
         self.cpu_time += elapsed;
         *self
@@ -136,7 +136,7 @@ impl SwarmTotals {
     }
 }
 
-impl Stats {
+impl RunStats {
     /// Adds the statistics of another run.
     pub fn add(&mut self, other: &Self) {
         self.events += other.events;
@@ -201,7 +201,7 @@ impl Stats {
     /// Formats how often each crash point (a stage of a protocol such as two-phase commit) was
     /// reached, followed in parentheses by how often a node was crashed there.
     fn stages_line(&self) -> String {
-        let stages = Stage::ALL.iter().map(|stage| {
+        let stages = CrashPoint::ALL.iter().map(|stage| {
             let (reached, crashed) = self.stages.get(stage).copied().unwrap_or_default();
             format!("{stage:?}={reached}({crashed})")
         });

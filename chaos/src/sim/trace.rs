@@ -6,19 +6,21 @@
 use std::fmt::{self, Write as _};
 use std::io::Write;
 
-use meridian_core::api::message::{Admission, PeerMessage, RaftSnapshot, Replication};
+use meridian_core::api::message::{
+    AdmissionMessage, PeerMessage, RaftSnapshotMessage, ReplicationMessage,
+};
 
 use crate::sim::rng::{Hash64, MS};
 
 /// The writer for the trace of a run. The default value has tracing disabled.
 #[derive(Default)]
-pub struct Trace {
+pub struct TraceWriter {
     out: Option<Box<dyn Write + Send>>,
     failed: bool,
     full_messages: bool,
 }
 
-impl Trace {
+impl TraceWriter {
     /// Creates a trace that is written to `out`. If `full_messages` is true, every message is
     /// written in full instead of as a hash.
     pub fn with_writer(out: Box<dyn Write + Send>, full_messages: bool) -> Self {
@@ -66,7 +68,7 @@ impl Trace {
     }
 }
 
-impl fmt::Debug for Trace {
+impl fmt::Debug for TraceWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Trace")
             .field("on", &self.is_enabled())
@@ -120,8 +122,8 @@ fn summarize(message: &PeerMessage) -> String {
         PeerMessage::RaftSnapshot { group, body } => {
             format!("snapshot {group} {}", summarize_snapshot(body))
         }
-        PeerMessage::Admission(Admission::Hello { .. }) => "hello".to_string(),
-        PeerMessage::Admission(Admission::HelloResponse { .. }) => "known".to_string(),
+        PeerMessage::Admission(AdmissionMessage::Hello { .. }) => "hello".to_string(),
+        PeerMessage::Admission(AdmissionMessage::HelloResponse { .. }) => "known".to_string(),
         PeerMessage::Relayed(relayed) => {
             let (from, to) = (relayed.from, relayed.to);
             format!("detour {from}->{to} {}", summarize(&relayed.message))
@@ -129,12 +131,12 @@ fn summarize(message: &PeerMessage) -> String {
     }
 }
 
-fn summarize_replication(body: &Replication) -> String {
+fn summarize_replication(body: &ReplicationMessage) -> String {
     match body {
-        Replication::Subscribe {
+        ReplicationMessage::Subscribe {
             received, rewind, ..
         } => format!("subscribe rewind={rewind} {received:?}"),
-        Replication::Effects {
+        ReplicationMessage::Effects {
             incarnation,
             first,
             effects,
@@ -142,36 +144,42 @@ fn summarize_replication(body: &Replication) -> String {
         } => {
             format!("effects {incarnation}:{first}+{}", effects.len())
         }
-        Replication::NeedsAntiEntropy => "must-compare".to_string(),
-        Replication::AntiEntropyOpen { session } => format!("compare-open {session}"),
-        Replication::AntiEntropyOpened { session, .. } => format!("compare-opened {session}"),
-        Replication::AntiEntropyHashes { session, .. } => format!("compare-hashes {session}"),
-        Replication::AntiEntropyRanges {
+        ReplicationMessage::NeedsAntiEntropy => "must-compare".to_string(),
+        ReplicationMessage::AntiEntropyOpen { session } => format!("compare-open {session}"),
+        ReplicationMessage::AntiEntropyOpened { session, .. } => {
+            format!("compare-opened {session}")
+        }
+        ReplicationMessage::AntiEntropyHashes { session, .. } => {
+            format!("compare-hashes {session}")
+        }
+        ReplicationMessage::AntiEntropyRanges {
             session, ranges, ..
         } => format!("compare-ranges {session} {}", ranges.len()),
-        Replication::AntiEntropyFetch { session, .. } => format!("compare-fetch {session}"),
-        Replication::AntiEntropyStates {
+        ReplicationMessage::AntiEntropyFetch { session, .. } => format!("compare-fetch {session}"),
+        ReplicationMessage::AntiEntropyStates {
             session, states, ..
         } => format!("compare-states {session} {}", states.len()),
-        Replication::AntiEntropyFetchOpIds { session, .. } => format!("compare-recall {session}"),
-        Replication::AntiEntropyOpIds {
+        ReplicationMessage::AntiEntropyFetchOpIds { session, .. } => {
+            format!("compare-recall {session}")
+        }
+        ReplicationMessage::AntiEntropyOpIds {
             session,
             operations,
             ..
         } => format!("compare-recalled {session} {}", operations.len()),
-        Replication::AntiEntropyLost { session } => format!("compare-lost {session}"),
+        ReplicationMessage::AntiEntropyLost { session } => format!("compare-lost {session}"),
     }
 }
 
-fn summarize_snapshot(body: &RaftSnapshot) -> String {
+fn summarize_snapshot(body: &RaftSnapshotMessage) -> String {
     match body {
-        RaftSnapshot::Fetch { snapshot, .. } => format!("fetch {snapshot}"),
-        RaftSnapshot::Page {
+        RaftSnapshotMessage::Fetch { snapshot, .. } => format!("fetch {snapshot}"),
+        RaftSnapshotMessage::Page {
             snapshot,
             records,
             done,
             ..
         } => format!("page {snapshot} records={} done={done}", records.len()),
-        RaftSnapshot::Lost { snapshot } => format!("lost {snapshot}"),
+        RaftSnapshotMessage::Lost { snapshot } => format!("lost {snapshot}"),
     }
 }

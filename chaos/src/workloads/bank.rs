@@ -14,15 +14,15 @@ use meridian_client::{Error, KeyRange, ScanQuery, Txn as Attempt, TxnOptions, Ve
 use rand::rngs::SmallRng;
 
 use super::retry::with_retries;
-use super::session::{Session, write_status};
+use super::session::{WorkloadSession, write_status};
 use super::set::parse_key_number;
 use super::workers::{self, Worker};
 use crate::histories::bank_transfers::{self, READ, RECEIPTS, TRANSFER};
 use crate::histories::edn::Edn;
-use crate::histories::jepsen_log::{Entry, Process};
-use crate::serializability::Status;
+use crate::histories::jepsen_log::{JepsenOperation, JepsenProcess};
+use crate::serializability::OperationStatus;
 use crate::serializability::bank::Transfer;
-use crate::sim::rng::Draw;
+use crate::sim::rng::RandomDraws;
 
 /// The initial balance of each account.
 const INITIAL_BALANCE: i64 = 100;
@@ -36,7 +36,7 @@ const TXN_DURATION_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct BankRun {
     /// All operations, as history entries.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<JepsenOperation>,
     /// The error of the final read of all accounts and transfer records, if that read failed.
     pub final_read_error: Option<String>,
 }
@@ -71,33 +71,33 @@ impl BankRun {
             .filter(|entry| entry.function == function)
         {
             match entry.status {
-                Status::Ok => counts.ok += 1,
-                Status::Fail => counts.fail += 1,
-                Status::Info => counts.info += 1,
+                OperationStatus::Ok => counts.ok += 1,
+                OperationStatus::Fail => counts.fail += 1,
+                OperationStatus::Info => counts.info += 1,
             }
         }
         counts
     }
 }
 
-struct Client {
-    session: Session,
-    process: Process,
+struct BankWorker {
+    session: WorkloadSession,
+    process: JepsenProcess,
     rng: SmallRng,
     next_transfer: Arc<AtomicU64>,
 }
 
 /// Runs the bank workload: creates the accounts, runs transfers and reads until `session` is
 /// stopped, and finally reads all accounts and receipts (the keys that record each transfer).
-pub async fn drive(session: &Session) -> Result<BankRun, String> {
+pub async fn drive(session: &WorkloadSession) -> Result<BankRun, String> {
     create_accounts(session).await?;
     let clients = session.settings.clients;
-    let auditor = Process::first(clients, clients + 1);
+    let auditor = JepsenProcess::first(clients, clients + 1);
     let mut entries = vec![audit(session, auditor).await?.0];
     let next_transfer = Arc::new(AtomicU64::new(1));
-    let workers = (0..clients).map(|number| Client {
+    let workers = (0..clients).map(|number| BankWorker {
         session: session.for_client(number),
-        process: Process::first(number, clients + 1),
+        process: JepsenProcess::first(number, clients + 1),
         rng: session.streams().stream("bank", number),
         next_transfer: Arc::clone(&next_transfer),
     });
@@ -115,13 +115,13 @@ pub async fn drive(session: &Session) -> Result<BankRun, String> {
     })
 }
 
-fn account_key(session: &Session, number: u64) -> String {
+fn account_key(session: &WorkloadSession, number: u64) -> String {
     session.key("account", format_args!("{number:06}"))
 }
 
 /// Creates all accounts with their initial balance. A retry may overwrite the writes of an attempt
 /// whose response was lost. This is harmless, because no transfers are running yet.
-async fn create_accounts(session: &Session) -> Result<(), String> {
+async fn create_accounts(session: &WorkloadSession) -> Result<(), String> {
     let accounts: Vec<u64> = (0..session.settings.accounts).collect();
     for batch in accounts.chunks(ACCOUNTS_PER_TXN) {
         with_retries(|| create_account_batch(session, batch)).await?;
@@ -129,7 +129,7 @@ async fn create_accounts(session: &Session) -> Result<(), String> {
     Ok(())
 }
 
-async fn create_account_batch(session: &Session, accounts: &[u64]) -> Result<(), Error> {
+async fn create_account_batch(session: &WorkloadSession, accounts: &[u64]) -> Result<(), Error> {
     let txn = session.client.begin(&TxnOptions::default());
     for number in accounts {
         txn.put(account_key(session, *number), INITIAL_BALANCE.to_string())?;
@@ -139,14 +139,17 @@ async fn create_account_batch(session: &Session, accounts: &[u64]) -> Result<(),
 
 /// Reads all accounts and all receipts (the keys that record each transfer) at one point in time.
 /// Returns one history entry for the accounts and one for the receipts.
-async fn audit(session: &Session, process: Process) -> Result<(Entry, Entry), String> {
+async fn audit(
+    session: &WorkloadSession,
+    process: JepsenProcess,
+) -> Result<(JepsenOperation, JepsenOperation), String> {
     let invoke_ns = session.now_ns();
     let (balances, receipts) = with_retries(|| read_all(session)).await?;
-    let entry = |function: &str, response: Edn, (begin, end): (u64, u64)| Entry {
+    let entry = |function: &str, response: Edn, (begin, end): (u64, u64)| JepsenOperation {
         process: process.number(),
         invoke_ns: begin,
         complete_ns: Some(end),
-        status: Status::Ok,
+        status: OperationStatus::Ok,
         line: 0,
         function: function.to_owned(),
         request: Edn::Nil,
@@ -164,7 +167,7 @@ async fn audit(session: &Session, process: Process) -> Result<(Entry, Entry), St
     ))
 }
 
-async fn read_all(session: &Session) -> Result<(BTreeMap<u64, i64>, Vec<u64>), Error> {
+async fn read_all(session: &WorkloadSession) -> Result<(BTreeMap<u64, i64>, Vec<u64>), Error> {
     let view = session.client.view().await?;
     let accounts = scan(&view, session.key("account", "")).await?;
     let prefix = session.key("receipt", "");
@@ -189,7 +192,7 @@ async fn scan(view: &View, prefix: String) -> Result<Vec<Versions>, Error> {
     Ok(entries)
 }
 
-fn parse_balances(session: &Session, entries: &[Versions]) -> BTreeMap<u64, i64> {
+fn parse_balances(session: &WorkloadSession, entries: &[Versions]) -> BTreeMap<u64, i64> {
     let prefix = session.key("account", "");
     let balances = entries.iter().filter_map(|entry| {
         let number = parse_key_number(&prefix, &entry.key)?;
@@ -198,7 +201,7 @@ fn parse_balances(session: &Session, entries: &[Versions]) -> BTreeMap<u64, i64>
     balances.collect()
 }
 
-fn parse_balance(session: &Session, versions: &Versions) -> Option<i64> {
+fn parse_balance(session: &WorkloadSession, versions: &Versions) -> Option<i64> {
     let text = session.single_value(versions)?;
     let parsed = text.parse().ok();
     if parsed.is_none() {
@@ -207,10 +210,10 @@ fn parse_balance(session: &Session, versions: &Versions) -> Option<i64> {
     parsed
 }
 
-impl Worker for Client {
-    type Record = Entry;
+impl Worker for BankWorker {
+    type Record = JepsenOperation;
 
-    async fn step(&mut self) -> (Entry, Status) {
+    async fn step(&mut self) -> (JepsenOperation, OperationStatus) {
         let mut entry = match self.rng.between(0, 20) {
             0..=2 => self.read(false).await,
             3 => self.read(true).await,
@@ -223,13 +226,13 @@ impl Worker for Client {
     }
 }
 
-impl Client {
-    fn new_entry(&self, function: &str, request: Edn) -> Entry {
-        Entry {
+impl BankWorker {
+    fn new_entry(&self, function: &str, request: Edn) -> JepsenOperation {
+        JepsenOperation {
             process: self.process.number(),
             invoke_ns: self.session.now_ns(),
             complete_ns: None,
-            status: Status::Fail,
+            status: OperationStatus::Fail,
             line: 0,
             function: function.to_owned(),
             response: request.clone(),
@@ -246,7 +249,7 @@ impl Client {
 
     /// Reads all accounts, from a read-only snapshot or in a transaction. A read changes nothing,
     /// so a read without a response is recorded as failed.
-    async fn read(&self, in_transaction: bool) -> Entry {
+    async fn read(&self, in_transaction: bool) -> JepsenOperation {
         let mut entry = self.new_entry(READ, Edn::Nil);
         let read = if in_transaction {
             self.read_in_transaction().await
@@ -256,7 +259,7 @@ impl Client {
         let outcome = read.as_ref().map(|_accounts| false);
         self.session.record_sample(false, entry.invoke_ns, outcome);
         if let Ok(accounts) = read {
-            entry.status = Status::Ok;
+            entry.status = OperationStatus::Ok;
             entry.response =
                 bank_transfers::encode_balances(&parse_balances(&self.session, &accounts));
         }
@@ -279,7 +282,7 @@ impl Client {
         Ok(accounts.into_iter().filter(|entry| entry.found).collect())
     }
 
-    async fn transfer(&mut self) -> Entry {
+    async fn transfer(&mut self) -> JepsenOperation {
         let accounts = self.session.settings.accounts.max(2);
         let from = self.rng.between(0, accounts);
         let to = (from + self.rng.between(1, accounts)) % accounts;
@@ -288,7 +291,7 @@ impl Client {
             from,
             to,
             amount: i64::try_from(self.rng.between(1, AMOUNT_MAX + 1)).unwrap_or(1),
-            status: Status::Info,
+            status: OperationStatus::Info,
         };
         let mut entry = self.new_entry(TRANSFER, bank_transfers::encode_transfer(&transfer));
         let (status, outcome) = self.try_transfer(&transfer).await;
@@ -300,15 +303,15 @@ impl Client {
 
     /// Makes one attempt at a transfer. An error before the commit is a definite failure, because
     /// nothing can have taken effect yet.
-    async fn try_transfer(&self, transfer: &Transfer) -> (Status, Result<(), Error>) {
+    async fn try_transfer(&self, transfer: &Transfer) -> (OperationStatus, Result<(), Error>) {
         let txn = self.session.client.begin(&Self::txn_options());
         match self.move_money(&txn, transfer).await {
             Ok(true) => match txn.commit().await {
-                Ok(_committed) => (Status::Ok, Ok(())),
+                Ok(_committed) => (OperationStatus::Ok, Ok(())),
                 Err(error) => (write_status(&error), Err(error)),
             },
-            Ok(false) => (Status::Fail, Ok(())),
-            Err(error) => (Status::Fail, Err(error)),
+            Ok(false) => (OperationStatus::Fail, Ok(())),
+            Err(error) => (OperationStatus::Fail, Err(error)),
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::Draw;
+use crate::sim::rng::RandomDraws;
 
 /// The number of writes to a key after which a new key replaces it.
 const WRITES_MAX: u32 = 64;

@@ -12,12 +12,12 @@ use meridian_client::{Error, Txn as Attempt, TxnOptions};
 use rand::rngs::SmallRng;
 
 use super::key_pool::KeyPool;
-use super::session::{Session, write_status};
+use super::session::{WorkloadSession, write_status};
 use super::workers::{self, Worker};
-use crate::histories::jepsen_log::Process;
+use crate::histories::jepsen_log::JepsenProcess;
 use crate::histories::transactions::KeyType;
-use crate::serializability::{MicroOp, Status, Txn};
-use crate::sim::rng::Draw;
+use crate::serializability::{MicroOp, OperationStatus, Txn};
+use crate::sim::rng::RandomDraws;
 
 /// The default number of keys in use at any time.
 const DEFAULT_KEYS: u64 = 12;
@@ -25,33 +25,33 @@ const DEFAULT_KEYS: u64 = 12;
 const TXN_OPS_MAX: u64 = 4;
 const TXN_DURATION_MAX: Duration = Duration::from_secs(5);
 
-struct Client {
-    session: Session,
+struct TxnWorker {
+    session: WorkloadSession,
     keys: KeyType,
-    process: Process,
+    process: JepsenProcess,
     rng: SmallRng,
     pool: Arc<KeyPool>,
 }
 
 /// Runs the transaction workload until `session` is stopped, and returns all transactions. `keys`
 /// selects whether each key holds a list that is appended to, or a register that is overwritten.
-pub async fn drive(session: &Session, keys: KeyType) -> Result<Vec<Txn>, String> {
+pub async fn drive(session: &WorkloadSession, keys: KeyType) -> Result<Vec<Txn>, String> {
     let pool = Arc::new(KeyPool::new(session.settings.keys.unwrap_or(DEFAULT_KEYS)));
     let clients = session.settings.clients;
-    let workers = (0..clients).map(|number| Client {
+    let workers = (0..clients).map(|number| TxnWorker {
         session: session.for_client(number),
         keys,
-        process: Process::first(number, clients),
+        process: JepsenProcess::first(number, clients),
         rng: session.streams().stream("transactions", number),
         pool: Arc::clone(&pool),
     });
     workers::run(session, workers.collect()).await
 }
 
-impl Worker for Client {
+impl Worker for TxnWorker {
     type Record = Txn;
 
-    async fn step(&mut self) -> (Txn, Status) {
+    async fn step(&mut self) -> (Txn, OperationStatus) {
         let op_count = self.rng.between(1, TXN_OPS_MAX + 1);
         let mut ops: Vec<MicroOp> = (0..op_count).map(|_| self.random_op()).collect();
         let process = self.process.number();
@@ -60,7 +60,7 @@ impl Worker for Client {
         let (status, outcome) = self.try_transaction(&mut ops).await;
         let outcome = outcome.as_ref().map(|()| false);
         self.session.record_sample(is_write, invoke_ns, outcome);
-        if status != Status::Ok {
+        if status != OperationStatus::Ok {
             for op in &mut ops {
                 *op = op.without_result();
             }
@@ -77,7 +77,7 @@ impl Worker for Client {
     }
 }
 
-impl Client {
+impl TxnWorker {
     fn random_op(&mut self) -> MicroOp {
         let is_write = self.rng.chance(0.5);
         let key = self.pool.pick_key(&mut self.rng, is_write);
@@ -97,7 +97,7 @@ impl Client {
 
     /// Executes `ops` in one transaction and commits it. An error before the commit is a definite
     /// failure, because nothing can have taken effect yet.
-    async fn try_transaction(&self, ops: &mut [MicroOp]) -> (Status, Result<(), Error>) {
+    async fn try_transaction(&self, ops: &mut [MicroOp]) -> (OperationStatus, Result<(), Error>) {
         let options = TxnOptions {
             duration_max: TXN_DURATION_MAX,
             ..TxnOptions::default()
@@ -106,11 +106,11 @@ impl Client {
         for op in ops {
             let executed = self.execute(&txn, op).await;
             if executed.is_err() {
-                return (Status::Fail, executed);
+                return (OperationStatus::Fail, executed);
             }
         }
         match txn.commit().await {
-            Ok(_committed) => (Status::Ok, Ok(())),
+            Ok(_committed) => (OperationStatus::Ok, Ok(())),
             Err(error) => (write_status(&error), Err(error)),
         }
     }

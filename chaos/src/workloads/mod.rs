@@ -28,4 +28,4 @@ pub use args::DriveArgs;
 pub use bank::{BankRun, OutcomeCounts, drive as drive_bank};
 pub use lists::drive as drive_lists;
 pub use run::main;
-pub use session::{OutcomeCounters, Session, WorkloadSettings};
+pub use session::{OutcomeCounters, WorkloadSession, WorkloadSettings};

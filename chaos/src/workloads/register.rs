@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use meridian_client::{Error, Intent, ReadLevel, ReadOptions, WriteOptions, Written};
 use rand::rngs::SmallRng;
 
-use super::session::{Session, write_status};
+use super::session::{WorkloadSession, write_status};
 use super::workers::{self, Worker};
-use crate::histories::registers::{Record, RecordStatus, RegisterOp};
-use crate::serializability::Status;
-use crate::sim::rng::Draw;
+use crate::histories::registers::{RecordStatus, RegisterOp, RegisterRecord};
+use crate::serializability::OperationStatus;
+use crate::sim::rng::RandomDraws;
 
 /// The minimum number of keys if `--keys` is not given. With many clients, the default grows to one
 /// key per `CLIENTS_PER_KEY` clients, because with more concurrent writers per key the
@@ -23,8 +23,8 @@ const CLIENTS_PER_KEY: u64 = 2;
 /// The number of reads per ten operations in the default operation mix.
 const READS_IN_TEN: u64 = 4;
 
-struct Client {
-    session: Session,
+struct RegisterWorker {
+    session: WorkloadSession,
     number: u64,
     rng: SmallRng,
     sequence: u64,
@@ -36,8 +36,11 @@ struct Client {
 
 /// Runs the workload until the session is stopped, and returns all operations. Gets use the read
 /// level `level`.
-pub async fn drive(session: &Session, level: ReadLevel) -> Result<Vec<Record>, String> {
-    let workers = (0..session.settings.clients).map(|number| Client {
+pub async fn drive(
+    session: &WorkloadSession,
+    level: ReadLevel,
+) -> Result<Vec<RegisterRecord>, String> {
+    let workers = (0..session.settings.clients).map(|number| RegisterWorker {
         session: session.for_client(number),
         number,
         rng: session.streams().stream("register", number),
@@ -48,10 +51,10 @@ pub async fn drive(session: &Session, level: ReadLevel) -> Result<Vec<Record>, S
     workers::run(session, workers.collect()).await
 }
 
-impl Worker for Client {
-    type Record = Record;
+impl Worker for RegisterWorker {
+    type Record = RegisterRecord;
 
-    async fn step(&mut self) -> (Record, Status) {
+    async fn step(&mut self) -> (RegisterRecord, OperationStatus) {
         let settings = &self.session.settings;
         let keys = DEFAULT_KEYS_MIN.max(settings.clients / CLIENTS_PER_KEY);
         let key = self.rng.between(0, settings.keys.unwrap_or(keys).max(1));
@@ -64,15 +67,15 @@ impl Worker for Client {
         };
         record.returned = Some(self.session.now_ns());
         record.status = match status {
-            Status::Ok => RecordStatus::Ok,
-            Status::Fail => RecordStatus::Fail,
-            Status::Info => RecordStatus::Info,
+            OperationStatus::Ok => RecordStatus::Ok,
+            OperationStatus::Fail => RecordStatus::Fail,
+            OperationStatus::Info => RecordStatus::Info,
         };
         (record, status)
     }
 }
 
-impl Client {
+impl RegisterWorker {
     /// Draws a number below ten that selects the next operation. A number below [`READS_IN_TEN`]
     /// selects a read.
     fn draw_op_number(&mut self) -> u64 {
@@ -83,7 +86,7 @@ impl Client {
         }
     }
 
-    fn next_operation(&mut self, key: u64) -> Record {
+    fn next_operation(&mut self, key: u64) -> RegisterRecord {
         let expected = self.last_read.get(&key).cloned();
         let op = match (self.draw_op_number(), &expected) {
             (0..READS_IN_TEN, _) => RegisterOp::Get,
@@ -93,7 +96,7 @@ impl Client {
         };
         self.sequence += 1;
         let is_write = matches!(op, RegisterOp::Put | RegisterOp::Cas);
-        Record {
+        RegisterRecord {
             client: self.number,
             op,
             key: format!("r{key}"),
@@ -109,13 +112,18 @@ impl Client {
 
     /// Reads a key and stores the result in `record`. A read has no effect, so a read without a
     /// response is recorded as failed.
-    async fn get(&mut self, key: u64, name: String, record: &mut Record) -> Status {
+    async fn get(
+        &mut self,
+        key: u64,
+        name: String,
+        record: &mut RegisterRecord,
+    ) -> OperationStatus {
         let options = ReadOptions::level(self.level);
         let read = self.session.client.get(name, &options).await;
         let outcome = read.as_ref().map(meridian_client::Versions::in_conflict);
         self.session.record_sample(false, record.call, outcome);
         let Ok(versions) = read else {
-            return Status::Fail;
+            return OperationStatus::Fail;
         };
         let value = self.session.single_value(&versions);
         record.found = Some(value.is_some());
@@ -124,20 +132,20 @@ impl Client {
             None => self.last_read.remove(&key),
         };
         record.output = value;
-        Status::Ok
+        OperationStatus::Ok
     }
 
-    async fn write(&self, name: String, record: &Record) -> Status {
+    async fn write(&self, name: String, record: &RegisterRecord) -> OperationStatus {
         let result = self.send(name, record).await;
         let outcome = result.as_ref().map(|_receipt| false);
         self.session.record_sample(true, record.call, outcome);
         match result {
-            Ok(_receipt) => Status::Ok,
+            Ok(_receipt) => OperationStatus::Ok,
             Err(error) => write_status(&error),
         }
     }
 
-    async fn send(&self, name: String, record: &Record) -> Result<Written, Error> {
+    async fn send(&self, name: String, record: &RegisterRecord) -> Result<Written, Error> {
         let value = record.value.clone().unwrap_or_default();
         let intent = match &record.expected {
             Some(expected) => Intent::IfValue(expected.clone().into()),

@@ -14,9 +14,9 @@ use std::time::Duration;
 use meridian_client::{Client, ReadLevel};
 
 use super::args::DriveArgs;
-use super::session::{Session, WorkloadSettings};
+use super::session::{WorkloadSession, WorkloadSettings};
 use super::{bank, lists, register, set};
-use crate::histories::check::{CheckResult, Workload, check_registers, check_set};
+use crate::histories::check::{HistoryCheckResult, Workload, check_registers, check_set};
 use crate::histories::report::print_result;
 use crate::histories::transactions::KeyType;
 use crate::histories::{bank_transfers, jepsen_log, registers, transactions};
@@ -58,7 +58,7 @@ async fn connect(args: &DriveArgs) -> Result<Client, String> {
     builder.connect().await.map_err(|error| error.to_string())
 }
 
-async fn drive(args: &DriveArgs) -> Result<CheckResult, String> {
+async fn drive(args: &DriveArgs) -> Result<HistoryCheckResult, String> {
     let settings = WorkloadSettings {
         clients: args.clients.max(1),
         seed: args.seed,
@@ -71,7 +71,7 @@ async fn drive(args: &DriveArgs) -> Result<CheckResult, String> {
     // immediately.
     let file =
         File::create(&args.history).map_err(|error| write_error_message(&args.history, &error))?;
-    let session = Session::new(connect(args).await?, settings);
+    let session = WorkloadSession::new(connect(args).await?, settings);
     let timer = tokio::spawn(stop_after(
         session.clone(),
         Duration::from_secs(args.seconds),
@@ -97,7 +97,7 @@ fn write_error_message(path: &Path, error: &std::io::Error) -> String {
 }
 
 /// Stops the workload after `time`, or earlier on SIGINT or SIGTERM.
-async fn stop_after(session: Session, time: Duration) -> Result<(), std::io::Error> {
+async fn stop_after(session: WorkloadSession, time: Duration) -> Result<(), std::io::Error> {
     let mut signals = ShutdownSignals::new()?;
     tokio::select! {
         () = signals.recv() => eprintln!("interrupted: waiting for the operations in flight to finish"),
@@ -107,7 +107,7 @@ async fn stop_after(session: Session, time: Duration) -> Result<(), std::io::Err
     Ok(())
 }
 
-async fn print_progress(session: &Session, time: Duration) {
+async fn print_progress(session: &WorkloadSession, time: Duration) {
     let deadline = tokio::time::Instant::now() + time;
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     while tokio::time::Instant::now() < deadline && !session.is_stopped() {
@@ -121,9 +121,9 @@ async fn print_progress(session: &Session, time: Duration) {
 /// Runs the clients, writes the history to `out`, and checks the history.
 async fn run_workload(
     workload: Workload,
-    session: &Session,
+    session: &WorkloadSession,
     out: &mut dyn Write,
-) -> Result<CheckResult, String> {
+) -> Result<HistoryCheckResult, String> {
     let with_context = |result: std::io::Result<()>| {
         result.map_err(|error| format!("cannot write the history: {error}"))
     };
@@ -134,11 +134,13 @@ async fn run_workload(
             Ok(check_registers(&records))
         }
         Workload::Append => write_and_check_txns(lists::drive(session, KeyType::Lists).await?, out),
-        Workload::Rw => write_and_check_txns(lists::drive(session, KeyType::Registers).await?, out),
+        Workload::RegisterTxns => {
+            write_and_check_txns(lists::drive(session, KeyType::Registers).await?, out)
+        }
         Workload::Bank => {
             let run = bank::drive(session).await?;
             with_context(jepsen_log::write(&run.entries, out))?;
-            Ok(CheckResult {
+            Ok(HistoryCheckResult {
                 operations: run.entries.len(),
                 findings: bank_transfers::check(&run.entries),
                 undecided: run.final_read_error.into_iter().collect(),
@@ -152,10 +154,10 @@ async fn run_workload(
     }
 }
 
-fn write_and_check_txns(txns: Vec<Txn>, out: &mut dyn Write) -> Result<CheckResult, String> {
+fn write_and_check_txns(txns: Vec<Txn>, out: &mut dyn Write) -> Result<HistoryCheckResult, String> {
     transactions::write(&txns, out)
         .map_err(|error| format!("cannot write the history: {error}"))?;
-    Ok(CheckResult {
+    Ok(HistoryCheckResult {
         operations: txns.len(),
         findings: serializability::find_anomalies(&txns),
         undecided: Vec::new(),

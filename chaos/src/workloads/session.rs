@@ -7,8 +7,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use meridian_client::{Client, Effect, Error, Versions};
 
-use crate::histories::samples::Sample;
-use crate::serializability::Status;
+use crate::histories::samples::OperationSample;
+use crate::serializability::OperationStatus;
 use crate::sim::rng::RngStreams;
 
 /// The parameters of a workload.
@@ -38,11 +38,11 @@ pub struct OutcomeCounters {
 }
 
 impl OutcomeCounters {
-    fn add(&self, status: Status) {
+    fn add(&self, status: OperationStatus) {
         let count = match status {
-            Status::Ok => &self.ok,
-            Status::Fail => &self.fail,
-            Status::Info => &self.info,
+            OperationStatus::Ok => &self.ok,
+            OperationStatus::Fail => &self.fail,
+            OperationStatus::Info => &self.info,
         };
         count.fetch_add(1, Ordering::Relaxed);
     }
@@ -58,7 +58,7 @@ impl OutcomeCounters {
 /// The state that all clients of a workload share. Each client has its own copy, which is connected
 /// to that client's zone.
 #[derive(Clone)]
-pub struct Session {
+pub struct WorkloadSession {
     /// The connection to the cluster, in one zone.
     pub client: Client,
     zone: usize,
@@ -73,10 +73,10 @@ pub struct Session {
     started_at: Instant,
     stop: Arc<AtomicBool>,
     anomalies: Arc<Mutex<Vec<String>>>,
-    samples: Arc<Mutex<Vec<Sample>>>,
+    samples: Arc<Mutex<Vec<OperationSample>>>,
 }
 
-impl Session {
+impl WorkloadSession {
     /// Creates a session in one zone. Its key prefix is unique, so no other session uses its keys.
     pub fn new(client: Client, settings: WorkloadSettings) -> Self {
         Self::with_zones((0, client), Vec::new(), settings)
@@ -147,7 +147,7 @@ impl Session {
     /// Records the latency and the result of an operation, as its client observed them. `Ok(true)`
     /// means that a read returned siblings.
     pub fn record_sample(&self, is_write: bool, call_ns: u64, outcome: Result<bool, &Error>) {
-        let sample = Sample {
+        let sample = OperationSample {
             zone: self.zone,
             is_write,
             call_ns,
@@ -168,7 +168,7 @@ impl Session {
 
     /// Returns the latency and result of every operation recorded so far, including those of the
     /// sessions that are related to this one through `fork`.
-    pub fn samples(&self) -> Vec<Sample> {
+    pub fn samples(&self) -> Vec<OperationSample> {
         let samples = self.samples.lock();
         samples.unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -210,7 +210,7 @@ impl Session {
     }
 
     /// Counts a completed operation.
-    pub fn count_outcome(&self, status: Status) {
+    pub fn count_outcome(&self, status: OperationStatus) {
         self.counts.add(status);
     }
 
@@ -252,9 +252,9 @@ impl Session {
 
 /// Returns the status to record in the history for a write that failed with `error`: `Fail` if the
 /// write definitely had no effect, otherwise `Info` (Jepsen's term for an unknown outcome).
-pub(super) fn write_status(error: &Error) -> Status {
+pub(super) fn write_status(error: &Error) -> OperationStatus {
     match error.effect() {
-        Effect::None => Status::Fail,
-        Effect::Applied | Effect::Unknown => Status::Info,
+        Effect::None => OperationStatus::Fail,
+        Effect::Applied | Effect::Unknown => OperationStatus::Info,
     }
 }

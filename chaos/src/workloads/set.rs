@@ -8,38 +8,38 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use meridian_client::{Error, ScanQuery, WriteOptions};
 
 use super::retry::with_retries;
-use super::session::{Session, write_status};
+use super::session::{WorkloadSession, write_status};
 use super::workers::{self, Worker};
 use crate::histories::edn::Edn;
-use crate::histories::jepsen_log::{Entry, Process};
+use crate::histories::jepsen_log::{JepsenOperation, JepsenProcess};
 use crate::histories::set::{ADD, READ};
-use crate::serializability::Status;
+use crate::serializability::OperationStatus;
 
-struct Client {
-    session: Session,
-    process: Process,
+struct SetWorker {
+    session: WorkloadSession,
+    process: JepsenProcess,
     next_element: Arc<AtomicU64>,
 }
 
 /// Runs the workload until the session is stopped, and returns all adds and the final read.
-pub(super) async fn drive(session: &Session) -> Result<Vec<Entry>, String> {
+pub(super) async fn drive(session: &WorkloadSession) -> Result<Vec<JepsenOperation>, String> {
     let next_element = Arc::new(AtomicU64::new(1));
     let clients = session.settings.clients;
-    let workers = (0..clients).map(|number| Client {
+    let workers = (0..clients).map(|number| SetWorker {
         session: session.for_client(number),
-        process: Process::first(number, clients + 1),
+        process: JepsenProcess::first(number, clients + 1),
         next_element: Arc::clone(&next_element),
     });
     let mut entries = workers::run(session, workers.collect()).await?;
     // If the final read fails, the history is still written, but the checker cannot reach a result.
-    entries.extend(final_read(session, Process::first(clients, clients + 1)).await);
+    entries.extend(final_read(session, JepsenProcess::first(clients, clients + 1)).await);
     Ok(entries)
 }
 
-impl Worker for Client {
-    type Record = Entry;
+impl Worker for SetWorker {
+    type Record = JepsenOperation;
 
-    async fn step(&mut self) -> (Entry, Status) {
+    async fn step(&mut self) -> (JepsenOperation, OperationStatus) {
         let element = self.next_element.fetch_add(1, Ordering::Relaxed);
         let name = self.session.key("s", format_args!("{element:012}"));
         let process = self.process.number();
@@ -50,9 +50,10 @@ impl Worker for Client {
             .put(name, "1", &WriteOptions::default())
             .await;
         let complete_ns = Some(self.session.now_ns());
-        let status = added.map_or_else(|error| write_status(&error), |_receipt| Status::Ok);
+        let status =
+            added.map_or_else(|error| write_status(&error), |_receipt| OperationStatus::Ok);
         self.process = self.process.after(status);
-        let entry = Entry {
+        let entry = JepsenOperation {
             process,
             invoke_ns,
             complete_ns,
@@ -66,14 +67,17 @@ impl Worker for Client {
     }
 }
 
-async fn final_read(session: &Session, process: Process) -> Result<Entry, String> {
+async fn final_read(
+    session: &WorkloadSession,
+    process: JepsenProcess,
+) -> Result<JepsenOperation, String> {
     let invoke_ns = session.now_ns();
     let elements = with_retries(|| scan(session)).await?;
-    Ok(Entry {
+    Ok(JepsenOperation {
         process: process.number(),
         invoke_ns,
         complete_ns: Some(session.now_ns()),
-        status: Status::Ok,
+        status: OperationStatus::Ok,
         line: 0,
         function: READ.to_owned(),
         request: Edn::Nil,
@@ -81,7 +85,7 @@ async fn final_read(session: &Session, process: Process) -> Result<Entry, String
     })
 }
 
-async fn scan(session: &Session) -> Result<BTreeSet<u64>, Error> {
+async fn scan(session: &WorkloadSession) -> Result<BTreeSet<u64>, Error> {
     let prefix = session.key("s", "");
     let query = ScanQuery {
         prefix: prefix.clone().into(),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::session::Session;
-use crate::serializability::Status;
+use super::session::WorkloadSession;
+use crate::serializability::OperationStatus;
 
 /// The pause after a failed operation, so that clients do not send requests in a tight loop while
 /// the cluster has no leader.
@@ -18,12 +18,12 @@ pub(super) trait Worker: Send + 'static {
     type Record: Send + 'static;
 
     /// Executes one operation, and returns its history record and its status.
-    fn step(&mut self) -> impl Future<Output = (Self::Record, Status)> + Send;
+    fn step(&mut self) -> impl Future<Output = (Self::Record, OperationStatus)> + Send;
 }
 
 /// Runs `workers` until the session is stopped, and returns the records of all their operations.
 pub(super) async fn run<W: Worker>(
-    session: &Session,
+    session: &WorkloadSession,
     workers: Vec<W>,
 ) -> Result<Vec<W::Record>, String> {
     let mut tasks = JoinSet::new();
@@ -37,14 +37,14 @@ pub(super) async fn run<W: Worker>(
     Ok(records)
 }
 
-async fn run_worker<W: Worker>(session: Session, mut worker: W) -> Vec<W::Record> {
+async fn run_worker<W: Worker>(session: WorkloadSession, mut worker: W) -> Vec<W::Record> {
     let mut records = Vec::new();
     while !session.is_stopped() {
         let start_ns = session.now_ns();
         let (record, status) = worker.step().await;
         records.push(record);
         session.count_outcome(status);
-        if status != Status::Ok {
+        if status != OperationStatus::Ok {
             tokio::time::sleep(FAILURE_PAUSE).await;
         }
         session.pace(start_ns).await;

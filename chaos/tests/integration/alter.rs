@@ -9,27 +9,27 @@
 //! `kv-chaos swarm --alters always` runs hundreds.
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
-use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
-fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> Report {
-    let options = Options {
+fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
+    let options = RunOptions {
         seed,
         seconds: 30,
         topology: Some(topology),
         mode,
-        alters: Occurrence::Always,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Always,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs,
     };
-    run(options, Trace::default())
+    run(options, TraceWriter::default())
 }
 
 /// Runs `seeds`, asserts that none violates a guarantee, and returns the number of completed
@@ -55,20 +55,20 @@ fn count_completed_alters(seeds: std::ops::Range<u64>, mode: Mode, topology: Top
 /// tombstone either, so its mirrors returned the key forever.
 #[test]
 fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
-    let options = Options {
+    let options = RunOptions {
         seed: 20_118,
         seconds: 60,
         topology: Some(Topology::THREE_BY_THREE),
         mode: Mode::Sync,
-        alters: Occurrence::Always,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Always,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
-    let report = run(options, Trace::default());
+    let report = run(options, TraceWriter::default());
     assert!(report.violation.is_none(), "{:?}", report.failure_line());
 }
 
@@ -77,20 +77,20 @@ fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
 /// meaningless without the identity of its log, and applications never receive the index alone.
 #[test]
 fn read_from_the_old_keyspace_does_not_validate_against_the_successor_log() {
-    let options = Options {
+    let options = RunOptions {
         seed: 2668,
         seconds: 60,
         topology: Some(Topology::THREE_BY_ONE),
         mode: Mode::Async,
-        alters: Occurrence::BySeed,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::BySeed,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
-    let report = run(options, Trace::default());
+    let report = run(options, TraceWriter::default());
     assert!(report.violation.is_none(), "{:?}", report.failure_line());
 }
 
@@ -102,7 +102,7 @@ fn first_failure_line(injected_bugs: InjectedBugs) -> String {
         .find(|report| report.violation.is_some());
     failure
         .as_ref()
-        .and_then(Report::failure_line)
+        .and_then(RunReport::failure_line)
         .unwrap_or_default()
 }
 
@@ -132,20 +132,20 @@ fn guarantees_hold_when_a_single_zone_keyspace_is_altered() {
 #[test]
 fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
     let failure_line = |seed, mode, topology| {
-        let options = Options {
+        let options = RunOptions {
             seed,
             seconds: 60,
             topology: Some(topology),
             mode,
-            alters: Occurrence::Always,
-            members: Occurrence::Never,
-            backups: Occurrence::Never,
-            retires: Occurrence::Never,
-            caches: Occurrence::Never,
-            corruption: Occurrence::Never,
+            alters: ScenarioToggle::Always,
+            members: ScenarioToggle::Never,
+            backups: ScenarioToggle::Never,
+            retires: ScenarioToggle::Never,
+            caches: ScenarioToggle::Never,
+            corruption: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         };
-        run(options, Trace::default()).failure_line()
+        run(options, TraceWriter::default()).failure_line()
     };
     assert_eq!(failure_line(35, Mode::Async, Topology::THREE_BY_ONE), None);
     assert_eq!(
@@ -155,20 +155,20 @@ fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
 }
 
 fn sync_failure_line(seed: u64, topology: Topology) -> Option<String> {
-    let options = Options {
+    let options = RunOptions {
         seed,
         seconds: 60,
         topology: Some(topology),
         mode: Mode::Sync,
-        alters: Occurrence::Always,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Always,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
-    run(options, Trace::default()).failure_line()
+    run(options, TraceWriter::default()).failure_line()
 }
 
 /// Regression test for two seeds in which a zone loses its disks while a keyspace is being altered.
@@ -214,20 +214,20 @@ fn old_group_that_writes_after_its_final_report_is_detected() {
 /// leases and idempotency keys on to the new keyspace. The runs use a `snapshot` keyspace, because
 /// that mode is altered most often.
 fn detecting_check(bug: InjectedBug) -> &'static str {
-    let options = |seed| Options {
+    let options = |seed| RunOptions {
         seed,
         seconds: 60,
         topology: Some(Topology::THREE_BY_ONE),
         mode: Mode::Snapshot,
-        alters: Occurrence::Always,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Always,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs: bug.switches(),
     };
-    let first = (8..80).find_map(|seed| run(options(seed), Trace::default()).violation);
+    let first = (8..80).find_map(|seed| run(options(seed), TraceWriter::default()).violation);
     first.map_or("none", |violation| violation.check)
 }
 

@@ -6,30 +6,30 @@
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --backups always` runs hundreds.
 
-use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
 /// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: u64 = 40;
 
-fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> Report {
-    let options = Options {
+fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
+    let options = RunOptions {
         seed,
         seconds: 30,
         topology: Some(topology),
         mode,
-        alters: Occurrence::Never,
-        members: Occurrence::Never,
-        backups: Occurrence::Always,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Always,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs,
     };
-    run(options, Trace::default())
+    run(options, TraceWriter::default())
 }
 
 /// Runs `seeds` and asserts that none violates a guarantee. Also asserts that the runs took
@@ -71,7 +71,7 @@ fn snapshot_keyspace_backups_are_consistent_and_restore_in_every_zone() {
 }
 
 /// Returns the report of the first seed in which `injected_bugs` causes a violation.
-fn first_failure(injected_bugs: InjectedBugs) -> Option<Report> {
+fn first_failure(injected_bugs: InjectedBugs) -> Option<RunReport> {
     (1..=SEEDS_MAX)
         .map(|seed| run_seed(seed, Mode::Async, Topology::THREE_BY_ONE, injected_bugs))
         .find(|report| report.violation.is_some())
@@ -85,7 +85,7 @@ fn incremental_backup_that_omits_deletions_is_detected() {
     });
     let line = failure
         .as_ref()
-        .and_then(Report::failure_line)
+        .and_then(RunReport::failure_line)
         .unwrap_or_default();
     assert!(line.contains("check=backups"), "not found: {line:?}");
 }

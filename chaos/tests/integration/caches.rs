@@ -7,9 +7,9 @@
 //! `kv-chaos swarm --caches always` runs hundreds.
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
-use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Occurrence, Options};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
 
@@ -17,21 +17,21 @@ use meridian_core::config::InjectedBugs;
 /// the first seed of this range.
 const SEEDS: std::ops::Range<u64> = 19..80;
 
-fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> Report {
-    let options = Options {
+fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
+    let options = RunOptions {
         seed,
         seconds: 20,
         topology: None,
         mode,
-        alters: Occurrence::Never,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Always,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Always,
+        corruption: ScenarioToggle::Never,
         injected_bugs,
     };
-    run(options, Trace::default())
+    run(options, TraceWriter::default())
 }
 
 #[test]

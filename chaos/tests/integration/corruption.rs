@@ -4,27 +4,32 @@
 //! stand-in (the placeholder for a damaged value) as if it were the value.
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
-use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
 
-fn run_seed(seed: u64, mode: Mode, corruption: Occurrence, injected_bugs: InjectedBugs) -> Report {
-    let options = Options {
+fn run_seed(
+    seed: u64,
+    mode: Mode,
+    corruption: ScenarioToggle,
+    injected_bugs: InjectedBugs,
+) -> RunReport {
+    let options = RunOptions {
         seed,
         seconds: 15,
         topology: Some(Topology::THREE_BY_THREE),
         mode,
-        alters: Occurrence::Never,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
         corruption,
         injected_bugs,
     };
-    run(options, Trace::default())
+    run(options, TraceWriter::default())
 }
 
 #[test]
@@ -33,7 +38,7 @@ fn guarantees_hold_with_damaged_values_in_each_mode() {
     for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
         let mut damaged = 0;
         for seed in 1..=2 {
-            let report = run_seed(seed, mode, Occurrence::Always, InjectedBugs::default());
+            let report = run_seed(seed, mode, ScenarioToggle::Always, InjectedBugs::default());
             assert!(report.violation.is_none(), "{:?}", report.failure_line());
             damaged += report.stats.values_damaged;
             detected += report.stats.damage_found;
@@ -47,7 +52,7 @@ fn guarantees_hold_with_damaged_values_in_each_mode() {
 fn stand_in_stored_as_a_value_is_detected() {
     let injected_bugs = InjectedBug::StoreStandIns.switches();
     let mut reports =
-        (1..40).map(|seed| run_seed(seed, Mode::Async, Occurrence::Always, injected_bugs));
+        (1..40).map(|seed| run_seed(seed, Mode::Async, ScenarioToggle::Always, injected_bugs));
     let violation = reports.find_map(|report| report.violation).unwrap();
     assert_eq!(violation.check, "apply", "{}", violation.message);
 }
@@ -57,7 +62,7 @@ fn nothing_is_damaged_when_corruption_is_off() {
     let report = run_seed(
         1,
         Mode::Async,
-        Occurrence::Never,
+        ScenarioToggle::Never,
         InjectedBug::StoreStandIns.switches(),
     );
     assert!(report.violation.is_none(), "{:?}", report.failure_line());

@@ -7,8 +7,8 @@ use std::io::Write;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use meridian_chaos::sim::run::run;
-use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::config::InjectedBugs;
 
 /// An in-memory trace output that remains readable after the `Trace` that wrote to it is dropped.
@@ -29,22 +29,25 @@ impl Write for SharedBuffer {
     }
 }
 
-fn record_trace(seed: u64, alters: Occurrence, topology: Topology) -> Vec<u8> {
+fn record_trace(seed: u64, alters: ScenarioToggle, topology: Topology) -> Vec<u8> {
     let buffer = SharedBuffer::default();
-    let options = Options {
+    let options = RunOptions {
         seed,
         seconds: 12,
         topology: Some(topology),
         mode: meridian_core::catalog::Mode::Async,
         alters,
-        members: meridian_chaos::sim::scenario::Occurrence::BySeed,
-        backups: meridian_chaos::sim::scenario::Occurrence::Always,
-        retires: meridian_chaos::sim::scenario::Occurrence::BySeed,
-        caches: meridian_chaos::sim::scenario::Occurrence::BySeed,
-        corruption: meridian_chaos::sim::scenario::Occurrence::BySeed,
+        members: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
+        backups: meridian_chaos::sim::scenario::ScenarioToggle::Always,
+        retires: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
+        caches: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
+        corruption: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
         injected_bugs: InjectedBugs::default(),
     };
-    let report = run(options, Trace::with_writer(Box::new(buffer.clone()), false));
+    let report = run(
+        options,
+        TraceWriter::with_writer(Box::new(buffer.clone()), false),
+    );
     assert!(report.violation.is_none(), "{:?}", report.violation);
     let bytes = buffer
         .0
@@ -56,10 +59,10 @@ fn record_trace(seed: u64, alters: Occurrence, topology: Topology) -> Vec<u8> {
 }
 
 fn assert_deterministic(seed: u64, topology: Topology) {
-    assert_deterministic_with_alters(seed, Occurrence::Never, topology);
+    assert_deterministic_with_alters(seed, ScenarioToggle::Never, topology);
 }
 
-fn assert_deterministic_with_alters(seed: u64, alters: Occurrence, topology: Topology) {
+fn assert_deterministic_with_alters(seed: u64, alters: ScenarioToggle, topology: Topology) {
     let (first, second) = (
         record_trace(seed, alters, topology),
         record_trace(seed, alters, topology),
@@ -95,13 +98,13 @@ fn same_seed_produces_the_same_trace_in_a_single_zone() {
 
 #[test]
 fn same_seed_produces_the_same_trace_when_the_keyspace_is_altered() {
-    assert_deterministic_with_alters(16, Occurrence::Always, Topology::THREE_BY_ONE);
+    assert_deterministic_with_alters(16, ScenarioToggle::Always, Topology::THREE_BY_ONE);
 }
 
 #[test]
 fn different_seeds_produce_different_traces() {
     assert_ne!(
-        record_trace(14, Occurrence::Never, Topology::ONE_BY_THREE),
-        record_trace(15, Occurrence::Never, Topology::ONE_BY_THREE)
+        record_trace(14, ScenarioToggle::Never, Topology::ONE_BY_THREE),
+        record_trace(15, ScenarioToggle::Never, Topology::ONE_BY_THREE)
     );
 }

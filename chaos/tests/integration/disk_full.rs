@@ -2,32 +2,32 @@
 //! nodes has no free disk space.
 
 use meridian_chaos::sim::nemesis::FaultKind;
-use meridian_chaos::sim::scenario::{Occurrence, Options, Scenario, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::sim::world::{RunResult, World};
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
 
 /// Runs a scenario in which the only fault is that disks fill up temporarily.
 fn run_seed(seed: u64, topology: Topology, mode: Mode) -> RunResult {
-    let mut scenario = Scenario::draw(&Options {
+    let mut scenario = Scenario::draw(&RunOptions {
         seed,
         seconds: 40,
         topology: Some(topology),
         mode,
-        alters: Occurrence::Never,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];
     scenario.faults.set_weight(FaultKind::FillDisk, 1);
     scenario.faults.stage_crash_rate = 0.0;
     scenario.network.loss = 0.0;
-    let finished = World::new(scenario, Trace::default()).run();
+    let finished = World::new(scenario, TraceWriter::default()).run();
     let stats = &finished.stats;
     assert!(finished.violation.is_none(), "{:?}", finished.violation);
     assert!(

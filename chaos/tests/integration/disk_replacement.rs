@@ -6,23 +6,23 @@
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::rng::MS;
 use meridian_chaos::sim::run::run_scenario;
-use meridian_chaos::sim::scenario::{Occurrence, Options, Scenario, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
-fn options(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> Options {
-    Options {
+fn options(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunOptions {
+    RunOptions {
         seed,
         seconds: 30,
         topology: Some(Topology::THREE_BY_THREE),
         mode,
-        alters: Occurrence::Never,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs,
     }
 }
@@ -32,7 +32,7 @@ fn scenarios(
     count: usize,
     mode: Mode,
     injected_bugs: InjectedBugs,
-) -> impl Iterator<Item = (Options, Scenario)> {
+) -> impl Iterator<Item = (RunOptions, Scenario)> {
     let all = (1..).map(move |seed| options(seed, mode, injected_bugs));
     let generated = all.map(|options| (options, Scenario::draw(&options)));
     generated
@@ -45,7 +45,7 @@ fn rolling_disk_replacement_loses_no_data() {
     for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
         let mut replaced = 0;
         for (options, scenario) in scenarios(3, mode, InjectedBugs::default()) {
-            let report = run_scenario(options, scenario, Trace::default());
+            let report = run_scenario(options, scenario, TraceWriter::default());
             assert_eq!(report.failure_line(), None);
             replaced += report.stats.faults.get(&FaultKind::Wipe).unwrap_or(&0);
         }
@@ -63,7 +63,7 @@ fn planned_replicas_reported_as_complete_are_detected() {
         // The simulated operator checks almost immediately, before the lost replicas have been
         // rebuilt.
         scenario.disk_poll_ns = Some(5 * MS);
-        run_scenario(options, scenario, Trace::default())
+        run_scenario(options, scenario, TraceWriter::default())
     });
     assert!(reports.any(|report| report.violation.is_some()));
 }

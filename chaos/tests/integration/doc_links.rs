@@ -9,16 +9,16 @@ use std::path::Path;
 
 /// Every file and directory of the repository, keyed by its path from the root. The value is the
 /// text of a Markdown or Rust file, and is empty for other entries.
-type Files = BTreeMap<String, String>;
+type RepositoryFiles = BTreeMap<String, String>;
 
-fn read_repository() -> Files {
+fn read_repository() -> RepositoryFiles {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let mut files = Files::new();
+    let mut files = RepositoryFiles::new();
     walk(root, "", &mut files);
     files
 }
 
-fn walk(dir: &Path, prefix: &str, files: &mut Files) {
+fn walk(dir: &Path, prefix: &str, files: &mut RepositoryFiles) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let file_name = path.file_name().unwrap().to_str().unwrap();
@@ -78,7 +78,7 @@ fn resolve(page: &str, target: &str) -> String {
 }
 
 /// Returns the relative links on `page` whose target file or heading does not exist.
-fn dead_links(page: &str, files: &Files) -> Vec<String> {
+fn dead_links(page: &str, files: &RepositoryFiles) -> Vec<String> {
     let text: String = strip_code_blocks(&files[page])
         .split('`')
         .step_by(2)
@@ -120,7 +120,7 @@ fn expand_braces(path: &str) -> Vec<String> {
 
 /// Returns the paths mentioned on `page` that are not a suffix of the path of any file or
 /// directory.
-fn dead_paths(page: &str, files: &Files) -> Vec<String> {
+fn dead_paths(page: &str, files: &RepositoryFiles) -> Vec<String> {
     let text = strip_code_blocks(&files[page]);
     let code = text.split('`').skip(1).step_by(2);
     let mentioned = code.filter(|code| is_path(code)).flat_map(expand_braces);
@@ -134,7 +134,7 @@ fn dead_paths(page: &str, files: &Files) -> Vec<String> {
 }
 
 /// Returns the documentation pages that the comments in `source` cite but that do not exist.
-fn dead_citations(source: &str, files: &Files) -> Vec<String> {
+fn dead_citations(source: &str, files: &RepositoryFiles) -> Vec<String> {
     let lines = files[source].lines().map(str::trim_start);
     let comments = lines.filter(|line| line.starts_with("//"));
     let citations = comments.flat_map(|line| line.split("docs/").skip(1));
@@ -149,7 +149,7 @@ fn dead_citations(source: &str, files: &Files) -> Vec<String> {
 fn assert_no_dead_references(
     prefixes: &[&str],
     extension: &str,
-    find_dead: fn(&str, &Files) -> Vec<String>,
+    find_dead: fn(&str, &RepositoryFiles) -> Vec<String>,
 ) {
     let files = read_repository();
     let with_extension = files.keys().filter(|name| has_extension(name, extension));
@@ -179,7 +179,7 @@ fn pages_cited_in_source_comments_exist() {
     assert_no_dead_references(&[""], "rs", dead_citations);
 }
 
-fn mock_files(texts: &[(&str, &str)]) -> Files {
+fn mock_files(texts: &[(&str, &str)]) -> RepositoryFiles {
     let owned = texts
         .iter()
         .map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));

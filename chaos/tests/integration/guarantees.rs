@@ -6,9 +6,9 @@
 
 use std::ops::Range;
 
-use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
 const NO_BUGS: InjectedBugs = InjectedBugs {
@@ -65,22 +65,22 @@ const NO_BUGS: InjectedBugs = InjectedBugs {
 /// if a node crashes at the right stage of a transaction.
 const TRANSACTION_SECONDS: u64 = 60;
 
-fn run_seed(seed: u64, seconds: u64, topology: Topology, injected_bugs: InjectedBugs) -> Report {
+fn run_seed(seed: u64, seconds: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     run(
-        Options {
+        RunOptions {
             seed,
             seconds,
             topology: Some(topology),
             mode: meridian_core::catalog::Mode::Async,
-            alters: Occurrence::Never,
-            members: Occurrence::Never,
-            backups: Occurrence::Never,
-            retires: Occurrence::Never,
-            caches: Occurrence::Never,
-            corruption: Occurrence::Never,
+            alters: ScenarioToggle::Never,
+            members: ScenarioToggle::Never,
+            backups: ScenarioToggle::Never,
+            retires: ScenarioToggle::Never,
+            caches: ScenarioToggle::Never,
+            corruption: ScenarioToggle::Never,
             injected_bugs,
         },
-        Trace::default(),
+        TraceWriter::default(),
     )
 }
 
@@ -142,7 +142,7 @@ fn assert_detected_in(seconds: u64, topology: Topology, injected_bugs: InjectedB
         .find(|report| report.violation.is_some());
     let line = failure
         .as_ref()
-        .and_then(Report::failure_line)
+        .and_then(RunReport::failure_line)
         .unwrap_or_default();
     assert!(
         line.starts_with("FAIL seed=") && line.contains("reproduce: kv-chaos sim --seed"),

@@ -4,27 +4,27 @@
 //! Acknowledged writes must reach every zone within seconds, and all clients must be served.
 
 use meridian_chaos::sim::rng::SEC;
-use meridian_chaos::sim::run::{Report, run_scenario};
-use meridian_chaos::sim::scenario::{Occurrence, Options, Scenario, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::run::{RunReport, run_scenario};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
 /// How long the cluster may take to converge while a node remains partitioned.
 const CONVERGENCE_TIMEOUT_NS: u64 = 30 * SEC;
 
-fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> Report {
-    let options = Options {
+fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
+    let options = RunOptions {
         seed,
         seconds: 15,
         topology: Some(Topology::THREE_BY_THREE),
         mode,
-        alters: Occurrence::Never,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs,
     };
     let scenario = Scenario {
@@ -32,7 +32,7 @@ fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> Report {
         settle_ns: CONVERGENCE_TIMEOUT_NS,
         ..Scenario::draw(&options)
     };
-    run_scenario(options, scenario, Trace::default())
+    run_scenario(options, scenario, TraceWriter::default())
 }
 
 #[test]

@@ -7,30 +7,30 @@
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --mode snapshot --alters always` runs thousands.
 
-use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
 /// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: u64 = 40;
 
-fn run_seed(seed: u64, injected_bugs: InjectedBugs) -> Report {
-    let options = Options {
+fn run_seed(seed: u64, injected_bugs: InjectedBugs) -> RunReport {
+    let options = RunOptions {
         seed,
         seconds: 60,
         topology: None,
         mode: Mode::Snapshot,
-        alters: Occurrence::Always,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Always,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs,
     };
-    run(options, Trace::default())
+    run(options, TraceWriter::default())
 }
 
 /// Runs `seeds`, asserts that none violates a guarantee, and returns the number of promoted
@@ -56,20 +56,20 @@ fn run_and_count_promotions(seeds: &[u64]) -> u64 {
 /// Runs a seed with the options of `kv-chaos sim --mode snapshot`, and asserts that it violates no
 /// guarantee.
 fn assert_guarantees_hold(seed: u64, topology: Topology) {
-    let options = Options {
+    let options = RunOptions {
         seed,
         seconds: 60,
         topology: Some(topology),
         mode: Mode::Snapshot,
-        alters: Occurrence::BySeed,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::BySeed,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
-    assert_eq!(run(options, Trace::default()).failure_line(), None);
+    assert_eq!(run(options, TraceWriter::default()).failure_line(), None);
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn deposed_home_that_keeps_serving_is_detected() {
         .find(|report| report.violation.is_some());
     let line = failure
         .as_ref()
-        .and_then(Report::failure_line)
+        .and_then(RunReport::failure_line)
         .unwrap_or_default();
     assert!(line.contains("--plant deposed-home-serves"), "{line:?}");
 }

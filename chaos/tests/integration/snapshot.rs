@@ -6,27 +6,27 @@
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --mode snapshot` runs hundreds.
 
-use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
-fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> Report {
-    let options = Options {
+fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
+    let options = RunOptions {
         seed,
         seconds: 20,
         topology: Some(topology),
         mode: Mode::Snapshot,
-        alters: Occurrence::Never,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs,
     };
-    run(options, Trace::default())
+    run(options, TraceWriter::default())
 }
 
 fn assert_guarantees_hold(seed: u64, topology: Topology) {
@@ -65,20 +65,20 @@ fn mirrors_in_three_node_zones_serve_complete_cuts_under_faults() {
 /// (generation) to a different snapshot.
 #[test]
 fn generation_number_that_a_shard_used_for_another_cut_does_not_stall_the_mirror() {
-    let options = Options {
+    let options = RunOptions {
         seed: 874,
         seconds: 60,
         topology: Some(Topology::THREE_BY_THREE),
         mode: Mode::Snapshot,
-        alters: Occurrence::Never,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
-    assert_eq!(run(options, Trace::default()).failure_line(), None);
+    assert_eq!(run(options, TraceWriter::default()).failure_line(), None);
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn generation_switch_before_the_last_shard_arrives_is_detected() {
         .find(|report| report.violation.is_some());
     let line = failure
         .as_ref()
-        .and_then(Report::failure_line)
+        .and_then(RunReport::failure_line)
         .unwrap_or_default();
     assert!(line.contains("check=mirrors"), "not found: {line:?}");
 }

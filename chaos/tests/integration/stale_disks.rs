@@ -6,9 +6,9 @@
 
 use meridian_chaos::sim::nemesis::{FaultAction, FaultKind};
 use meridian_chaos::sim::rng::SEC;
-use meridian_chaos::sim::scenario::{Occurrence, Options, Scenario, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
 use meridian_chaos::sim::script::ScriptedFault;
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::sim::world::{RunResult, World};
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -16,17 +16,17 @@ use meridian_core::config::{BugSwitch, InjectedBugs};
 /// Runs a scenario in which the only fault is that the first node's disk is removed and later put
 /// back.
 fn run_seed(seed: u64, topology: Topology, mode: Mode, injected_bugs: InjectedBugs) -> RunResult {
-    let mut scenario = Scenario::draw(&Options {
+    let mut scenario = Scenario::draw(&RunOptions {
         seed,
         seconds: 30,
         topology: Some(topology),
         mode,
-        alters: Occurrence::Never,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Never,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs,
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];
@@ -37,7 +37,7 @@ fn run_seed(seed: u64, topology: Topology, mode: Mode, injected_bugs: InjectedBu
         for_ns: 5 * SEC,
     };
     scenario.script = vec![(6 * SEC, ScriptedFault::Fault(action))];
-    World::new(scenario, Trace::default()).run()
+    World::new(scenario, TraceWriter::default()).run()
 }
 
 #[test]

@@ -8,16 +8,16 @@
 //! `kv-chaos swarm --mode sync` runs thousands.
 
 use meridian_chaos::sim::nemesis::FaultKind;
-use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
 /// The default duration of the load, in simulated seconds.
 const SECONDS: u64 = 20;
 
-fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> Report {
+fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     run_seed_for(seed, SECONDS, topology, injected_bugs)
 }
 
@@ -26,28 +26,28 @@ fn run_seed_for(
     seconds: u64,
     topology: Topology,
     injected_bugs: InjectedBugs,
-) -> Report {
+) -> RunReport {
     run(
-        Options {
+        RunOptions {
             seed,
             seconds,
             topology: Some(topology),
             mode: Mode::Sync,
-            alters: Occurrence::Never,
-            members: Occurrence::Never,
-            backups: Occurrence::Never,
-            retires: Occurrence::Never,
-            caches: Occurrence::Never,
-            corruption: Occurrence::Never,
+            alters: ScenarioToggle::Never,
+            members: ScenarioToggle::Never,
+            backups: ScenarioToggle::Never,
+            retires: ScenarioToggle::Never,
+            caches: ScenarioToggle::Never,
+            corruption: ScenarioToggle::Never,
             injected_bugs,
         },
-        Trace::default(),
+        TraceWriter::default(),
     )
 }
 
 /// Runs a seed, asserts that it violates no guarantee and completes enough operations, and returns
 /// its report.
-fn run_and_check(seed: u64, topology: Topology) -> Report {
+fn run_and_check(seed: u64, topology: Topology) -> RunReport {
     let report = run_seed(seed, topology, InjectedBugs::default());
     let details = report.violation.as_ref();
     let details = details.map(|violation| violation.details.join("\n"));
@@ -73,8 +73,8 @@ fn guarantees_hold_across_zones_under_faults() {
 
 #[test]
 fn loss_of_all_disks_in_one_zone_loses_no_acknowledged_write() {
-    let has_zone_wipe = |report: &Report| report.stats.faults.contains_key(&FaultKind::WipeZone);
-    let reports: Vec<Report> = (421..433)
+    let has_zone_wipe = |report: &RunReport| report.stats.faults.contains_key(&FaultKind::WipeZone);
+    let reports: Vec<RunReport> = (421..433)
         .map(|seed| run_and_check(seed, Topology::THREE_BY_ONE))
         .filter(has_zone_wipe)
         .take(2)

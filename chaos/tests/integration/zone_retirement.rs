@@ -6,30 +6,30 @@
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --retires always` runs hundreds.
 
-use meridian_chaos::sim::run::{Report, run};
-use meridian_chaos::sim::scenario::{Occurrence, Options, Topology};
-use meridian_chaos::sim::trace::Trace;
+use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
 /// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: usize = 60;
 
-fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> Report {
-    let options = Options {
+fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
+    let options = RunOptions {
         seed,
         seconds: 20,
         topology: Some(topology),
         mode: Mode::Async,
-        alters: Occurrence::Never,
-        members: Occurrence::Never,
-        backups: Occurrence::Never,
-        retires: Occurrence::Always,
-        caches: Occurrence::Never,
-        corruption: Occurrence::Never,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Always,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
         injected_bugs,
     };
-    run(options, Trace::default())
+    run(options, TraceWriter::default())
 }
 
 /// Asserts that one of the `SEEDS_MAX` seeds starting at `first_seed` detects `injected_bugs`.

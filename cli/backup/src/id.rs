@@ -13,7 +13,7 @@ const SECONDS_MAX: u64 = 253_402_300_799;
 /// The id of a backup: its start time, formatted as `20261222T013000Z`. Ids sort chronologically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Id {
+pub struct BackupId {
     seconds: u64,
 }
 
@@ -22,9 +22,9 @@ pub struct Id {
 #[error(
     "{0:?} is not a valid backup id; ids have the form 20261222T013000Z (see `kv backup list DEST`)"
 )]
-pub struct InvalidId(String);
+pub struct InvalidBackupId(String);
 
-impl Id {
+impl BackupId {
     /// Returns the id of a backup that starts at `ms`, in Unix milliseconds.
     pub fn from_ms(ms: u64) -> Self {
         Self {
@@ -44,7 +44,7 @@ impl Id {
     }
 }
 
-impl fmt::Display for Id {
+impl fmt::Display for BackupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = i64::try_from(self.seconds).map_err(|_large| fmt::Error)?;
         let at = OffsetDateTime::from_unix_timestamp(seconds).map_err(|_range| fmt::Error)?;
@@ -58,37 +58,37 @@ impl fmt::Display for Id {
     }
 }
 
-impl FromStr for Id {
-    type Err = InvalidId;
+impl FromStr for BackupId {
+    type Err = InvalidBackupId;
 
-    fn from_str(text: &str) -> Result<Self, InvalidId> {
+    fn from_str(text: &str) -> Result<Self, InvalidBackupId> {
         let id = parse(text).filter(|id| id.to_string() == text);
-        id.ok_or_else(|| InvalidId(text.to_owned()))
+        id.ok_or_else(|| InvalidBackupId(text.to_owned()))
     }
 }
 
-fn parse(text: &str) -> Option<Id> {
+fn parse(text: &str) -> Option<BackupId> {
     let number = |from: usize, to: usize| text.get(from..to)?.parse::<u16>().ok();
     let two_digits = |from| u8::try_from(number(from, from + 2)?).ok();
     let month = Month::try_from(two_digits(4)?).ok()?;
     let date = Date::from_calendar_date(number(0, 4)?.into(), month, two_digits(6)?).ok()?;
     let time = Time::from_hms(two_digits(9)?, two_digits(11)?, two_digits(13)?).ok()?;
     let seconds = date.with_time(time).assume_utc().unix_timestamp();
-    Some(Id {
+    Some(BackupId {
         seconds: u64::try_from(seconds).ok()?,
     })
 }
 
-impl TryFrom<String> for Id {
-    type Error = InvalidId;
+impl TryFrom<String> for BackupId {
+    type Error = InvalidBackupId;
 
-    fn try_from(text: String) -> Result<Self, InvalidId> {
+    fn try_from(text: String) -> Result<Self, InvalidBackupId> {
         text.parse()
     }
 }
 
-impl From<Id> for String {
-    fn from(id: Id) -> Self {
+impl From<BackupId> for String {
+    fn from(id: BackupId) -> Self {
         id.to_string()
     }
 }
@@ -99,13 +99,16 @@ mod tests {
 
     #[test]
     fn id_is_the_formatted_time_and_sorts_chronologically() {
-        let id = Id::from_ms(1_798_075_800_999);
+        let id = BackupId::from_ms(1_798_075_800_999);
         assert_eq!(id.to_string(), "20261224T013000Z");
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!(id.started_ms(), 1_798_075_800_000);
         assert!(id.next() > id && id.next().to_string() > id.to_string());
-        assert_eq!(Id::from_ms(u64::MAX).to_string(), "99991231T235959Z");
-        assert_eq!(Id::from_ms(u64::MAX).next(), Id::from_ms(u64::MAX));
+        assert_eq!(BackupId::from_ms(u64::MAX).to_string(), "99991231T235959Z");
+        assert_eq!(
+            BackupId::from_ms(u64::MAX).next(),
+            BackupId::from_ms(u64::MAX)
+        );
     }
 
     #[test]
@@ -121,7 +124,7 @@ mod tests {
             "+0261224T013000Z",
             "19691224T013000Z",
         ] {
-            assert!(text.parse::<Id>().is_err(), "{text:?}");
+            assert!(text.parse::<BackupId>().is_err(), "{text:?}");
         }
     }
 }

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Id, Manifest};
+use crate::{BackupId, Manifest};
 
 /// An incomplete backup is considered abandoned after this long without activity.
 pub const ABANDONED_AFTER_MS: u64 = 7 * 86_400_000;
@@ -27,7 +27,7 @@ pub const ABANDONED_AFTER_MS: u64 = 7 * 86_400_000;
 pub struct RunningMarker {
     /// The earlier backups that this incremental backup builds on. Its manifest will list their
     /// data files.
-    pub builds_on: BTreeSet<Id>,
+    pub builds_on: BTreeSet<BackupId>,
     /// A random nonce that lets the writer distinguish its own marker from one written by another
     /// process.
     #[serde(default)]
@@ -39,14 +39,14 @@ pub struct RunningMarker {
 #[derive(Clone, Debug, Default)]
 pub struct BackupInventory {
     /// The manifests of the complete backups.
-    pub manifests: BTreeMap<Id, Manifest>,
+    pub manifests: BTreeMap<BackupId, Manifest>,
     /// The contents of each `running.json`, which marks a backup as in progress. A backup that has
     /// just completed may not have removed its marker yet.
-    pub running: BTreeMap<Id, RunningMarker>,
+    pub running: BTreeMap<BackupId, RunningMarker>,
     /// The paths of all data files, grouped by the backup that wrote them.
-    pub objects: BTreeMap<Id, Vec<String>>,
+    pub objects: BTreeMap<BackupId, Vec<String>>,
     /// The time of each backup's most recent write, according to the destination's clock.
-    pub written_ms: BTreeMap<Id, u64>,
+    pub written_ms: BTreeMap<BackupId, u64>,
 }
 
 impl BackupInventory {
@@ -55,7 +55,7 @@ impl BackupInventory {
     /// These backups are retained: the newest `keep` of each keyspace, the newest `keep` that
     /// contain all keyspaces, and those that a running backup builds on. Backups are ordered by the
     /// time that the cluster reported, not by id.
-    pub fn outdated(&self, keep: usize, now_ms: u64) -> BTreeSet<Id> {
+    pub fn outdated_backups(&self, keep: usize, now_ms: u64) -> BTreeSet<BackupId> {
         let mut retained = self.active_bases(now_ms);
         let keyspaces = self.manifests.values().flat_map(|item| &item.keyspaces);
         let names: BTreeSet<&str> = keyspaces.map(|item| item.name.as_str()).collect();
@@ -71,10 +71,10 @@ impl BackupInventory {
 
     /// Returns the `count` newest backups according to `time_ms`, ignoring those for which it
     /// returns `None`.
-    fn newest(&self, count: usize, time_ms: impl Fn(&Manifest) -> Option<u64>) -> Vec<Id> {
+    fn newest(&self, count: usize, time_ms: impl Fn(&Manifest) -> Option<u64>) -> Vec<BackupId> {
         let timed = self.manifests.iter();
         let timed = timed.filter_map(|(id, manifest)| Some((time_ms(manifest)?, *id)));
-        let mut timed: Vec<(u64, Id)> = timed.collect();
+        let mut timed: Vec<(u64, BackupId)> = timed.collect();
         timed.sort_unstable_by(|a, b| b.cmp(a));
         timed.into_iter().take(count).map(|(_, id)| id).collect()
     }
@@ -84,7 +84,7 @@ impl BackupInventory {
     ///
     /// Returns no paths if a running backup builds on a backup that has no remaining manifest,
     /// because the objects which that manifest listed are unknown.
-    pub fn unneeded_objects(&self, deleted: &BTreeSet<Id>, now_ms: u64) -> Vec<&str> {
+    pub fn unneeded_objects(&self, deleted: &BTreeSet<BackupId>, now_ms: u64) -> Vec<&str> {
         let retained = self
             .manifests
             .iter()
@@ -96,7 +96,7 @@ impl BackupInventory {
         }
         let listed = retained.values().flat_map(|manifest| manifest.objects());
         let listed: BTreeSet<&str> = listed.map(|object| object.path.as_str()).collect();
-        let is_prunable = |id: &Id| {
+        let is_prunable = |id: &BackupId| {
             deleted.contains(id)
                 || self.manifests.contains_key(id)
                 || self.is_abandoned(*id, now_ms)
@@ -107,7 +107,7 @@ impl BackupInventory {
     }
 
     /// Returns the incomplete backups that have been inactive for longer than `ABANDONED_AFTER_MS`.
-    pub fn abandoned(&self, now_ms: u64) -> BTreeSet<Id> {
+    pub fn abandoned_backups(&self, now_ms: u64) -> BTreeSet<BackupId> {
         let started = self.objects.keys().chain(self.running.keys()).copied();
         let incomplete = started.filter(|id| !self.manifests.contains_key(id));
         incomplete
@@ -116,7 +116,7 @@ impl BackupInventory {
     }
 
     /// Returns the backups that running backups build on.
-    pub fn active_bases(&self, now_ms: u64) -> BTreeSet<Id> {
+    pub fn active_bases(&self, now_ms: u64) -> BTreeSet<BackupId> {
         let running = self.running.iter();
         let active = running
             .filter(|(id, _)| !self.manifests.contains_key(id) && !self.is_abandoned(**id, now_ms));
@@ -129,7 +129,7 @@ impl BackupInventory {
     ///
     /// A backup that is marked as in progress stays active as long as it keeps writing, because the
     /// first backup over a slow link may take weeks.
-    fn is_abandoned(&self, id: Id, now_ms: u64) -> bool {
+    fn is_abandoned(&self, id: BackupId, now_ms: u64) -> bool {
         let written_ms = self.written_ms.get(&id).copied();
         let written_ms = written_ms.filter(|_| self.running.contains_key(&id));
         let active_ms = id.started_ms().max(written_ms.unwrap_or(0));
@@ -140,12 +140,12 @@ impl BackupInventory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Keyspace, Layer, Object, Settings, Shard, paths};
+    use crate::{BackupLayer, KeyspaceManifest, ObjectRef, Settings, ShardManifest, paths};
 
     const DAY_MS: u64 = 86_400_000;
 
-    fn day(number: u64) -> Id {
-        Id::from_ms(number * DAY_MS)
+    fn day(number: u64) -> BackupId {
+        BackupId::from_ms(number * DAY_MS)
     }
 
     fn object(made_on: u64, keyspace: &str) -> String {
@@ -154,25 +154,25 @@ mod tests {
 
     /// Builds the manifest of a backup taken on day `at` that lists one data file from the backup
     /// of each of `days`.
-    fn manifest(at: u64, keyspace: &str, days: &[u64]) -> (Id, Manifest) {
-        let objects = days.iter().map(|made_on| Object {
+    fn manifest(at: u64, keyspace: &str, days: &[u64]) -> (BackupId, Manifest) {
+        let objects = days.iter().map(|made_on| ObjectRef {
             path: object(*made_on, keyspace),
             bytes: 1,
             blake3: String::new(),
         });
-        let layers = vec![Layer {
+        let layers = vec![BackupLayer {
             objects: objects.collect(),
-            ..Layer::default()
+            ..BackupLayer::default()
         }];
-        let keyspace = Keyspace {
+        let keyspace = KeyspaceManifest {
             name: keyspace.to_owned(),
             settings: Settings::default(),
             cut_time_ms: day(at).started_ms(),
             zone: String::new(),
             zones_not_heard: Vec::new(),
-            shards: vec![Shard {
+            shards: vec![ShardManifest {
                 layers,
-                ..Shard::default()
+                ..ShardManifest::default()
             }],
         };
         let manifest = Manifest::new(day(at), String::new(), true, vec![keyspace]);
@@ -202,10 +202,10 @@ mod tests {
     fn objects_are_deleted_with_the_last_backup_that_lists_them() {
         let contents = inventory();
         let now_ms = 5 * DAY_MS;
-        let deleted = contents.outdated(2, now_ms);
+        let deleted = contents.outdated_backups(2, now_ms);
         assert_eq!(deleted, [day(1), day(2)].into());
         assert!(contents.unneeded_objects(&deleted, now_ms).is_empty());
-        let deleted = contents.outdated(1, now_ms);
+        let deleted = contents.outdated_backups(1, now_ms);
         let unneeded = contents.unneeded_objects(&deleted, now_ms);
         assert_eq!(unneeded, [1, 2, 3].map(|at| object(at, "orders")));
     }
@@ -216,7 +216,10 @@ mod tests {
         let (_, other) = manifest(1, "users", &[]);
         let first = contents.manifests.get_mut(&day(1)).unwrap();
         first.keyspaces.extend(other.keyspaces);
-        assert_eq!(contents.outdated(1, 5 * DAY_MS), [day(2), day(3)].into());
+        assert_eq!(
+            contents.outdated_backups(1, 5 * DAY_MS),
+            [day(2), day(3)].into()
+        );
     }
 
     /// Checks that a wrong clock does not affect which backup counts as the newest. The backup of
@@ -229,7 +232,7 @@ mod tests {
         contents.manifests.remove(&day(4));
         contents.manifests.insert(day(7), ahead);
         contents.manifests.extend([manifest(5, "orders", &[4, 5])]);
-        let outdated = contents.outdated(1, 5 * DAY_MS);
+        let outdated = contents.outdated_backups(1, 5 * DAY_MS);
         assert_eq!(outdated, [day(1), day(2), day(3), day(7)].into());
     }
 
@@ -254,7 +257,7 @@ mod tests {
             .into(),
             ..BackupInventory::default()
         };
-        assert!(contents.outdated(1, 5 * DAY_MS).is_empty());
+        assert!(contents.outdated_backups(1, 5 * DAY_MS).is_empty());
     }
 
     #[test]
@@ -262,8 +265,8 @@ mod tests {
         let mut contents = inventory();
         contents.running.insert(day(5), RunningMarker::default());
         contents.written_ms.insert(day(5), 19 * DAY_MS);
-        assert!(contents.abandoned(20 * DAY_MS).is_empty());
-        assert_eq!(contents.abandoned(27 * DAY_MS), [day(5)].into());
+        assert!(contents.abandoned_backups(20 * DAY_MS).is_empty());
+        assert_eq!(contents.abandoned_backups(27 * DAY_MS), [day(5)].into());
     }
 
     #[test]
@@ -276,7 +279,10 @@ mod tests {
         };
         contents.running.insert(day(5), running);
         let now_ms = 5 * DAY_MS;
-        assert_eq!(contents.outdated(1, now_ms), [day(1), day(3)].into());
+        assert_eq!(
+            contents.outdated_backups(1, now_ms),
+            [day(1), day(3)].into()
+        );
         // The base's manifest was deleted before the prune detected that it is still needed.
         assert!(
             contents
@@ -284,8 +290,8 @@ mod tests {
                 .is_empty()
         );
         let later_ms = 13 * DAY_MS;
-        assert!(contents.outdated(1, later_ms).contains(&day(2)));
-        assert_eq!(contents.abandoned(later_ms), [day(5)].into());
+        assert!(contents.outdated_backups(1, later_ms).contains(&day(2)));
+        assert_eq!(contents.abandoned_backups(later_ms), [day(5)].into());
     }
 
     #[test]

@@ -36,17 +36,17 @@ pub mod paths;
 mod settings;
 mod stats;
 
-pub use id::{Id, InvalidId};
+pub use id::{BackupId, InvalidBackupId};
 pub use inventory::{ABANDONED_AFTER_MS, BackupInventory, RunningMarker};
 pub use lww::lww_winners;
 pub use manifest::{
-    FORMAT, FORMAT_WITH_MAPS, Keyspace, LAYERS_MAX, Layer, LogPosition, Manifest, MissingKeyspace,
-    Object, Shard,
+    BackupLayer, FORMAT, FORMAT_WITH_MAPS, KeyspaceManifest, LAYERS_MAX, LogPosition, Manifest,
+    MissingKeyspace, ObjectRef, ShardManifest,
 };
 pub use merge::{LayerMerger, MergeStep};
 pub use object::{EncodedObject, FrameReader, ObjectEncoder};
 pub use settings::Settings;
-pub use stats::{Counts, Digest, EntryStats};
+pub use stats::{ContentDigest, EntryCounts, EntryStats};
 
 /// The reason why a backup file cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

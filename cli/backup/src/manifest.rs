@@ -7,7 +7,7 @@
 use meridian_proto::admin::v1::LogPlace;
 use serde::{Deserialize, Serialize};
 
-use crate::{Counts, Digest, Id, ReadError, Settings};
+use crate::{BackupId, ContentDigest, EntryCounts, ReadError, Settings};
 
 /// The format version written for manifests, data files and the backup destination itself.
 pub const FORMAT: u32 = 1;
@@ -26,7 +26,7 @@ pub const LAYERS_MAX: usize = 32;
 pub struct Manifest {
     format: u32,
     /// The backup's id.
-    pub id: Id,
+    pub id: BackupId,
     /// The cluster that was backed up.
     pub cluster: String,
     /// The release of `kv` that made the backup.
@@ -35,7 +35,7 @@ pub struct Manifest {
     /// is not empty, because earlier releases check only this field.
     pub all: bool,
     /// The keyspaces in the backup, sorted by name.
-    pub keyspaces: Vec<Keyspace>,
+    pub keyspaces: Vec<KeyspaceManifest>,
     /// The keyspaces that were requested but could not be backed up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<MissingKeyspace>,
@@ -52,7 +52,7 @@ pub struct MissingKeyspace {
 
 /// The backup of one keyspace at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Keyspace {
+pub struct KeyspaceManifest {
     /// The keyspace's name.
     pub name: String,
     /// The keyspace's replication settings.
@@ -65,21 +65,21 @@ pub struct Keyspace {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub zones_not_heard: Vec<String>,
     /// The shards, indexed by shard number.
-    pub shards: Vec<Shard>,
+    pub shards: Vec<ShardManifest>,
 }
 
 /// The backup of one shard, as a stack of layers: a full copy, followed by the changes that
 /// incremental backups added. Later layers override earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shard {
+pub struct ShardManifest {
     /// The shard's Raft log position in the snapshot that was backed up. The next incremental
     /// backup copies the changes since this position.
     pub place: LogPosition,
     /// The checksum of all keys and values in the shard. Present only if the entire shard was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub digest: Option<Digest>,
+    pub digest: Option<ContentDigest>,
     /// The full copy of the shard and the incremental changes on top of it, oldest first.
-    pub layers: Vec<Layer>,
+    pub layers: Vec<BackupLayer>,
 }
 
 /// A position in a shard's Raft log: the id of the log, and an index in it.
@@ -93,16 +93,16 @@ pub struct LogPosition {
 /// One layer of a shard's backup: either a full copy or incremental changes, with one entry per
 /// key, sorted by key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Layer {
+pub struct BackupLayer {
     /// Counts of the keys and versions in the layer.
-    pub counts: Counts,
+    pub counts: EntryCounts,
     /// The data files that store the layer's entries, in key order.
-    pub objects: Vec<Object>,
+    pub objects: Vec<ObjectRef>,
 }
 
 /// A reference to one data file of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Object {
+pub struct ObjectRef {
     /// The path, relative to the backup destination.
     pub path: String,
     /// The file's length in bytes.
@@ -131,30 +131,30 @@ impl LogPosition {
     }
 }
 
-impl Shard {
+impl ShardManifest {
     /// Returns the key and version counts, summed over the shard's full copy and all of its
     /// incremental changes.
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> EntryCounts {
         let layers = self.layers.iter().map(|layer| layer.counts);
-        layers.fold(Counts::default(), Counts::combine)
+        layers.fold(EntryCounts::default(), EntryCounts::combine)
     }
 
     /// Returns the data files of the shard's full copy and of all its incremental changes.
-    pub fn objects(&self) -> impl Iterator<Item = &Object> {
+    pub fn objects(&self) -> impl Iterator<Item = &ObjectRef> {
         self.layers.iter().flat_map(|layer| &layer.objects)
     }
 }
 
-impl Keyspace {
+impl KeyspaceManifest {
     /// Returns the data files of all shards of the keyspace.
-    pub fn objects(&self) -> impl Iterator<Item = &Object> {
-        self.shards.iter().flat_map(Shard::objects)
+    pub fn objects(&self) -> impl Iterator<Item = &ObjectRef> {
+        self.shards.iter().flat_map(ShardManifest::objects)
     }
 }
 
 impl Manifest {
     /// Creates the manifest of a backup made by this release.
-    pub fn new(id: Id, cluster: String, all: bool, keyspaces: Vec<Keyspace>) -> Self {
+    pub fn new(id: BackupId, cluster: String, all: bool, keyspaces: Vec<KeyspaceManifest>) -> Self {
         let shards = keyspaces.iter().flat_map(|keyspace| &keyspace.shards);
         let has_maps = shards
             .flat_map(|shard| &shard.layers)
@@ -218,13 +218,13 @@ impl Manifest {
     }
 
     /// Returns the keyspace called `name`, if the backup contains it.
-    pub fn keyspace(&self, name: &str) -> Option<&Keyspace> {
+    pub fn keyspace(&self, name: &str) -> Option<&KeyspaceManifest> {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
     }
 
     /// Returns all data files that the backup needs, including those written by earlier backups.
-    pub fn objects(&self) -> impl Iterator<Item = &Object> {
-        self.keyspaces.iter().flat_map(Keyspace::objects)
+    pub fn objects(&self) -> impl Iterator<Item = &ObjectRef> {
+        self.keyspaces.iter().flat_map(KeyspaceManifest::objects)
     }
 }
 
@@ -238,12 +238,12 @@ mod tests {
             log: u64::MAX,
             index: 7,
         };
-        let shard = Shard {
+        let shard = ShardManifest {
             place: LogPosition::from(&position),
-            ..Shard::default()
+            ..ShardManifest::default()
         };
         assert_eq!(shard.place.to_wire(), Some(position));
-        let keyspace = Keyspace {
+        let keyspace = KeyspaceManifest {
             name: "orders".to_owned(),
             settings: Settings::default(),
             cut_time_ms: 5,
@@ -251,13 +251,23 @@ mod tests {
             zones_not_heard: vec!["b".to_owned()],
             shards: vec![shard],
         };
-        let manifest = Manifest::new(Id::from_ms(1_000), "demo".to_owned(), true, vec![keyspace]);
+        let manifest = Manifest::new(
+            BackupId::from_ms(1_000),
+            "demo".to_owned(),
+            true,
+            vec![keyspace],
+        );
         assert_eq!(Manifest::from_bytes(&manifest.to_bytes()), Ok(manifest));
     }
 
     #[test]
     fn missing_keyspace_clears_the_all_flag_for_earlier_releases() {
-        let complete = Manifest::new(Id::from_ms(1_000), "demo".to_owned(), true, Vec::new());
+        let complete = Manifest::new(
+            BackupId::from_ms(1_000),
+            "demo".to_owned(),
+            true,
+            Vec::new(),
+        );
         assert!(complete.clone().with_missing(Vec::new()).all);
         let missing = MissingKeyspace {
             name: "prices".to_owned(),

@@ -117,9 +117,9 @@ mod tests {
 
     /// A test model of a full or incremental backup of a shard: the value of each key, or `None`
     /// for a deletion.
-    type Layer = BTreeMap<u8, Option<u8>>;
+    type ModelLayer = BTreeMap<u8, Option<u8>>;
 
-    fn entries(layer: &Layer) -> Vec<BackupEntry> {
+    fn entries(layer: &ModelLayer) -> Vec<BackupEntry> {
         let entry = |(key, value): (&u8, &Option<u8>)| BackupEntry {
             key: vec![*key].into(),
             versions: value.iter().map(|value| version(*value)).collect(),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     /// Merges `layers`, supplying up to `batch_size` entries at a time.
-    fn merged(layers: &[Layer], batch_size: usize) -> BTreeMap<u8, u8> {
+    fn merged(layers: &[ModelLayer], batch_size: usize) -> BTreeMap<u8, u8> {
         let mut merge = LayerMerger::new(layers.len());
         let mut rest: Vec<_> = layers
             .iter()
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn out_of_order_keys_are_rejected() {
         let mut merge = LayerMerger::new(1);
-        let layer = Layer::from([(1, None), (2, None)]);
+        let layer = ModelLayer::from([(1, None), (2, None)]);
         merge.feed(0, Some(entries(&layer))).unwrap();
         assert!(merge.feed(0, Some(entries(&layer))).is_err());
         assert!(merge.feed(7, None).is_err());

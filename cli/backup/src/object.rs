@@ -12,7 +12,7 @@ use bytes::{Buf as _, Bytes};
 use meridian_proto::admin::v1::BackupEntry;
 use prost::Message as _;
 
-use crate::{Object, ReadError};
+use crate::{ObjectRef, ReadError};
 
 /// An object (backup data file) is closed once it reaches this size. The limit exists because
 /// reading a shard keeps several objects in memory: one for its full copy, and one for each layer
@@ -41,8 +41,8 @@ pub struct EncodedObject {
 impl EncodedObject {
     /// Returns the record that a manifest keeps for this data file, given the path at which the
     /// file is stored.
-    pub fn stored_at(&self, path: String) -> Object {
-        Object {
+    pub fn stored_at(&self, path: String) -> ObjectRef {
+        ObjectRef {
             path,
             bytes: length(&self.bytes),
             blake3: self.blake3.clone(),
@@ -102,7 +102,7 @@ pub struct FrameReader {
 
 impl FrameReader {
     /// Verifies `bytes` against the length and checksum in `object`, and returns a reader for them.
-    pub fn open(object: &Object, bytes: Bytes) -> Result<Self, ReadError> {
+    pub fn open(object: &ObjectRef, bytes: Bytes) -> Result<Self, ReadError> {
         if length(&bytes) != object.bytes || checksum(&bytes) != object.blake3 {
             return Err(ReadError::ChecksumMismatch);
         }

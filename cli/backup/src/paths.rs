@@ -1,6 +1,6 @@
 //! Paths of backup files, relative to the backup destination.
 
-use crate::Id;
+use crate::BackupId;
 
 /// The file that marks a backup destination and contains its format version.
 pub const FORMAT_MARKER: &str = "meridian-backup";
@@ -14,24 +14,24 @@ const MANIFEST: &str = "manifest.json";
 const RUNNING: &str = "running.json";
 
 /// Returns the directory of backup `id`.
-pub fn backup_dir(id: Id) -> String {
+pub fn backup_dir(id: BackupId) -> String {
     format!("{BACKUPS}/{id}")
 }
 
 /// Returns the path of the manifest, whose presence makes a backup valid.
-pub fn manifest(id: Id) -> String {
+pub fn manifest(id: BackupId) -> String {
     format!("{BACKUPS}/{id}/{MANIFEST}")
 }
 
 /// Returns the path of the file that marks backup `id` as in progress. A backup writes this file
 /// first.
-pub fn running(id: Id) -> String {
+pub fn running(id: BackupId) -> String {
     format!("{BACKUPS}/{id}/{RUNNING}")
 }
 
 /// Returns the path prefix of the data files in which backup `id` stores one layer (a full copy or
 /// incremental changes) of a shard. Each file's path is this prefix followed by a number.
-pub fn layer(id: Id, keyspace: &str, shard: u32, layer: u32) -> String {
+pub fn layer(id: BackupId, keyspace: &str, shard: u32, layer: u32) -> String {
     let keyspace = keyspace_dir(keyspace);
     format!("{BACKUPS}/{id}/{keyspace}/{shard:03}-{layer}-")
 }
@@ -57,11 +57,11 @@ fn keyspace_dir(keyspace: &str) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
     /// The backup's manifest.
-    Manifest(Id),
+    Manifest(BackupId),
     /// The marker that the backup is in progress.
-    Running(Id),
+    Running(BackupId),
     /// A data file that the backup wrote.
-    Object(Id),
+    Object(BackupId),
 }
 
 /// Returns the kind of file at `path`, or `None` if the path does not belong to a backup.
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn every_path_is_classified_correctly() {
-        let id = Id::from_ms(1_000);
+        let id = BackupId::from_ms(1_000);
         assert_eq!(classify(&manifest(id)), Some(FileKind::Manifest(id)));
         assert_eq!(classify(&running(id)), Some(FileKind::Running(id)));
         let object = layer(id, "running", 3, 0) + "0";
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn keyspace_dirs_are_distinct_on_case_insensitive_file_systems() {
-        let id = Id::from_ms(1_000);
+        let id = BackupId::from_ms(1_000);
         let dirs = ["orders", "Orders", "ORders", "oRders"];
         let dirs = dirs.map(|name| layer(id, name, 0, 0).to_ascii_lowercase());
         let distinct: std::collections::BTreeSet<_> = dirs.iter().collect();

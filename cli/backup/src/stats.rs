@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 /// on who wrote them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Digest(u128);
+pub struct ContentDigest(u128);
 
-impl Digest {
+impl ContentDigest {
     /// Parses the wire form of a digest. Returns `None` unless `bytes` is 16 bytes long.
     pub fn from_wire(bytes: &[u8]) -> Option<Self> {
         Some(Self(u128::from_be_bytes(bytes.try_into().ok()?)))
@@ -38,19 +38,19 @@ impl Digest {
     }
 }
 
-impl fmt::Display for Digest {
+impl fmt::Display for ContentDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
     }
 }
 
-impl From<Digest> for String {
-    fn from(digest: Digest) -> Self {
+impl From<ContentDigest> for String {
+    fn from(digest: ContentDigest) -> Self {
         digest.to_string()
     }
 }
 
-impl TryFrom<String> for Digest {
+impl TryFrom<String> for ContentDigest {
     type Error = std::num::ParseIntError;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
@@ -60,7 +60,7 @@ impl TryFrom<String> for Digest {
 
 /// Counts of the keys and versions in a backup, or in a part of one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts {
+pub struct EntryCounts {
     /// Keys with at least one version.
     pub keys: u64,
     /// Deleted keys. An incremental backup records these to override their entries in earlier
@@ -78,7 +78,7 @@ pub struct Counts {
     pub maps: u64,
 }
 
-impl Counts {
+impl EntryCounts {
     /// Returns the field-wise sum of both counts.
     #[must_use]
     pub const fn combine(self, other: Self) -> Self {
@@ -98,9 +98,9 @@ impl Counts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EntryStats {
     /// The numbers of keys and versions added so far.
-    pub counts: Counts,
+    pub counts: EntryCounts,
     /// The checksum of the keys and values added so far.
-    pub digest: Digest,
+    pub digest: ContentDigest,
 }
 
 impl EntryStats {
@@ -126,7 +126,9 @@ impl EntryStats {
         self.counts.keys += 1;
         self.counts.maps += u64::from(versions.iter().any(|version| !version.fields.is_empty()));
         self.counts.conflicts += u64::from(versions.len() > 1);
-        self.digest = self.digest.combine(Digest::for_key(&entry.key, versions));
+        self.digest = self
+            .digest
+            .combine(ContentDigest::for_key(&entry.key, versions));
     }
 }
 
@@ -164,7 +166,7 @@ mod tests {
             backward.add(b);
         }
         assert_eq!(forward, backward);
-        let counts = Counts {
+        let counts = EntryCounts {
             maps: 0,
             keys: 2,
             gone: 1,
@@ -177,10 +179,13 @@ mod tests {
 
     #[test]
     fn digest_round_trips_and_invalid_input_is_rejected() {
-        let digest = Digest::for_key(b"k", &[version("v", 0)]);
-        assert_eq!(Digest::try_from(digest.to_string()), Ok(digest));
-        assert_eq!(Digest::from_wire(&digest.0.to_be_bytes()), Some(digest));
-        assert!(Digest::try_from("x".to_owned()).is_err());
-        assert_eq!(Digest::from_wire(b"short"), None);
+        let digest = ContentDigest::for_key(b"k", &[version("v", 0)]);
+        assert_eq!(ContentDigest::try_from(digest.to_string()), Ok(digest));
+        assert_eq!(
+            ContentDigest::from_wire(&digest.0.to_be_bytes()),
+            Some(digest)
+        );
+        assert!(ContentDigest::try_from("x".to_owned()).is_err());
+        assert_eq!(ContentDigest::from_wire(b"short"), None);
     }
 }

@@ -8,14 +8,16 @@
 
 use std::path::Path;
 
-use meridian_backup::{FrameReader, Keyspace, LayerMerger, Manifest, MergeStep, Shard};
+use meridian_backup::{
+    FrameReader, KeyspaceManifest, LayerMerger, Manifest, MergeStep, ShardManifest,
+};
 
 fn read(path: &str) -> Vec<u8> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1");
     std::fs::read(root.join(path)).unwrap()
 }
 
-fn sample(id: &str) -> Keyspace {
+fn sample(id: &str) -> KeyspaceManifest {
     let manifest = Manifest::from_bytes(&read(&format!("backups/{id}/manifest.json"))).unwrap();
     assert_eq!(manifest.id.to_string(), id);
     manifest.keyspace("sample").unwrap().clone()
@@ -23,7 +25,7 @@ fn sample(id: &str) -> Keyspace {
 
 /// Merges the full and incremental backups of `shard`, and formats each key with its versions. A
 /// deleted version appears as a dash.
-fn read_shard(shard: &Shard) -> Vec<String> {
+fn read_shard(shard: &ShardManifest) -> Vec<String> {
     let mut layers: Vec<Vec<FrameReader>> = Vec::new();
     for layer in &shard.layers {
         let frames = layer.objects.iter().rev();

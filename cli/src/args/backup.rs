@@ -1,7 +1,7 @@
 //! Arguments of `kv backup` and `kv restore`.
 
 use clap::{ArgGroup, Args, Subcommand};
-use meridian_backup::Id;
+use meridian_backup::BackupId;
 
 use super::{PolicyArgs, examples};
 use crate::parse;
@@ -101,7 +101,7 @@ pub(crate) struct DestArgs {
 pub(crate) struct BackupIdArgs {
     /// Backup ID, as printed by `kv backup list` [default: the newest backup]
     #[arg(long, value_name = "ID")]
-    pub(crate) at: Option<Id>,
+    pub(crate) at: Option<BackupId>,
 }
 
 #[derive(Clone, Debug, Args)]

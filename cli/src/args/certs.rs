@@ -16,7 +16,7 @@ pub(crate) enum CertsCommand {
         /// Cluster name, as set in the cluster file
         cluster: String,
         #[command(flatten)]
-        issue: IssueArgs,
+        issue: CertIssueArgs,
     },
     /// Create or renew a node certificate
     Node {
@@ -27,7 +27,7 @@ pub(crate) enum CertsCommand {
         #[arg(long, value_delimiter = ',', value_name = "HOST,...", value_parser = parse_host)]
         host: Vec<String>,
         #[command(flatten)]
-        issue: IssueArgs,
+        issue: CertIssueArgs,
     },
     /// Create or renew a user's client certificate. By default, it can read and write all keys. If the user is created with `kv user
     /// create`, the user's roles determine the permissions instead
@@ -43,7 +43,7 @@ pub(crate) enum CertsCommand {
         #[arg(long, value_name = "NUMBER")]
         life: Option<u32>,
         #[command(flatten)]
-        issue: IssueArgs,
+        issue: CertIssueArgs,
     },
     /// List the certificates in a directory with their owners and expiry times
     Show {
@@ -60,7 +60,7 @@ pub(crate) struct CertDirArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct IssueArgs {
+pub(crate) struct CertIssueArgs {
     #[command(flatten)]
     pub(crate) location: CertDirArgs,
     /// Validity period, such as 90d. A certificate never outlives its CA [default: 1 year; 10 years for a CA]

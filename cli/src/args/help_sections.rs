@@ -48,10 +48,10 @@ const SECTIONS: [(&str, &[&str]); 7] = [
 ];
 
 /// A heading in `kv --help` and the commands under it.
-type Section<'a> = (&'static str, Vec<&'a clap::Command>);
+type HelpSection<'a> = (&'static str, Vec<&'a clap::Command>);
 
 /// Returns the subcommands of `kv`, grouped into sections. Empty sections are omitted.
-pub(crate) fn command_sections(kv: &clap::Command) -> Vec<Section<'_>> {
+pub(crate) fn command_sections(kv: &clap::Command) -> Vec<HelpSection<'_>> {
     let find_commands = |names: &[&str]| {
         let commands = names.iter().filter_map(|name| kv.find_subcommand(name));
         commands.collect::<Vec<_>>()

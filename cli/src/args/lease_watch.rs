@@ -11,7 +11,7 @@ use crate::parse;
 
 /// Options for acquiring a lease.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct AcquireArgs {
+pub(crate) struct LeaseAcquireArgs {
     /// Name of the lease (lock)
     pub(crate) name: OsString,
     /// Time after which the lease expires unless it is renewed, from 100ms to 1h
@@ -26,7 +26,7 @@ pub(crate) struct AcquireArgs {
 #[command(after_help = examples::LOCK)]
 pub(crate) struct LockArgs {
     #[command(flatten)]
-    pub(crate) acquire: AcquireArgs,
+    pub(crate) acquire: LeaseAcquireArgs,
     /// Exit code to use if the lock was not acquired, so the command did not run. By default, kv exits with the code of the error,
     /// such as 4 if another client holds the lock
     #[arg(short = 'E', long, value_name = "CODE")]
@@ -39,7 +39,7 @@ pub(crate) struct LockArgs {
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum LeaseCommand {
     /// Acquire a lease and print it as NAME:TOKEN. The lease expires unless it is renewed within its TTL
-    Acquire(AcquireArgs),
+    Acquire(LeaseAcquireArgs),
     /// Renew a lease for its full TTL
     Renew {
         /// Lease to renew, as printed by `kv lease acquire`

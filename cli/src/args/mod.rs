@@ -36,7 +36,7 @@ pub(crate) use backup::{
     BackupCommand, BackupCreateArgs, BackupPruneArgs, BackupRehearseArgs, BackupShowArgs, DestArgs,
     RestoreArgs,
 };
-pub(crate) use certs::{CertsCommand, IssueArgs};
+pub(crate) use certs::{CertIssueArgs, CertsCommand};
 pub(crate) use confirm::ConfirmArgs;
 pub(crate) use counter::CounterCommand;
 pub(crate) use fault::{FaultArgs, FaultCommand, ZonePairArgs};
@@ -46,7 +46,7 @@ pub(crate) use keys::{
     WriteArgs,
 };
 pub(crate) use keyspace::KeyspaceCommand;
-pub(crate) use lease_watch::{AcquireArgs, LeaseCommand, LockArgs, WatchArgs};
+pub(crate) use lease_watch::{LeaseAcquireArgs, LeaseCommand, LockArgs, WatchArgs};
 pub(crate) use local::{CompletionsArgs, DemoArgs, ProfileCommand, ShellArgs};
 pub(crate) use map::{MapCommand, MapWriteArgs};
 pub(crate) use mirror::MirrorCommand;
@@ -60,7 +60,7 @@ pub(crate) use transfer::{
     ParseArgs, TtlUnit,
 };
 pub(crate) use txn::TxnArgs;
-pub(crate) use users::{GrantArgs, RoleCommand, ScopeArgs, UserCommand};
+pub(crate) use users::{GrantArgs, GrantScopeArgs, RoleCommand, UserCommand};
 
 /// The version string: the release, followed by the commit if `KV_COMMIT` was set at build time.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
@@ -245,9 +245,9 @@ pub(crate) enum ClusterCommand {
     /// Print a single-use login link for the web console. The link is valid for 10 minutes
     Console,
     /// Show the replication lag and backlog between zones
-    Lag(WaitArgs),
+    Lag(ReplicationWaitArgs),
     /// Check whether all zones hold the same data, by comparing hashes
-    Digest(WaitArgs),
+    Digest(ReplicationWaitArgs),
     /// Inject network faults between zones, for testing. The nodes must run with `allow_fault_injection = true`
     #[command(subcommand)]
     Fault(FaultCommand),
@@ -290,7 +290,7 @@ pub(crate) enum UpgradeCommand {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct WaitArgs {
+pub(crate) struct ReplicationWaitArgs {
     /// Maximum time to wait for replication. `kv lag` waits until earlier writes have reached every zone. `kv digest` waits until all
     /// zones hold the same data. Exits with 5 on timeout
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]

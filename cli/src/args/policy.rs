@@ -22,7 +22,7 @@ pub(crate) enum Mode {
 
 /// Which replicas a sync write waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Ack {
+pub(crate) enum SyncAckPolicy {
     /// Wait for a majority of the replicas, in at least two zones
     Majority,
     /// Wait for a majority of the replicas, including at least one replica in every zone of the keyspace
@@ -40,7 +40,7 @@ pub(crate) enum OnZoneLoss {
 
 /// How a keyspace handles writes while the replication lag exceeds its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OnBreach {
+pub(crate) enum OnLagBreach {
     /// Slow down new writes
     Throttle,
     /// Reject new writes with RATE_LIMITED
@@ -66,7 +66,7 @@ pub(crate) struct PolicyArgs {
     pub(crate) zones: Vec<String>,
     /// In sync mode, the replicas that must have a write before it is acknowledged [default: majority]
     #[arg(long, value_enum)]
-    pub(crate) ack: Option<Ack>,
+    pub(crate) ack: Option<SyncAckPolicy>,
     /// With --ack all, how to handle writes while a zone is unreachable [default: refuse]
     #[arg(long, value_enum)]
     pub(crate) on_zone_loss: Option<OnZoneLoss>,
@@ -83,7 +83,7 @@ pub(crate) struct PolicyArgs {
     pub(crate) max_lag: Option<Duration>,
     /// How to handle writes while the replication lag exceeds --max-lag [default: throttle]
     #[arg(long, value_enum)]
-    pub(crate) on_breach: Option<OnBreach>,
+    pub(crate) on_breach: Option<OnLagBreach>,
     /// Consistency of reads that do not set --level: linearizable, session, bounded:AGE, eventual or zones:N [default: linearizable]
     #[arg(long, value_name = "LEVEL", value_parser = parse::read_level)]
     pub(crate) read_level: Option<ReadLevel>,
@@ -183,7 +183,7 @@ mod tests {
     fn only_specified_options_are_sent() {
         let args = PolicyArgs {
             mode: Some(Mode::Sync),
-            ack: Some(Ack::All),
+            ack: Some(SyncAckPolicy::All),
             on_zone_loss: Some(OnZoneLoss::Degrade),
             ..PolicyArgs::default()
         };

@@ -45,12 +45,12 @@ pub(crate) struct GrantArgs {
     #[arg(required = true, value_delimiter = ',', value_name = "PERMISSION,...")]
     pub(crate) rights: Vec<String>,
     #[command(flatten)]
-    pub(crate) scope: ScopeArgs,
+    pub(crate) scope: GrantScopeArgs,
 }
 
 /// The scope of a grant: the keyspace given with `--keyspace`, a prefix in it, or the entire cluster.
 #[derive(Clone, Debug, Default, Args)]
-pub(crate) struct ScopeArgs {
+pub(crate) struct GrantScopeArgs {
     /// Apply to the cluster and to all current and future keyspaces, instead of the keyspace given with -k
     #[arg(long, conflicts_with_all = ["prefix", "keyspace"])]
     pub(crate) all: bool,

@@ -7,15 +7,15 @@ use meridian_client::{Admin, Client};
 use crate::app::App;
 use crate::commands::control::topology::fetch_topology;
 use crate::exit::Failure;
-use crate::settings::Settings;
+use crate::settings::ConnectionSettings;
 
-pub(super) struct Cluster {
+pub(super) struct ClusterOverview {
     pub(super) name: String,
     pub(super) zones: Vec<String>,
     pub(super) keyspaces: Vec<wire::Keyspace>,
 }
 
-impl Cluster {
+impl ClusterOverview {
     pub(super) async fn fetch(admin: &Admin) -> Result<Self, Failure> {
         let topology = fetch_topology(admin).await?;
         let zones = topology.zones.into_iter().map(|zone| zone.name);
@@ -98,7 +98,7 @@ pub(super) async fn zone_client(
     zone: &str,
     keyspace: &str,
 ) -> Result<Client, Failure> {
-    let settings = Settings {
+    let settings = ConnectionSettings {
         zone: Some(zone.to_owned()),
         keyspace: Some(keyspace.to_owned()),
         ..app.settings.clone()
@@ -144,7 +144,7 @@ mod tests {
             name: name.to_owned(),
             ..wire::Keyspace::default()
         };
-        let cluster = Cluster {
+        let cluster = ClusterOverview {
             name: String::new(),
             zones: Vec::new(),
             keyspaces: vec![keyspace("carts"), keyspace("orders")],

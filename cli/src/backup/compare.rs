@@ -1,11 +1,11 @@
 //! Verifies that a restored keyspace stores the data that was loaded into it, and that reads return
 //! the same values as before the backup.
 
-use meridian_backup::Digest;
+use meridian_backup::ContentDigest;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Client, Error, ReadLevel, ReadOptions, ScanQuery, reason};
 
-use super::cluster::{self, Cluster};
+use super::cluster::{self, ClusterOverview};
 use super::nodes::ZoneNodes;
 use super::restore::{LoadStats, TargetCluster, visible_digest};
 use super::view_reader::ViewReader;
@@ -26,7 +26,7 @@ pub(super) async fn run(
     name: &str,
     stats: &LoadStats,
 ) -> Result<(), Failure> {
-    let current = Cluster::fetch(&target.client.admin()).await?;
+    let current = ClusterOverview::fetch(&target.client.admin()).await?;
     let keyspace = current.keyspace(name);
     let keyspace = keyspace.ok_or_else(|| {
         Failure::other(format!(
@@ -59,12 +59,12 @@ pub(super) async fn run(
 
 /// Scans the entire keyspace like an ordinary client, and checks that the digest of the result
 /// equals `expected`.
-async fn check_scan(client: &Client, expected: Digest) -> Result<(), Failure> {
+async fn check_scan(client: &Client, expected: ContentDigest) -> Result<(), Failure> {
     let mut scan = client.scan(ScanQuery {
         read: ReadOptions::level(ReadLevel::Linearizable),
         ..ScanQuery::default()
     });
-    let mut total = Digest::default();
+    let mut total = ContentDigest::default();
     while let Some(page) = scan.next_page().await? {
         for entry in page.entries {
             let versions = entry.siblings.into_iter();
@@ -84,7 +84,7 @@ async fn check_scan(client: &Client, expected: Digest) -> Result<(), Failure> {
     )))
 }
 
-async fn stored_digest(client: &Client, keyspace: &wire::Keyspace) -> Result<Digest, Error> {
+async fn stored_digest(client: &Client, keyspace: &wire::Keyspace) -> Result<ContentDigest, Error> {
     let nodes = ZoneNodes::new(&client.admin(), &client.zone());
     let view = client.view().await?;
     let reader = ViewReader {
@@ -93,7 +93,7 @@ async fn stored_digest(client: &Client, keyspace: &wire::Keyspace) -> Result<Dig
         view: view.token(),
     };
     let digests = async {
-        let mut total = Digest::default();
+        let mut total = ContentDigest::default();
         for shard in 0..keyspace.shards {
             total = total.combine(reader.digest(shard).await?);
         }

@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
-use meridian_backup::{BackupInventory, Id, Manifest, RunningMarker, paths};
+use meridian_backup::{BackupId, BackupInventory, Manifest, RunningMarker, paths};
 
-use super::dest::{Dest, FileInfo};
+use super::dest::{BackupDestination, FileInfo};
 use super::file_error;
 use crate::exit::Failure;
 use crate::human;
@@ -18,10 +18,10 @@ use crate::human;
 const READ_CONCURRENCY: usize = 8;
 
 /// All files in the `backups/` directory of a backup destination, by path.
-pub(super) type Listing = BTreeMap<String, FileInfo>;
+pub(super) type FileListing = BTreeMap<String, FileInfo>;
 
 /// Returns the ids of the backups that have a manifest, in id order.
-pub(super) fn backup_ids(listing: &Listing) -> impl DoubleEndedIterator<Item = Id> {
+pub(super) fn backup_ids(listing: &FileListing) -> impl DoubleEndedIterator<Item = BackupId> {
     listing
         .keys()
         .filter_map(|path| match paths::classify(path) {
@@ -31,7 +31,10 @@ pub(super) fn backup_ids(listing: &Listing) -> impl DoubleEndedIterator<Item = I
 }
 
 /// Reads and parses the manifest of backup `id`.
-pub(super) async fn read_manifest(dest: &Dest, id: Id) -> Result<Manifest, Failure> {
+pub(super) async fn read_manifest(
+    dest: &BackupDestination,
+    id: BackupId,
+) -> Result<Manifest, Failure> {
     let path = paths::manifest(id);
     let bytes = dest.get(&path).await?;
     Manifest::from_bytes(&bytes).map_err(|error| file_error(&path, &error))
@@ -42,13 +45,13 @@ pub(super) async fn read_manifest(dest: &Dest, id: Id) -> Result<Manifest, Failu
 /// An unreadable manifest is returned as an error, and is ordered by the time in its id. It
 /// therefore affects only callers that iterate that far.
 pub(super) async fn newest_first(
-    dest: &Dest,
-    listing: &Listing,
-) -> Vec<(Id, Result<Manifest, Failure>)> {
+    dest: &BackupDestination,
+    listing: &FileListing,
+) -> Vec<(BackupId, Result<Manifest, Failure>)> {
     let manifests =
         backup_ids(listing).map(|id| async move { (id, read_manifest(dest, id).await) });
     let manifests = stream::iter(manifests).buffered(READ_CONCURRENCY);
-    let mut manifests: Vec<(Id, Result<Manifest, Failure>)> = manifests.collect().await;
+    let mut manifests: Vec<(BackupId, Result<Manifest, Failure>)> = manifests.collect().await;
     manifests.sort_by_key(|(id, manifest)| {
         let taken_ms = manifest.as_ref().map(Manifest::taken_ms);
         Reverse((taken_ms.unwrap_or_else(|_error| id.started_ms()), *id))
@@ -59,8 +62,8 @@ pub(super) async fn newest_first(
 /// Returns the manifest of backup `at` or, if `at` is `None`, the newest manifest that satisfies
 /// `is_match`.
 pub(super) async fn find(
-    dest: &Dest,
-    at: Option<Id>,
+    dest: &BackupDestination,
+    at: Option<BackupId>,
     mut is_match: impl FnMut(&Manifest) -> bool,
 ) -> Result<Option<Manifest>, Failure> {
     let listing = dest.list().await?;
@@ -85,7 +88,7 @@ pub(super) async fn find(
 
 /// Returns the error for an unreadable manifest found while searching for the newest backup. An
 /// older backup is used instead only if the user selects it explicitly.
-fn unreadable_error(dest: &Dest, id: Id, failure: &Failure) -> Failure {
+fn unreadable_error(dest: &BackupDestination, id: BackupId, failure: &Failure) -> Failure {
     let (location, reason) = (dest.name(), human::failure_reason(failure));
     Failure::other(format!(
         "backup {id} cannot be read ({reason}); run `kv backup list {location}` and select another backup with --at ID"
@@ -93,7 +96,7 @@ fn unreadable_error(dest: &Dest, id: Id, failure: &Failure) -> Failure {
 }
 
 /// Returns the error for a destination that has no complete backup which the command can use.
-pub(super) fn no_backup_error(dest: &Dest) -> Failure {
+pub(super) fn no_backup_error(dest: &BackupDestination) -> Failure {
     Failure::other(format!(
         "{0} has no completed backup that this command can use; to list the backups, run `kv backup list {0}`",
         dest.name()
@@ -101,7 +104,7 @@ pub(super) fn no_backup_error(dest: &Dest) -> Failure {
 }
 
 /// Builds the inventory of all files in a destination. Fails if any manifest cannot be read.
-pub(super) async fn read_inventory(dest: &Dest) -> Result<BackupInventory, Failure> {
+pub(super) async fn read_inventory(dest: &BackupDestination) -> Result<BackupInventory, Failure> {
     let listed = dest.list().await?;
     let mut inventory = BackupInventory {
         running: read_markers(dest, &listed, &backup_ids(&listed).collect()).await?,
@@ -131,7 +134,7 @@ pub(super) async fn read_inventory(dest: &Dest) -> Result<BackupInventory, Failu
 ///
 /// The data files that the manifest lists are unknown and may still be needed: it may have been
 /// written by a later release, or may yet be replaced from an intact copy.
-fn prune_error(id: Id, failure: &Failure) -> Failure {
+fn prune_error(id: BackupId, failure: &Failure) -> Failure {
     Failure::other(format!(
         "nothing was deleted because the manifest of backup {id} cannot be read ({}), and pruning could delete files that this \
          backup needs; replace {} with an intact copy or delete it, then run `kv backup prune` again",
@@ -144,10 +147,10 @@ fn prune_error(id: Id, failure: &Failure) -> Failure {
 /// backups that they build on. A backup whose marker is damaged is assumed to build on all `known`
 /// backups.
 pub(super) async fn read_markers(
-    dest: &Dest,
-    listing: &Listing,
-    known: &BTreeSet<Id>,
-) -> Result<BTreeMap<Id, RunningMarker>, Failure> {
+    dest: &BackupDestination,
+    listing: &FileListing,
+    known: &BTreeSet<BackupId>,
+) -> Result<BTreeMap<BackupId, RunningMarker>, Failure> {
     let mut markers = BTreeMap::new();
     for path in listing.keys() {
         let Some(paths::FileKind::Running(id)) = paths::classify(path) else {
@@ -162,7 +165,7 @@ pub(super) async fn read_markers(
     Ok(markers)
 }
 
-fn marker_for_all(known: &BTreeSet<Id>) -> RunningMarker {
+fn marker_for_all(known: &BTreeSet<BackupId>) -> RunningMarker {
     RunningMarker {
         builds_on: known.clone(),
         ..RunningMarker::default()

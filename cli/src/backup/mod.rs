@@ -38,7 +38,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use meridian_backup::ReadError;
 
 use crate::exit::Failure;
-use crate::out::Out;
+use crate::out::OutputStreams;
 
 /// Number of shards that are copied concurrently, so that the others make progress while one waits
 /// for a node or for the backup destination.
@@ -50,7 +50,7 @@ fn file_error(path: &str, error: &ReadError) -> Failure {
 }
 
 /// Creates a progress bar that counts keys. The bar is hidden if progress output is disabled.
-fn progress_bar(out: &Out) -> ProgressBar {
+fn progress_bar(out: &OutputStreams) -> ProgressBar {
     let bar = ProgressBar::no_length();
     if !out.progress {
         bar.set_draw_target(ProgressDrawTarget::hidden());

@@ -3,24 +3,24 @@
 
 use std::collections::BTreeSet;
 
-use meridian_backup::{BackupInventory, Id, paths};
+use meridian_backup::{BackupId, BackupInventory, paths};
 use serde_json::json;
 
-use super::dest::Dest;
+use super::dest::BackupDestination;
 use super::{index, now_ms};
 use crate::app::App;
 use crate::args::BackupPruneArgs;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 
-pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> Outcome {
-    let dest = Dest::open_for_read(&args.dest.place).await?;
+pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> CommandResult {
+    let dest = BackupDestination::open_for_read(&args.dest.place).await?;
     let mut inventory = index::read_inventory(&dest).await?;
     // Cap the current time at that of the destination's most recent write. Otherwise, a local clock
     // that is ahead could make a running backup look abandoned.
     let written_ms = inventory.written_ms.values().max().copied();
     let now_ms = now_ms().min(written_ms.unwrap_or(u64::MAX));
     let keep = usize::try_from(args.keep).unwrap_or(usize::MAX);
-    let outdated = inventory.outdated(keep, now_ms);
+    let outdated = inventory.outdated_backups(keep, now_ms);
     // Delete the running markers before the manifests. A marker without a manifest looks like a
     // running backup, and would prevent its bases from being pruned.
     delete_markers(&dest, &inventory, outdated.iter()).await?;
@@ -48,9 +48,9 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> Outcome {
 
 /// Deletes the files that mark the backups `ids` as in progress (`running.json`), where they exist.
 async fn delete_markers(
-    dest: &Dest,
+    dest: &BackupDestination,
     inventory: &BackupInventory,
-    ids: impl Iterator<Item = &Id>,
+    ids: impl Iterator<Item = &BackupId>,
 ) -> Result<(), Failure> {
     let running = ids.filter(|id| inventory.running.contains_key(id));
     dest.delete(running.map(|id| paths::running(*id)).collect())
@@ -60,11 +60,11 @@ async fn delete_markers(
 /// Writes back the manifests that this prune has just deleted, if an incremental backup that
 /// started in the meantime builds on them. Returns the backups that remain deleted.
 async fn restore_needed_manifests(
-    dest: &Dest,
+    dest: &BackupDestination,
     inventory: &mut BackupInventory,
-    mut deleted: BTreeSet<Id>,
+    mut deleted: BTreeSet<BackupId>,
     now_ms: u64,
-) -> Result<BTreeSet<Id>, Failure> {
+) -> Result<BTreeSet<BackupId>, Failure> {
     let known = inventory.manifests.keys().copied().collect();
     inventory.running = index::read_markers(dest, &dest.list().await?, &known).await?;
     for id in inventory.active_bases(now_ms) {
@@ -81,12 +81,12 @@ async fn restore_needed_manifests(
 /// Removes the leftovers of deleted and abandoned backups: their in-progress markers
 /// (`running.json`), and directories that are empty apart from temporary files.
 async fn remove_leftovers(
-    dest: &Dest,
+    dest: &BackupDestination,
     inventory: &BackupInventory,
-    deleted: &BTreeSet<Id>,
+    deleted: &BTreeSet<BackupId>,
     now_ms: u64,
 ) -> Result<(), Failure> {
-    let abandoned = inventory.abandoned(now_ms);
+    let abandoned = inventory.abandoned_backups(now_ms);
     delete_markers(dest, inventory, abandoned.iter()).await?;
     let listing = dest.list().await?;
     for id in deleted.union(&abandoned) {

@@ -6,29 +6,30 @@ use std::collections::VecDeque;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::ProgressBar;
 use meridian_backup::{
-    Counts, EntryStats, FrameReader, Keyspace, LayerMerger, MergeStep, Object, Shard,
+    EntryCounts, EntryStats, FrameReader, KeyspaceManifest, LayerMerger, MergeStep, ObjectRef,
+    ShardManifest,
 };
 use meridian_client::proto::admin::v1::BackupEntry;
 
-use super::dest::Dest;
+use super::dest::BackupDestination;
 use super::{SHARD_CONCURRENCY, file_error};
 use crate::exit::Failure;
 
 /// Reads the entries of one shard of a backup in key order, merging its layers (the full copy and
 /// the incremental changes). Keeps one data file per layer in memory.
 pub(super) struct ShardReader<'a> {
-    dest: &'a Dest,
+    dest: &'a BackupDestination,
     merger: LayerMerger,
     layers: Vec<LayerReader>,
 }
 
 struct LayerReader {
-    objects: VecDeque<Object>,
+    objects: VecDeque<ObjectRef>,
     current: Option<(FrameReader, String)>,
 }
 
 impl<'a> ShardReader<'a> {
-    pub(super) fn new(dest: &'a Dest, shard: &Shard) -> Self {
+    pub(super) fn new(dest: &'a BackupDestination, shard: &ShardManifest) -> Self {
         let layers = shard.layers.iter().map(|layer| LayerReader {
             objects: layer.objects.clone().into(),
             current: None,
@@ -71,10 +72,10 @@ impl<'a> ShardReader<'a> {
 /// Reads and verifies every data file that the backup of `keyspace` needs. Returns the counts of
 /// its keys and versions.
 pub(super) async fn verify(
-    dest: &Dest,
-    keyspace: &Keyspace,
+    dest: &BackupDestination,
+    keyspace: &KeyspaceManifest,
     bar: &ProgressBar,
-) -> Result<Counts, Failure> {
+) -> Result<EntryCounts, Failure> {
     let shards = (0..)
         .zip(&keyspace.shards)
         .map(|(number, shard)| async move {
@@ -86,8 +87,8 @@ pub(super) async fn verify(
             Ok(stats.counts)
         });
     let shards = stream::iter(shards).buffer_unordered(SHARD_CONCURRENCY);
-    let sum = |total: Counts, counts| async move { Ok(total.combine(counts)) };
-    shards.try_fold(Counts::default(), sum).await
+    let sum = |total: EntryCounts, counts| async move { Ok(total.combine(counts)) };
+    shards.try_fold(EntryCounts::default(), sum).await
 }
 
 /// Returns the error for a shard whose data files are all intact, but whose merged contents do not
@@ -104,7 +105,7 @@ impl LayerReader {
     /// of the current file and the block's entries, which are `None` after the last file.
     async fn next_frame(
         &mut self,
-        dest: &Dest,
+        dest: &BackupDestination,
     ) -> Result<(String, Option<Vec<BackupEntry>>), Failure> {
         loop {
             if let Some((frames, path)) = &mut self.current {

@@ -10,7 +10,7 @@ use meridian_client::proto::admin::v1::Policy;
 use serde_json::json;
 
 use super::compare;
-use super::dest::Dest;
+use super::dest::BackupDestination;
 use super::index;
 use super::restore::{
     LoadStats, RestorePlan, TargetCluster, TtlPolicy, applicable_args, load, resolve_policy,
@@ -19,8 +19,8 @@ use super::show::require_complete;
 use crate::app::App;
 use crate::args::BackupRehearseArgs;
 use crate::commands::keyspaces::await_keyspace;
-use crate::commands::signals::Signals;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::commands::signals::SignalListener;
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human;
 
 /// Maximum length of a keyspace name.
@@ -38,9 +38,9 @@ struct RehearsalResult {
     restore_time: Duration,
 }
 
-pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> Outcome {
-    let mut signals = Signals::listen()?;
-    let dest = Dest::open_for_read(&args.dest.place).await?;
+pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> CommandResult {
+    let mut signals = SignalListener::listen()?;
+    let dest = BackupDestination::open_for_read(&args.dest.place).await?;
     let requested = args.keyspace.as_deref();
     let is_match =
         |manifest: &Manifest| requested.is_none_or(|name| manifest.keyspace(name).is_some());
@@ -112,10 +112,10 @@ fn temporary_name(keyspace: &str) -> String {
 /// the outcome.
 async fn rehearse_keyspace(
     app: &mut App<'_>,
-    dest: &Dest,
+    dest: &BackupDestination,
     target: &TargetCluster,
     plan: RestorePlan<'_>,
-    signals: &mut Signals,
+    signals: &mut SignalListener,
 ) -> Result<RehearsalResult, Failure> {
     if target.cluster.keyspace(&plan.name).is_some() {
         let name = plan.name;

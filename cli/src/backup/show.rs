@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use meridian_backup::{Keyspace, Manifest, MissingKeyspace, Object, paths};
+use meridian_backup::{KeyspaceManifest, Manifest, MissingKeyspace, ObjectRef, paths};
 use serde_json::json;
 
-use super::dest::Dest;
+use super::dest::BackupDestination;
 use super::index;
 use crate::app::App;
 use crate::args::{BackupShowArgs, DestArgs};
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, json};
 
-pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> Outcome {
-    let dest = Dest::open_for_read(&args.place).await?;
+pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> CommandResult {
+    let dest = BackupDestination::open_for_read(&args.place).await?;
     let listing = dest.list().await?;
     let (mut rows, mut unreadable) = (Vec::new(), Vec::new());
     for (id, manifest) in index::newest_first(&dest, &listing).await.into_iter().rev() {
@@ -97,7 +97,7 @@ fn written_bytes(manifest: &Manifest) -> u64 {
     )
 }
 
-fn total_bytes<'a>(objects: impl Iterator<Item = &'a Object>) -> u64 {
+fn total_bytes<'a>(objects: impl Iterator<Item = &'a ObjectRef>) -> u64 {
     // Each object belongs to exactly one layer of one shard.
     let by_path: BTreeMap<&str, u64> = objects
         .map(|object| (object.path.as_str(), object.bytes))
@@ -105,8 +105,8 @@ fn total_bytes<'a>(objects: impl Iterator<Item = &'a Object>) -> u64 {
     by_path.values().sum()
 }
 
-pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
-    let dest = Dest::open_for_read(&args.dest.place).await?;
+pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> CommandResult {
+    let dest = BackupDestination::open_for_read(&args.dest.place).await?;
     let manifest = index::find(&dest, args.at.at, |_| true).await?;
     let manifest = manifest.ok_or_else(|| index::no_backup_error(&dest))?;
     if app.out.json {
@@ -159,11 +159,11 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
     Ok(CommandStatus::Success)
 }
 
-fn policy(keyspace: &Keyspace) -> meridian_client::proto::admin::v1::Policy {
+fn policy(keyspace: &KeyspaceManifest) -> meridian_client::proto::admin::v1::Policy {
     keyspace.settings.clone().into()
 }
 
-fn keyspace_json(manifest: &Manifest, keyspace: &Keyspace) -> serde_json::Value {
+fn keyspace_json(manifest: &Manifest, keyspace: &KeyspaceManifest) -> serde_json::Value {
     let policy = policy(keyspace);
     json!({
         "id": manifest.id.to_string(),
@@ -182,8 +182,8 @@ fn keyspace_json(manifest: &Manifest, keyspace: &Keyspace) -> serde_json::Value 
 }
 
 /// Runs `kv backup verify`, which reads and verifies every data file that a backup needs.
-pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
-    let dest = Dest::open_for_read(&args.dest.place).await?;
+pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> CommandResult {
+    let dest = BackupDestination::open_for_read(&args.dest.place).await?;
     let manifest = index::find(&dest, args.at.at, |_| true).await?;
     let manifest = manifest.ok_or_else(|| index::no_backup_error(&dest))?;
     let bar = super::progress_bar(app.out);
@@ -230,7 +230,7 @@ pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
 
 /// Returns success if the backup contains every keyspace that was requested when it was made.
 /// Otherwise, prints the missing keyspaces and fails.
-pub(super) fn require_complete(app: &mut App<'_>, manifest: &Manifest) -> Outcome {
+pub(super) fn require_complete(app: &mut App<'_>, manifest: &Manifest) -> CommandResult {
     if manifest.missing.is_empty() {
         return Ok(CommandStatus::Success);
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use meridian_backup::Digest;
+use meridian_backup::ContentDigest;
 use meridian_client::Error;
 use meridian_client::proto::admin::v1 as wire;
 
@@ -48,13 +48,13 @@ impl ViewReader<'_> {
     }
 
     /// Returns the checksum of all keys and values in `shard`, as computed by its nodes.
-    pub(super) async fn digest(&self, shard: u32) -> Result<Digest, Error> {
-        let (mut digest, mut from) = (Digest::default(), Bytes::new());
+    pub(super) async fn digest(&self, shard: u32) -> Result<ContentDigest, Error> {
+        let (mut digest, mut from) = (ContentDigest::default(), Bytes::new());
         loop {
             let page = self
                 .read_page(shard, wire::Want::Digest, None, from)
                 .await?;
-            let range = Digest::from_wire(&page.digest);
+            let range = ContentDigest::from_wire(&page.digest);
             digest = digest.combine(range.ok_or_else(|| nodes::invalid_response("digest"))?);
             if page.next.is_empty() {
                 return Ok(digest);

@@ -3,11 +3,11 @@
 use crate::app::App;
 use crate::args::BackupCommand;
 use crate::backup;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 
 pub(crate) use crate::backup::restore;
 
-pub(crate) async fn run(app: &mut App<'_>, command: BackupCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: BackupCommand) -> CommandResult {
     match command {
         BackupCommand::Create(args) => backup::create(app, args).await,
         BackupCommand::List(args) => backup::list(app, args).await,

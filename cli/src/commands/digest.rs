@@ -10,13 +10,13 @@ use meridian_client::NodeAdmin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
 
-use super::zone_query::{self, POLL_INTERVAL, ZoneQueryError, ZoneReport};
+use super::zone_query::{self, POLL_INTERVAL, ZoneQueryError, ZoneQueryResult};
 use crate::app::App;
-use crate::args::WaitArgs;
-use crate::exit::Outcome;
+use crate::args::ReplicationWaitArgs;
+use crate::exit::CommandResult;
 use crate::{human, json};
 
-pub(crate) async fn run(app: &mut App<'_>, args: WaitArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: ReplicationWaitArgs) -> CommandResult {
     let admin = app.client().await?.admin();
     let keyspace = app.settings.keyspace.clone().unwrap_or_default();
     let deadline = Instant::now() + args.wait.unwrap_or_default();
@@ -39,7 +39,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: WaitArgs) -> Outcome {
         if equal || Instant::now() >= deadline {
             show(app, &reports, &comparison)?;
             let errors: Vec<ZoneQueryError<'_>> =
-                reports.iter().filter_map(ZoneReport::error).collect();
+                reports.iter().filter_map(ZoneQueryResult::error).collect();
             let is_complete = comparison.missing.is_empty();
             return zone_query::finish(app, &errors, is_complete && (equal || args.wait.is_none()));
         }
@@ -57,7 +57,7 @@ struct DigestComparison<'a> {
 }
 
 impl<'a> DigestComparison<'a> {
-    fn from_reports(reports: &'a [ZoneReport<wire::DigestRow>]) -> Self {
+    fn from_reports(reports: &'a [ZoneQueryResult<wire::DigestRow>]) -> Self {
         let mut comparison = Self::default();
         for reports in reports {
             let row = reports.rows.as_ref().ok().and_then(|rows| rows.first());
@@ -136,7 +136,7 @@ impl<'a> DigestComparison<'a> {
 
 fn show(
     app: &mut App<'_>,
-    reports: &[ZoneReport<wire::DigestRow>],
+    reports: &[ZoneQueryResult<wire::DigestRow>],
     comparison: &DigestComparison<'_>,
 ) -> std::io::Result<()> {
     let rows = reports.iter().flat_map(|reports| &reports.rows).flatten();
@@ -190,7 +190,7 @@ mod tests {
                 digest: digest.to_owned(),
                 ..wire::DigestRow::default()
             };
-            ZoneReport::for_test(zone, keyspace, digest.map(|digest| vec![row(digest)]))
+            ZoneQueryResult::for_test(zone, keyspace, digest.map(|digest| vec![row(digest)]))
         };
         let reports: Vec<_> = reports.iter().map(row).collect();
         DigestComparison::from_reports(&reports).verdict()

@@ -25,14 +25,14 @@ mod zone_query;
 
 use crate::app::App;
 use crate::args::{ClusterCommand, RangeArgs};
-use crate::exit::{CommandStatus, Outcome};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::transfer;
 
 /// Runs a command against a running cluster.
 ///
 /// A command whose only effect is its output stops as soon as the reader of standard output closes
 /// the pipe.
-pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
     let range = command.range().into_iter();
     for option in range.flat_map(RangeArgs::empty_options) {
         app.out
@@ -54,7 +54,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
     clippy::cognitive_complexity,
     reason = "one arm for each command, and nothing else"
 )]
-async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
+async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
     match command {
         ClusterCommand::Put(args) => keys::put_delete::put(app, *args).await,
         ClusterCommand::Get(args) => keys::get::run(app, args).await,

@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// A listener for SIGINT, SIGTERM, SIGHUP and SIGQUIT.
-pub(crate) struct Signals {
+pub(crate) struct SignalListener {
     /// Bit mask of the signals that were already ignored when `kv` started, as SIGHUP is under
     /// `nohup`.
     ignored: u64,
@@ -15,7 +15,7 @@ pub(crate) struct Signals {
     quit: tokio::signal::unix::Signal,
 }
 
-impl Signals {
+impl SignalListener {
     pub(crate) fn listen() -> std::io::Result<Self> {
         // If `/proc` is not mounted, the mask is unavailable and no signal is ignored.
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

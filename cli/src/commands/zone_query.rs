@@ -13,7 +13,7 @@ use meridian_client::proto::{admin::v1 as wire, kv::v1 as kv};
 use meridian_client::{Admin, Effect, Error, Failed, NodeAdmin, reason};
 
 use crate::app::App;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, json};
 
 /// Interval between repetitions of a query.
@@ -31,7 +31,7 @@ const IN_FLIGHT_MAX: usize = 16;
 
 /// The result of querying one zone about one keyspace.
 #[derive(Clone, Debug)]
-pub(super) struct ZoneReport<T> {
+pub(super) struct ZoneQueryResult<T> {
     pub(super) zone: String,
     pub(super) keyspace: String,
     /// Whether the keyspace's Raft groups span zones, as they do in `sync` mode.
@@ -48,7 +48,7 @@ pub(super) struct ZoneQueryError<'a> {
     failed: &'a Failed,
 }
 
-impl<T> ZoneReport<T> {
+impl<T> ZoneQueryResult<T> {
     pub(super) fn error(&self) -> Option<ZoneQueryError<'_>> {
         let failed = self.rows.as_ref().err()?;
         let keyspace = self.is_reachable.then_some(self.keyspace.as_str());
@@ -57,7 +57,7 @@ impl<T> ZoneReport<T> {
 }
 
 /// A zone with the list of keyspaces that it knows of, or with the error from fetching that list.
-struct Zone {
+struct ZoneKeyspaces {
     name: String,
     /// The zone's nodes. The node that returned the list of keyspaces comes first.
     nodes: Vec<NodeAdmin>,
@@ -66,7 +66,7 @@ struct Zone {
 
 /// A zone and a keyspace to query it about.
 struct QueryTarget<'a> {
-    zone: &'a Zone,
+    zone: &'a ZoneKeyspaces,
     keyspace: String,
     spans_zones: bool,
 }
@@ -77,7 +77,7 @@ pub(super) async fn query_zones<T, F>(
     admin: &Admin,
     name: &str,
     call: impl Fn(NodeAdmin, String) -> F,
-) -> Vec<ZoneReport<T>>
+) -> Vec<ZoneQueryResult<T>>
 where
     F: Future<Output = Result<Vec<T>, Error>>,
 {
@@ -88,7 +88,7 @@ where
             .into_iter()
             .map(|target| query_zone(target, &call))
             .collect();
-        let reports: Vec<ZoneReport<T>> = stream::iter(queries)
+        let reports: Vec<ZoneQueryResult<T>> = stream::iter(queries)
             .buffered(IN_FLIGHT_MAX)
             .collect()
             .await;
@@ -101,8 +101,8 @@ where
 
 /// Returns whether some, but not all, of the queries failed because the zone did not have the
 /// keyspace.
-fn zones_disagree<T>(reports: &[ZoneReport<T>]) -> bool {
-    let is_not_found = |reports: &&ZoneReport<T>| {
+fn zones_disagree<T>(reports: &[ZoneQueryResult<T>]) -> bool {
+    let is_not_found = |reports: &&ZoneQueryResult<T>| {
         let failed = reports.rows.as_ref().err();
         failed.is_some_and(|failed| failed.error.reason() == reason::KEYSPACE_NOT_FOUND)
     };
@@ -121,12 +121,12 @@ pub(super) fn keyspace_not_found(keyspace: &str) -> Error {
     })
 }
 
-async fn fetch_zones(admin: &Admin) -> Vec<Zone> {
+async fn fetch_zones(admin: &Admin) -> Vec<ZoneKeyspaces> {
     let names: BTreeSet<String> = admin.nodes().into_iter().map(|node| node.zone).collect();
     join_all(names.into_iter().map(|name| zone(admin, name))).await
 }
 
-async fn zone(admin: &Admin, name: String) -> Zone {
+async fn zone(admin: &Admin, name: String) -> ZoneKeyspaces {
     let mut nodes = admin.nodes();
     nodes.retain(|node| node.zone == name);
     let topology = |node: NodeAdmin| async move {
@@ -137,7 +137,7 @@ async fn zone(admin: &Admin, name: String) -> Zone {
     if let Ok((first, _)) = &keyspaces {
         nodes.sort_by_key(|node| node.node != *first);
     }
-    Zone {
+    ZoneKeyspaces {
         name,
         nodes,
         keyspaces: keyspaces.map(|(_, keyspaces)| keyspaces),
@@ -146,7 +146,7 @@ async fn zone(admin: &Admin, name: String) -> Zone {
 
 /// Returns the pairs of zone and keyspace to query, ordered by zone and then by keyspace. A
 /// keyspace that no zone knows of is queried in every zone.
-fn query_targets<'a>(zones: &'a [Zone], name: &str) -> Vec<QueryTarget<'a>> {
+fn query_targets<'a>(zones: &'a [ZoneKeyspaces], name: &str) -> Vec<QueryTarget<'a>> {
     let mut known: Vec<(&str, bool, BTreeSet<&str>)> = Vec::new();
     for keyspace in zones.iter().flat_map(|zone| &zone.keyspaces).flatten() {
         let stored_in = keyspace.policy.iter().flat_map(|policy| &policy.zones);
@@ -161,7 +161,7 @@ fn query_targets<'a>(zones: &'a [Zone], name: &str) -> Vec<QueryTarget<'a>> {
         let all = zones.iter().map(|zone| zone.name.as_str());
         known.push((name, false, all.collect()));
     }
-    let zone_targets = |zone: &'a Zone| {
+    let zone_targets = |zone: &'a ZoneKeyspaces| {
         let known = known
             .iter()
             .filter(|(.., stored_in)| stored_in.contains(&*zone.name));
@@ -178,7 +178,7 @@ fn query_targets<'a>(zones: &'a [Zone], name: &str) -> Vec<QueryTarget<'a>> {
 async fn query_zone<T, F>(
     target: QueryTarget<'_>,
     call: &impl Fn(NodeAdmin, String) -> F,
-) -> ZoneReport<T>
+) -> ZoneQueryResult<T>
 where
     F: Future<Output = Result<Vec<T>, Error>>,
 {
@@ -191,7 +191,7 @@ where
         Ok(_) => first_response(&zone.nodes, |node| call(node, keyspace.clone())).await,
         Err(failed) => Err(failed.clone()),
     };
-    ZoneReport {
+    ZoneQueryResult {
         zone: zone.name.clone(),
         keyspace,
         spans_zones,
@@ -232,7 +232,11 @@ where
 /// Prints the failed queries, each distinct error once per zone, and returns the command's outcome.
 /// It is a success only if no query failed and `goal_met` is true, which means that the command's
 /// own check, such as a wait for replication, succeeded.
-pub(super) fn finish(app: &mut App<'_>, errors: &[ZoneQueryError<'_>], goal_met: bool) -> Outcome {
+pub(super) fn finish(
+    app: &mut App<'_>,
+    errors: &[ZoneQueryError<'_>],
+    goal_met: bool,
+) -> CommandResult {
     let mut grouped: Vec<(&str, String, Vec<&str>)> = Vec::new();
     for ZoneQueryError { keyspace, failed } in errors {
         let error = if app.out.json {
@@ -268,7 +272,7 @@ pub(super) fn finish(app: &mut App<'_>, errors: &[ZoneQueryError<'_>], goal_met:
 mod tests {
     use super::*;
 
-    impl<T> ZoneReport<T> {
+    impl<T> ZoneQueryResult<T> {
         /// Builds the report of a reachable zone. If `rows` is `None`, the query for the keyspace
         /// failed.
         pub(in crate::commands) fn for_test(
@@ -291,7 +295,7 @@ mod tests {
         }
     }
 
-    fn zone(name: &str, keyspaces: &[(&str, &[&str])]) -> Zone {
+    fn zone(name: &str, keyspaces: &[(&str, &[&str])]) -> ZoneKeyspaces {
         let keyspace = |(name, zones): &(&str, &[&str])| wire::Keyspace {
             name: (*name).to_owned(),
             policy: Some(wire::Policy {
@@ -300,14 +304,14 @@ mod tests {
             }),
             ..wire::Keyspace::default()
         };
-        Zone {
+        ZoneKeyspaces {
             name: name.to_owned(),
             nodes: Vec::new(),
             keyspaces: Ok(keyspaces.iter().map(keyspace).collect()),
         }
     }
 
-    fn queried(zones: &[Zone], name: &str) -> Vec<String> {
+    fn queried(zones: &[ZoneKeyspaces], name: &str) -> Vec<String> {
         let target = query_targets(zones, name).into_iter();
         target
             .map(|target| format!("{}/{}", target.zone.name, target.keyspace))
@@ -330,7 +334,7 @@ mod tests {
         let check = |rows: &[&Option<Vec<i32>>]| {
             let check = rows
                 .iter()
-                .map(|rows| ZoneReport::for_test("a", "k", (*rows).clone()));
+                .map(|rows| ZoneQueryResult::for_test("a", "k", (*rows).clone()));
             zones_disagree(&check.collect::<Vec<_>>())
         };
         assert!(check(&[&known, &unknown]));

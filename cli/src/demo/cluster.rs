@@ -10,9 +10,9 @@ use meridian_client::{Admin, Client, NodeAdmin};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::process::{NodePaths, Process};
+use super::process::{DemoNodeProcess, NodePaths};
 use super::readiness;
-use super::topology::{DELAYS_MS, Node, Topology, ZONES};
+use super::topology::{DELAYS_MS, DemoNode, DemoTopology, ZONES};
 use crate::exit::Failure;
 
 pub(super) const READY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -21,26 +21,26 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The contents of the state file, which another `kv` process needs to attach to the cluster.
 #[derive(Debug, Serialize, Deserialize)]
-struct SavedState {
-    plan: Topology,
+struct DemoStateFile {
+    plan: DemoTopology,
     program: PathBuf,
     pids: BTreeMap<String, i32>,
 }
 
 /// A demo cluster. Dropping it kills its nodes and deletes its files, unless it has been detached
 /// to keep running in the background.
-pub(crate) struct Cluster {
-    pub(crate) topology: Topology,
+pub(crate) struct DemoCluster {
+    pub(crate) topology: DemoTopology,
     dir: PathBuf,
     program: PathBuf,
-    processes: BTreeMap<String, Process>,
+    processes: BTreeMap<String, DemoNodeProcess>,
     is_detached: bool,
 }
 
-impl Cluster {
+impl DemoCluster {
     /// Creates `dir` and writes `cluster.toml`, which lists the zones and nodes, to it. Does not
     /// start any node.
-    pub(super) fn create(dir: PathBuf, topology: Topology) -> Result<Self, Failure> {
+    pub(super) fn create(dir: PathBuf, topology: DemoTopology) -> Result<Self, Failure> {
         let cluster = Self {
             topology,
             program: node_program()?,
@@ -57,7 +57,7 @@ impl Cluster {
     /// process exits.
     pub(crate) fn attach(state_file: &Path) -> Option<Self> {
         let text = std::fs::read(state_file).ok()?;
-        let state: SavedState = serde_json::from_slice(&text).ok()?;
+        let state: DemoStateFile = serde_json::from_slice(&text).ok()?;
         let mut cluster = Self {
             topology: state.plan,
             dir: state_file.parent()?.to_owned(),
@@ -66,7 +66,7 @@ impl Cluster {
             is_detached: true,
         };
         for (name, pid) in state.pids {
-            if let Some(process) = Process::find(pid, &cluster.node_paths(&name).data) {
+            if let Some(process) = DemoNodeProcess::find(pid, &cluster.node_paths(&name).data) {
                 cluster.processes.insert(name, process);
             }
         }
@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     pub(super) fn any_running(&mut self) -> bool {
-        self.processes.values_mut().any(Process::is_running)
+        self.processes.values_mut().any(DemoNodeProcess::is_running)
     }
 
     fn cluster_file(&self) -> PathBuf {
@@ -103,7 +103,7 @@ impl Cluster {
 
     fn save_state(&self) -> Result<(), Failure> {
         let pids = self.processes.iter();
-        let state = SavedState {
+        let state = DemoStateFile {
             plan: self.topology,
             program: self.program.clone(),
             pids: pids
@@ -119,7 +119,7 @@ impl Cluster {
     pub(super) async fn start_all(&mut self) -> Result<(), Failure> {
         let nodes = self.topology.nodes();
         for node in &nodes {
-            let process = Process::start(node, &self.node_paths(&node.name))?;
+            let process = DemoNodeProcess::start(node, &self.node_paths(&node.name))?;
             self.processes.insert(node.name.clone(), process);
         }
         self.save_state()?;
@@ -128,7 +128,7 @@ impl Cluster {
         }
         let endpoints = |zone| {
             let zone_nodes = nodes.iter().filter(move |node| node.zone == zone);
-            zone_nodes.map(Node::addr).collect()
+            zone_nodes.map(DemoNode::addr).collect()
         };
         for zone in ZONES {
             readiness::wait_for_zone(zone, endpoints(zone)).await?;
@@ -136,7 +136,7 @@ impl Cluster {
         self.set_delays().await
     }
 
-    async fn wait_ready(&mut self, node: &Node) -> Result<(), Failure> {
+    async fn wait_ready(&mut self, node: &DemoNode) -> Result<(), Failure> {
         let paths = self.node_paths(&node.name);
         match self.processes.get_mut(&node.name) {
             Some(process) => process.wait_until_ready(node, &paths, READY_TIMEOUT).await,
@@ -186,7 +186,7 @@ impl Cluster {
     }
 
     /// Returns the node called `name`, or all nodes of the zone called `name`.
-    fn nodes_named(&self, name: &str) -> Result<Vec<Node>, Failure> {
+    fn nodes_named(&self, name: &str) -> Result<Vec<DemoNode>, Failure> {
         let mut nodes = self.topology.nodes();
         nodes.retain(|node| node.name == name || node.zone == name);
         if nodes.is_empty() {
@@ -221,11 +221,11 @@ impl Cluster {
             let running = self
                 .processes
                 .get_mut(&node.name)
-                .is_some_and(Process::is_running);
+                .is_some_and(DemoNodeProcess::is_running);
             if running {
                 continue;
             }
-            let process = Process::start(&node, &self.node_paths(&node.name))?;
+            let process = DemoNodeProcess::start(&node, &self.node_paths(&node.name))?;
             self.processes.insert(node.name.clone(), process);
             self.save_state()?;
             self.wait_ready(&node).await?;
@@ -235,7 +235,7 @@ impl Cluster {
         Ok(started)
     }
 
-    async fn copy_faults_to(&self, target: &Node) -> Result<(), Failure> {
+    async fn copy_faults_to(&self, target: &DemoNode) -> Result<(), Failure> {
         let node = NodeAdmin::at(&target.addr(), CALL_TIMEOUT)?;
         for other in self
             .topology
@@ -319,7 +319,7 @@ async fn apply_fault(node: &NodeAdmin, fault: wire::Fault) -> Result<(), Failure
     Ok(())
 }
 
-impl Drop for Cluster {
+impl Drop for DemoCluster {
     /// Kills any nodes that were not stopped gracefully and deletes the directory, unless the
     /// cluster is detached.
     fn drop(&mut self) {

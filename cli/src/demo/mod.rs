@@ -11,15 +11,19 @@ use std::path::{Path, PathBuf};
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::cluster::Cluster;
-use self::topology::{DELAYS_MS, Topology, ZONES};
+use self::cluster::DemoCluster;
+use self::topology::{DELAYS_MS, DemoTopology, ZONES};
 use crate::args::DemoArgs;
-use crate::exit::{CommandStatus, Failure, Outcome};
-use crate::out::Out;
-use crate::settings::{DEMO_STATE_VARIABLE, Settings};
+use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::out::OutputStreams;
+use crate::settings::{ConnectionSettings, DEMO_STATE_VARIABLE};
 use crate::shell;
 
-pub(crate) async fn run(args: DemoArgs, mut settings: Settings, out: &mut Out) -> Outcome {
+pub(crate) async fn run(
+    args: DemoArgs,
+    mut settings: ConnectionSettings,
+    out: &mut OutputStreams,
+) -> CommandResult {
     if args.stop {
         return stop(out).await;
     }
@@ -28,12 +32,12 @@ pub(crate) async fn run(args: DemoArgs, mut settings: Settings, out: &mut Out) -
     }
     // Open the script before starting the nodes, so that a missing script is reported without
     // delay.
-    let source = shell::Source::open(args.script.as_deref())?;
+    let source = shell::LineSource::open(args.script.as_deref())?;
     let dir = tempfile::Builder::new()
         .prefix("meridian-demo-")
         .tempdir()?;
     let topology = subnet::find_free_topology(args.nodes)?;
-    let mut cluster = Cluster::create(dir.path().to_owned(), topology)?;
+    let mut cluster = DemoCluster::create(dir.path().to_owned(), topology)?;
     out.hint("starting three zones …");
     let mut signals = ShutdownSignals::new()?;
     tokio::select! {
@@ -88,13 +92,18 @@ impl ShutdownSignals {
     }
 }
 
-fn print_redis_endpoint(out: &mut Out, topology: Topology) {
+fn print_redis_endpoint(out: &mut OutputStreams, topology: DemoTopology) {
     if let Some(node) = topology.nodes().first() {
         out.hint(&format!("Redis endpoint: redis://{}", node.redis_addr()));
     }
 }
 
-fn print_intro(out: &mut Out, topology: Topology, console: Option<String>, environment: &Path) {
+fn print_intro(
+    out: &mut OutputStreams,
+    topology: DemoTopology,
+    console: Option<String>,
+    environment: &Path,
+) {
     out.hint("");
     for node in topology.nodes() {
         out.hint(&format!(
@@ -147,9 +156,9 @@ fn detached_dir() -> Result<PathBuf, Failure> {
     Ok(state.join("meridian/demo"))
 }
 
-async fn detach(nodes: u8, out: &mut Out) -> Outcome {
+async fn detach(nodes: u8, out: &mut OutputStreams) -> CommandResult {
     let dir = detached_dir()?;
-    if let Some(mut previous) = Cluster::attach(&Cluster::state_file(&dir)) {
+    if let Some(mut previous) = DemoCluster::attach(&DemoCluster::state_file(&dir)) {
         if previous.any_running() {
             return Err(Failure::other(
                 "a demo cluster is already running. Stop it with: kv demo --stop",
@@ -158,7 +167,7 @@ async fn detach(nodes: u8, out: &mut Out) -> Outcome {
         previous.stop().await;
     }
     let topology = subnet::find_free_topology(nodes)?;
-    let mut cluster = Cluster::create(dir, topology)?;
+    let mut cluster = DemoCluster::create(dir, topology)?;
     let mut signals = ShutdownSignals::new()?;
     tokio::select! {
         started = cluster.start_all() => started?,
@@ -175,9 +184,9 @@ async fn detach(nodes: u8, out: &mut Out) -> Outcome {
     Ok(CommandStatus::Success)
 }
 
-fn write_environment(dir: &Path, topology: Topology) -> Result<PathBuf, Failure> {
+fn write_environment(dir: &Path, topology: DemoTopology) -> Result<PathBuf, Failure> {
     let file = dir.join("env");
-    let state_file = Cluster::state_file(dir);
+    let state_file = DemoCluster::state_file(dir);
     let state_file = state_file.to_string_lossy();
     let quoted =
         shlex::try_quote(&state_file).map_err(|error| Failure::other(error.to_string()))?;
@@ -191,9 +200,9 @@ fn write_environment(dir: &Path, topology: Topology) -> Result<PathBuf, Failure>
     Ok(file)
 }
 
-async fn stop(out: &mut Out) -> Outcome {
-    let state_file = Cluster::state_file(&detached_dir()?);
-    match Cluster::attach(&state_file) {
+async fn stop(out: &mut OutputStreams) -> CommandResult {
+    let state_file = DemoCluster::state_file(&detached_dir()?);
+    match DemoCluster::attach(&state_file) {
         Some(cluster) => {
             cluster.stop().await;
             out.hint("the demo cluster was stopped");
@@ -210,7 +219,7 @@ mod tests {
     #[test]
     fn environment_file_sets_all_endpoints_a_zone_and_the_state_file() {
         let dir = tempfile::tempdir().unwrap();
-        let topology = Topology {
+        let topology = DemoTopology {
             subnet: 4,
             nodes_per_zone: 1,
         };

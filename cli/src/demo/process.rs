@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::topology::Node;
+use super::topology::DemoNode;
 use crate::exit::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -28,16 +28,16 @@ pub(super) struct NodePaths {
 }
 
 /// A handle to a `kv-node` process.
-pub(super) struct Process {
+pub(super) struct DemoNodeProcess {
     pub(super) pid: i32,
     /// The child process, or `None` if another `kv` process started the node.
     child: Option<Child>,
 }
 
-impl Process {
+impl DemoNodeProcess {
     /// Starts a node in its own process group, so that it does not receive Ctrl-C from the
     /// terminal.
-    pub(super) fn start(node: &Node, paths: &NodePaths) -> Result<Self, Failure> {
+    pub(super) fn start(node: &DemoNode, paths: &NodePaths) -> Result<Self, Failure> {
         let start_failure = |error: io::Error| {
             Failure::other(format!("cannot start {}: {error}", paths.program.display()))
         };
@@ -119,7 +119,7 @@ impl Process {
     /// elapses.
     pub(super) async fn wait_until_ready(
         &mut self,
-        node: &Node,
+        node: &DemoNode,
         paths: &NodePaths,
         timeout: Duration,
     ) -> Result<(), Failure> {
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn unrelated_process_is_not_mistaken_for_the_node() {
         let own_pid = i32::try_from(std::process::id()).unwrap();
-        assert!(Process::find(own_pid, Path::new("/nowhere/at/all")).is_none());
+        assert!(DemoNodeProcess::find(own_pid, Path::new("/nowhere/at/all")).is_none());
         assert!(is_alive(own_pid));
     }
 
@@ -192,12 +192,12 @@ mod tests {
             log: path_of("log"),
         };
         std::fs::write(&paths.log, "why it failed\n").unwrap();
-        let topology = super::super::topology::Topology {
+        let topology = super::super::topology::DemoTopology {
             subnet: 1,
             nodes_per_zone: 1,
         };
         let node = &topology.nodes()[0];
-        let mut process = Process::start(node, &paths).unwrap();
+        let mut process = DemoNodeProcess::start(node, &paths).unwrap();
         let failure = process
             .wait_until_ready(node, &paths, Duration::from_secs(20))
             .await

@@ -3,13 +3,13 @@
 
 use std::net::TcpListener;
 
-use super::topology::Topology;
+use super::topology::DemoTopology;
 use crate::exit::Failure;
 
 /// Returns a topology whose addresses are all free.
-pub(super) fn find_free_topology(nodes_per_zone: u8) -> Result<Topology, Failure> {
+pub(super) fn find_free_topology(nodes_per_zone: u8) -> Result<DemoTopology, Failure> {
     let first: u8 = rand::random();
-    let topologies = (0..=u8::MAX).map(|step| Topology {
+    let topologies = (0..=u8::MAX).map(|step| DemoTopology {
         subnet: first.wrapping_add(step),
         nodes_per_zone,
     });
@@ -24,12 +24,12 @@ pub(super) fn find_free_topology(nodes_per_zone: u8) -> Result<Topology, Failure
 
 /// Returns whether all addresses of the topology can be bound. They are bound at the same time, so
 /// that no address is counted twice.
-fn is_free(topology: Topology) -> bool {
+fn is_free(topology: DemoTopology) -> bool {
     let mut listeners = Vec::new();
     for addr in topology
         .nodes()
         .iter()
-        .flat_map(super::topology::Node::addrs)
+        .flat_map(super::topology::DemoNode::addrs)
     {
         match TcpListener::bind(addr) {
             Ok(listener) => listeners.push(listener),

@@ -20,14 +20,14 @@ const REDIS_PORT: u16 = 7403;
 
 /// The name, zone and addresses of one demo node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Node {
+pub(crate) struct DemoNode {
     pub(crate) name: String,
     pub(crate) zone: &'static str,
     id: usize,
     host: String,
 }
 
-impl Node {
+impl DemoNode {
     pub(crate) fn addr(&self) -> String {
         format!("{}:{CLIENT_PORT}", self.host)
     }
@@ -46,20 +46,20 @@ impl Node {
 
 /// The topology of a demo cluster whose nodes listen on 127.77.`subnet`.0/24.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Topology {
+pub(crate) struct DemoTopology {
     pub(crate) subnet: u8,
     pub(crate) nodes_per_zone: u8,
 }
 
-impl Topology {
+impl DemoTopology {
     /// Returns the nodes n1, n2, …, numbered zone by zone.
-    pub(crate) fn nodes(self) -> Vec<Node> {
+    pub(crate) fn nodes(self) -> Vec<DemoNode> {
         let mut nodes = Vec::new();
         for (zone_number, zone) in (1..).zip(ZONES) {
             for number in 1..=self.nodes_per_zone {
                 let id = nodes.len() + 1;
                 let host = zone_number * 10 + number;
-                nodes.push(Node {
+                nodes.push(DemoNode {
                     name: format!("n{id}"),
                     zone,
                     id,
@@ -98,7 +98,7 @@ impl Topology {
         let mut nodes = self.nodes();
         let per_zone = usize::from(self.nodes_per_zone).max(1);
         nodes.sort_by_key(|node| (node.id - 1) % per_zone);
-        nodes.iter().map(Node::addr).collect()
+        nodes.iter().map(DemoNode::addr).collect()
     }
 }
 
@@ -108,13 +108,13 @@ mod tests {
 
     #[test]
     fn names_ids_and_addresses_are_unique() {
-        let nodes = Topology {
+        let nodes = DemoTopology {
             subnet: 9,
             nodes_per_zone: 3,
         }
         .nodes();
         assert_eq!(nodes.len(), 9);
-        let mut addrs: Vec<_> = nodes.iter().flat_map(Node::addrs).collect();
+        let mut addrs: Vec<_> = nodes.iter().flat_map(DemoNode::addrs).collect();
         addrs.sort();
         addrs.dedup();
         assert_eq!(addrs.len(), 36);
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn cluster_file_is_valid_toml_and_lists_every_node() {
-        let topology = Topology {
+        let topology = DemoTopology {
             subnet: 1,
             nodes_per_zone: 2,
         };
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn first_endpoints_are_in_different_zones() {
-        let topology = Topology {
+        let topology = DemoTopology {
             subnet: 1,
             nodes_per_zone: 2,
         };

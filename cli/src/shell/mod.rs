@@ -18,16 +18,16 @@ use clap::Parser as _;
 use meridian_client::proto::admin::v1::TopologyRequest;
 use rustix::process::Signal;
 
-use self::parse::{Line, parse};
-pub(crate) use self::source::Source;
+use self::parse::{ShellLine, parse};
+pub(crate) use self::source::LineSource;
 use crate::app::{App, ClientCache};
 use crate::args::{Cli, ClusterCommand, Command, ShellArgs, command_list};
 use crate::commands;
-use crate::commands::signals::Signals;
-use crate::demo::cluster::Cluster;
-use crate::exit::{CommandStatus, Failure, Outcome};
-use crate::out::{CapturedOutput, Out};
-use crate::settings::{DEMO_STATE_VARIABLE, Settings};
+use crate::commands::signals::SignalListener;
+use crate::demo::cluster::DemoCluster;
+use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::out::{CapturedOutput, OutputStreams};
+use crate::settings::{ConnectionSettings, DEMO_STATE_VARIABLE};
 
 /// Maximum time that `use ZONE` spends checking whether the zone exists.
 const ZONES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,10 +46,14 @@ Shell commands:
 
 Run COMMAND --help for details on a command.";
 
-pub(crate) async fn run(args: ShellArgs, settings: &Settings, out: &mut Out) -> Outcome {
-    let source = Source::open(args.script.as_deref())?;
+pub(crate) async fn run(
+    args: ShellArgs,
+    settings: &ConnectionSettings,
+    out: &mut OutputStreams,
+) -> CommandResult {
+    let source = LineSource::open(args.script.as_deref())?;
     let state_file = std::env::var_os(DEMO_STATE_VARIABLE);
-    let cluster = state_file.and_then(|path| Cluster::attach(path.as_ref()));
+    let cluster = state_file.and_then(|path| DemoCluster::attach(path.as_ref()));
     let mut shell = Shell::new(settings.clone(), cluster);
     shell.stops_on_error = args.stop_on_error;
     shell.run(source, out).await
@@ -57,7 +61,7 @@ pub(crate) async fn run(args: ShellArgs, settings: &Settings, out: &mut Out) -> 
 
 /// The action that the shell takes after running a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum NextStep {
+enum ShellAction {
     Continue,
     Exit,
     /// The user cancelled the line with Ctrl-C, which also discards the lines that were pasted
@@ -69,11 +73,11 @@ enum NextStep {
 
 /// The state that the shell keeps from one line to the next.
 pub(crate) struct Shell {
-    settings: Settings,
+    settings: ConnectionSettings,
     clients: ClientCache,
-    cluster: Option<Cluster>,
+    cluster: Option<DemoCluster>,
     last_output: CapturedOutput,
-    signals: Option<Signals>,
+    signals: Option<SignalListener>,
     /// Whether a user types the lines at a terminal. If so, Ctrl-C cancels one line instead of
     /// exiting the shell.
     is_interactive: bool,
@@ -83,7 +87,7 @@ pub(crate) struct Shell {
 }
 
 impl Shell {
-    pub(crate) fn new(settings: Settings, cluster: Option<Cluster>) -> Self {
+    pub(crate) fn new(settings: ConnectionSettings, cluster: Option<DemoCluster>) -> Self {
         Self {
             settings,
             clients: ClientCache::default(),
@@ -96,16 +100,20 @@ impl Shell {
         }
     }
 
-    pub(crate) fn into_cluster(self) -> Option<Cluster> {
+    pub(crate) fn into_cluster(self) -> Option<DemoCluster> {
         self.cluster
     }
 
-    pub(crate) async fn run(&mut self, mut source: Source, out: &mut Out) -> Outcome {
+    pub(crate) async fn run(
+        &mut self,
+        mut source: LineSource,
+        out: &mut OutputStreams,
+    ) -> CommandResult {
         let mut first_failure = None;
         let mut line_number = 0_u64;
         self.is_interactive = source.is_terminal();
         self.reads_stdin = source.is_stdin();
-        self.signals = Some(Signals::listen()?);
+        self.signals = Some(SignalListener::listen()?);
         let stop_on_error = self.stops_on_error || source.is_script();
         loop {
             let prompt = self.prompt();
@@ -118,24 +126,24 @@ impl Shell {
                 break;
             };
             line_number += 1;
-            if source.is_script() && !matches!(parse(&line), Ok(Line::Blank)) {
+            if source.is_script() && !matches!(parse(&line), Ok(ShellLine::Blank)) {
                 out.hint(&format!("> {}", line.trim()));
             }
             let result = self.run_line(&line, out.json).await;
             let result = match result {
-                Ok(NextStep::Interrupted) => {
+                Ok(ShellAction::Interrupted) => {
                     source.discard_pasted();
                     Err(signal_failure(Signal::INT))
                 }
                 result => result,
             };
             match result {
-                Ok(NextStep::Continue | NextStep::Interrupted) => {}
-                Ok(NextStep::Exit) => break,
-                Ok(NextStep::Signalled(signal)) => return Err(signal_failure(signal)),
+                Ok(ShellAction::Continue | ShellAction::Interrupted) => {}
+                Ok(ShellAction::Exit) => break,
+                Ok(ShellAction::Signalled(signal)) => return Err(signal_failure(signal)),
                 Err(failure) if failure.is_broken_pipe() => {}
                 Err(failure) => {
-                    Out::capturing(out.json, self.last_output.clone()).failure(&failure);
+                    OutputStreams::capturing(out.json, self.last_output.clone()).failure(&failure);
                     if stop_on_error {
                         out.note(&failed_line_message(out.json, line_number, line.trim()));
                         return Err(Failure::Reported(failure.code().max(1)));
@@ -157,49 +165,49 @@ impl Shell {
         }
     }
 
-    async fn run_line(&mut self, line: &str, json: bool) -> Result<NextStep, Failure> {
+    async fn run_line(&mut self, line: &str, json: bool) -> Result<ShellAction, Failure> {
         match parse(line).map_err(Failure::Usage)? {
-            Line::Blank => Ok(NextStep::Continue),
-            Line::Exit => Ok(NextStep::Exit),
-            Line::Help => self.print(
+            ShellLine::Blank => Ok(ShellAction::Continue),
+            ShellLine::Exit => Ok(ShellAction::Exit),
+            ShellLine::Help => self.print(
                 json,
                 &format!("{}\n{BUILTINS_HELP}", command_list::<ClusterCommand>()),
             ),
-            Line::Use(zone) => self.use_zone(zone).await,
-            Line::Expect(text) => self.expect(&text),
-            Line::Kill(name) => {
+            ShellLine::Use(zone) => self.use_zone(zone).await,
+            ShellLine::Expect(text) => self.expect(&text),
+            ShellLine::Kill(name) => {
                 let killed = self.demo_cluster()?.kill(&name).await?;
                 self.print(
                     json,
                     &nodes_message("killed", &killed, "the node is not running"),
                 )
             }
-            Line::Start(name) => {
+            ShellLine::Start(name) => {
                 let started = self.demo_cluster()?.start(&name).await?;
                 self.print(
                     json,
                     &nodes_message("started", &started, "the node is already up"),
                 )
             }
-            Line::Command(words) => self.run_command(words, json).await,
+            ShellLine::Command(words) => self.run_command(words, json).await,
         }
     }
 
     /// Switches to `zone` for later commands. Fails if the cluster reports that the zone does not
     /// exist.
-    async fn use_zone(&mut self, zone: Option<String>) -> Result<NextStep, Failure> {
+    async fn use_zone(&mut self, zone: Option<String>) -> Result<ShellAction, Failure> {
         if let Some(zone) = &zone {
             let zones = tokio::time::timeout(ZONES_TIMEOUT, Box::pin(self.fetch_zones())).await;
             // If the cluster does not respond, the list is empty and any zone is accepted.
             check_zone_exists(zone, &zones.unwrap_or_default())?;
         }
         self.settings.zone = zone;
-        Ok(NextStep::Continue)
+        Ok(ShellAction::Continue)
     }
 
     /// Returns the names of the cluster's zones, or an empty list if they cannot be fetched.
     async fn fetch_zones(&mut self) -> Vec<String> {
-        let any_zone = Settings {
+        let any_zone = ConnectionSettings {
             zone: None,
             ..self.settings.clone()
         };
@@ -214,13 +222,13 @@ impl Shell {
         zones.map(|zone| zone.name).collect()
     }
 
-    fn print(&self, json: bool, text: &str) -> Result<NextStep, Failure> {
+    fn print(&self, json: bool, text: &str) -> Result<ShellAction, Failure> {
         self.last_output.clear();
-        Out::capturing(json, self.last_output.clone()).line(text)?;
-        Ok(NextStep::Continue)
+        OutputStreams::capturing(json, self.last_output.clone()).line(text)?;
+        Ok(ShellAction::Continue)
     }
 
-    fn demo_cluster(&mut self) -> Result<&mut Cluster, Failure> {
+    fn demo_cluster(&mut self) -> Result<&mut DemoCluster, Failure> {
         let missing = || {
             Failure::usage(
                 "the `kill` and `start` commands need a demo cluster. Start one with: kv demo",
@@ -229,17 +237,21 @@ impl Shell {
         self.cluster.as_mut().ok_or_else(missing)
     }
 
-    fn expect(&self, text: &str) -> Result<NextStep, Failure> {
+    fn expect(&self, text: &str) -> Result<ShellAction, Failure> {
         let output = self.last_output.text();
         if output.contains(text) {
-            return Ok(NextStep::Continue);
+            return Ok(ShellAction::Continue);
         }
         Err(Failure::other(format!(
             "expected {text:?} in the output of the previous command"
         )))
     }
 
-    async fn run_command(&mut self, words: Vec<String>, json: bool) -> Result<NextStep, Failure> {
+    async fn run_command(
+        &mut self,
+        words: Vec<String>,
+        json: bool,
+    ) -> Result<ShellAction, Failure> {
         self.last_output.clear();
         let cli = match Cli::try_parse_from(std::iter::once("kv".to_owned()).chain(words.clone())) {
             Ok(cli) => cli,
@@ -257,7 +269,7 @@ impl Shell {
             ));
         }
         let settings = self.settings.overridden_by(&cli.global)?;
-        let mut out = Out::capturing(json || cli.global.json, self.last_output.clone());
+        let mut out = OutputStreams::capturing(json || cli.global.json, self.last_output.clone());
         let mut app = App::new(settings, &mut self.clients, &mut out);
         app.is_scripted = !self.is_interactive;
         (app.is_in_shell, app.command_line) = (true, words);
@@ -265,22 +277,22 @@ impl Shell {
             (command.handles_signals(), command.is_transfer());
         let running = Box::pin(commands::run(&mut app, *command));
         if handles_signals {
-            return running.await.map(|_status| NextStep::Continue);
+            return running.await.map(|_status| ShellAction::Continue);
         }
         tokio::select! {
             biased;
-            outcome = running => outcome.map(|_status| NextStep::Continue),
+            outcome = running => outcome.map(|_status| ShellAction::Continue),
             signal = wait_for_signal(&mut self.signals, handles_interrupts) => if self.is_interactive && signal == Signal::INT {
-                Ok(NextStep::Interrupted)
+                Ok(ShellAction::Interrupted)
             } else {
-                Ok(NextStep::Signalled(signal))
+                Ok(ShellAction::Signalled(signal))
             },
         }
     }
 
     /// Prints the help if `error` is a request for help. Any other clap error becomes a usage
     /// failure.
-    fn handle_clap_error(&self, error: &clap::Error, json: bool) -> Result<NextStep, Failure> {
+    fn handle_clap_error(&self, error: &clap::Error, json: bool) -> Result<ShellAction, Failure> {
         let text = error.render().to_string();
         if error.use_stderr() {
             let text = text.trim_end();
@@ -288,8 +300,8 @@ impl Shell {
                 text.strip_prefix("error: ").unwrap_or(text).to_owned(),
             ))
         } else {
-            Out::capturing(json, self.last_output.clone()).line(text.trim_end())?;
-            Ok(NextStep::Continue)
+            OutputStreams::capturing(json, self.last_output.clone()).line(text.trim_end())?;
+            Ok(ShellAction::Continue)
         }
     }
 }
@@ -306,7 +318,7 @@ fn check_zone_exists(zone: &str, zones: &[String]) -> Result<(), Failure> {
 
 /// Waits for a signal that should terminate the current operation. Skips SIGINT if
 /// `ignore_interrupts` is set, because other code handles it.
-async fn wait_for_signal(signals: &mut Option<Signals>, ignore_interrupts: bool) -> Signal {
+async fn wait_for_signal(signals: &mut Option<SignalListener>, ignore_interrupts: bool) -> Signal {
     let Some(signals) = signals else {
         return std::future::pending().await;
     };
@@ -346,26 +358,26 @@ mod tests {
     use super::*;
 
     fn shell() -> Shell {
-        let settings = Settings {
+        let settings = ConnectionSettings {
             endpoints: vec!["127.0.0.1:1".to_owned()],
             zone: None,
             keyspace: None,
             timeout: Duration::from_millis(500),
             session: None,
             forward: false,
-            tls: crate::settings::Certificates::default(),
+            tls: crate::settings::CertificatePaths::default(),
             login: None,
         };
         Shell::new(settings, None)
     }
 
-    async fn run_script(lines: &str) -> Outcome {
+    async fn run_script(lines: &str) -> CommandResult {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("script");
         std::fs::write(&path, lines).unwrap();
-        let mut out = Out::capture_only(false, CapturedOutput::default());
+        let mut out = OutputStreams::capture_only(false, CapturedOutput::default());
         shell()
-            .run(Source::open(Some(&path)).unwrap(), &mut out)
+            .run(LineSource::open(Some(&path)).unwrap(), &mut out)
             .await
     }
 

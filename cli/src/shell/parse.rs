@@ -2,7 +2,7 @@
 
 /// A parsed line of shell input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Line {
+pub(super) enum ShellLine {
     /// A comment, an empty line, or a line that is disabled by a leading `!`.
     Blank,
     /// `use [ZONE]`: sends later commands to this zone, or to any zone if `None`.
@@ -22,13 +22,13 @@ pub(super) enum Line {
 /// Built-in commands that are shorthand for `kv fault VERB`.
 const FAULT_VERBS: [&str; 4] = ["block", "heal", "delay", "loss"];
 
-pub(super) fn parse(line: &str) -> Result<Line, String> {
+pub(super) fn parse(line: &str) -> Result<ShellLine, String> {
     let line = strip_prompt(line.trim());
     if line.is_empty() || line.starts_with('#') || line.starts_with('!') {
-        return Ok(Line::Blank);
+        return Ok(ShellLine::Blank);
     }
     if let Some(text) = line.strip_prefix("expect ") {
-        return Ok(Line::Expect(strip_quotes(text.trim()).to_owned()));
+        return Ok(ShellLine::Expect(strip_quotes(text.trim()).to_owned()));
     }
     let mut words = shlex::split(line).ok_or("the line has an unclosed quotation mark")?;
     if words.first().is_some_and(|word| word == "kv") {
@@ -36,24 +36,24 @@ pub(super) fn parse(line: &str) -> Result<Line, String> {
     }
     let args: Vec<&str> = words.iter().skip(1).map(String::as_str).collect();
     let Some(verb) = words.first().map(String::as_str) else {
-        return Ok(Line::Blank);
+        return Ok(ShellLine::Blank);
     };
     match (verb, args.as_slice()) {
-        ("use", []) => Ok(Line::Use(None)),
-        ("use", [zone]) if !zone.is_empty() => Ok(Line::Use(Some((*zone).to_owned()))),
+        ("use", []) => Ok(ShellLine::Use(None)),
+        ("use", [zone]) if !zone.is_empty() => Ok(ShellLine::Use(Some((*zone).to_owned()))),
         ("use", _) => Err("usage: use ZONE".to_owned()),
         ("expect", _) => Err("usage: expect TEXT".to_owned()),
-        ("kill", [node]) => Ok(Line::Kill((*node).to_owned())),
+        ("kill", [node]) => Ok(ShellLine::Kill((*node).to_owned())),
         ("kill", _) => Err("usage: kill NODE".to_owned()),
-        ("start", [node]) => Ok(Line::Start((*node).to_owned())),
+        ("start", [node]) => Ok(ShellLine::Start((*node).to_owned())),
         ("start", _) => Err("usage: start NODE".to_owned()),
-        ("help", []) => Ok(Line::Help),
-        ("exit" | "quit", []) => Ok(Line::Exit),
+        ("help", []) => Ok(ShellLine::Help),
+        ("exit" | "quit", []) => Ok(ShellLine::Exit),
         (verb, _) if FAULT_VERBS.contains(&verb) => {
             words.insert(0, "fault".to_owned());
-            Ok(Line::Command(words))
+            Ok(ShellLine::Command(words))
         }
-        _ => Ok(Line::Command(words)),
+        _ => Ok(ShellLine::Command(words)),
     }
 }
 
@@ -83,14 +83,14 @@ fn strip_quotes(text: &str) -> &str {
 mod tests {
     use super::*;
 
-    fn command(words: &[&str]) -> Line {
-        Line::Command(words.iter().map(|word| (*word).to_owned()).collect())
+    fn command(words: &[&str]) -> ShellLine {
+        ShellLine::Command(words.iter().map(|word| (*word).to_owned()).collect())
     }
 
     #[test]
     fn comments_and_disabled_lines_are_ignored() {
         for line in ["", "   ", "# put a b", "!put a b", "  ! kill n1", "kv"] {
-            assert_eq!(parse(line), Ok(Line::Blank), "{line:?}");
+            assert_eq!(parse(line), Ok(ShellLine::Blank), "{line:?}");
         }
     }
 
@@ -98,12 +98,12 @@ mod tests {
     fn builtin_commands_are_recognized() {
         assert_eq!(
             parse("use eu-west"),
-            Ok(Line::Use(Some("eu-west".to_owned())))
+            Ok(ShellLine::Use(Some("eu-west".to_owned())))
         );
-        assert_eq!(parse("use"), Ok(Line::Use(None)));
-        assert_eq!(parse("kill n1"), Ok(Line::Kill("n1".to_owned())));
-        assert_eq!(parse("start n1"), Ok(Line::Start("n1".to_owned())));
-        assert_eq!(parse(" quit "), Ok(Line::Exit));
+        assert_eq!(parse("use"), Ok(ShellLine::Use(None)));
+        assert_eq!(parse("kill n1"), Ok(ShellLine::Kill("n1".to_owned())));
+        assert_eq!(parse("start n1"), Ok(ShellLine::Start("n1".to_owned())));
+        assert_eq!(parse(" quit "), Ok(ShellLine::Exit));
     }
 
     #[test]
@@ -130,14 +130,17 @@ mod tests {
             let line = format!("{prompt}put k 'a> b'");
             assert_eq!(parse(&line), Ok(command(&["put", "k", "a> b"])), "{line}");
         }
-        assert_eq!(parse("kv>"), Ok(Line::Blank));
+        assert_eq!(parse("kv>"), Ok(ShellLine::Blank));
         assert_eq!(parse("put k> v"), Ok(command(&["put", "k>", "v"])));
-        assert_eq!(parse("expect a> b"), Ok(Line::Expect("a> b".to_owned())));
+        assert_eq!(
+            parse("expect a> b"),
+            Ok(ShellLine::Expect("a> b".to_owned()))
+        );
     }
 
     #[test]
     fn expect_takes_the_rest_of_the_line() {
-        let expected = |text: &str| Ok(Line::Expect(text.to_owned()));
+        let expected = |text: &str| Ok(ShellLine::Expect(text.to_owned()));
         assert_eq!(parse("expect 2 siblings"), expected("2 siblings"));
         assert_eq!(parse("expect \"it's\""), expected("it's"));
         assert_eq!(parse("expect don't # know"), expected("don't # know"));

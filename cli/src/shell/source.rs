@@ -15,22 +15,22 @@ use crate::exit::Failure;
 const SCRIPT_BYTES_MAX: u64 = 16 << 20;
 
 /// The source of the shell's input lines.
-pub(crate) enum Source {
+pub(crate) enum LineSource {
     /// A user types the lines at a terminal.
-    Terminal(Terminal),
+    Terminal(TerminalReader),
     /// The lines are piped to standard input.
     Stdin(Lines<BufReader<Stdin>>),
     /// The lines of a script file, which was read completely when it was opened.
     Script(std::vec::IntoIter<String>),
 }
 
-impl Source {
+impl LineSource {
     /// Opens `script` if there is one, and otherwise the terminal or standard input.
     pub(crate) fn open(script: Option<&Path>) -> Result<Self, Failure> {
         let Some(path) = script else {
             let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
             return Ok(if is_terminal {
-                Self::Terminal(Terminal::open()?)
+                Self::Terminal(TerminalReader::open()?)
             } else {
                 Self::Stdin(BufReader::new(tokio::io::stdin()).lines())
             });
@@ -85,14 +85,14 @@ impl Source {
 ///
 /// The editor preserves type-ahead from one line to the next, through rustyline's `buffer-redux`
 /// feature.
-pub(crate) struct Terminal {
+pub(crate) struct TerminalReader {
     prompts: std::sync::mpsc::Sender<String>,
     lines: mpsc::Receiver<Option<String>>,
     /// The lines of a multi-line paste that have not run yet.
     pasted: VecDeque<String>,
 }
 
-impl Terminal {
+impl TerminalReader {
     fn open() -> Result<Self, Failure> {
         let mut editor = DefaultEditor::new()
             .map_err(|error| Failure::other(format!("cannot open the terminal: {error}")))?;

@@ -20,20 +20,20 @@ use serde_json::json;
 use super::records::{Record, file_footer, file_header, write_record};
 use super::resume::{ExportProgress, KeyspaceIdentity, ResumeFile};
 use super::source::{AmbiguityDetector, END_OF_EXPORT};
-use super::target::{Target, part_file_path};
-use crate::app::{App, Session};
+use super::target::{ExportDestination, part_file_path};
+use crate::app::{App, CommandSession};
 use crate::args::{ExportArgs, ExportFormat};
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human;
 
 const PAGE_KEYS: u32 = 1000;
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> CommandResult {
     let format = args.format.or_else(|| super::export_format_for(&args.file));
     let format = format.unwrap_or(ExportFormat::Jsonl);
     reject_compressed_name(&args.file)?;
-    let session = Session::from_settings(&app.settings)?;
+    let session = CommandSession::from_settings(&app.settings)?;
     let read = app.read_options(args.range.level, &session)?;
     let mut query = ScanQuery {
         page_size: PAGE_KEYS,
@@ -64,10 +64,10 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
     // Fetch the first page before opening the output, so that a scan that fails immediately
     // modifies no file.
     let first = scan.next_entries().await?;
-    let mut export = Export {
+    let mut export = ExportRun {
         format,
         ambiguity: AmbiguityDetector::new(progress.exported > 0),
-        target: Target::open(&args.file, progress.bytes)?,
+        target: ExportDestination::open(&args.file, progress.bytes)?,
         resume,
         progress,
         in_conflict: 0,
@@ -151,12 +151,12 @@ fn key_after(last_key: &str) -> Result<Bytes, Failure> {
     Ok(key.into())
 }
 
-struct Export {
+struct ExportRun {
     format: ExportFormat,
     /// Determines whether a TSV file could be misread on import. If so, the export appends
     /// `END_OF_EXPORT`, a byte that identifies the file as written by `kv export`.
     ambiguity: AmbiguityDetector,
-    target: Target,
+    target: ExportDestination,
     resume: Option<ResumeFile>,
     progress: ExportProgress,
     in_conflict: u64,
@@ -167,9 +167,9 @@ struct Export {
     bar: ProgressBar,
 }
 
-impl Export {
+impl ExportRun {
     fn write_bytes(&mut self, app: &mut App<'_>, bytes: &[u8]) -> Result<(), Failure> {
-        if matches!(self.target, Target::Stdout) {
+        if matches!(self.target, ExportDestination::Stdout) {
             app.out.bytes(bytes)?;
         }
         let written = self.target.write(bytes);
@@ -233,7 +233,7 @@ impl Export {
         Ok(is_resumable)
     }
 
-    fn abort(mut self, app: &mut App<'_>, failure: Failure) -> Outcome {
+    fn abort(mut self, app: &mut App<'_>, failure: Failure) -> CommandResult {
         self.bar.finish_and_clear();
         let is_resumable = !matches!(failure, Failure::Usage(_)) && self.progress.exported > 0;
         if is_resumable && self.save_progress().unwrap_or(false) {
@@ -248,13 +248,16 @@ impl Export {
         Err(failure)
     }
 
-    fn finish(mut self, app: &mut App<'_>) -> Outcome {
+    fn finish(mut self, app: &mut App<'_>) -> CommandResult {
         self.bar.finish_and_clear();
         self.write_bytes(app, file_footer(self.format))?;
         if self.format == ExportFormat::Tsv && self.ambiguity.is_ambiguous() {
             self.write_bytes(app, &[END_OF_EXPORT])?;
         }
-        let is_stream = matches!(self.target, Target::Stdout | Target::Stream(_));
+        let is_stream = matches!(
+            self.target,
+            ExportDestination::Stdout | ExportDestination::Stream(_)
+        );
         self.target
             .finish()
             .map_err(|error| Failure::other(format!("cannot write the export file: {error}")))?;

@@ -45,7 +45,7 @@ pub(super) struct SendWindow {
 /// The share of the congestion window that one record occupies while its write is in flight, with
 /// the record's sequence number.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ticket {
+pub(super) struct WindowReservation {
     number: u64,
     cost: u64,
 }
@@ -70,12 +70,12 @@ impl SendWindow {
         self.records == 0 || (self.records < self.records_max && self.bytes < self.size)
     }
 
-    pub(super) fn reserve(&mut self, bytes: usize) -> Ticket {
+    pub(super) fn reserve(&mut self, bytes: usize) -> WindowReservation {
         let cost = RECORD_OVERHEAD_BYTES + u64::try_from(bytes).unwrap_or(u64::MAX / 2);
         self.last_sent += 1;
         self.records += 1;
         self.bytes += cost;
-        Ticket {
+        WindowReservation {
             number: self.last_sent,
             cost,
         }
@@ -83,11 +83,11 @@ impl SendWindow {
 
     /// Records that the cluster processed a write, successfully or not, and grows the window if
     /// appropriate.
-    pub(super) fn on_response(&mut self, ticket: Ticket, latency: Duration) {
+    pub(super) fn on_response(&mut self, reservation: WindowReservation, latency: Duration) {
         let was_full = self.bytes * 2 >= self.size;
-        self.release(ticket);
+        self.release(reservation);
         self.min_latency = self.min_latency.min(latency);
-        if !was_full || ticket.number <= self.halved_at {
+        if !was_full || reservation.number <= self.halved_at {
             return;
         }
         if latency
@@ -99,28 +99,28 @@ impl SendWindow {
             return;
         }
         let growth = if self.in_slow_start {
-            ticket.cost
+            reservation.cost
         } else {
-            ticket.cost / GROWTH_DIVISOR
+            reservation.cost / GROWTH_DIVISOR
         };
         self.size = self.size.saturating_add(growth).min(WINDOW_MAX);
     }
 
     /// Records that the cluster was overloaded or did not respond in time. Halves the window,
     /// unless it was already halved after this record was sent.
-    pub(super) fn on_congestion(&mut self, ticket: Ticket) {
-        self.release(ticket);
-        if ticket.number > self.halved_at {
+    pub(super) fn on_congestion(&mut self, reservation: WindowReservation) {
+        self.release(reservation);
+        if reservation.number > self.halved_at {
             self.halved_at = self.last_sent;
             self.in_slow_start = false;
             self.size = (self.size / 2).max(WINDOW_MIN);
         }
     }
 
-    const fn release(&mut self, ticket: Ticket) {
-        assert!(self.records > 0 && self.bytes >= ticket.cost);
+    const fn release(&mut self, reservation: WindowReservation) {
+        assert!(self.records > 0 && self.bytes >= reservation.cost);
         self.records -= 1;
-        self.bytes -= ticket.cost;
+        self.bytes -= reservation.cost;
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
     const LOW_LATENCY: Duration = Duration::from_millis(5);
 
     /// Sends records of size `bytes` until the window is full.
-    fn fill(window: &mut SendWindow, bytes: usize) -> VecDeque<Ticket> {
+    fn fill(window: &mut SendWindow, bytes: usize) -> VecDeque<WindowReservation> {
         let mut sent = VecDeque::new();
         while window.has_capacity() {
             sent.push_back(window.reserve(bytes));
@@ -155,8 +155,8 @@ mod tests {
             sent.extend(fill(window, bytes));
         }
         let capacity = sent.len();
-        for ticket in sent {
-            window.release(ticket);
+        for reservation in sent {
+            window.release(reservation);
         }
         capacity
     }
@@ -192,8 +192,8 @@ mod tests {
         let mut window = SendWindow::new(4096);
         capacity_after(&mut window, 100_000, 100, LOW_LATENCY);
         let before = window.size;
-        for ticket in fill(&mut window, 100_000) {
-            window.on_congestion(ticket);
+        for reservation in fill(&mut window, 100_000) {
+            window.on_congestion(reservation);
         }
         assert_eq!(window.size, before / 2);
         let [again] = [window.reserve(100_000)];
@@ -205,8 +205,8 @@ mod tests {
     fn constant_overload_shrinks_the_window_to_one_record() {
         let mut window = SendWindow::new(4096);
         for _ in 0..100 {
-            for ticket in fill(&mut window, 100_000) {
-                window.on_congestion(ticket);
+            for reservation in fill(&mut window, 100_000) {
+                window.on_congestion(reservation);
             }
         }
         assert_eq!(fill(&mut window, 100_000).len(), 1);
@@ -215,8 +215,8 @@ mod tests {
     #[test]
     fn window_grows_slowly_after_congestion() {
         let mut window = SendWindow::new(4096);
-        let ticket = window.reserve(20);
-        window.on_congestion(ticket);
+        let reservation = window.reserve(20);
+        window.on_congestion(reservation);
         let before = window.size;
         capacity_after(&mut window, 20, 200, LOW_LATENCY);
         assert!((before + 1..before + before / 8).contains(&window.size));

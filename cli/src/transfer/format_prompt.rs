@@ -11,7 +11,7 @@ use console::{Key, Term};
 use serde_json::Value;
 
 use super::preview;
-use super::source::{Proposal, RejectedSource, Source, SourceOptions};
+use super::source::{ImportSource, OptionProposal, RejectedImportSource, SourceOptions};
 use crate::app::App;
 use crate::args::{Cli, ClusterCommand, Command, ImportArgs};
 use crate::commands::confirm::is_interactive;
@@ -26,8 +26,8 @@ use crate::json;
 pub(super) async fn open_source(
     app: &mut App<'_>,
     args: ImportArgs,
-) -> Result<(Source, ImportArgs), Failure> {
-    let rejected = match Source::open(&args.file, SourceOptions::from_args(&args)).await {
+) -> Result<(ImportSource, ImportArgs), Failure> {
+    let rejected = match ImportSource::open(&args.file, SourceOptions::from_args(&args)).await {
         Ok(source) => return Ok((source, args)),
         Err(rejected) => rejected,
     };
@@ -37,7 +37,8 @@ pub(super) async fn open_source(
             &line, options,
         )?))
     };
-    let (failure, proposals) = RejectedSource::with_proposals(rejected, resolve_options).await;
+    let (failure, proposals) =
+        RejectedImportSource::with_proposals(rejected, resolve_options).await;
     if proposals.is_empty() {
         return Err(failure);
     }
@@ -76,7 +77,7 @@ fn parse_import_args(line: &[String], options: &[String]) -> Option<ImportArgs> 
     None
 }
 
-fn format_command(app: &App<'_>, proposal: &Proposal) -> String {
+fn format_command(app: &App<'_>, proposal: &OptionProposal) -> String {
     let mut words = insert_options(&app.command_line, &proposal.options);
     words.retain(|word| word != "--preview");
     let quoted = |word: &String| shlex::try_quote(word).map_or(word.clone(), Cow::into_owned);
@@ -88,9 +89,9 @@ fn format_command(app: &App<'_>, proposal: &Proposal) -> String {
     words.join(" ")
 }
 
-fn print_proposals(app: &mut App<'_>, failure: &Failure, proposals: &[Proposal]) {
+fn print_proposals(app: &mut App<'_>, failure: &Failure, proposals: &[OptionProposal]) {
     if app.out.json {
-        let object = |one: &Proposal| {
+        let object = |one: &OptionProposal| {
             let mut object = preview::to_json(&one.source);
             object.insert("command".to_owned(), format_command(app, one).into());
             Value::Object(object)
@@ -116,7 +117,10 @@ fn print_proposals(app: &mut App<'_>, failure: &Failure, proposals: &[Proposal])
     }
 }
 
-async fn prompt_for_proposal(app: &mut App<'_>, proposals: Vec<Proposal>) -> Option<Proposal> {
+async fn prompt_for_proposal(
+    app: &mut App<'_>,
+    proposals: Vec<OptionProposal>,
+) -> Option<OptionProposal> {
     app.out
         .note("\nTo run one of these commands, type its number. Any other key cancels.");
     let pressed = tokio::task::spawn_blocking(|| Term::stderr().read_key_raw());

@@ -17,15 +17,15 @@ use meridian_client::{Client, DEFAULT_KEYSPACE, ErrorKind};
 use super::flow_control::SendWindow;
 use super::records::Record;
 use super::resume::{ImportIdentity, ImportProgress, KeyspaceIdentity, ResumeFile, is_stream};
-use super::send::{AttemptResult, OutageTimer, PendingWrite, is_congestion, remaining_ttl};
+use super::send::{OutageTimer, PendingWrite, WriteAttemptResult, is_congestion, remaining_ttl};
 use super::siblings::SiblingTracker;
-use super::source::{Entries, Entry, ParseError, Source};
+use super::source::{EntryReceiver, ImportSource, ParsedEntry, RecordParseError};
 use super::stats::{ImportStats, StopReason};
 use super::{format_prompt, preview};
 use crate::app::App;
 use crate::args::ImportArgs;
-use crate::exit::{CommandStatus, Failure, Outcome};
-use crate::out::Out;
+use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::out::OutputStreams;
 use crate::{human, json};
 
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -34,30 +34,30 @@ const REPORTED_FAILURES_MAX: u64 = 50;
 /// Number of failures after which the import stops, unless `--max-failures` sets another limit.
 const DEFAULT_FAILURES_MAX: u64 = 1000;
 
-pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> CommandResult {
     let (source, args) = format_prompt::open_source(app, args).await?;
     if args.preview {
         return preview::print_full(app, &source);
     }
     preview::print_intro(app, &source);
-    let mut import = Import::new(app, &args, source).await?;
+    let mut import = ImportRun::new(app, &args, source).await?;
     let end = import.transfer(app.out).await?;
     import.bar.finish_and_clear();
     import.report(app.out, end)
 }
 
-struct Limits {
+struct ImportWriteOptions {
     if_absent: bool,
     allows_failures: bool,
     failures_max: u64,
 }
 
-struct Import {
+struct ImportRun {
     client: Client,
-    entries: Entries,
+    entries: EntryReceiver,
     /// The word that messages use for a position in the file: "line" or "record".
     position_unit: &'static str,
-    limits: Limits,
+    limits: ImportWriteOptions,
     window: SendWindow,
     outage: OutageTimer,
     input: ImportIdentity,
@@ -82,10 +82,14 @@ struct Import {
     bar: ProgressBar,
 }
 
-type WriteFuture = BoxFuture<'static, AttemptResult>;
+type WriteFuture = BoxFuture<'static, WriteAttemptResult>;
 
-impl Import {
-    async fn new(app: &mut App<'_>, args: &ImportArgs, source: Source) -> Result<Self, Failure> {
+impl ImportRun {
+    async fn new(
+        app: &mut App<'_>,
+        args: &ImportArgs,
+        source: ImportSource,
+    ) -> Result<Self, Failure> {
         let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
         let keyspace = keyspace.to_owned();
         let client = app.client().await?;
@@ -120,7 +124,7 @@ impl Import {
             client,
             entries: source.entries()?,
             position_unit: location,
-            limits: Limits {
+            limits: ImportWriteOptions {
                 if_absent: args.if_absent,
                 allows_failures: args.max_failures.is_some(),
                 failures_max: args.max_failures.unwrap_or(DEFAULT_FAILURES_MAX).max(1),
@@ -141,7 +145,7 @@ impl Import {
         })
     }
 
-    async fn transfer(&mut self, out: &mut Out) -> Result<StopReason, Failure> {
+    async fn transfer(&mut self, out: &mut OutputStreams) -> Result<StopReason, Failure> {
         let mut in_flight: FuturesUnordered<WriteFuture> = FuturesUnordered::new();
         let mut ticks = tokio::time::interval(SAVE_INTERVAL);
         let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
@@ -182,12 +186,16 @@ impl Import {
     ///
     /// Returns an error, which stops the import, if the entry indicates that the file does not have
     /// the detected format.
-    fn handle_entry(&mut self, entry: Entry, out: &mut Out) -> Result<Option<WriteFuture>, String> {
+    fn handle_entry(
+        &mut self,
+        entry: ParsedEntry,
+        out: &mut OutputStreams,
+    ) -> Result<Option<WriteFuture>, String> {
         let number = entry.number;
         if self.prior_progress.is_done(number) {
             return Ok(None);
         }
-        if let Err(ParseError::File(ambiguity)) = &entry.record
+        if let Err(RecordParseError::File(ambiguity)) = &entry.record
             && !self.limits.allows_failures
         {
             return Err(format!(
@@ -233,26 +241,26 @@ impl Import {
     }
 
     fn send(&mut self, pending: PendingWrite) -> WriteFuture {
-        let ticket = self.window.reserve(pending.size());
-        pending.attempt(self.client.clone(), ticket)
+        let reservation = self.window.reserve(pending.size());
+        pending.attempt(self.client.clone(), reservation)
     }
 
     /// Handles the result of a write attempt. Returns the next attempt if the write is retried.
     fn handle_result(
         &mut self,
-        attempt: AttemptResult,
+        attempt: WriteAttemptResult,
         retries_allowed: bool,
-        out: &mut Out,
+        out: &mut OutputStreams,
     ) -> Option<WriteFuture> {
-        let AttemptResult {
+        let WriteAttemptResult {
             pending,
-            ticket,
+            reservation,
             latency,
             result,
         } = attempt;
         match &result {
-            Err(error) if is_congestion(error) => self.window.on_congestion(ticket),
-            Ok(()) | Err(_) => self.window.on_response(ticket, latency),
+            Err(error) if is_congestion(error) => self.window.on_congestion(reservation),
+            Ok(()) | Err(_) => self.window.on_response(reservation, latency),
         }
         let Err(error) = result else {
             self.on_stored(&pending);
@@ -295,7 +303,13 @@ impl Import {
         self.stats.imported += 1;
     }
 
-    fn report_failure(&mut self, out: &mut Out, number: u64, reason: &str, message: &str) {
+    fn report_failure(
+        &mut self,
+        out: &mut OutputStreams,
+        number: u64,
+        reason: &str,
+        message: &str,
+    ) {
         self.stats.failed += 1;
         if self.stats.failed > REPORTED_FAILURES_MAX {
             return;
@@ -327,7 +341,7 @@ impl Import {
         })
     }
 
-    fn report(&self, out: &mut Out, end: StopReason) -> Outcome {
+    fn report(&self, out: &mut OutputStreams, end: StopReason) -> CommandResult {
         let finished = end == StopReason::Complete && self.unfinished.is_empty();
         match &self.resume {
             Some(resume) if finished => resume.remove(),

@@ -24,7 +24,7 @@ use std::path::Path;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::args::{ExportFormat, ImportFormat};
-use crate::out::Out;
+use crate::out::OutputStreams;
 
 /// Returns the export format that the file's extension implies, if any.
 fn export_format_for(file: &Path) -> Option<ExportFormat> {
@@ -59,7 +59,7 @@ fn extension(file: &Path) -> Option<String> {
 
 /// Creates a progress bar if the total size is known, and a spinner with a record count otherwise.
 /// Either is hidden if progress output is disabled.
-fn progress_bar(out: &Out, bytes: Option<u64>) -> ProgressBar {
+fn progress_bar(out: &OutputStreams, bytes: Option<u64>) -> ProgressBar {
     let (bar, template) = match bytes {
         Some(bytes) => (
             ProgressBar::new(bytes),

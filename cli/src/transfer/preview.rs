@@ -5,9 +5,9 @@ use meridian_client::DEFAULT_KEYSPACE;
 use serde_json::{Map, Value, json};
 
 use super::records::Record;
-use super::source::{Findings, Source};
+use super::source::{ImportSource, ValidationSummary};
 use crate::app::App;
-use crate::exit::{CommandStatus, Outcome};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::human;
 use crate::json::{set_bytes, time};
 
@@ -17,7 +17,7 @@ const SHORT_PREVIEW_RECORDS: usize = 3;
 const KEY_CHARS_MAX: usize = 40;
 
 /// Prints the full preview for `--preview`. Sends nothing to the cluster.
-pub(super) fn print_full(app: &mut App<'_>, source: &Source) -> Outcome {
+pub(super) fn print_full(app: &mut App<'_>, source: &ImportSource) -> CommandResult {
     let findings = &source.findings;
     if app.out.json {
         app.out.object(&Value::Object(to_json(source)))?;
@@ -42,7 +42,7 @@ pub(super) fn print_full(app: &mut App<'_>, source: &Source) -> Outcome {
 }
 
 /// Returns the full preview as a JSON object, for `--json`.
-pub(super) fn to_json(source: &Source) -> Map<String, Value> {
+pub(super) fn to_json(source: &ImportSource) -> Map<String, Value> {
     let findings = &source.findings;
     let if_complete = |number: u64| json!(findings.is_complete.then_some(number));
     let fields = [
@@ -66,7 +66,7 @@ pub(super) fn to_json(source: &Source) -> Map<String, Value> {
 
 /// Returns the lines of a short preview of an import file: its first records and a summary. This is
 /// enough for the user to tell alternative parse options apart.
-pub(super) fn short_preview(findings: &Findings) -> Vec<String> {
+pub(super) fn short_preview(findings: &ValidationSummary) -> Vec<String> {
     let first = findings.sample.get(..SHORT_PREVIEW_RECORDS);
     let mut lines = format_table(first.unwrap_or(&findings.sample));
     lines.push(format!("  {}", summary_lines(findings).join("; ")));
@@ -75,7 +75,7 @@ pub(super) fn short_preview(findings: &Findings) -> Vec<String> {
 
 /// Prints a short preview before an import starts, if progress output is enabled. The warning about
 /// duplicate keys does not depend on that setting.
-pub(super) fn print_intro(app: &mut App<'_>, source: &Source) {
+pub(super) fn print_intro(app: &mut App<'_>, source: &ImportSource) {
     let findings = &source.findings;
     if app.out.progress {
         app.out.hint(&format!(
@@ -92,7 +92,7 @@ pub(super) fn print_intro(app: &mut App<'_>, source: &Source) {
     }
 }
 
-fn summary_lines(findings: &Findings) -> Vec<String> {
+fn summary_lines(findings: &ValidationSummary) -> Vec<String> {
     let (records, bytes) = (human::records(findings.records), findings.bytes);
     let mut notes = vec![if findings.is_complete {
         format!("{records}, {bytes} bytes")
@@ -117,7 +117,7 @@ fn summary_lines(findings: &Findings) -> Vec<String> {
     notes
 }
 
-fn duplicates_warning(findings: &Findings) -> String {
+fn duplicates_warning(findings: &ValidationSummary) -> String {
     let repeated = human::pluralize(findings.duplicates, "record repeats", "records repeat");
     format!("{repeated} the key of an earlier record; the last value of each key is kept")
 }

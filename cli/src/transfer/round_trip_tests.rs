@@ -6,7 +6,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
 use super::records::{Record, file_footer, file_header, write_record};
-use super::source::{AmbiguityDetector, END_OF_EXPORT, Source, SourceOptions};
+use super::source::{AmbiguityDetector, END_OF_EXPORT, ImportSource, SourceOptions};
 use crate::args::{ExportFormat, ImportFormat};
 
 /// Serializes `records` in the same way as `kv export`.
@@ -36,7 +36,7 @@ fn import_from_bytes(
     };
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     runtime.unwrap().block_on(async {
-        let source = Source::open(path.path(), options).await;
+        let source = ImportSource::open(path.path(), options).await;
         let source =
             source.map_err(|rejected| crate::human::failure(&rejected.failure).unwrap())?;
         let mut entries = source.entries().map_err(|failure| format!("{failure:?}"))?;

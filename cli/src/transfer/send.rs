@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use meridian_client::{Client, Effect, Error, Fields, Intent, OpId, WriteOptions, reason};
 
-use super::flow_control::Ticket;
+use super::flow_control::WindowReservation;
 use super::records::Record;
 
 const ATTEMPTS_MAX: u32 = 6;
@@ -55,9 +55,9 @@ pub(super) struct PendingWrite {
 }
 
 /// The result of one attempt to write a record.
-pub(super) struct AttemptResult {
+pub(super) struct WriteAttemptResult {
     pub(super) pending: PendingWrite,
-    pub(super) ticket: Ticket,
+    pub(super) reservation: WindowReservation,
     pub(super) latency: Duration,
     pub(super) result: Result<(), Error>,
 }
@@ -81,8 +81,8 @@ impl PendingWrite {
     pub(super) fn attempt(
         mut self,
         client: Client,
-        ticket: Ticket,
-    ) -> BoxFuture<'static, AttemptResult> {
+        reservation: WindowReservation,
+    ) -> BoxFuture<'static, WriteAttemptResult> {
         self.attempts += 1;
         async move {
             if !self.backoff.is_zero() {
@@ -107,10 +107,10 @@ impl PendingWrite {
                 }
                 (None, None) => client.put(key, value, &options).await.map(drop),
             };
-            AttemptResult {
+            WriteAttemptResult {
                 latency: started_at.elapsed(),
                 pending: self,
-                ticket,
+                reservation,
                 result,
             }
         }

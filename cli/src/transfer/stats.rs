@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::exit::Failure;
 use crate::human;
-use crate::out::Out;
+use crate::out::OutputStreams;
 
 /// The reason why an import stopped reading its input.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl ImportStats {
         }
     }
 
-    pub(super) fn report(&self, out: &mut Out, end: &StopReason) -> Result<(), Failure> {
+    pub(super) fn report(&self, out: &mut OutputStreams, end: &StopReason) -> Result<(), Failure> {
         let seconds = self.started_at.elapsed().as_secs_f64();
         let imported = self.imported - self.imported_earlier;
         if out.json {

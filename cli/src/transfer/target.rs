@@ -13,7 +13,7 @@ use crate::exit::Failure;
 /// restart at offset 0.
 const STDOUT_PATHS: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
 
-pub(super) enum Target {
+pub(super) enum ExportDestination {
     Stdout,
     /// A pipe or a device.
     Stream(File),
@@ -32,7 +32,7 @@ pub(super) enum Target {
     },
 }
 
-impl Target {
+impl ExportDestination {
     /// Opens the destination. Keeps the first `keep_bytes` bytes of the partial file from an
     /// earlier run, and appends after them.
     pub(super) fn open(path: &Path, keep_bytes: u64) -> Result<Self, Failure> {
@@ -156,33 +156,39 @@ mod tests {
         let read = || std::fs::read_to_string(&path).unwrap();
         let mode = |path: &Path| path.metadata().unwrap().mode() & 0o777;
 
-        let mut target = Target::open(&path, 0).unwrap();
+        let mut target = ExportDestination::open(&path, 0).unwrap();
         target.write(b"new").unwrap();
-        assert!(Target::open(&path, 0).is_err(), "one writes it already");
+        assert!(
+            ExportDestination::open(&path, 0).is_err(),
+            "one writes it already"
+        );
         target.discard();
         assert_eq!(read(), "old");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 
-        let mut target = Target::open(&path, 0).unwrap();
+        let mut target = ExportDestination::open(&path, 0).unwrap();
         target.write(b"new").unwrap();
         target.finish().unwrap();
         assert_eq!((read().as_str(), mode(&path)), ("new", 0o640));
 
         let fresh = dir.path().join("fresh");
-        Target::open(&fresh, 0).unwrap().finish().unwrap();
+        ExportDestination::open(&fresh, 0)
+            .unwrap()
+            .finish()
+            .unwrap();
         assert_eq!(mode(&fresh), 0o600);
     }
 
     #[test]
     fn device_is_written_in_place_and_never_replaced() {
-        let mut target = Target::open(Path::new("/dev/null"), 0).unwrap();
+        let mut target = ExportDestination::open(Path::new("/dev/null"), 0).unwrap();
         target.write(b"x").unwrap();
-        assert!(matches!(target, Target::Stream(_)));
+        assert!(matches!(target, ExportDestination::Stream(_)));
         target.finish().unwrap();
         assert!(is_stream(Path::new("/dev/null")));
         assert!(matches!(
-            Target::open(Path::new("/dev/stdout"), 0),
-            Ok(Target::Stdout)
+            ExportDestination::open(Path::new("/dev/stdout"), 0),
+            Ok(ExportDestination::Stdout)
         ));
     }
 }

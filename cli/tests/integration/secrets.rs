@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Output;
 use std::time::{Duration, SystemTime};
 
-use meridian_tls::authority::{Authority, write};
+use meridian_tls::authority::{CertAuthority, write};
 use meridian_tls::{Identity, Role};
 
 use crate::broken::{assert_not_leaked, broken_keys};
@@ -28,7 +28,7 @@ const FILES_AND_COMMANDS: [(&str, &[&str]); 9] = [
 /// Creates a CA, and a certificate and key for the user `alice`, in `dir`. Returns the user's key.
 fn create_certs(dir: &Path) -> String {
     let expiry = SystemTime::now() + Duration::from_hours(1);
-    let authority = Authority::create(dir, "demo", expiry).unwrap();
+    let authority = CertAuthority::create(dir, "demo", expiry).unwrap();
     let identity = Identity::new("demo", Role::User, "alice").unwrap();
     let signed = authority.sign(&identity, &[], expiry).unwrap();
     write(dir, "alice", &signed, true).unwrap();

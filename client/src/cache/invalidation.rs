@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::options::millis;
 use crate::retry::{attempt_timeout, backoff};
-use crate::unary::{self, Attempt, NodeChoice};
+use crate::unary::{self, NodeChoice, UnaryAttempt};
 
 /// Divides the cache's staleness bound, `max_age`, to give the time that a long poll for changed
 /// keys may wait at the node. The rest of `max_age` is left for the round trip.
@@ -72,7 +72,7 @@ pub(super) async fn poll_invalidations(
 }
 
 async fn send_poll(
-    attempt: Attempt,
+    attempt: UnaryAttempt,
     message: wire::TouchedRequest,
 ) -> Result<tonic::Response<wire::TouchedResponse>, tonic::Status> {
     let request = attempt.request(message);

@@ -30,7 +30,7 @@ use crate::error::Error;
 use crate::keys::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::ReadLevel;
-use crate::task::Task;
+use crate::task::AbortOnDropTask;
 use invalidation::LastPoll;
 use registry::CacheState;
 use store::CacheStore;
@@ -69,7 +69,7 @@ pub struct Cache {
     client: Client,
     state: Arc<CacheState>,
     last_poll: watch::Receiver<LastPoll>,
-    _task: Arc<Task>,
+    _task: Arc<AbortOnDropTask>,
 }
 
 impl Keyspace {
@@ -117,7 +117,7 @@ impl Cache {
             client,
             state,
             last_poll,
-            _task: Arc::new(Task::spawn(poller)),
+            _task: Arc::new(AbortOnDropTask::spawn(poller)),
         })
     }
 

@@ -24,7 +24,7 @@ use wire::kv_client::KvClient;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::failures::Failures;
+use crate::failures::FailedAttempts;
 use crate::ids::OpId;
 use crate::link::status_to_error;
 use crate::options::millis;
@@ -38,7 +38,7 @@ pub use types::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 /// this time, the request is sent again, in case the node has lost it.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
-type NodeClient = KvClient<crate::login::Channel>;
+type NodeClient = KvClient<crate::login::AuthenticatedChannel>;
 
 /// A distributed lock with a TTL and a fencing token, renewed in the background.
 ///
@@ -204,7 +204,7 @@ impl Client {
             Some(op_id) => op_id,
             None => OpId::fresh(self.fetch_stamp_ms(&name, deadline).await?),
         };
-        let mut failures = Failures::default();
+        let mut failures = FailedAttempts::default();
         let mut attempts = 0;
         loop {
             let request = wire::LeaseAcquireRequest {
@@ -228,7 +228,7 @@ impl Client {
             if held {
                 // Another client holds the lease, so no earlier attempt of this call can be holding
                 // it.
-                failures = Failures::default();
+                failures = FailedAttempts::default();
             }
             failures.record(&error);
             let should_retry = if held {
@@ -275,7 +275,7 @@ impl Client {
     /// Renews a lease for its full TTL.
     pub async fn lease_renew(&self, lease: &LeaseRef) -> Result<LeaseHeld, Error> {
         let deadline = Instant::now() + self.inner().timeout;
-        let mut failures = Failures::default();
+        let mut failures = FailedAttempts::default();
         for attempts in 0.. {
             let remaining = deadline.saturating_duration_since(Instant::now());
             match self.lease_renew_once(lease, remaining / 2, attempts).await {
@@ -312,7 +312,7 @@ impl Client {
     /// Releases a lease, which deletes the keys attached to it.
     pub async fn lease_end(&self, lease: &LeaseRef) -> Result<(), Error> {
         let deadline = Instant::now() + self.inner().timeout;
-        let mut failures = Failures::default();
+        let mut failures = FailedAttempts::default();
         for attempts in 0.. {
             let message = wire::LeaseEndRequest {
                 keyspace: self.keyspace_name().to_owned(),
@@ -348,7 +348,7 @@ impl Client {
     pub async fn lease_show(&self, name: impl Into<Bytes>) -> Result<Option<LeaseShown>, Error> {
         let name = name.into();
         let deadline = Instant::now() + self.inner().timeout;
-        let mut failures = Failures::default();
+        let mut failures = FailedAttempts::default();
         for attempts in 0.. {
             let message = wire::LeaseGetRequest {
                 keyspace: self.keyspace_name().to_owned(),

@@ -25,8 +25,8 @@ use tonic::metadata::MetadataValue;
 use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::channel::Dialer;
 use crate::error::Error;
-use crate::login::Channel;
-use crate::node_address::{NodeAddress, Transport};
+use crate::login::AuthenticatedChannel;
+use crate::node_address::{NodeAddress, TransportSettings};
 use stream::OperateStream;
 
 pub(crate) use stream::payload_size;
@@ -47,14 +47,14 @@ pub(crate) fn request_with_size_limit<T>(message: T) -> tonic::Request<T> {
 }
 
 /// A node's response to one operation.
-pub(crate) struct Reply {
+pub(crate) struct OperationReply {
     pub(crate) outcome: wire::outcome::Outcome,
     /// The node that the client sent the operation to, which may have forwarded it to another node.
     pub(crate) via: Arc<wire::ServedBy>,
 }
 
 #[derive(Debug)]
-struct LastFailure {
+struct LastOpenFailure {
     at: Instant,
     error: Error,
 }
@@ -63,11 +63,11 @@ struct LastFailure {
 /// open.
 pub(crate) struct Link {
     address: NodeAddress,
-    transport: Transport,
+    transport: TransportSettings,
     dialer: Arc<Dialer>,
-    channel: Channel,
+    channel: AuthenticatedChannel,
     stream: RwLock<Option<Arc<OperateStream>>>,
-    opening: tokio::sync::Mutex<Option<LastFailure>>,
+    opening: tokio::sync::Mutex<Option<LastOpenFailure>>,
     created_at: Instant,
     /// The time until which other nodes are preferred because this node has recently failed, in
     /// milliseconds since `created_at`.
@@ -75,7 +75,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn new(address: &NodeAddress, transport: &Transport) -> Result<Self, Error> {
+    pub(crate) fn new(address: &NodeAddress, transport: &TransportSettings) -> Result<Self, Error> {
         Ok(Self::with_dialer(
             transport.dialer(address)?,
             address,
@@ -89,7 +89,11 @@ impl Link {
         Self::with_dialer(Arc::clone(&self.dialer), address, &self.transport)
     }
 
-    fn with_dialer(dialer: Arc<Dialer>, address: &NodeAddress, transport: &Transport) -> Self {
+    fn with_dialer(
+        dialer: Arc<Dialer>,
+        address: &NodeAddress,
+        transport: &TransportSettings,
+    ) -> Self {
         Self {
             address: address.clone(),
             transport: transport.clone(),
@@ -102,12 +106,12 @@ impl Link {
         }
     }
 
-    pub(crate) fn channel(&self) -> Channel {
+    pub(crate) fn channel(&self) -> AuthenticatedChannel {
         self.channel.clone()
     }
 
     /// Returns a channel to the same node that uses a separate connection.
-    pub(crate) fn dedicated_channel(&self) -> Result<Channel, Error> {
+    pub(crate) fn dedicated_channel(&self) -> Result<AuthenticatedChannel, Error> {
         self.transport.channel(&self.address)
     }
 
@@ -138,11 +142,11 @@ impl Link {
         keyspace: &Arc<str>,
         operation: wire::Operation,
         until: Instant,
-    ) -> Result<Reply, Error> {
+    ) -> Result<OperationReply, Error> {
         let stream = self.get_or_open_stream(until).await?;
         let receiver = stream.submit(keyspace, operation, until).await?;
         match timeout_at(until.into(), receiver).await {
-            Ok(Ok(Ok(outcome))) => Ok(Reply {
+            Ok(Ok(Ok(outcome))) => Ok(OperationReply {
                 outcome,
                 via: stream.served_by(),
             }),
@@ -193,7 +197,7 @@ impl Link {
             }
             Err(status) => {
                 let error = self.unreachable(&root_cause_message(&status));
-                *last_failure = Some(LastFailure {
+                *last_failure = Some(LastOpenFailure {
                     at: Instant::now(),
                     error: error.clone(),
                 });

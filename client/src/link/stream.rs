@@ -24,7 +24,7 @@ use wire::operation::Operation;
 use super::request_with_size_limit;
 use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::error::Error;
-use crate::login::Channel;
+use crate::login::AuthenticatedChannel;
 
 /// Maximum number of queued or in-flight operations on one stream. Each 16 KiB of payload counts as
 /// one more operation.
@@ -44,33 +44,33 @@ type OperationResult = Result<wire::outcome::Outcome, Error>;
 struct QueuedOperation {
     keyspace: Arc<str>,
     operation: wire::Operation,
-    waiter: Waiter,
+    waiter: ResponseWaiter,
 }
 
 /// A caller that is waiting for a response, and the share of the stream's capacity (`SLOTS_MAX`)
 /// that its operation occupies until then.
-struct Waiter {
+struct ResponseWaiter {
     reply: oneshot::Sender<OperationResult>,
     _slots: OwnedSemaphorePermit,
 }
 
 #[derive(Default)]
-struct InFlight {
+struct InFlightOperations {
     last_id: u64,
-    waiters: HashMap<u64, Waiter>,
+    waiters: HashMap<u64, ResponseWaiter>,
 }
 
-struct StreamState {
+struct SharedStreamState {
     closed: AtomicBool,
-    in_flight: Mutex<InFlight>,
+    in_flight: Mutex<InFlightOperations>,
     created_at: Instant,
     /// The offset that converts the milliseconds since `created_at` to the node's clock for op id
     /// (idempotency key) timestamps.
     stamp_offset_ms: AtomicU64,
 }
 
-impl StreamState {
-    fn in_flight(&self) -> MutexGuard<'_, InFlight> {
+impl SharedStreamState {
+    fn in_flight(&self) -> MutexGuard<'_, InFlightOperations> {
         self.in_flight
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -97,7 +97,7 @@ impl StreamState {
 }
 
 /// Delivers a result to a caller. The result is discarded if the caller has stopped waiting.
-fn complete_waiter(waiter: Waiter, result: OperationResult) {
+fn complete_waiter(waiter: ResponseWaiter, result: OperationResult) {
     drop(waiter.reply.send(result));
 }
 
@@ -106,22 +106,22 @@ fn complete_waiter(waiter: Waiter, result: OperationResult) {
 pub(super) struct OperateStream {
     queue: mpsc::UnboundedSender<QueuedOperation>,
     slots: Arc<Semaphore>,
-    shared: Arc<StreamState>,
+    shared: Arc<SharedStreamState>,
     served_by: Arc<wire::ServedBy>,
 }
 
 impl OperateStream {
     /// Opens the stream and waits for the node's first message, which contains the current
     /// timestamp for new op ids (idempotency keys).
-    pub(super) async fn open(channel: Channel) -> Result<Arc<Self>, Status> {
+    pub(super) async fn open(channel: AuthenticatedChannel) -> Result<Arc<Self>, Status> {
         let (queue, queued) = mpsc::unbounded_channel();
-        let shared = Arc::new(StreamState {
+        let shared = Arc::new(SharedStreamState {
             closed: AtomicBool::new(false),
             in_flight: Mutex::default(),
             created_at: Instant::now(),
             stamp_offset_ms: AtomicU64::new(0),
         });
-        let outbound = Outbound {
+        let outbound = OutboundRequests {
             sent_first_message: false,
             has_yielded: false,
             queued,
@@ -174,7 +174,7 @@ impl OperateStream {
         let queued = QueuedOperation {
             keyspace: Arc::clone(keyspace),
             operation,
-            waiter: Waiter {
+            waiter: ResponseWaiter {
                 reply,
                 _slots: slots,
             },
@@ -214,7 +214,10 @@ impl OperateStream {
     }
 }
 
-async fn read_responses(mut inbound: Streaming<wire::OperateResponse>, shared: Arc<StreamState>) {
+async fn read_responses(
+    mut inbound: Streaming<wire::OperateResponse>,
+    shared: Arc<SharedStreamState>,
+) {
     let why = loop {
         match inbound.message().await {
             Ok(Some(message)) => deliver(message, &shared),
@@ -229,7 +232,7 @@ async fn read_responses(mut inbound: Streaming<wire::OperateResponse>, shared: A
     shared.close(&why);
 }
 
-fn deliver(message: wire::OperateResponse, shared: &StreamState) {
+fn deliver(message: wire::OperateResponse, shared: &SharedStreamState) {
     shared.record_stamp(message.stamp_ms);
     let mut completed = Vec::with_capacity(message.outcomes.len());
     {
@@ -283,7 +286,7 @@ pub(crate) fn payload_size(operation: &Operation) -> usize {
 
 /// The sending half of the gRPC stream. When the transport polls it, it batches queued operations
 /// into the next request message.
-struct Outbound {
+struct OutboundRequests {
     sent_first_message: bool,
     /// Whether this task has already yielded to the scheduler once, to let more operations join the
     /// current batch.
@@ -291,10 +294,10 @@ struct Outbound {
     queued: mpsc::UnboundedReceiver<QueuedOperation>,
     /// An operation that was already dequeued and starts the next message.
     carried_over: Option<QueuedOperation>,
-    shared: Arc<StreamState>,
+    shared: Arc<SharedStreamState>,
 }
 
-impl Stream for Outbound {
+impl Stream for OutboundRequests {
     type Item = wire::OperateRequest;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -324,7 +327,7 @@ impl Stream for Outbound {
     }
 }
 
-impl Outbound {
+impl OutboundRequests {
     fn build_batch(&mut self, first: QueuedOperation) -> wire::OperateRequest {
         let keyspace = Arc::clone(&first.keyspace);
         let mut bytes = wire_payload_size(&first.operation);
@@ -372,7 +375,7 @@ impl Outbound {
     }
 }
 
-impl Drop for Outbound {
+impl Drop for OutboundRequests {
     /// Fails the queued operations with an error that reports that they had no effect. The
     /// transport has dropped the stream, so they will never be sent.
     fn drop(&mut self) {

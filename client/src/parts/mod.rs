@@ -20,9 +20,9 @@ use wire::readers_client::ReadersClient;
 use crate::client::Client;
 use crate::error::Error;
 use crate::keyspace::Keyspace;
-use crate::task::Task;
+use crate::task::AbortOnDropTask;
 use crate::transaction::{KeyRange, close_view};
-use crate::unary::{self, Attempt};
+use crate::unary::{self, UnaryAttempt};
 
 pub use part::{Moment, Part};
 pub use rows::{PartRows, RowPage};
@@ -54,7 +54,7 @@ pub struct Parts {
     client: Client,
     moment: wire::Moment,
     all: Vec<Part>,
-    _renewal_task: Task,
+    _renewal_task: AbortOnDropTask,
 }
 
 impl Keyspace {
@@ -92,7 +92,8 @@ impl Keyspace {
             to: query.range.to.clone(),
             ..wire::PartReadRequest::default()
         };
-        let renewal_task = Task::spawn(rows::keep_snapshot_alive(client.clone(), request.clone()));
+        let renewal_task =
+            AbortOnDropTask::spawn(rows::keep_snapshot_alive(client.clone(), request.clone()));
         let shards = (0..).zip(opened.nodes);
         let shards = shards.map(|(shard, node)| Part::new(&request, shard, node, query.moment));
         let all = split::split_shards(&client, shards.collect(), query.per_shard).await?;
@@ -129,7 +130,7 @@ impl Parts {
 }
 
 async fn open_parts(client: &Client, any_time: bool) -> Result<wire::PartsOpenResponse, Error> {
-    let call = |attempt: Attempt| async move {
+    let call = |attempt: UnaryAttempt| async move {
         let keyspace = client.keyspace_name().to_owned();
         let request = attempt.request(wire::PartsOpenRequest { keyspace, any_time });
         ReadersClient::new(attempt.channel)

@@ -28,10 +28,10 @@ pub enum Moment {
 /// A part contains no connection or credentials. Any client in the zone where it was created can
 /// read it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Part(pub(super) Described);
+pub struct Part(pub(super) PartDescriptor);
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Described {
+pub(super) struct PartDescriptor {
     /// The request that reads the first page of this part's key range.
     #[prost(message, required, tag = "1")]
     pub(super) request: wire::PartReadRequest,
@@ -41,7 +41,7 @@ pub(super) struct Described {
     /// Whether reading continues from the current data if the nodes lose the snapshot of the
     /// parallel read.
     #[prost(bool, tag = "3")]
-    pub(super) goes_on: bool,
+    pub(super) continues_without_snapshot: bool,
 }
 
 impl Part {
@@ -51,13 +51,13 @@ impl Part {
         node: String,
         moment: Moment,
     ) -> Self {
-        Self(Described {
+        Self(PartDescriptor {
             request: wire::PartReadRequest {
                 shard,
                 ..base_request.clone()
             },
             node,
-            goes_on: moment != Moment::Required,
+            continues_without_snapshot: moment != Moment::Required,
         })
     }
 
@@ -79,7 +79,7 @@ impl Part {
 
     /// Deserializes a part from the output of [`Part::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
-        let descriptor = Described::decode(bytes).ok();
+        let descriptor = PartDescriptor::decode(bytes).ok();
         let descriptor = descriptor.filter(|descriptor| descriptor.request.moment.is_some());
         descriptor.map(Self).ok_or_else(|| {
             Error::invalid(

@@ -7,13 +7,13 @@ use meridian_proto::kv::v1 as wire;
 use tokio::sync::mpsc;
 use wire::readers_client::ReadersClient;
 
-use super::part::{Described, Part};
+use super::part::{Part, PartDescriptor};
 use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::client::Client;
 use crate::error::Error;
 use crate::reason;
-use crate::task::Task;
-use crate::unary::{self, Attempt};
+use crate::task::AbortOnDropTask;
+use crate::unary::{self, UnaryAttempt};
 
 /// Maximum number of prefetched pages. A page is at most 3 MiB.
 const PAGES_AHEAD: usize = 8;
@@ -42,7 +42,7 @@ pub struct RowPage {
 pub struct PartRows {
     pages: mpsc::Receiver<Result<Option<RowPage>, Error>>,
     final_result: Option<Result<(), Error>>,
-    _task: Task,
+    _task: AbortOnDropTask,
 }
 
 impl Client {
@@ -66,7 +66,7 @@ impl Client {
                 }
             }
         };
-        let task = Task::spawn(async move {
+        let task = AbortOnDropTask::spawn(async move {
             tokio::select! { () = fetching => {}, () = renewing => {} }
         });
         PartRows {
@@ -100,7 +100,7 @@ impl PartRows {
 struct PageFetcher {
     client: Client,
     /// The key range that remains to be read, or `None` after the last page.
-    remaining: Option<Described>,
+    remaining: Option<PartDescriptor>,
 }
 
 impl PageFetcher {
@@ -110,7 +110,7 @@ impl PageFetcher {
         };
         let (page, node) = match fetch_page(&self.client, &part).await {
             Err(error)
-                if part.goes_on
+                if part.continues_without_snapshot
                     && is_snapshot_lost(&error)
                     && clear_snapshot(&mut part.request) =>
             {
@@ -168,9 +168,9 @@ fn clear_snapshot(request: &mut wire::PartReadRequest) -> bool {
 /// Fetches one page, and returns it with the name of the node that served it.
 async fn fetch_page(
     client: &Client,
-    part: &Described,
+    part: &PartDescriptor,
 ) -> Result<(wire::PartReadResponse, String), Error> {
-    let call = |attempt: Attempt| async move {
+    let call = |attempt: UnaryAttempt| async move {
         let request = attempt.request(part.request.clone());
         let mut readers =
             ReadersClient::new(attempt.channel).max_decoding_message_size(MESSAGE_SIZE_BYTES_MAX);
@@ -198,7 +198,7 @@ pub(super) async fn keep_snapshot_alive(client: Client, part_request: wire::Part
     }
     let keyspace = part_request.keyspace;
     let message = &wire::PartsKeepRequest { keyspace, moment };
-    let call = |attempt: Attempt| async move {
+    let call = |attempt: UnaryAttempt| async move {
         let request = attempt.request(message.clone());
         ReadersClient::new(attempt.channel)
             .parts_keep(request)

@@ -89,7 +89,7 @@ impl KeySample {
 mod tests {
     use super::*;
 
-    fn borders(keys: u32, parts: usize) -> Vec<u32> {
+    fn split_points_for(keys: u32, parts: usize) -> Vec<u32> {
         let mut sample = KeySample::new(parts);
         (0..keys).for_each(|key| sample.observe(&key.to_be_bytes()));
         assert!(sample.keys.len() < parts * SAMPLES_PER_PART);
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn many_keys_are_divided_evenly() {
-        let borders = borders(100_000, 4);
+        let borders = split_points_for(100_000, 4);
         assert_eq!(borders.len(), 3);
         for (border, even) in borders.into_iter().zip([25_000, 50_000, 75_000]) {
             assert!(border.abs_diff(even) < 25_000 / 16, "{border}");
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn few_keys_produce_fewer_parts() {
-        assert_eq!(borders(3, 8), [1, 2]);
-        assert!(borders(1, 8).is_empty() && borders(0, 8).is_empty());
+        assert_eq!(split_points_for(3, 8), [1, 2]);
+        assert!(split_points_for(1, 8).is_empty() && split_points_for(0, 8).is_empty());
     }
 }

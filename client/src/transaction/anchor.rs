@@ -17,10 +17,10 @@ pub(crate) enum ShardRef<'a> {
 /// first written key, or else of the first comparison, or else of the first key that is read.
 pub(crate) fn shard_for_transact(transact: &wire::Transact) -> Option<ShardRef<'_>> {
     let actions = || transact.then.iter().chain(&transact.otherwise);
-    let written = actions().find_map(|action| shard_for_action(action, Reads::Skipped));
+    let written = actions().find_map(|action| shard_for_action(action, ReadActions::Skipped));
     written
         .or_else(|| shard_for_compare(&transact.compare))
-        .or_else(|| actions().find_map(|action| shard_for_action(action, Reads::Included)))
+        .or_else(|| actions().find_map(|action| shard_for_action(action, ReadActions::Included)))
 }
 
 /// Returns the shard of the key or range that the first of a transaction's conditions checks.
@@ -36,15 +36,15 @@ pub(crate) fn shard_for_compare(compare: &[wire::Compare]) -> Option<ShardRef<'_
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reads {
+enum ReadActions {
     Included,
     Skipped,
 }
 
-fn shard_for_action(action: &wire::Action, reads: Reads) -> Option<ShardRef<'_>> {
+fn shard_for_action(action: &wire::Action, reads: ReadActions) -> Option<ShardRef<'_>> {
     use wire::action::Action;
     match action.action.as_ref()? {
-        Action::Get(get) => (reads == Reads::Included).then_some(ShardRef::Key(&get.key)),
+        Action::Get(get) => (reads == ReadActions::Included).then_some(ShardRef::Key(&get.key)),
         Action::Put(put) => Some(ShardRef::Key(&put.key)),
         Action::Delete(delete) => Some(ShardRef::Key(&delete.key)),
         Action::Add(add) => Some(ShardRef::Key(&add.key)),

@@ -47,11 +47,11 @@ pub struct Txn {
 struct TxnShared {
     options: TxnOptions,
     deadline: Instant,
-    state: Mutex<State>,
+    state: Mutex<TxnState>,
 }
 
 #[derive(Default)]
-struct State {
+struct TxnState {
     reads: ReadSet,
     writes: WriteSet,
     /// The error that every further call returns once the transaction has ended.
@@ -72,13 +72,13 @@ impl Txn {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, TxnState> {
         let state = self.shared.state.lock();
         state.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks the state, or fails if the transaction has ended or exceeded its time limit.
-    fn lock_if_active(&self) -> Result<MutexGuard<'_, State>, Error> {
+    fn lock_if_active(&self) -> Result<MutexGuard<'_, TxnState>, Error> {
         let state = self.state();
         if let Some(error) = &state.end_error {
             return Err(error.clone());
@@ -339,7 +339,7 @@ impl Txn {
     }
 }
 
-impl State {
+impl TxnState {
     /// Ends the transaction with an error. If it has already ended, the earlier error is kept and
     /// returned.
     fn end(&mut self, error: Error) -> Error {

@@ -12,14 +12,14 @@ use meridian_proto::kv::v1::kv_client::KvClient;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::client::{Client, Inner, wrong_result_type};
+use crate::client::{Client, SharedClientState, wrong_result_type};
 use crate::entry::Entry;
 use crate::error::Error;
 use crate::keys::copy_bytes;
 use crate::options::{ScanQuery, millis};
 use crate::results::Versions;
 use crate::scan::Scan;
-use crate::unary::{self, Attempt, NodeChoice};
+use crate::unary::{self, NodeChoice, UnaryAttempt};
 
 /// A consistent, read-only snapshot of a keyspace. It does not block writers, and is closed when
 /// dropped.
@@ -118,8 +118,11 @@ impl Drop for View {
     }
 }
 
-async fn open(inner: &Arc<Inner>, keyspace: &str) -> Result<wire::ViewOpenResponse, Error> {
-    let call = |attempt: Attempt| async move {
+async fn open(
+    inner: &Arc<SharedClientState>,
+    keyspace: &str,
+) -> Result<wire::ViewOpenResponse, Error> {
+    let call = |attempt: UnaryAttempt| async move {
         let request = attempt.request(wire::ViewOpenRequest {
             keyspace: keyspace.to_owned(),
             deadline_ms: u32::try_from(millis(attempt.timeout))
@@ -133,8 +136,8 @@ async fn open(inner: &Arc<Inner>, keyspace: &str) -> Result<wire::ViewOpenRespon
 
 /// Sends one request to close the read-only snapshot whose token is `view`. It is not retried,
 /// because the snapshot expires anyway.
-pub(crate) async fn close(inner: &Arc<Inner>, view: Bytes) -> Result<(), Error> {
-    let call = |attempt: Attempt| async move {
+pub(crate) async fn close(inner: &Arc<SharedClientState>, view: Bytes) -> Result<(), Error> {
+    let call = |attempt: UnaryAttempt| async move {
         let request = attempt.request(wire::ViewCloseRequest { view });
         KvClient::new(attempt.channel).view_close(request).await
     };

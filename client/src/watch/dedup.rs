@@ -108,7 +108,7 @@ mod tests {
 
     /// Returns which of the events are skipped as duplicates after the scan has delivered an entry
     /// with the write id `a.1:5`.
-    fn skipped<const N: usize>(events: [WatchEvent; N]) -> [bool; N] {
+    fn duplicate_flags<const N: usize>(events: [WatchEvent; N]) -> [bool; N] {
         let mut dedup = WatchDedup::default();
         dedup.record_entry(&entry("a.1:5", 0), Duration::ZERO);
         events.map(|event| dedup.is_duplicate(&event))
@@ -117,18 +117,18 @@ mod tests {
     #[test]
     fn events_covered_by_an_entry_are_skipped_until_a_later_event() {
         let events = ["a.1:4", "a.1:5", "a.1:6", "a.1:5"].map(|dot| event(dot, false));
-        assert_eq!(skipped(events), [true, true, false, false]);
+        assert_eq!(duplicate_flags(events), [true, true, false, false]);
     }
 
     #[test]
     fn all_events_are_delivered_after_one_from_another_incarnation() {
         let events = ["b.2:1", "a.1:5"].map(|dot| event(dot, false));
-        assert_eq!(skipped(events), [false, false]);
+        assert_eq!(duplicate_flags(events), [false, false]);
     }
 
     #[test]
     fn expiry_is_delivered_although_it_has_the_dot_of_the_entry() {
-        assert_eq!(skipped([event("a.1:5", true)]), [false]);
+        assert_eq!(duplicate_flags([event("a.1:5", true)]), [false]);
     }
 
     #[test]

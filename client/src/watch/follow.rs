@@ -31,7 +31,7 @@ use crate::streams::Follow;
 /// retains the changes made since it began (`COMPACTED`).
 const RESETS_MAX: u32 = 8;
 
-struct FollowState {
+struct ScanThenWatch {
     client: Client,
     query: ScanQuery,
     /// The scan of the existing entries, or `None` once it has finished.
@@ -49,7 +49,7 @@ struct FollowState {
 /// Returns a stream of the entries that match `query`, followed by their later changes. The query's
 /// read level must be linearizable.
 pub(crate) fn follow(client: Client, query: ScanQuery) -> Follow {
-    let state = FollowState::new(client, query);
+    let state = ScanThenWatch::new(client, query);
     Follow::new(stream::unfold(Some(state), |state| async move {
         let mut state = state?;
         match state.next().await {
@@ -59,7 +59,7 @@ pub(crate) fn follow(client: Client, query: ScanQuery) -> Follow {
     }))
 }
 
-impl FollowState {
+impl ScanThenWatch {
     fn new(client: Client, query: ScanQuery) -> Self {
         Self {
             client,

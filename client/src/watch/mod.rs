@@ -30,7 +30,7 @@ use tonic::Streaming;
 use wire::kv_client::KvClient;
 
 use crate::MESSAGE_SIZE_BYTES_MAX;
-use crate::client::{Client, Inner};
+use crate::client::{Client, SharedClientState};
 use crate::error::Error;
 use crate::ids::Revision;
 use crate::link::{request_with_size_limit, status_to_error};
@@ -57,7 +57,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
 /// It resumes automatically after node failures, broken connections and outages of the client's
 /// zone. Most programs only need [`Watch::events`].
 pub struct Watch {
-    inner: Arc<Inner>,
+    inner: Arc<SharedClientState>,
     keyspace: Arc<str>,
     keys: WatchKeys,
     revision: Revision,
@@ -83,7 +83,11 @@ impl Client {
 }
 
 impl Watch {
-    pub(crate) fn new(inner: Arc<Inner>, keyspace: Arc<str>, query: WatchQuery) -> Self {
+    pub(crate) fn new(
+        inner: Arc<SharedClientState>,
+        keyspace: Arc<str>,
+        query: WatchQuery,
+    ) -> Self {
         let rotation = inner.next_rotation();
         Self {
             inner,

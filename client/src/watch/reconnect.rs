@@ -17,7 +17,7 @@ pub(super) struct ReconnectBudget {
 
 /// Classifies an error by whether retrying can fix it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ErrorClass {
+enum RetryClass {
     /// A transient error, caused for example by a restart, a broken connection or a leader change.
     Transient,
     /// An error that may be permanent, but that is worth a limited number of retries because
@@ -39,31 +39,31 @@ impl ReconnectBudget {
         let first_failure_at = *self.first_failure_at.get_or_insert(now);
         let has_time_left = now.saturating_duration_since(first_failure_at) < timeout;
         match classify_error(error) {
-            ErrorClass::Transient => has_time_left,
-            ErrorClass::MaybePermanent => {
+            RetryClass::Transient => has_time_left,
+            RetryClass::MaybePermanent => {
                 self.maybe_permanent_failures = self.maybe_permanent_failures.saturating_add(1);
                 has_time_left && self.maybe_permanent_failures < ATTEMPTS_MAX
             }
-            ErrorClass::Permanent => false,
+            RetryClass::Permanent => false,
         }
     }
 }
 
-fn classify_error(error: &Error) -> ErrorClass {
+fn classify_error(error: &Error) -> RetryClass {
     match error.reason() {
-        reason::WATCH_TOO_SLOW => ErrorClass::Permanent,
+        reason::WATCH_TOO_SLOW => RetryClass::Permanent,
         // `NO_REPLICA` is permanent if no node has all shards. A broken connection can be reported
         // under several different reasons.
         reason::NO_REPLICA | reason::TRANSPORT | reason::UNIMPLEMENTED => {
-            ErrorClass::MaybePermanent
+            RetryClass::MaybePermanent
         }
         // Another node may have an intact copy of the value.
-        reason::CORRUPTION => ErrorClass::MaybePermanent,
+        reason::CORRUPTION => RetryClass::MaybePermanent,
         _ if error.is_transient() && error.kind() == ErrorKind::Unavailable => {
-            ErrorClass::Transient
+            RetryClass::Transient
         }
-        _ if error.is_retryable() => ErrorClass::MaybePermanent,
-        _ => ErrorClass::Permanent,
+        _ if error.is_retryable() => RetryClass::MaybePermanent,
+        _ => RetryClass::Permanent,
     }
 }
 

@@ -59,12 +59,12 @@ pub(crate) fn put_incarnation(out: &mut Vec<u8>, incarnation: Incarnation) {
 /// A cursor that decodes the canonical encoding written by the `put_*` functions. If `source` is
 /// set, it is the buffer that contains the unread bytes (`rest`), and decoded values share that
 /// buffer.
-pub(crate) struct Reader<'a> {
+pub(crate) struct CanonicalReader<'a> {
     rest: &'a [u8],
     source: Option<&'a Bytes>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> CanonicalReader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self {
             rest: bytes,
@@ -212,7 +212,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn varint(bytes: &[u8]) -> Result<u64, DecodeError> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = CanonicalReader::new(bytes);
         let value = reader.varint()?;
         reader.finish()?;
         Ok(value)
@@ -258,7 +258,7 @@ mod tests {
         let mut bytes = Vec::new();
         put_varint(&mut bytes, u64::MAX);
         assert_eq!(
-            Reader::new(&bytes).item_count(8),
+            CanonicalReader::new(&bytes).item_count(8),
             Err(DecodeError::Truncated {
                 needed: usize::MAX,
                 left: 0
@@ -279,7 +279,7 @@ mod tests {
             let incarnation = Incarnation::new(ZoneId(zone), nonce);
             let mut bytes = Vec::new();
             put_incarnation(&mut bytes, incarnation);
-            prop_assert_eq!(Reader::new(&bytes).incarnation(), Ok(incarnation));
+            prop_assert_eq!(CanonicalReader::new(&bytes).incarnation(), Ok(incarnation));
         }
     }
 }

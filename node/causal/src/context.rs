@@ -8,7 +8,9 @@
 //!
 //! The single dots let a writer cover (A, 6) without covering (A, 5), which it has not read.
 
-use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
+use crate::codec::{
+    CanonicalReader, DecodeError, put_incarnation, put_len, put_varint, serde_by_bytes,
+};
 use crate::{Dot, Incarnation, VersionVector};
 
 /// The writes of one key that a client or replica has seen, stored as a version vector plus the ids
@@ -181,13 +183,13 @@ impl CausalContext {
 
     /// Decodes the output of [`CausalContext::encode`], and rejects any other input.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = CanonicalReader::new(bytes);
         let context = Self::read(&mut reader)?;
         reader.finish()?;
         Ok(context)
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(crate) fn read(reader: &mut CanonicalReader<'_>) -> Result<Self, DecodeError> {
         let mut context = Self::new();
         let mut previous = None;
         for _ in 0..reader.item_count(ENTRY_BYTES_MIN)? {
@@ -202,7 +204,7 @@ impl CausalContext {
 
     fn read_entry(
         &mut self,
-        reader: &mut Reader<'_>,
+        reader: &mut CanonicalReader<'_>,
         incarnation: Incarnation,
     ) -> Result<(), DecodeError> {
         let mut end = reader.varint()?;

@@ -49,14 +49,14 @@ mod write_context;
 
 pub use codec::DecodeError;
 pub use context::CausalContext;
-pub use counter::expiry::{CounterWrite, OverdueCounter};
+pub use counter::expiry::{CounterWrite, OverdueCounterMerge};
 pub use counter::{CounterState, parse_integer};
 pub use digest::content_digest;
 pub use hlc::Hlc;
 pub use ids::{Dot, Incarnation, ZoneId};
-pub use map::{Field, FieldChange, Map, MapBuilder, MapChange};
+pub use map::{FieldChange, FieldVersion, Map, MapBuilder, MapChange};
 pub use op_id::{OP_ID_TEXT_BYTES_MAX, OpId, OpIdError};
-pub use rename_actor::{CounterSplit, Renaming};
+pub use rename_actor::{ActorRenaming, CounterSplit};
 pub use resolve_write::UpdateError;
 pub use session::SessionVector;
 pub use sibling::{Content, Sibling, TransactionTag};
@@ -66,6 +66,6 @@ pub use subkey::{
     subkey_prefix,
 };
 pub use token::{TokenError, TokenKey, TokenScope};
-pub use version::{NEVER_MS, SiblingDedup, Version};
+pub use version::{GroupedVersion, NEVER_MS, SiblingDedup};
 pub use version_vector::VersionVector;
-pub use write_context::{Replace, put_context};
+pub use write_context::{ReplaceMode, put_context};

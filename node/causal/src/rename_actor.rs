@@ -15,7 +15,7 @@ use crate::{
 /// A mapping that moves the later writes of one writer id (actor) to a new one, and renumbers them.
 /// It is injective as long as no other write uses `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Renaming {
+pub struct ActorRenaming {
     /// The writer id whose writes are reassigned.
     pub from: Incarnation,
     /// Only writes with a sequence number greater than this are reassigned.
@@ -35,7 +35,7 @@ pub struct CounterSplit {
     pub continues: bool,
 }
 
-impl Renaming {
+impl ActorRenaming {
     /// Returns the dot that identifies the same write after the renaming.
     pub fn rename_dot(self, dot: Dot) -> Dot {
         match dot.counter.checked_sub(self.above) {
@@ -211,7 +211,7 @@ mod tests {
     const A: Incarnation = Incarnation::from_raw(1);
     const B: Incarnation = Incarnation::from_raw(2);
     const NEW: Incarnation = Incarnation::from_raw(9);
-    const RENAMING: Renaming = Renaming {
+    const RENAMING: ActorRenaming = ActorRenaming {
         from: A,
         above: 5,
         to: NEW,
@@ -246,7 +246,7 @@ mod tests {
             RENAMING.rename_context(&contiguous),
             CausalContext::from_vector(VersionVector::from_iter([(A, 5), (NEW, 3)]))
         );
-        let from_start = Renaming {
+        let from_start = ActorRenaming {
             above: 0,
             ..RENAMING
         };
@@ -271,7 +271,7 @@ mod tests {
             };
             set.apply(sibling, &CausalContext::new(), &VersionVector::new());
         }
-        let renamed = Renaming { to, ..RENAMING }.rename_set(&set, None);
+        let renamed = ActorRenaming { to, ..RENAMING }.rename_set(&set, None);
         let dots: Vec<Dot> = renamed.siblings().iter().map(|s| s.dot).collect();
         assert_eq!(dots, [Dot::new(to, 2), Dot::new(A, 4), Dot::new(B, 1)]);
     }

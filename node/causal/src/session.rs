@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use constant_time_eq::constant_time_eq_16;
 
-use crate::codec::{Reader, put_len};
+use crate::codec::{CanonicalReader, put_len};
 use crate::token::{TOKEN_SIZE_BYTES_MAX, TokenError, TokenKey, TokenScope};
 use crate::{CausalContext, DecodeError, Dot, Incarnation, VersionVector};
 
@@ -124,7 +124,7 @@ impl SessionVector {
     }
 
     fn decode(body: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(body);
+        let mut reader = CanonicalReader::new(body);
         let mut shards = BTreeMap::new();
         let mut previous = None;
         for _ in 0..reader.item_count(SHARD_BYTES_MIN)? {

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{DecodeError, Reader, put_len, put_varint};
+use crate::codec::{CanonicalReader, DecodeError, put_len, put_varint};
 use crate::{
     CausalContext, Content, CounterState, Dot, Hlc, Map, OpId, Sibling, SiblingSet, TransactionTag,
 };
@@ -42,17 +42,17 @@ impl SiblingSet {
     /// Decodes the output of [`SiblingSet::encode`], and rejects any other input. Values are
     /// copied.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        read_set(Reader::new(bytes))
+        read_set(CanonicalReader::new(bytes))
     }
 
     /// Like [`SiblingSet::decode`], but the values are slices of `bytes` and keep that buffer
     /// alive.
     pub fn decode_shared(bytes: &Bytes) -> Result<Self, DecodeError> {
-        read_set(Reader::zero_copy(bytes))
+        read_set(CanonicalReader::zero_copy(bytes))
     }
 }
 
-fn read_set(mut reader: Reader<'_>) -> Result<SiblingSet, DecodeError> {
+fn read_set(mut reader: CanonicalReader<'_>) -> Result<SiblingSet, DecodeError> {
     let context = CausalContext::read(&mut reader)?;
     let count = reader.item_count(SIBLING_BYTES_MIN)?;
     let mut siblings = Vec::with_capacity(count);
@@ -113,7 +113,10 @@ fn flags(sibling: &Sibling) -> u8 {
         )
 }
 
-fn read_sibling(reader: &mut Reader<'_>, context: &CausalContext) -> Result<Sibling, DecodeError> {
+fn read_sibling(
+    reader: &mut CanonicalReader<'_>,
+    context: &CausalContext,
+) -> Result<Sibling, DecodeError> {
     let index = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
     let incarnation = context
         .incarnations()
@@ -144,7 +147,7 @@ fn read_sibling(reader: &mut Reader<'_>, context: &CausalContext) -> Result<Sibl
     })
 }
 
-fn read_content(reader: &mut Reader<'_>, flags: u8) -> Result<Content, DecodeError> {
+fn read_content(reader: &mut CanonicalReader<'_>, flags: u8) -> Result<Content, DecodeError> {
     let has = |bit: u8| flags & bit != 0;
     if has(MAP) {
         if has(TOMBSTONE | COUNTER_STATE | COUNTER) {
@@ -176,14 +179,14 @@ fn read_content(reader: &mut Reader<'_>, flags: u8) -> Result<Content, DecodeErr
     })
 }
 
-fn read_op_id(reader: &mut Reader<'_>) -> Result<OpId, DecodeError> {
+fn read_op_id(reader: &mut CanonicalReader<'_>) -> Result<OpId, DecodeError> {
     Ok(OpId {
         stamp_ms: reader.varint()?,
         id: u128::from_be_bytes(reader.array()?),
     })
 }
 
-fn read_transaction(reader: &mut Reader<'_>) -> Result<TransactionTag, DecodeError> {
+fn read_transaction(reader: &mut CanonicalReader<'_>) -> Result<TransactionTag, DecodeError> {
     let id = u128::from_be_bytes(reader.array()?);
     let parts = u16::try_from(reader.varint()?)
         .map_err(|_out_of_range| DecodeError::Malformed("parts exceed 16 bits"))?;

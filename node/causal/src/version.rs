@@ -42,12 +42,12 @@ pub const NEVER_MS: u64 = u64::MAX;
 ///
 /// Invariant: there is at least one sibling, and the siblings are sorted by dot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Version<'a> {
+pub struct GroupedVersion<'a> {
     siblings: Vec<&'a Sibling>,
     is_counter: bool,
 }
 
-impl<'a> Version<'a> {
+impl<'a> GroupedVersion<'a> {
     /// Returns the version's siblings, sorted by dot. There is at least one.
     pub fn siblings(&self) -> &[&'a Sibling] {
         &self.siblings
@@ -185,17 +185,17 @@ impl SiblingSet {
     }
 
     /// Groups the siblings into versions as readers see them, sorted by the smallest dot of each.
-    pub fn versions(&self) -> Vec<Version<'_>> {
+    pub fn versions(&self) -> Vec<GroupedVersion<'_>> {
         self.versions_by(SiblingDedup::Content)
     }
 
     /// Groups the siblings into versions according to `dedup`, sorted by the smallest dot of each.
-    pub fn versions_by(&self, dedup: SiblingDedup) -> Vec<Version<'_>> {
-        let mut versions: Vec<Version<'_>> = Vec::with_capacity(self.siblings().len());
+    pub fn versions_by(&self, dedup: SiblingDedup) -> Vec<GroupedVersion<'_>> {
+        let mut versions: Vec<GroupedVersion<'_>> = Vec::with_capacity(self.siblings().len());
         let has_counter = self.has_counter();
         for sibling in self.siblings() {
             let in_counter = has_counter && is_counter_input(sibling);
-            let accepts = |version: &&mut Version<'_>| {
+            let accepts = |version: &&mut GroupedVersion<'_>| {
                 if in_counter {
                     version.is_counter
                 } else {
@@ -204,7 +204,7 @@ impl SiblingSet {
             };
             match versions.iter_mut().find(accepts) {
                 Some(version) => version.siblings.push(sibling),
-                None => versions.push(Version {
+                None => versions.push(GroupedVersion {
                     siblings: vec![sibling],
                     is_counter: in_counter,
                 }),

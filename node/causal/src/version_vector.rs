@@ -7,7 +7,9 @@
 //! operations that the log and storage need: a join that takes its argument by reference, the meet,
 //! and a canonical encoding.
 
-use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
+use crate::codec::{
+    CanonicalReader, DecodeError, put_incarnation, put_len, put_varint, serde_by_bytes,
+};
 use crate::{Dot, Incarnation};
 
 /// A version vector. An entry (I, n) covers the writes 1 to n of the writer id (incarnation) I.
@@ -119,7 +121,7 @@ impl VersionVector {
 
     /// Decodes the output of [`VersionVector::encode`], and rejects any other input.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = CanonicalReader::new(bytes);
         let count = reader.item_count(ENTRY_BYTES_MIN)?;
         let mut vector = Self {
             entries: Vec::with_capacity(count),

@@ -1,12 +1,12 @@
 //! Determines which of a key's siblings a write replaces, and the causal context that is returned
 //! to the writer.
 
-use crate::version::{SiblingDedup, Version};
+use crate::version::{GroupedVersion, SiblingDedup};
 use crate::{CausalContext, Dot, SiblingSet, ZoneId};
 
 /// Specifies the siblings that a write replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Replace {
+pub enum ReplaceMode {
     /// A blind write, without a context. It replaces the key's version if there is no conflict. In
     /// a conflict, it replaces only the newest version written by the writer's own zone, if any.
     /// Blind writes therefore always succeed, but never resolve a conflict that no client has read.
@@ -28,19 +28,19 @@ impl SiblingSet {
     pub fn replaced_context(
         &self,
         zone: ZoneId,
-        replace: &Replace,
+        replace: &ReplaceMode,
         dedup: SiblingDedup,
     ) -> CausalContext {
         match replace {
-            Replace::All => self.read_context(),
-            Replace::Newest if self.is_conflict_by(dedup) => self.newest_in_zone(zone, dedup),
-            Replace::Newest => self.read_context(),
-            Replace::Exactly(context) if self.is_empty() => {
+            ReplaceMode::All => self.read_context(),
+            ReplaceMode::Newest if self.is_conflict_by(dedup) => self.newest_in_zone(zone, dedup),
+            ReplaceMode::Newest => self.read_context(),
+            ReplaceMode::Exactly(context) if self.is_empty() => {
                 let mut replaced = context.clone();
                 replaced.join(self.context());
                 replaced
             }
-            Replace::Exactly(context) => context.clone(),
+            ReplaceMode::Exactly(context) => context.clone(),
         }
     }
 
@@ -55,7 +55,7 @@ impl SiblingSet {
             .iter()
             .filter_map(|version| Some((version.last_write_in(zone)?, version)));
         own.max_by_key(|(order, _)| *order)
-            .map(|(_, version)| Version::context(version))
+            .map(|(_, version)| GroupedVersion::context(version))
             .unwrap_or_default()
     }
 

@@ -5,8 +5,8 @@
 //! is either in the core's table of waiters, with a reason that names its group
 //! (`WaitReason::group`), or is returned by the group's `LeaderState`.
 
-use crate::api::origin::Origin;
-use crate::consensus::RoleChange;
+use crate::api::origin::RequestOrigin;
+use crate::consensus::LeadershipChange;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
@@ -16,7 +16,7 @@ use crate::replica::Replica;
 impl Core {
     /// Handles this node gaining or losing the leadership of a group. Requests that depend only on
     /// the local replica keep waiting.
-    pub(crate) fn on_role_change(&mut self, id: GroupId, change: RoleChange) {
+    pub(crate) fn on_role_change(&mut self, id: GroupId, change: LeadershipChange) {
         let Some(replica) = self.groups.get_mut(&id) else {
             return;
         };
@@ -25,7 +25,7 @@ impl Core {
             let not_leader = Err(Error::NotLeader { leader });
             self.tracker.respond(origin, not_leader);
         }
-        if change == RoleChange::Gained {
+        if change == LeadershipChange::Gained {
             return;
         }
         replica.group.drop_queued_decisions();
@@ -72,7 +72,7 @@ impl Core {
     /// Fails all waiting requests with `Error::Poisoned`, after the store has failed.
     pub(crate) fn cancel_all_waiters(&mut self) {
         let waiters = self.tracker.waiters.take_all().into_iter();
-        let mut origins: Vec<Origin> = waiters.map(|waiter| waiter.origin).collect();
+        let mut origins: Vec<RequestOrigin> = waiters.map(|waiter| waiter.origin).collect();
         origins.extend(self.coordinations.take_origins());
         origins.extend(self.views.take_origins());
         origins.extend(self.take_unticketed_requests());
@@ -85,7 +85,7 @@ impl Core {
     /// Removes and returns the waiting requests that are kept outside the core's table of waiters:
     /// those that wait for a lease, for replication lag to decrease, or for responses from several
     /// zones.
-    pub(crate) fn take_unticketed_requests(&mut self) -> Vec<Origin> {
+    pub(crate) fn take_unticketed_requests(&mut self) -> Vec<RequestOrigin> {
         let groups = self.groups.values_mut();
         let in_groups = groups.flat_map(|replica| replica.leader_state.take_origins());
         self.zone_reads.cancel_all().chain(in_groups).collect()
@@ -97,7 +97,7 @@ impl NodeContext {
     fn group_unavailable_error(
         &self,
         id: GroupId,
-        origin: Origin,
+        origin: RequestOrigin,
         leader: Option<NodeId>,
     ) -> Error {
         if id == GroupId::CONTROL || self.catalog.keyspaces.contains_key(&id.keyspace) {

@@ -47,7 +47,7 @@ pub struct ClusterSeed {
 
 /// The intervals and timeouts of a node's state machine, measured by the monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
+pub struct TimingConfig {
     /// The interval at which the server or simulator sends [`Input::Tick`](crate::Input). This is
     /// one Raft tick.
     pub tick_ms: u64,
@@ -72,7 +72,7 @@ pub struct Timing {
     pub store_validation_ms: u64,
 }
 
-impl Timing {
+impl TimingConfig {
     /// Returns the factor by which the Raft timeouts of group `id` are longer than those of a
     /// shard's group. It is 1 except for the group that stores the cluster's metadata.
     pub(crate) fn timeout_factor(&self, id: GroupId) -> usize {
@@ -84,7 +84,7 @@ impl Timing {
     }
 }
 
-impl Default for Timing {
+impl Default for TimingConfig {
     fn default() -> Self {
         Self {
             tick_ms: 50,
@@ -101,7 +101,7 @@ impl Default for Timing {
 /// The size and retention limits that an operator or a test can configure. The fixed limits are in
 /// [`crate::limits`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub struct ConfigurableLimits {
     /// The maximum bytes of committed writes that a shard keeps for zones that have not received
     /// them. A zone that is further behind catches up by anti-entropy.
     pub outbox_bytes_max: u64,
@@ -125,7 +125,7 @@ pub struct Bounds {
     pub record_cache_bytes: u64,
 }
 
-impl Default for Bounds {
+impl Default for ConfigurableLimits {
     fn default() -> Self {
         Self {
             outbox_bytes_max: 256 << 20,
@@ -299,9 +299,9 @@ pub struct CoreConfig {
     /// shipped configuration. The simulator changes it to run its workloads in the other modes.
     pub default_policy: Policy,
     /// The intervals and timeouts.
-    pub timing: Timing,
+    pub timing: TimingConfig,
     /// The configurable limits.
-    pub bounds: Bounds,
+    pub bounds: ConfigurableLimits,
     /// The information about its release that this node announces to other nodes.
     pub announcement: VersionAnnouncement,
     /// Whether to report internal events as [`Observation`](crate::api::output::Observation)s,

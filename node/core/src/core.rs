@@ -11,8 +11,8 @@ use meridian_storage::{Engine, Read};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::api::message::{PeerMessage, Replication};
-use crate::api::origin::{Origin, Requester};
+use crate::api::message::{PeerMessage, ReplicationMessage};
+use crate::api::origin::{RequestOrigin, Requester};
 use crate::api::output::{Input, Outputs};
 use crate::catalog::Catalog;
 use crate::catalog::users::Users;
@@ -21,14 +21,14 @@ use crate::consensus::commit_notify::PendingCommitNotices;
 use crate::consensus::raft_snapshot::send::SnapshotSenders;
 use crate::consensus::{Group, Proposer};
 use crate::error::{Error, OpenError};
-use crate::ids::{GroupId, NodeId, ReplicationSide, ShardId};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint, ShardId};
 use crate::limits::VIEWS_MAX;
 use crate::membership::Membership;
-use crate::membership::bootstrap::Bootstrap;
+use crate::membership::bootstrap::StoreBootstrap;
 use crate::membership::node_condition::{is_logged_by_leader, is_stored_by_receiver};
 use crate::mirror::Mirrors;
 use crate::node_context::NodeContext;
-use crate::reads::levels::ZoneReads;
+use crate::reads::levels::MultiZoneReads;
 use crate::replica::Replica;
 use crate::replica::groups::Groups;
 use crate::replication::batching::SendBatcher;
@@ -37,8 +37,8 @@ use crate::store::record_cache::RecordCache;
 use crate::time::Now;
 use crate::time::cluster_clock::DriverClockState;
 use crate::tracker::RequestTracker;
-use crate::transactions::attempts::Coordinations;
-use crate::transactions::views::Views;
+use crate::transactions::attempts::CoordinatedAttempts;
+use crate::transactions::views::ViewTable;
 
 /// The deterministic state machine of a node. A node may run several cores, each of which owns
 /// different shards.
@@ -48,13 +48,13 @@ pub struct Core {
     pub(crate) groups: Groups,
     /// The read-only keyspace snapshots (views) that this core is opening, or for which it holds a
     /// snapshot of one of its shards.
-    pub(crate) views: Views,
+    pub(crate) views: ViewTable,
     /// The replication state of `snapshot` keyspaces: the snapshots (cuts) taken in the home zone,
     /// and the copies of them that this core keeps in other zones.
     pub(crate) mirrors: Mirrors,
     pub(crate) members: Membership,
-    pub(crate) coordinations: Coordinations,
-    pub(crate) zone_reads: ZoneReads,
+    pub(crate) coordinations: CoordinatedAttempts,
+    pub(crate) zone_reads: MultiZoneReads,
     /// The Raft snapshots that followers are fetching from this core.
     pub(crate) snapshots: SnapshotSenders,
     /// Schedules when Raft groups send their committed writes to other zones.
@@ -91,7 +91,7 @@ impl Core {
         let mut rng = StdRng::from_seed(config.entropy);
         let boot = rng.random();
         let bootstrap = match config.core_index {
-            0 => Some(Bootstrap::open(
+            0 => Some(StoreBootstrap::open(
                 &*engine as &dyn Read,
                 engine.synced_to(),
                 &config,
@@ -114,7 +114,7 @@ impl Core {
             tracker: RequestTracker::new(boot),
             rng,
             groups: Groups::default(),
-            zone_reads: ZoneReads::default(),
+            zone_reads: MultiZoneReads::default(),
             send_batcher: SendBatcher::default(),
             commit_notices: PendingCommitNotices::default(),
             record_cache,
@@ -124,8 +124,8 @@ impl Core {
             ranges_to_delete: Vec::new(),
             poisoned: false,
             mirrors: Mirrors::default(),
-            coordinations: Coordinations::default(),
-            views: Views::default(),
+            coordinations: CoordinatedAttempts::default(),
+            views: ViewTable::default(),
             members: Membership::new(bootstrap),
         };
         core.open_groups()?;
@@ -191,7 +191,7 @@ impl Core {
                 deadline_ns,
                 request,
             } => {
-                let origin = Origin::Driver(id);
+                let origin = RequestOrigin::Driver(id);
                 if self.poisoned {
                     self.tracker.out.replies.push((id, Err(Error::Poisoned)));
                 } else {
@@ -208,7 +208,7 @@ impl Core {
                 self.tracker.out.replies.push((read.id, Err(error)));
             }
             Input::ReadFailed { read, error } => {
-                self.handle_failed_read(Origin::Driver(read.id), *read, error);
+                self.handle_failed_read(RequestOrigin::Driver(read.id), *read, error);
             }
             Input::Catalog(catalog) => self.adopt_catalog(catalog),
             Input::StoreValidity(validity) => self.update_store_validity(validity),
@@ -219,7 +219,7 @@ impl Core {
                     &mut self.groups,
                 );
             }
-            Input::Announced { node, announcement } => {
+            Input::VersionAnnounced { node, announcement } => {
                 self.members.record_announcement(node, announcement);
             }
             Input::NodeCondition { node, condition } => {
@@ -248,7 +248,7 @@ impl Core {
                 if !self.tracker.is_first_delivery(from, id) {
                     return;
                 }
-                let origin = Origin::Peer(from, id);
+                let origin = RequestOrigin::Peer(from, id);
                 self.handle_request(
                     Requester {
                         origin,
@@ -307,7 +307,7 @@ impl Core {
     fn route_replication(
         &mut self,
         shard: ShardId,
-        to: ReplicationSide,
+        to: ReplicationEndpoint,
         was_forwarded: bool,
         incoming: InboundMessage,
     ) {
@@ -396,8 +396,8 @@ impl Core {
     /// Returns how many more storage snapshots (views) this core may open for anti-entropy.
     /// Counting the open ones visits all groups, so the result is 0 unless `message` asks to open
     /// one.
-    fn view_budget_for(&self, message: &Replication) -> usize {
-        if !matches!(message, Replication::AntiEntropyOpen { .. }) {
+    fn view_budget_for(&self, message: &ReplicationMessage) -> usize {
+        if !matches!(message, ReplicationMessage::AntiEntropyOpen { .. }) {
             return 0;
         }
         let open = self

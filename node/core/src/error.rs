@@ -163,7 +163,7 @@ pub enum Error {
     LeaseNotFound,
     /// The replica lacks writes that the client's session has already seen, or is staler than the
     /// request allows. The request had no effect.
-    #[error("the replica is too stale for the requested read level{}", behind(*behind_ms))]
+    #[error("the replica is too stale for the requested read level{}", format_staleness(*behind_ms))]
     Stale {
         /// The maximum staleness of the replica's data, if it is known.
         behind_ms: Option<u64>,
@@ -261,7 +261,7 @@ pub enum Error {
 }
 
 /// Formats a replica's staleness for an error message. Returns an empty string if it is unknown.
-fn behind(behind_ms: Option<u64>) -> String {
+fn format_staleness(behind_ms: Option<u64>) -> String {
     behind_ms.map_or_else(String::new, |ms| format!(" (up to {ms} ms behind)"))
 }
 

@@ -104,14 +104,14 @@ impl GroupId {
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-pub struct ReplicationSide {
+pub struct ReplicationEndpoint {
     /// The keyspace of the groups.
     pub keyspace: KeyspaceId,
     /// The zone of the groups.
     pub zone: ZoneId,
 }
 
-impl From<GroupId> for ReplicationSide {
+impl From<GroupId> for ReplicationEndpoint {
     fn from(group: GroupId) -> Self {
         Self {
             keyspace: group.keyspace,

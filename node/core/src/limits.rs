@@ -80,7 +80,7 @@ pub const BACKLOG_AGE_MS: u64 = 1_000;
 /// Bytes of writes from other zones that a Raft group may propose for merging, per byte of its own
 /// client writes. This is twice what two equally busy zones send, so that the backlog does not grow
 /// when all zones are under the same load.
-pub const MERGES_PER_WRITE: usize = 4;
+pub const MERGE_BYTES_PER_WRITE_BYTE: usize = 4;
 
 /// Maximum combined size of a key and its record in the record cache. A larger record would evict
 /// many others.
@@ -216,13 +216,13 @@ pub const PREPARE_MS_MAX: u64 = 1_000;
 
 /// Time after which a shard that has prepared its part of a transaction queries the anchor shard,
 /// which stores the decision to commit or abort, for that decision.
-pub const INQUIRE_AFTER_MS: u64 = 250;
+pub const QUERY_OUTCOME_AFTER_MS: u64 = 250;
 
 /// Maximum number of transactions that one core coordinates concurrently.
 pub const COORDINATIONS_MAX: usize = 16_384;
 
 /// Maximum number of prepared transactions per shard. Each is kept in memory with its locks.
-pub const PREPARED_MAX: usize = 4096;
+pub const PREPARED_TRANSACTIONS_MAX: usize = 4096;
 
 /// Maximum number of views (point-in-time snapshots of a keyspace) that one core keeps open for
 /// read-only transactions.
@@ -325,7 +325,7 @@ pub const ZONE_READS_MAX: usize = 4096;
 
 /// Maximum number of writes per shard that are throttled because another zone lags too far behind.
 /// Enough for half a second of a shard's load.
-pub const THROTTLED_MAX: usize = 4096;
+pub const THROTTLED_WRITES_MAX: usize = 4096;
 /// Maximum number of open cuts (consistent snapshots for mirrors) per keyspace: one that slow zones
 /// are still receiving, and a newer one for the other zones.
 pub const CUTS_OPEN_MAX: usize = 2;

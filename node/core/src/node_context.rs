@@ -8,7 +8,7 @@ use meridian_causal::ZoneId;
 use meridian_storage::Engine;
 
 use crate::api::request::{Read, Request};
-use crate::api::write::Waiter as ProposalWaiter;
+use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::users::Users;
 use crate::catalog::{Catalog, GroupRecord, Mode, shard_of};
@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
 use crate::time::Now;
 use crate::time::cluster_clock::DriverClockState;
-use crate::time::op_id_clock::StampTime;
+use crate::time::op_id_clock::OpIdClockReading;
 
 /// A core's information about its node and its cluster. Other modules add the queries that they
 /// need in their own `impl` blocks.
@@ -223,9 +223,9 @@ impl NodeContext {
 
     /// Returns the current time, together with this core's best estimate of the timestamp that new
     /// op ids (idempotency keys) get.
-    pub(crate) fn op_id_time(&self) -> StampTime {
+    pub(crate) fn op_id_time(&self) -> OpIdClockReading {
         let latest_ms = self.clock_state.issued_ms.max(self.clock_state.stamp_ms);
-        StampTime {
+        OpIdClockReading {
             now: self.now,
             stamp_ms: latest_ms.max(self.now.wall_ms),
             is_certain: self.clock_state.is_certain,

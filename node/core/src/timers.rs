@@ -3,7 +3,7 @@
 
 use rand::Rng;
 
-use crate::api::output::Notice;
+use crate::api::output::OperatorNotice;
 use crate::control;
 use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
@@ -147,7 +147,7 @@ impl Core {
             );
             match initial_catalog {
                 Ok(catalog) => ops.push(ControlOp::Bootstrap(Box::new(catalog))),
-                Err(error) => self.tracker.out.notices.push(Notice::Damaged {
+                Err(error) => self.tracker.out.notices.push(OperatorNotice::Damaged {
                     detail: format!("cannot create the default keyspace during bootstrap: {error}"),
                 }),
             }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use meridian_storage::{Batch, Durability};
 
-use crate::api::output::{Notice, Outputs, Turn};
+use crate::api::output::{OperatorNotice, Outputs, TurnBatch};
 use crate::consensus::{Group, TurnContext};
 use crate::core::Core;
 use crate::error::Error;
@@ -18,18 +18,18 @@ use crate::ids::GroupId;
 use crate::leader::view_barrier::ReadyResponses;
 use crate::replication::Replicator;
 use crate::store::record_cache::CachedReader;
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 use crate::time::Now;
 
 impl Core {
     /// Starts a turn (one iteration of the core's event loop) and returns the batch to write to
     /// storage, or `None` if there is no work. After a batch is returned,
     /// [`Core::on_batch_written`] must follow before any other call.
-    pub fn turn(&mut self, now: Now, out: &mut Outputs) -> Option<Turn> {
+    pub fn turn(&mut self, now: Now, out: &mut Outputs) -> Option<TurnBatch> {
         self.with_outputs(now, out, Self::begin_turn)
     }
 
-    fn begin_turn(&mut self) -> Option<Turn> {
+    fn begin_turn(&mut self) -> Option<TurnBatch> {
         if self.poisoned {
             return None;
         }
@@ -50,12 +50,12 @@ impl Core {
         }
     }
 
-    fn build_turn(&mut self) -> Result<Option<Turn>, Error> {
+    fn build_turn(&mut self) -> Result<Option<TurnBatch>, Error> {
         self.open_snapshot_views();
         let engine = Arc::clone(&self.node.engine);
         let mut cache = std::mem::take(&mut self.record_cache);
         let reader = CachedReader::new(&*engine, &cache);
-        let work = Workspace::new(&reader, self.node.config.observe);
+        let work = WriteWorkspace::new(&reader, self.node.config.observe);
         let turn = self.build_batch(work);
         // The cache can be updated now: either the batch is written next, or the core stops
         // reading.
@@ -66,7 +66,7 @@ impl Core {
         turn
     }
 
-    fn build_batch(&mut self, mut work: Workspace<'_>) -> Result<Option<Turn>, Error> {
+    fn build_batch(&mut self, mut work: WriteWorkspace<'_>) -> Result<Option<TurnBatch>, Error> {
         let mut needs_sync = false;
         self.members.erasing = !self.ranges_to_delete.is_empty();
         for (from, to) in self.ranges_to_delete.drain(..) {
@@ -124,7 +124,7 @@ impl Core {
         } else {
             Durability::Buffered
         };
-        Ok(Some(Turn { batch, durability }))
+        Ok(Some(TurnBatch { batch, durability }))
     }
 
     /// Returns whether the next call to `turn` will apply entries that are already in a Raft log.
@@ -239,7 +239,7 @@ impl Core {
                     self.tracker
                         .out
                         .notices
-                        .push(Notice::SnapshotInstalled { group: id, index });
+                        .push(OperatorNotice::SnapshotInstalled { group: id, index });
                 }
             }
             Err(error) => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use meridian_proto::admin::v1 as pb;
 
-use crate::cluster_view::{ClusterView, Node};
+use crate::cluster_view::{ClusterView, NodeWithStatus};
 use crate::finding::Finding;
 use crate::format::{join_names, keyspaces_with_verb, pluralize};
 
@@ -18,7 +18,7 @@ pub(crate) fn describe(view: &ClusterView<'_>, first: &Finding) -> String {
     if clauses.is_empty() && view.statuses().any(is_low_on_space) {
         clauses.push("Puts may be rejected".to_owned());
     }
-    let is_named = |node: &Node<'_>| {
+    let is_named = |node: &NodeWithStatus<'_>| {
         first
             .place
             .as_deref()
@@ -118,7 +118,7 @@ fn rejecting_locations<'a>(
     keyspace: &pb::Keyspace,
     down_zones: &[&str],
 ) -> Vec<&'a str> {
-    let reports_rejection = |node: &Node<'_>| {
+    let reports_rejection = |node: &NodeWithStatus<'_>| {
         node.status.is_some_and(|status| {
             status
                 .refused
@@ -136,7 +136,7 @@ fn rejecting_locations<'a>(
     };
     // A node that has no replica, or did not respond, is assumed to be in the same state as the
     // other nodes of its zone.
-    let zone_rejects = |node: &Node<'_>| {
+    let zone_rejects = |node: &NodeWithStatus<'_>| {
         view.nodes_of(node.zone).any(reports_rejection) && !node.status.is_some_and(has_replica)
     };
     view.names_matching(|node| {
@@ -194,7 +194,7 @@ fn describe_promotion(view: &ClusterView<'_>, names: &[&str]) -> String {
 /// Describes how many writes a partition keeps from being replicated. A write that several zones
 /// are missing is counted once.
 fn describe_backlog(view: &ClusterView<'_>) -> Option<String> {
-    let mut is_exact = view.nodes.iter().all(Node::has_known_state);
+    let mut is_exact = view.nodes.iter().all(NodeWithStatus::has_known_state);
     let mut backlog: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
     for status in view.statuses() {
         for waiting in status

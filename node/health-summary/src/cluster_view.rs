@@ -10,13 +10,13 @@ use crate::remedy;
 
 /// A node of the cluster, with its status if it responded to the status request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Node<'a> {
+pub(crate) struct NodeWithStatus<'a> {
     pub(crate) name: &'a str,
     pub(crate) zone: &'a str,
     pub(crate) status: Option<&'a pb::StatusResponse>,
 }
 
-impl<'a> Node<'a> {
+impl<'a> NodeWithStatus<'a> {
     pub(crate) fn peer_status(&self, other: &Self) -> Option<&'a pb::PeerStatus> {
         self.status?
             .peers
@@ -41,7 +41,7 @@ impl<'a> Node<'a> {
 #[derive(Debug)]
 pub(crate) struct ClusterView<'a> {
     pub(crate) topology: &'a pb::TopologyResponse,
-    pub(crate) nodes: Vec<Node<'a>>,
+    pub(crate) nodes: Vec<NodeWithStatus<'a>>,
     pub(crate) now_ms: u64,
     /// For each pair of zones (observer, target), the time in milliseconds for which no responding
     /// node of the observer has received a message from any node of the target. Connected pairs
@@ -60,12 +60,12 @@ impl<'a> ClusterView<'a> {
             .map(|status| (&*status.node, status))
             .collect();
         let members = topology.nodes.iter().filter(|node| !node.awaited);
-        let node = |node: &'a pb::Node| Node {
+        let node = |node: &'a pb::Node| NodeWithStatus {
             name: &node.name,
             zone: &node.zone,
             status: statuses.get(&*node.name).copied(),
         };
-        let nodes: Vec<Node<'a>> = members.map(node).collect();
+        let nodes: Vec<NodeWithStatus<'a>> = members.map(node).collect();
         Self {
             topology,
             partitions_ms: find_partitions(&nodes),
@@ -81,7 +81,7 @@ impl<'a> ClusterView<'a> {
             .collect()
     }
 
-    pub(crate) fn nodes_of(&self, zone: &str) -> impl Iterator<Item = &Node<'a>> {
+    pub(crate) fn nodes_of(&self, zone: &str) -> impl Iterator<Item = &NodeWithStatus<'a>> {
         self.nodes.iter().filter(move |node| node.zone == zone)
     }
 
@@ -136,7 +136,7 @@ impl<'a> ClusterView<'a> {
 
     /// Returns for how many milliseconds `node` has been unreachable from all other nodes that
     /// responded, or `None` if any of them reaches it.
-    pub(crate) fn unreachable_ms(&self, node: &Node<'a>) -> Option<u64> {
+    pub(crate) fn unreachable_ms(&self, node: &NodeWithStatus<'a>) -> Option<u64> {
         let others = self
             .nodes
             .iter()
@@ -146,7 +146,10 @@ impl<'a> ClusterView<'a> {
 
     /// Returns the names of the nodes that match `predicate`. If all nodes of a zone match, the
     /// name of the zone replaces theirs.
-    pub(crate) fn names_matching(&self, predicate: impl Fn(&Node<'a>) -> bool) -> Vec<&'a str> {
+    pub(crate) fn names_matching(
+        &self,
+        predicate: impl Fn(&NodeWithStatus<'a>) -> bool,
+    ) -> Vec<&'a str> {
         let names_in_zone = |zone| {
             if self.nodes_of(zone).all(&predicate) {
                 return vec![zone];
@@ -167,7 +170,7 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-fn find_partitions<'a>(nodes: &[Node<'a>]) -> BTreeMap<(&'a str, &'a str), u64> {
+fn find_partitions<'a>(nodes: &[NodeWithStatus<'a>]) -> BTreeMap<(&'a str, &'a str), u64> {
     let mut shortest = BTreeMap::new();
     for observer in nodes.iter().filter(|node| node.status.is_some()) {
         for other in nodes.iter().filter(|other| other.zone != observer.zone) {

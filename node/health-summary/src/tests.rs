@@ -5,13 +5,13 @@ use super::*;
 
 const NODES: [&str; 6] = ["a1", "a2", "b1", "b2", "c1", "c2"];
 
-struct Cluster(Vec<pb::StatusResponse>);
+struct ClusterStatuses(Vec<pb::StatusResponse>);
 
 fn zone_of(node: &str) -> String {
     node.chars().take(1).collect()
 }
 
-impl Cluster {
+impl ClusterStatuses {
     fn healthy() -> Self {
         let peer = |node: &str| pb::PeerStatus {
             node: node.into(),
@@ -125,8 +125,8 @@ impl Cluster {
     }
 }
 
-fn zone_a_partitioned() -> Cluster {
-    Cluster::healthy()
+fn zone_a_partitioned() -> ClusterStatuses {
+    ClusterStatuses::healthy()
         .partition("a", &["b", "c"])
         .rejecting("a")
         .with_backlog("a1", "b", 23)
@@ -137,12 +137,12 @@ fn zone_a_partitioned() -> Cluster {
 #[test]
 fn cluster_is_healthy_only_if_every_node_responded() {
     assert!(
-        Cluster::healthy()
+        ClusterStatuses::healthy()
             .expect_text("The cluster is healthy: 6 nodes are serving in 3 zones.")
             .findings
             .is_empty()
     );
-    Cluster::healthy()
+    ClusterStatuses::healthy()
         .with("b1", |status| status.cores_silent = true)
         .expect_text(
             "The status request to b1 failed or timed out. It is unknown whether requests to b1 are being served.",
@@ -181,7 +181,7 @@ fn retirement_is_not_suggested_without_a_control_quorum() {
 
 #[test]
 fn suggested_promotion_names_a_mirror_that_responds() {
-    Cluster::healthy().partition("b", &["a", "c"]).without("b").expect_text(
+    ClusterStatuses::healthy().partition("b", &["a", "c"]).without("b").expect_text(
         "Zone b has been down or partitioned since 14:02 UTC. Keyspace orders rejects writes in b. Keyspace prices has an \
         unreachable home (primary) zone. To accept writes in another zone, promote that zone's read-only mirror (kv promote \
         prices --zone a --force). Other requests are served normally.",
@@ -203,24 +203,24 @@ fn isolated_zone_reports_other_zones_as_unknown_and_suggests_no_retirement() {
 
 #[test]
 fn slow_node_is_not_reported_as_partitioned() {
-    Cluster::healthy().without("c").expect_text(
+    ClusterStatuses::healthy().without("c").expect_text(
         "The status request to c failed or timed out. It is unknown whether requests to c are being served.",
     );
-    Cluster::healthy()
+    ClusterStatuses::healthy()
         .with("a1", |status| status.peers[1].overdue = true)
         .expect_text("Heartbeats from b1 are late. Some requests may be delayed.");
 }
 
 #[test]
 fn link_and_node_failures_are_not_reported_as_zone_failures() {
-    Cluster::healthy()
+    ClusterStatuses::healthy()
         .partition("a", &["c"])
         .expect_text("The network link between zones a and c has been down since 14:02 UTC. Reads and writes are served normally.");
-    Cluster::healthy()
+    ClusterStatuses::healthy()
         .partition("b2", &[""])
         .without("b2")
         .expect_text("Node b2 in zone b has been down or partitioned since 14:02 UTC. Other requests are served normally.");
-    Cluster::healthy()
+    ClusterStatuses::healthy()
         .partition("a1", &["b", "c"])
         .expect_text("Node a1 receives no messages from b1, b2, c1 and c2. Reads and writes are served normally.");
 }
@@ -228,7 +228,9 @@ fn link_and_node_failures_are_not_reported_as_zone_failures() {
 #[test]
 fn unavailable_mirror_rejects_reads_and_unavailable_home_rejects_writes() {
     for (down, survivor, effect) in [("a2", "a1", "reads in a"), ("b2", "b1", "writes in b")] {
-        let cluster = Cluster::healthy().partition(down, &[""]).without(down);
+        let cluster = ClusterStatuses::healthy()
+            .partition(down, &[""])
+            .without(down);
         let cluster = cluster.with(survivor, |status| {
             status.refused.push(pb::Refusal {
                 keyspace: "prices".into(),
@@ -247,7 +249,7 @@ fn most_severe_finding_comes_first() {
         node: "a1".into(),
         ..Default::default()
     };
-    let cluster = Cluster::healthy()
+    let cluster = ClusterStatuses::healthy()
         .with("", |status| status.clocks_apart.push(clock.clone()))
         .with("c1", |status| status.disk = "full".into());
     cluster.expect_text(
@@ -270,7 +272,7 @@ fn time_on_another_day_includes_the_date_and_long_lists_are_shortened() {
 
 #[test]
 fn node_with_damaged_values_is_reported() {
-    let cluster = Cluster::healthy().with("b2", |status| status.damaged_records = 2);
+    let cluster = ClusterStatuses::healthy().with("b2", |status| status.damaged_records = 2);
     let summary = cluster
         .expect_text("Node b2 has damaged values on disk. Reads and writes are served normally.");
     assert_eq!(summary.findings.len(), 1);

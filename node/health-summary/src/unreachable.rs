@@ -1,7 +1,7 @@
 //! Detects unreachable zones and nodes. A problem that is reported for a zone is not reported again
 //! for each of its nodes.
 
-use crate::cluster_view::{ClusterView, Node};
+use crate::cluster_view::{ClusterView, NodeWithStatus};
 use crate::finding::Finding;
 use crate::format::join_names;
 use crate::remedy::RETIRE_NEEDS_QUORUM;
@@ -68,7 +68,7 @@ fn check_zone_link(view: &ClusterView<'_>, zone: &str, other: &str) -> Option<Fi
     ))
 }
 
-fn check_node<'a>(view: &ClusterView<'a>, node: &Node<'a>) -> Option<Finding> {
+fn check_node<'a>(view: &ClusterView<'a>, node: &NodeWithStatus<'a>) -> Option<Finding> {
     let ms = view
         .unreachable_ms(node)
         .filter(|_| view.isolation_ms(node.zone).is_none())?;
@@ -94,7 +94,7 @@ fn check_node<'a>(view: &ClusterView<'a>, node: &Node<'a>) -> Option<Finding> {
 fn check_slow_nodes<'a>(view: &ClusterView<'a>) -> Option<Finding> {
     let advice = "The cause may be overload, a network partition or a crash. A node is reported as unreachable after 5 s without \
         contact.";
-    let is_unexplained = |node: &Node<'a>| {
+    let is_unexplained = |node: &NodeWithStatus<'a>| {
         let is_partitioned = !view.has_responded(node.zone)
             && view.partition_ms(&view.topology.zone, node.zone).is_some();
         !node.has_known_state() && view.unreachable_ms(node).is_none() && !is_partitioned
@@ -109,7 +109,7 @@ fn check_slow_nodes<'a>(view: &ClusterView<'a>) -> Option<Finding> {
             advice,
         ));
     }
-    let is_overdue = |observer: &Node<'a>, node: &Node<'a>| {
+    let is_overdue = |observer: &NodeWithStatus<'a>, node: &NodeWithStatus<'a>| {
         observer.peer_status(node).is_some_and(|peer| peer.overdue)
     };
     let names =
@@ -124,12 +124,12 @@ fn check_slow_nodes<'a>(view: &ClusterView<'a>) -> Option<Finding> {
 
 /// Reports broken links between individual nodes.
 fn check_node_links<'a>(view: &ClusterView<'a>) -> Option<Finding> {
-    let reachable: Vec<&Node<'a>> = view
+    let reachable: Vec<&NodeWithStatus<'a>> = view
         .nodes
         .iter()
         .filter(|node| view.unreachable_ms(node).is_none())
         .collect();
-    let unreachable_from = |observer: &Node<'a>| -> Vec<&str> {
+    let unreachable_from = |observer: &NodeWithStatus<'a>| -> Vec<&str> {
         let others = reachable
             .iter()
             .filter(|other| view.partition_ms(observer.zone, other.zone).is_none());

@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock};
 use meridian_core::catalog::users::{GrantScope, Permission, Users, built_in_grants};
 use meridian_core::catalog::{Catalog, Keyspace};
 
-use super::denials::Denials;
+use super::denials::DenialRecorder;
 use crate::convert::ApiError;
 
 /// Proof that the caller has the permissions that a request needs.
@@ -29,7 +29,7 @@ impl Authorized {
 
 /// The resource that a request accesses.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Resource<'a> {
+pub(crate) enum ProtectedResource<'a> {
     /// The entire cluster.
     Cluster,
     /// An entire keyspace.
@@ -42,7 +42,7 @@ pub(crate) enum Resource<'a> {
     AnyKey(&'a Keyspace),
 }
 
-impl Resource<'_> {
+impl ProtectedResource<'_> {
     const fn keyspace(&self) -> Option<&Keyspace> {
         match self {
             Self::Cluster => None,
@@ -99,7 +99,7 @@ pub(crate) struct Permissions {
     /// registered user. If so, RPC methods are authorized by the kind of certificate (node, user or
     /// operator) instead of by granted permissions.
     pub(crate) from_certificate: bool,
-    pub(super) denials: Option<Arc<Denials>>,
+    pub(super) denials: Option<Arc<DenialRecorder>>,
 }
 
 impl Permissions {
@@ -125,7 +125,7 @@ impl Permissions {
         caller: String,
         roles: &BTreeSet<String>,
         users: &Users,
-        denials: &Arc<Denials>,
+        denials: &Arc<DenialRecorder>,
     ) -> Self {
         let role_grants = |role: &String| {
             let grants = users.grants_of(role).unwrap_or_default().into_iter();
@@ -154,7 +154,7 @@ impl Permissions {
     pub(crate) fn find_grant(
         &self,
         permission: Permission,
-        resource: Resource<'_>,
+        resource: ProtectedResource<'_>,
     ) -> Option<&RolePermissions> {
         let mut grant = self.grants.iter();
         grant.find(|grant| {
@@ -208,7 +208,7 @@ impl Permissions {
     pub(crate) fn authorize(
         &self,
         permission: Permission,
-        resource: Resource<'_>,
+        resource: ProtectedResource<'_>,
     ) -> Result<Authorized, ApiError> {
         if self.find_grant(permission, resource).is_some() {
             return Ok(Authorized(()));
@@ -241,14 +241,14 @@ impl Permissions {
 
     /// Returns whether the caller may administer the entire cluster, including its users and roles.
     pub(crate) fn is_cluster_admin(&self) -> bool {
-        self.find_grant(Permission::Admin, Resource::Cluster)
+        self.find_grant(Permission::Admin, ProtectedResource::Cluster)
             .is_some()
     }
 
     /// Checks every pair of permission and resource that one request needs.
     pub(crate) fn authorize_all<'a>(
         &self,
-        accesses: impl IntoIterator<Item = (Permission, Resource<'a>)>,
+        accesses: impl IntoIterator<Item = (Permission, ProtectedResource<'a>)>,
     ) -> Result<Authorized, ApiError> {
         for (permission, resource) in accesses {
             self.authorize(permission, resource)?;
@@ -267,18 +267,27 @@ impl Permissions {
         name: &str,
     ) -> Result<Authorized, ApiError> {
         if name.is_empty() {
-            return self.authorize(permission, Resource::Cluster);
+            return self.authorize(permission, ProtectedResource::Cluster);
         }
         match catalog.keyspace_named(name) {
-            Some(keyspace) => self.authorize(permission, Resource::Keyspace(keyspace)),
-            None if self.find_grant(permission, Resource::Cluster).is_some() => Ok(Authorized(())),
+            Some(keyspace) => self.authorize(permission, ProtectedResource::Keyspace(keyspace)),
+            None if self
+                .find_grant(permission, ProtectedResource::Cluster)
+                .is_some() =>
+            {
+                Ok(Authorized(()))
+            }
             None => Err(ApiError::keyspace_not_found(name)),
         }
     }
 
     /// Returns the key prefixes in the keyspace of `resource` on which the caller has `permission`,
     /// quoted for an error message.
-    fn allowed_prefixes(&self, permission: Permission, resource: Resource<'_>) -> Vec<String> {
+    fn allowed_prefixes(
+        &self,
+        permission: Permission,
+        resource: ProtectedResource<'_>,
+    ) -> Vec<String> {
         let lineage = resource.keyspace().map(|keyspace| keyspace.lineage);
         let grant = self.grants.iter();
         let grant = grant.filter(|grant| {
@@ -339,7 +348,7 @@ impl RolePermissions {
 
 /// Describes a denied access for an error message. Keys are omitted, because they may be secret and
 /// messages may be stored.
-fn describe_access(permission: Permission, resource: Resource<'_>) -> String {
+fn describe_access(permission: Permission, resource: ProtectedResource<'_>) -> String {
     let verb = match permission {
         Permission::Read => "read",
         Permission::Write => "write",
@@ -347,11 +356,13 @@ fn describe_access(permission: Permission, resource: Resource<'_>) -> String {
         Permission::Metrics => "read the metrics of",
     };
     let resource = match resource {
-        Resource::Cluster => "the whole cluster".to_owned(),
-        Resource::Keyspace(keyspace) => format!("all of keyspace {}", keyspace.name),
-        Resource::Key(keyspace, _) => format!("this key in keyspace {}", keyspace.name),
-        Resource::Range(keyspace, _) => format!("this entire range in keyspace {}", keyspace.name),
-        Resource::AnyKey(keyspace) => format!("any key in keyspace {}", keyspace.name),
+        ProtectedResource::Cluster => "the whole cluster".to_owned(),
+        ProtectedResource::Keyspace(keyspace) => format!("all of keyspace {}", keyspace.name),
+        ProtectedResource::Key(keyspace, _) => format!("this key in keyspace {}", keyspace.name),
+        ProtectedResource::Range(keyspace, _) => {
+            format!("this entire range in keyspace {}", keyspace.name)
+        }
+        ProtectedResource::AnyKey(keyspace) => format!("any key in keyspace {}", keyspace.name),
     };
     format!("{verb} {resource}")
 }
@@ -384,7 +395,7 @@ mod tests {
     fn denial_message(
         permissions: &Permissions,
         permission: Permission,
-        resource: Resource<'_>,
+        resource: ProtectedResource<'_>,
     ) -> String {
         let error = permissions.authorize(permission, resource).unwrap_err();
         assert_eq!(error.reason(), "PERMISSION_DENIED");
@@ -399,7 +410,7 @@ mod tests {
             &[Permission::Read],
         );
         let range = |from: &'static str, to: Option<&'static str>| {
-            Resource::Range(&orders, (from.as_bytes(), to.map(str::as_bytes)))
+            ProtectedResource::Range(&orders, (from.as_bytes(), to.map(str::as_bytes)))
         };
         for within in [range("eu/", Some("eu0")), range("eu/a", Some("eu/b"))] {
             assert!(
@@ -412,8 +423,8 @@ mod tests {
             range("eu/", None),
             range("eu/", Some("eu1")),
             range("eu", Some("eu0")),
-            Resource::Keyspace(&orders),
-            Resource::Cluster,
+            ProtectedResource::Keyspace(&orders),
+            ProtectedResource::Cluster,
         ];
         for resource in beyond {
             assert!(
@@ -432,18 +443,22 @@ mod tests {
         let permissions = with_grant(GrantScope::Keyspace(ORDERS), &[Permission::Read]);
         assert!(
             permissions
-                .authorize(Permission::Read, Resource::Key(&orders, b"k"))
+                .authorize(Permission::Read, ProtectedResource::Key(&orders, b"k"))
                 .is_ok()
         );
         for (permission, keyspace) in [(Permission::Write, &orders), (Permission::Read, &other)] {
-            let text = denial_message(&permissions, permission, Resource::Key(keyspace, b"secret"));
+            let text = denial_message(
+                &permissions,
+                permission,
+                ProtectedResource::Key(keyspace, b"secret"),
+            );
             assert!(!text.contains("secret"), "{text}");
         }
         // A keyspace that was recreated under the same name is not covered by the grant.
         let recreated = keyspace(4, "orders");
         assert!(
             permissions
-                .authorize(Permission::Read, Resource::Key(&recreated, b"k"))
+                .authorize(Permission::Read, ProtectedResource::Key(&recreated, b"k"))
                 .is_err()
         );
     }
@@ -459,10 +474,14 @@ mod tests {
         let text = denial_message(
             &app(&["shop"]),
             Permission::Read,
-            Resource::Keyspace(&orders),
+            ProtectedResource::Keyspace(&orders),
         );
         assert!(text.contains("kv role grant shop read -k orders"), "{text}");
-        let text = denial_message(&app(&["shop", "till"]), Permission::Read, Resource::Cluster);
+        let text = denial_message(
+            &app(&["shop", "till"]),
+            Permission::Read,
+            ProtectedResource::Cluster,
+        );
         assert!(text.contains("kv role grant ROLE read --all"), "{text}");
         let text = app(&["shop"]).require_any().unwrap_err();
         let text = text.to_status().message().to_owned();
@@ -475,7 +494,7 @@ mod tests {
             caller: "user alice".to_owned(),
             ..Permissions::default()
         };
-        let text = denial_message(&permissions, Permission::Read, Resource::Cluster);
+        let text = denial_message(&permissions, Permission::Read, ProtectedResource::Cluster);
         assert!(text.contains("kv user roles alice --add ROLE"), "{text}");
     }
 }

@@ -19,7 +19,7 @@ pub(crate) enum Caller {
     /// A caller that is identified by its certificate.
     Certificate(Arc<Identity>),
     /// A caller that logged in with a user name and password.
-    LoggedIn(Arc<Login>),
+    LoggedIn(Arc<PasswordLogin>),
 }
 
 impl Caller {
@@ -54,7 +54,7 @@ impl fmt::Display for Caller {
 
 /// A successful login with a user name and password.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Login {
+pub(crate) struct PasswordLogin {
     pub(super) name: String,
     /// The stored hash that the password was verified against. The login becomes invalid when the
     /// user's hash changes.

@@ -5,12 +5,12 @@ use crate::metrics::{RejectionCounters, RejectionReason};
 
 /// Counts denied requests, and logs missing permissions at a limited rate.
 #[derive(Debug, Default)]
-pub(crate) struct Denials {
+pub(crate) struct DenialRecorder {
     pub(super) counters: RejectionCounters,
     log_limit: LogLimiter,
 }
 
-impl Denials {
+impl DenialRecorder {
     pub(crate) fn new(counters: RejectionCounters) -> Self {
         Self {
             counters,

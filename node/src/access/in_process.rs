@@ -10,14 +10,14 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower::Service;
 
-use super::{Access, AccessFuture, Principal};
+use super::{AccessFuture, AccessLayer, Principal};
 use crate::connections::RemoteInfo;
 
 /// A channel that passes requests directly to this node's services on behalf of one principal.
 /// tonic clients use it in place of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct InProcessChannel {
-    pub(crate) access: Access,
+    pub(crate) access: AccessLayer,
     pub(crate) services: Routes,
     pub(crate) principal: Principal,
     /// The network connection of the caller on whose behalf the requests are made.

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
-use super::caller::{Caller, Login};
-use super::passwords::Passwords;
+use super::caller::{Caller, PasswordLogin};
+use super::passwords::PasswordService;
 use super::principal::{Principal, UserDirectory};
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
@@ -40,7 +40,7 @@ pub(crate) async fn log_in(
     remote: &RemoteInfo,
     headers: &HeaderMap,
     directory: &UserDirectory,
-    passwords: &Arc<Passwords>,
+    passwords: &Arc<PasswordService>,
 ) -> Result<Principal, ApiError> {
     check_secure_transport(remote)?;
     let value = headers.get(AUTHORIZATION);
@@ -70,7 +70,7 @@ pub(crate) async fn log_in_with_password(
     name: String,
     password: String,
     directory: &UserDirectory,
-    passwords: &Arc<Passwords>,
+    passwords: &Arc<PasswordService>,
 ) -> Result<Principal, ApiError> {
     check_secure_transport(remote)?;
     verify_credentials(remote, name, password, directory, passwords).await
@@ -91,7 +91,7 @@ async fn verify_credentials(
     name: String,
     password: String,
     directory: &UserDirectory,
-    passwords: &Arc<Passwords>,
+    passwords: &Arc<PasswordService>,
 ) -> Result<Principal, ApiError> {
     let hash = {
         let users = directory.users.borrow();
@@ -103,7 +103,7 @@ async fn verify_credentials(
     let from = remote.address.ip().to_canonical();
     let verification = passwords.verify(name.clone(), from, password, hash.clone());
     verification.await?;
-    let login = Login {
+    let login = PasswordLogin {
         name,
         hash: hash.unwrap_or_default(),
     };

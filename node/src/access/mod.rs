@@ -39,25 +39,25 @@ use tower::{Layer, Service};
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
 
-pub(crate) use authorize::{Authorized, Permissions, Resource, RolePermissions};
+pub(crate) use authorize::{Authorized, Permissions, ProtectedResource, RolePermissions};
 pub(crate) use caller::Caller;
 pub(crate) use connection_principals::ConnectionPrincipals;
-pub(crate) use denials::Denials;
+pub(crate) use denials::DenialRecorder;
 pub(crate) use in_process::InProcessChannel;
 pub(crate) use login::{log_in, log_in_with_password};
-pub(crate) use passwords::Passwords;
+pub(crate) use passwords::PasswordService;
 pub(crate) use principal::{Principal, UserDirectory};
 pub(crate) use stream_revocation::while_authorized;
 
 /// Middleware that authenticates and authorizes calls to all gRPC services on a port.
 #[derive(Clone, Debug)]
-pub(crate) struct Access {
+pub(crate) struct AccessLayer {
     pub(crate) cluster: Arc<str>,
     pub(crate) directory: UserDirectory,
-    pub(crate) passwords: Arc<Passwords>,
+    pub(crate) passwords: Arc<PasswordService>,
 }
 
-impl Access {
+impl AccessLayer {
     /// Returns the principal (caller and permissions) for a request that carries no password. It is
     /// determined by the client certificate, if any, of the connection on which `request` arrived.
     fn connection_principal<B>(&self, request: &Request<B>) -> Principal {
@@ -132,7 +132,7 @@ type AccessFuture<S> = Either<
     BoxFuture<'static, Result<Response<Body>, <S as Service<Request<Body>>>::Error>>,
 >;
 
-impl<S> Layer<S> for Access {
+impl<S> Layer<S> for AccessLayer {
     type Service = AccessService<S>;
 
     fn layer(&self, services: S) -> AccessService<S> {
@@ -146,7 +146,7 @@ impl<S> Layer<S> for Access {
 /// The gRPC services, wrapped in the middleware that authenticates and authorizes each call.
 #[derive(Clone, Debug)]
 pub(crate) struct AccessService<S> {
-    access: Access,
+    access: AccessLayer,
     services: S,
 }
 

@@ -55,7 +55,7 @@ type FailureCount = Arc<tokio::sync::Mutex<u32>>;
 
 /// Hashes and verifies passwords, caches the results, and throttles failed logins.
 #[derive(Debug)]
-pub(crate) struct Passwords {
+pub(crate) struct PasswordService {
     hashing: Semaphore,
     waiting: AtomicUsize,
     failures: Mutex<BTreeMap<(String, IpAddr), FailureCount>>,
@@ -115,7 +115,7 @@ impl VerificationCache {
     }
 }
 
-impl Default for Passwords {
+impl Default for PasswordService {
     fn default() -> Self {
         Self {
             hashing: Semaphore::new(CONCURRENT_HASHES_MAX),
@@ -127,12 +127,12 @@ impl Default for Passwords {
 }
 
 /// A guard that counts one queued or running hash computation until it is dropped.
-struct QueueSlot<'a> {
+struct HashQueueSlot<'a> {
     queue_len: &'a AtomicUsize,
     position: usize,
 }
 
-impl<'a> QueueSlot<'a> {
+impl<'a> HashQueueSlot<'a> {
     fn enter(queue_len: &'a AtomicUsize) -> Self {
         let position = queue_len.fetch_add(1, Ordering::AcqRel);
         Self {
@@ -142,7 +142,7 @@ impl<'a> QueueSlot<'a> {
     }
 }
 
-impl Drop for QueueSlot<'_> {
+impl Drop for HashQueueSlot<'_> {
     fn drop(&mut self) {
         self.queue_len.fetch_sub(1, Ordering::AcqRel);
     }
@@ -177,7 +177,7 @@ fn failure_delay(failures: u32) -> Duration {
     doubled.min(DELAY_MAX)
 }
 
-impl Passwords {
+impl PasswordService {
     /// Returns whether `text` is an Argon2id hash that costs no more than the hashes that nodes
     /// create.
     ///
@@ -269,7 +269,7 @@ impl Passwords {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let slot = QueueSlot::enter(&self.waiting);
+        let slot = HashQueueSlot::enter(&self.waiting);
         if slot.position >= WAITING_MAX {
             return Err(ApiError::too_many_logins());
         }
@@ -295,7 +295,11 @@ mod tests {
 
     const LOCAL_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-    async fn try_login(passwords: &Arc<Passwords>, password: &str, hash: Option<&String>) -> bool {
+    async fn try_login(
+        passwords: &Arc<PasswordService>,
+        password: &str,
+        hash: Option<&String>,
+    ) -> bool {
         let hash = hash.cloned();
         let result = passwords
             .verify("alice".to_owned(), LOCAL_IP, password.to_owned(), hash)
@@ -308,23 +312,23 @@ mod tests {
 
     #[tokio::test]
     async fn correct_password_is_accepted_after_a_wrong_one() {
-        let passwords = Arc::<Passwords>::default();
+        let passwords = Arc::<PasswordService>::default();
         let hash = passwords.hash("secret".to_owned()).await.unwrap();
-        assert!(!hash.contains("secret") && Passwords::is_acceptable_hash(&hash));
+        assert!(!hash.contains("secret") && PasswordService::is_acceptable_hash(&hash));
         assert!(!try_login(&passwords, "wrong", Some(&hash)).await);
         assert!(try_login(&passwords, "secret", Some(&hash)).await);
     }
 
     #[tokio::test]
     async fn user_without_a_password_gets_the_wrong_password_error() {
-        let passwords = Arc::<Passwords>::default();
+        let passwords = Arc::<PasswordService>::default();
         assert!(!try_login(&passwords, "nobody", None).await);
         assert!(!try_login(&passwords, "", None).await);
     }
 
     #[tokio::test]
     async fn correct_password_is_cached_until_it_changes() {
-        let passwords = Arc::<Passwords>::default();
+        let passwords = Arc::<PasswordService>::default();
         let [old, new] = ["old", "new"].map(str::to_owned);
         let old_hash = passwords.hash(old).await.unwrap();
         let new_hash = passwords.hash(new).await.unwrap();
@@ -346,7 +350,7 @@ mod tests {
     #[tokio::test]
     async fn oversized_password_is_rejected_without_hashing() {
         let long = "x".repeat(PASSWORD_BYTES_MAX + 1);
-        let error = Passwords::default().hash(long).await.unwrap_err();
+        let error = PasswordService::default().hash(long).await.unwrap_err();
         assert_eq!(error.reason(), "INVALID_ARGUMENT");
     }
 }

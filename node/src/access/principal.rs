@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::authorize::{Permissions, RolePermissions};
 use super::caller::Caller;
-use super::denials::Denials;
+use super::denials::DenialRecorder;
 
 /// This node's copy of the users and roles, and the policy for callers that are not registered
 /// users.
@@ -18,7 +18,7 @@ pub(crate) struct UserDirectory {
     pub(crate) users: watch::Receiver<Arc<Users>>,
     /// Whether callers need a role. If so, a certificate alone gives no permissions.
     pub(crate) grants_required: bool,
-    pub(crate) denials: Arc<Denials>,
+    pub(crate) denials: Arc<DenialRecorder>,
 }
 
 /// A caller together with its permissions, which are recomputed whenever users or roles change.
@@ -119,9 +119,9 @@ impl UserDirectory {
         if user.deleted {
             return self.deny_all(caller, "the user was deleted");
         }
-        if user.revocation_number != identity.life() {
+        if user.revocation_number != identity.revocation_number() {
             let life = user.revocation_number;
-            let problem = if identity.life() < life {
+            let problem = if identity.revocation_number() < life {
                 "was revoked"
             } else {
                 "is not valid"
@@ -190,7 +190,7 @@ impl UserDirectory {
 pub(super) mod tests {
     use std::collections::BTreeSet;
 
-    use super::super::caller::Login;
+    use super::super::caller::PasswordLogin;
     use super::*;
 
     pub(in crate::access) fn directory_with(users: Users, grants_required: bool) -> UserDirectory {
@@ -219,13 +219,13 @@ pub(super) mod tests {
 
     fn certificate(role: Role, life: u32) -> Caller {
         let identity = Identity::new("demo", role, "alice").unwrap();
-        Caller::Certificate(Arc::new(identity.with_life(life)))
+        Caller::Certificate(Arc::new(identity.with_revocation_number(life)))
     }
 
     fn is_allowed(directory: &UserDirectory, caller: &Caller, permission: Permission) -> bool {
         let permissions = Principal::new(caller.clone(), directory).permissions();
         permissions
-            .authorize(permission, super::super::Resource::Cluster)
+            .authorize(permission, super::super::ProtectedResource::Cluster)
             .is_ok()
     }
 
@@ -305,7 +305,7 @@ pub(super) mod tests {
 
     #[test]
     fn login_becomes_invalid_when_the_password_changes() {
-        let login = Caller::LoggedIn(Arc::new(Login {
+        let login = Caller::LoggedIn(Arc::new(PasswordLogin {
             name: "alice".to_owned(),
             hash: "old".to_owned(),
         }));

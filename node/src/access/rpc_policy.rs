@@ -13,7 +13,7 @@ use meridian_proto::peer::v1::peer_server::SERVICE_NAME as PEER;
 use meridian_tls::Role;
 
 use super::Principal;
-use super::authorize::Resource;
+use super::authorize::ProtectedResource;
 use super::caller::Caller;
 use crate::convert::ApiError;
 
@@ -183,7 +183,7 @@ fn check_grants(principal: &Principal, path: &str) -> Result<(), ApiError> {
         RequiredAccess::Admin => {
             let permissions = principal.permissions();
             permissions
-                .authorize(Permission::Admin, Resource::Cluster)
+                .authorize(Permission::Admin, ProtectedResource::Cluster)
                 .map(drop)
         }
         RequiredAccess::Node => {

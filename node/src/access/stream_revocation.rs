@@ -70,7 +70,7 @@ mod tests {
 
     use super::*;
     use crate::access::principal::tests::{directory_with, user_with_roles, users_with};
-    use crate::access::{Caller, Resource, UserDirectory};
+    use crate::access::{Caller, ProtectedResource, UserDirectory};
 
     #[tokio::test]
     async fn stream_ends_when_its_permission_is_revoked() {
@@ -85,7 +85,7 @@ mod tests {
         let items = futures::stream::iter([Ok(1), Ok(2)]).chain(pending());
         let authorize = |permissions: &Permissions| {
             permissions
-                .authorize(Permission::Read, Resource::Cluster)
+                .authorize(Permission::Read, ProtectedResource::Cluster)
                 .map(drop)
         };
         let mut stream = while_authorized(principal, Box::pin(items), authorize);

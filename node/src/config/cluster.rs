@@ -52,7 +52,7 @@ struct NodeEntry {
 /// Invariants: names and ids are unique; every node belongs to a listed zone; a zone's id is its
 /// 1-based position unless the file sets it explicitly.
 #[derive(Clone, Debug)]
-pub struct Cluster {
+pub struct ValidatedClusterFile {
     /// The cluster's name, zones and nodes, from which a new cluster's metadata is initialized.
     pub seed: ClusterSeed,
     /// Metrics addresses by node id. They are kept apart from `seed` because they are not part of
@@ -60,7 +60,7 @@ pub struct Cluster {
     pub metrics_addrs: BTreeMap<u64, String>,
 }
 
-impl Cluster {
+impl ValidatedClusterFile {
     /// Reads and validates the cluster file at `path`.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use meridian_core::config::{Bounds, Timing};
+use meridian_core::config::{ConfigurableLimits, TimingConfig};
 use meridian_storage::RocksOptions;
 use serde::Deserialize;
 
@@ -90,15 +90,15 @@ pub struct ConfigFile {
     /// Format of the log output.
     pub log_format: LogFormat,
     /// Timer settings, such as the Raft tick, heartbeat and election intervals.
-    pub timing: TimingFile,
+    pub timing: TimingSection,
     /// Size and retention limits, such as those of the Raft log, the replication backlog and the
     /// record cache.
-    pub bounds: BoundsFile,
+    pub bounds: BoundsSection,
     /// Settings for when the cluster enables a new release's features after all nodes have been
     /// upgraded.
-    pub upgrade: UpgradeFile,
+    pub upgrade: UpgradeSection,
     /// Options of the RocksDB store.
-    pub store: StoreFile,
+    pub store: StoreSection,
 }
 
 impl Default for ConfigFile {
@@ -129,10 +129,10 @@ impl Default for ConfigFile {
             default_shards: None,
             drain_ms: 10_000,
             log_format: LogFormat::Text,
-            timing: TimingFile::default(),
-            bounds: BoundsFile::default(),
-            upgrade: UpgradeFile::default(),
-            store: StoreFile::default(),
+            timing: TimingSection::default(),
+            bounds: BoundsSection::default(),
+            upgrade: UpgradeSection::default(),
+            store: StoreSection::default(),
         }
     }
 }
@@ -151,7 +151,7 @@ impl ConfigFile {
 /// The `[upgrade]` section of the configuration file.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct UpgradeFile {
+pub struct UpgradeSection {
     /// If true, a new release's features are enabled only when an operator declares the upgrade
     /// finished.
     pub by_hand: bool,
@@ -160,11 +160,11 @@ pub struct UpgradeFile {
     wait_ms: Option<u64>,
 }
 
-impl UpgradeFile {
+impl UpgradeSection {
     /// Returns the validated delay between the upgrade of the last node and the automatic enabling
     /// of the new release's features, or the default if none is set.
     pub fn wait_ms(self) -> Result<u64, ConfigError> {
-        let defaults = Timing::default().upgrade_wait_ms;
+        let defaults = TimingConfig::default().upgrade_wait_ms;
         in_range(
             "upgrade.wait_ms",
             self.wait_ms.unwrap_or(defaults),
@@ -177,7 +177,7 @@ impl UpgradeFile {
 /// The `[timing]` section of the configuration file.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct TimingFile {
+pub struct TimingSection {
     tick_ms: Option<u64>,
     heartbeat_ticks: Option<usize>,
     election_ticks: Option<usize>,
@@ -185,13 +185,13 @@ pub struct TimingFile {
     exchange_interval_ms: Option<u64>,
 }
 
-impl TimingFile {
+impl TimingSection {
     /// Validates the section and fills in the defaults.
     ///
     /// The election timeout must span several heartbeats. Otherwise every lost heartbeat would
     /// cause a leader change.
-    pub fn validate(self) -> Result<Timing, ConfigError> {
-        let defaults = Timing::default();
+    pub fn validate(self) -> Result<TimingConfig, ConfigError> {
+        let defaults = TimingConfig::default();
         let heartbeat_ticks = self.heartbeat_ticks.unwrap_or(defaults.heartbeat_ticks);
         let election_ticks = self.election_ticks.unwrap_or(defaults.election_ticks);
         let control_factor = self.control_factor.unwrap_or(defaults.control_factor);
@@ -213,7 +213,7 @@ impl TimingFile {
             .exchange_interval_ms
             .unwrap_or(defaults.exchange_interval_ms);
         let exchange_interval_ms = in_range("timing.exchange_interval_ms", interval, 1, 60_000)?;
-        Ok(Timing {
+        Ok(TimingConfig {
             tick_ms,
             heartbeat_ticks,
             election_ticks,
@@ -227,7 +227,7 @@ impl TimingFile {
 /// The `[bounds]` section of the configuration file, which sets size and retention limits.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct BoundsFile {
+pub struct BoundsSection {
     outbox_bytes_max: Option<u64>,
     watch_bytes: Option<u64>,
     log_bytes_max: Option<u64>,
@@ -237,15 +237,15 @@ pub struct BoundsFile {
     record_cache_bytes: Option<u64>,
 }
 
-impl BoundsFile {
+impl BoundsSection {
     /// Validates the section and fills in the defaults.
-    pub fn validate(self) -> Result<Bounds, ConfigError> {
-        let defaults = Bounds::default();
+    pub fn validate(self) -> Result<ConfigurableLimits, ConfigError> {
+        let defaults = ConfigurableLimits::default();
         let mib = 1_u64 << 20;
         let check = |field, configured: Option<u64>, defaults, min| {
             in_range(field, configured.unwrap_or(defaults), min, u64::MAX >> 8)
         };
-        Ok(Bounds {
+        Ok(ConfigurableLimits {
             outbox_bytes_max: check(
                 "bounds.outbox_bytes_max",
                 self.outbox_bytes_max,
@@ -290,7 +290,7 @@ impl BoundsFile {
 /// The `[store]` section of the configuration file.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct StoreFile {
+pub struct StoreSection {
     block_cache_bytes: Option<u64>,
     write_buffer_bytes: Option<u64>,
     wal_bytes: Option<u64>,
@@ -298,7 +298,7 @@ pub struct StoreFile {
     reserve_bytes: Option<u64>,
 }
 
-impl StoreFile {
+impl StoreSection {
     /// Validates the section and fills in the defaults.
     pub fn validate(self) -> Result<RocksOptions, ConfigError> {
         let defaults = RocksOptions::default();

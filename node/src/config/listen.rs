@@ -8,11 +8,11 @@ use meridian_core::config::NodeSeed;
 
 use super::error::ConfigError;
 use super::loopback_names::{LoopbackName, is_ordinary_host_name};
-use super::{Args, Cluster, ConfigFile};
+use super::{Args, ConfigFile, ValidatedClusterFile};
 
 /// A function that resolves `host:port` to socket addresses: the system resolver, or a stub in
 /// tests.
-pub(super) type Resolver<'a> = &'a dyn Fn(&str) -> io::Result<Vec<SocketAddr>>;
+pub(super) type AddressResolver<'a> = &'a dyn Fn(&str) -> io::Result<Vec<SocketAddr>>;
 
 /// Resolves `address` with the system resolver.
 pub(super) fn system_resolver(address: &str) -> io::Result<Vec<SocketAddr>> {
@@ -49,9 +49,9 @@ impl ListenAddrs {
     pub(super) fn resolve(
         file: &ConfigFile,
         args: &Args,
-        cluster: &Cluster,
+        cluster: &ValidatedClusterFile,
         node: &NodeSeed,
-        resolve: Resolver<'_>,
+        resolve: AddressResolver<'_>,
     ) -> Result<Self, ConfigError> {
         let mut loopback_names = Vec::new();
         let mut found = |setting: &'static str, address: &str| {
@@ -112,7 +112,7 @@ impl ListenAddrs {
 fn resolve_all(
     field: &'static str,
     address: &str,
-    resolve: Resolver<'_>,
+    resolve: AddressResolver<'_>,
 ) -> Result<Vec<SocketAddr>, ConfigError> {
     let bad = |reason: String| ConfigError::BadAddress {
         field,
@@ -136,8 +136,8 @@ fn check_reachable(
     [field, setting]: [&'static str; 2],
     address: &str,
     found: &[SocketAddr],
-    cluster: &Cluster,
-    resolve: Resolver<'_>,
+    cluster: &ValidatedClusterFile,
+    resolve: AddressResolver<'_>,
 ) -> Result<(), ConfigError> {
     let Some(first) = found.first().filter(|_| is_ordinary_host_name(address)) else {
         return Ok(());

@@ -31,17 +31,17 @@ use std::time::Duration;
 use crate::limits::DEADLINE_MAX;
 
 use meridian_core::catalog::feature_level::VersionAnnouncement;
-use meridian_core::config::{Bounds, ClusterSeed, NodeSeed, Timing};
+use meridian_core::config::{ClusterSeed, ConfigurableLimits, NodeSeed, TimingConfig};
 use meridian_core::limits::SHARDS_MAX;
 
 pub use args::Args;
-pub use cluster::Cluster;
+pub use cluster::ValidatedClusterFile;
 pub(crate) use cluster::check_address;
 pub use error::ConfigError;
 pub use file::{ConfigFile, LogFormat};
 pub use grants::GrantPolicy;
 pub use join::JoinConfig;
-use listen::{ListenAddrs, Resolver};
+use listen::{AddressResolver, ListenAddrs};
 pub use loopback_names::LoopbackName;
 pub use tls::{TlsConfig, TlsMode};
 
@@ -114,10 +114,10 @@ pub struct NodeConfig {
     /// Number of shards of a keyspace that is created without a shard count.
     pub default_shards: u16,
     /// Timer settings, such as the Raft tick, heartbeat and election intervals.
-    pub timing: Timing,
+    pub timing: TimingConfig,
     /// Size and retention limits, such as those of the Raft log, the replication backlog and the
     /// record cache.
-    pub bounds: Bounds,
+    pub bounds: ConfigurableLimits,
     /// Whether the feature level (the cluster-wide version that enables a new release's features)
     /// is raised only on an operator's command, instead of automatically.
     pub manual_upgrade: bool,
@@ -136,7 +136,7 @@ impl NodeConfig {
     }
 
     /// Like `load`, but resolves host names with `resolver`, which tests replace.
-    fn load_with_resolver(args: &Args, resolver: Resolver<'_>) -> Result<Self, ConfigError> {
+    fn load_with_resolver(args: &Args, resolver: AddressResolver<'_>) -> Result<Self, ConfigError> {
         let file = match &args.config {
             Some(path) => ConfigFile::read(path)?,
             None => ConfigFile::default(),
@@ -154,7 +154,7 @@ impl NodeConfig {
                 what: "cluster file",
                 flag: "--cluster",
             })?;
-        let cluster = Cluster::read(&cluster_path)?;
+        let cluster = ValidatedClusterFile::read(&cluster_path)?;
         let data = data_dir(args, &file)?;
         Self::validate(args, &file, cluster, data, resolver)
     }
@@ -162,9 +162,9 @@ impl NodeConfig {
     fn validate(
         args: &Args,
         file: &ConfigFile,
-        cluster: Cluster,
+        cluster: ValidatedClusterFile,
         data: PathBuf,
-        resolver: Resolver<'_>,
+        resolver: AddressResolver<'_>,
     ) -> Result<Self, ConfigError> {
         let name = args
             .node
@@ -211,7 +211,7 @@ impl NodeConfig {
             exposed,
             tls: TlsConfig::new(file.tls, file.cert.clone(), config_dir, name),
             default_shards: default_shards(file.default_shards, core_threads)?,
-            timing: Timing {
+            timing: TimingConfig {
                 upgrade_wait_ms: file.upgrade.wait_ms()?,
                 ..file.timing.validate()?
             },

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::CommandFactory as _;
 
-use super::{Args, Cluster, ConfigFile, NodeConfig, listen};
+use super::{Args, ConfigFile, NodeConfig, ValidatedClusterFile, listen};
 
 const PAGE: &str = "docs/reference/configuration.md";
 const NODE_SECTION: &str = "Node configuration file";
@@ -81,7 +81,7 @@ fn node_file_error(text: &str) -> String {
 }
 
 fn cluster_file_error(text: &str) -> String {
-    let error = Cluster::parse(text, Path::new("cluster.toml")).unwrap_err();
+    let error = ValidatedClusterFile::parse(text, Path::new("cluster.toml")).unwrap_err();
     error.to_string()
 }
 
@@ -102,7 +102,7 @@ fn flags() -> BTreeSet<String> {
 fn effective_settings(text: &str) -> String {
     let file: ConfigFile = toml::from_str(text).unwrap();
     let example = read_file("deploy/examples/cluster.toml");
-    let cluster = Cluster::parse(&example, Path::new("cluster.toml")).unwrap();
+    let cluster = ValidatedClusterFile::parse(&example, Path::new("cluster.toml")).unwrap();
     let args = Args {
         node: Some("n1".to_owned()),
         ..Args::default()

@@ -25,8 +25,8 @@ addr = "127.77.1.2:7400"
 peer_addr = "127.77.1.2:7401"
 "#;
 
-fn parse(text: &str) -> Result<Cluster, ConfigError> {
-    Cluster::parse(text, Path::new("cluster.toml"))
+fn parse(text: &str) -> Result<ValidatedClusterFile, ConfigError> {
+    ValidatedClusterFile::parse(text, Path::new("cluster.toml"))
 }
 
 /// Asserts that the cluster file, with the first `from` replaced by `to`, is rejected with a
@@ -50,7 +50,7 @@ fn load_with_resolver(
     cluster: &str,
     config: &str,
     change: impl FnOnce(&mut Args),
-    resolver: Resolver<'_>,
+    resolver: AddressResolver<'_>,
 ) -> Result<NodeConfig, ConfigError> {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("cluster.toml"), cluster).unwrap();

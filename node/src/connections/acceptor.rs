@@ -9,9 +9,9 @@ use meridian_tls::{AcceptedStream, AppProtocol, Credentials, HandshakeError, Pee
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::stream::Stream;
+use super::stream::MaybeTlsStream;
 use crate::access::Caller;
-use crate::tls::Tls;
+use crate::tls::NodeTls;
 
 /// Time allowed for a client to send its first byte and complete the TLS handshake. It covers many
 /// round trips.
@@ -22,7 +22,7 @@ const TLS_FIRST_BYTE: u8 = 0x16;
 
 /// A connection whose handshake has completed and whose caller is identified.
 pub(super) struct AcceptedConnection {
-    pub(super) stream: Stream,
+    pub(super) stream: MaybeTlsStream,
     pub(super) caller: Caller,
     /// The time at which the client's certificate or this node's expires, whichever is earlier.
     /// `None` for plain text.
@@ -32,12 +32,12 @@ pub(super) struct AcceptedConnection {
 /// Performs the server side of the TLS handshake for the connections of one port.
 #[derive(Clone, Debug)]
 pub(crate) struct Acceptor {
-    tls: Arc<Tls>,
+    tls: Arc<NodeTls>,
     application: AppProtocol,
 }
 
 impl Acceptor {
-    pub(crate) fn new(tls: &Arc<Tls>, application: AppProtocol) -> Self {
+    pub(crate) fn new(tls: &Arc<NodeTls>, application: AppProtocol) -> Self {
         Self {
             tls: Arc::clone(tls),
             application,
@@ -91,7 +91,7 @@ impl Acceptor {
         if first != [TLS_FIRST_BYTE] {
             let is_allowed = self.tls.mode.accepts_plain_text();
             return Ok(AcceptedConnection {
-                stream: Stream::Plain(stream),
+                stream: MaybeTlsStream::Plain(stream),
                 caller: if is_allowed {
                     Caller::Anonymous
                 } else {
@@ -107,7 +107,7 @@ impl Acceptor {
         } = accept(stream, credentials, self.application).await?;
         let remaining = ends.duration_since(SystemTime::now()).unwrap_or_default();
         Ok(AcceptedConnection {
-            stream: Stream::Tls(Box::new(stream)),
+            stream: MaybeTlsStream::Tls(Box::new(stream)),
             caller: match peer_cert {
                 PeerCert::Identity(identity) => Caller::Certificate(Arc::new(identity)),
                 PeerCert::Absent | PeerCert::Unrecognized => Caller::NoCertificate,

@@ -15,7 +15,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tonic::transport::server::Connected;
 
 use super::acceptor::Acceptor;
-use super::stream::Stream;
+use super::stream::MaybeTlsStream;
 use crate::access::{Caller, ConnectionPrincipals};
 
 /// A connection that receives nothing for this long is closed. The server pings the client every 10
@@ -47,7 +47,7 @@ pub(crate) struct RemoteInfo {
 /// dropped.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    stream: Stream,
+    stream: MaybeTlsStream,
     remote: RemoteInfo,
     timeout: Pin<Box<Sleep>>,
     /// A timer that closes the connection when its certificate expires.
@@ -67,7 +67,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(super) fn new(
-        stream: Stream,
+        stream: MaybeTlsStream,
         remote: RemoteInfo,
         cert_expiry: Option<Instant>,
         permit: OwnedSemaphorePermit,

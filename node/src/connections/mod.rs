@@ -35,7 +35,7 @@ use crate::convert::ApiError;
 use crate::links::log_limit::LogLimiter;
 
 use acceptor::AcceptedConnection;
-use stream::Stream;
+use stream::MaybeTlsStream;
 
 pub(crate) use acceptor::Acceptor;
 pub(crate) use connection::{Connection, RemoteInfo};
@@ -158,7 +158,7 @@ impl LimitedListener {
             principals: Arc::default(),
         };
         if self.acceptor.is_plain_text_only() {
-            let stream = Stream::Plain(stream);
+            let stream = MaybeTlsStream::Plain(stream);
             let connection = Connection::new(stream, remote, None, permit);
             return Some(connection.with_first_byte_check(&self.acceptor, self.name));
         }
@@ -228,14 +228,14 @@ pub(crate) fn reject_if_over_limit(request: Request<()>) -> Result<Request<()>, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::Tls;
+    use crate::tls::NodeTls;
     use meridian_tls::AppProtocol;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     async fn port(limits: (usize, usize)) -> (LimitedListener, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let acceptor = Acceptor::new(&Tls::off(), AppProtocol::Http2);
+        let acceptor = Acceptor::new(&NodeTls::off(), AppProtocol::Http2);
         (
             LimitedListener::new("test", vec![listener], limits, acceptor),
             address,

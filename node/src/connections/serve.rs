@@ -19,19 +19,19 @@ use tonic::transport::server::Router;
 use tower::layer::util::{Identity, Stack};
 
 use super::{Connection, LimitedListener};
-use crate::access::Access;
+use crate::access::AccessLayer;
 
 /// A connection starts to close this long before its certificate expires. Nearly all requests take
 /// less time.
 const CLOSE_BEFORE_EXPIRY: Duration = Duration::from_secs(10);
 
 /// The gRPC services of one port.
-pub(crate) type Services = Router<Stack<Access, Identity>>;
+pub(crate) type GrpcRouter = Router<Stack<AccessLayer, Identity>>;
 
 /// Serves connections until `shutdown` is set, and then waits for the open connections to close.
 pub(crate) async fn serve(
     mut port: LimitedListener,
-    services: Services,
+    services: GrpcRouter,
     shutdown: watch::Receiver<bool>,
 ) {
     let mut open = JoinSet::new();
@@ -52,7 +52,7 @@ pub(crate) async fn serve(
 
 async fn serve_connection(
     mut connection: Connection,
-    services: Services,
+    services: GrpcRouter,
     shutdown: watch::Receiver<bool>,
 ) {
     let close_at = connection.cert_expiry().map(graceful_close_time);

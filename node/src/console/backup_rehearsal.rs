@@ -20,7 +20,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::access::{Principal, Resource};
+use crate::access::{Principal, ProtectedResource};
 use crate::config::NodeConfig;
 
 /// Time limit of a rehearsal (a test restore of the newest backup). `kv backup rehearse` itself
@@ -68,7 +68,7 @@ impl BackupRehearsal {
     ) -> Result<Value, Status> {
         principal
             .permissions()
-            .authorize(Permission::Admin, Resource::Cluster)
+            .authorize(Permission::Admin, ProtectedResource::Cluster)
             .map_err(|denied| denied.to_status())?;
         let mut last = self.lock_last_run();
         if params["begin"] == true && (last.started_at.is_none() || last.passed.is_some()) {

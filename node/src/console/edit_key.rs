@@ -20,7 +20,7 @@ use super::{encoding, resolve};
 /// A requested change to one key. Byte strings are base64-encoded.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-struct Edit {
+struct KeyEdit {
     keyspace: String,
     id: String,
     /// The dots (unique write ids) of the key's versions that the console displayed, excluding
@@ -47,8 +47,8 @@ pub(super) fn live_dots(found: &kv::GetResponse) -> Vec<String> {
 }
 
 pub(super) async fn apply_edit(user: &ConsoleUser<'_>, params: &Value) -> Result<Value, Status> {
-    let edit =
-        Edit::deserialize(params).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let edit = KeyEdit::deserialize(params)
+        .map_err(|error| Status::invalid_argument(error.to_string()))?;
     let key = encoding::bytes_field(params, "id")?;
     let (keyspace, deadline) = (&*edit.keyspace, Instant::now() + RETRY_TIMEOUT);
     let found =
@@ -97,7 +97,7 @@ pub(super) async fn apply_edit(user: &ConsoleUser<'_>, params: &Value) -> Result
         .receipt
         .and_then(|receipt| receipt.dot)
         .filter(|_| edit.value.is_some());
-    Ok(json!(Edit {
+    Ok(json!(KeyEdit {
         dots: dot.into_iter().map(|dot| dot.text).collect(),
         value: before.map(|version| encoding::to_base64(if version.map.is_some() {
             &[]

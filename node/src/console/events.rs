@@ -7,7 +7,7 @@ use meridian_proto::admin::v1 as pb;
 use meridian_proto::peer::v1::{Event, HistoryResponse};
 use serde_json::{Value, json};
 
-use crate::history::{Events, STEP_MS};
+use crate::history::{EventLog, STEP_MS};
 use crate::limits::HISTORY_EVENTS_MAX;
 
 /// A node, and its metrics and events of the last hour if it returned them.
@@ -28,7 +28,7 @@ pub(super) fn merge_events(nodes: &[NodeHistory<'_>], from_ms: u64) -> Vec<Value
         {
             let Some((existing, observers)) = all
                 .iter_mut()
-                .find(|(existing, _)| Events::is_same_event(existing, event))
+                .find(|(existing, _)| EventLog::is_same_event(existing, event))
             else {
                 all.push((event.clone(), vec![node]));
                 continue;
@@ -52,7 +52,7 @@ pub(super) fn merge_events(nodes: &[NodeHistory<'_>], from_ms: u64) -> Vec<Value
         .skip(all.len().saturating_sub(HISTORY_EVENTS_MAX));
     let encoded = latest.map(|(event, observers)| {
         let observed_by = event.subjective.then(|| observer_names(nodes, observers));
-        json!({ "what": Events::label(event), "zone": event.zone, "from_ms": event.from_ms, "to_ms": event.to_ms, "by": observed_by })
+        json!({ "what": EventLog::label(event), "zone": event.zone, "from_ms": event.from_ms, "to_ms": event.to_ms, "by": observed_by })
     });
     encoded.collect()
 }

@@ -10,7 +10,7 @@ use meridian_proto::peer::v1::{HistoryRequest, HistoryResponse};
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::series::Series;
+use super::series::ZoneTimeSeries;
 use super::user::ConsoleUser;
 use super::{encoding, events};
 use crate::core_client::CoreClient;
@@ -43,7 +43,7 @@ pub(super) async fn last_hour(user: &ConsoleUser<'_>, params: &Value) -> Result<
     replica_zones.retain(|zone, _| policy.is_none_or(|policy| policy.zones.contains(zone)));
     let zones = topology.zones.iter().map(|zone| {
         let zone_nodes = nodes.iter().filter(|(node, _)| node.zone == zone.name);
-        Series::new(zone_nodes.filter_map(|(_, history)| *history), &steps)
+        ZoneTimeSeries::new(zone_nodes.filter_map(|(_, history)| *history), &steps)
             .to_json(&zone.name, &replica_zones)
     });
     let started = nodes.iter().map(|(node, history)| json!({ "name": node.name, "started_ms": history.map(|history| now_ms.saturating_sub(history.uptime_ms)) }));

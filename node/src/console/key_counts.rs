@@ -14,7 +14,7 @@ use meridian_core::ids::NodeId;
 use meridian_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 
-use super::status_cache::{PeerReport, ReportsByNode};
+use super::status_cache::{NodeStatusReport, ReportsByNode};
 
 /// The numbers of keys, conflicts and writes, summed over some or all shards of one keyspace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,7 +109,7 @@ fn totals_by_zone<'a>(
     counts
 }
 
-fn add_report(count: &mut KeyspaceTotals, keyspace: &pb::Keyspace, report: &PeerReport<'_>) {
+fn add_report(count: &mut KeyspaceTotals, keyspace: &pb::Keyspace, report: &NodeStatusReport<'_>) {
     for stats in &report.sample.response.held {
         if stats.keyspace != keyspace.id {
             continue;
@@ -192,7 +192,7 @@ mod tests {
         let samples: Vec<_> = samples.collect();
         let reported = samples.iter().map(|(node, sample)| {
             let status = pb::StatusResponse::default();
-            (*node, PeerReport { sample, status })
+            (*node, NodeStatusReport { sample, status })
         });
         counts.update(&keyspace(mode), &topology, &reported.collect())
     }

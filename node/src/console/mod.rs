@@ -50,7 +50,7 @@ use std::sync::Arc;
 
 use tonic::service::Routes;
 
-use crate::access::Access;
+use crate::access::AccessLayer;
 use crate::config::NodeConfig;
 use crate::core_client::CoreClient;
 use crate::links::StatusProvider;
@@ -60,13 +60,13 @@ use key_counts::KeyCountCache;
 use status_cache::StatusCache;
 
 pub(crate) use server::serve;
-pub(crate) use sessions::Sessions;
+pub(crate) use sessions::ConsoleSessions;
 
 /// The state that all console requests on this node share.
 pub(crate) struct Console {
-    access: Access,
+    access: AccessLayer,
     services: Routes,
-    sessions: Arc<Sessions>,
+    sessions: Arc<ConsoleSessions>,
     status_cache: StatusCache,
     key_counts: KeyCountCache,
     calls: Arc<CoreClient>,
@@ -80,10 +80,10 @@ impl Console {
     pub(crate) fn new(
         config: &NodeConfig,
         service: KvService,
-        access: &Access,
+        access: &AccessLayer,
         services: Routes,
         status_provider: StatusProvider,
-        sessions: Arc<Sessions>,
+        sessions: Arc<ConsoleSessions>,
     ) -> Arc<Self> {
         Arc::new(Self {
             access: access.clone(),

@@ -12,7 +12,7 @@ use tonic::Status;
 
 /// A user's choice of how to resolve a conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Resolution {
+pub(super) enum ConflictResolution {
     /// Keep the version that has this dot (unique write id), and discard the other displayed
     /// versions.
     Keep(String),
@@ -31,7 +31,7 @@ pub(super) struct ResolvedValue {
     pub(super) ttl_ms: u64,
 }
 
-impl Resolution {
+impl ConflictResolution {
     pub(super) fn from_json(item: &Value) -> Result<Self, Status> {
         match (item["choose"].as_str(), item["value"].as_str()) {
             (Some(dot), None) => Ok(Self::Keep(dot.to_owned())),
@@ -170,8 +170,8 @@ mod tests {
         }
     }
 
-    fn keep(dot: &str) -> Resolution {
-        Resolution::Keep(dot.to_owned())
+    fn keep(dot: &str) -> ConflictResolution {
+        ConflictResolution::Keep(dot.to_owned())
     }
 
     #[test]
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn new_value_gets_the_longest_ttl_of_the_replaced_versions() {
-        let resolution = Resolution::Write("c".into());
+        let resolution = ConflictResolution::Write("c".into());
         let all = context_of(&[(1, 1), (2, 1)]);
         let ttl_of = |versions: &[kv::Sibling]| resolution.apply(versions, &all).unwrap().ttl_ms;
         assert_eq!(ttl_of(&[version(1, "a", 7), version(2, "b", 9)]), 9);
@@ -245,7 +245,7 @@ mod tests {
     fn resolution_fails_if_another_write_already_resolved_the_conflict() {
         let current = [version(3, "theirs", 0)];
         let displayed = context_of(&[(1, 1), (2, 1)]);
-        for resolution in [keep("1:1"), Resolution::Write("mine".into())] {
+        for resolution in [keep("1:1"), ConflictResolution::Write("mine".into())] {
             let error = resolution.apply(&current, &displayed).unwrap_err();
             assert!(error.message().contains("reload the key"));
         }
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn request_must_set_exactly_one_of_choose_and_value() {
         assert_eq!(
-            Resolution::from_json(&json!({ "choose": "1:1" })).unwrap(),
+            ConflictResolution::from_json(&json!({ "choose": "1:1" })).unwrap(),
             keep("1:1")
         );
         for params in [
@@ -262,7 +262,7 @@ mod tests {
             json!({ "value": 7 }),
             json!({ "value": "a", "choose": "1:1" }),
         ] {
-            assert!(Resolution::from_json(&params).is_err(), "{params}");
+            assert!(ConflictResolution::from_json(&params).is_err(), "{params}");
         }
     }
 }

@@ -14,10 +14,10 @@ use tonic::Status;
 use super::actions::{RETRY_TIMEOUT, with_retries};
 use super::conflicts::PAGE_KEYS;
 use super::encoding;
-use super::resolution::{Resolution, ResolvedValue};
+use super::resolution::{ConflictResolution, ResolvedValue};
 use super::user::ConsoleUser;
 use crate::convert::failure::op_id_to_wire;
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 use crate::service::fresh_op_id;
 
 /// Resolves the conflicts of up to one page of keys. Each key succeeds or fails independently.
@@ -53,7 +53,7 @@ async fn resolve_key(
         encoding::bytes_field(item, "id")?,
         encoding::bytes_field(item, "context")?,
     );
-    let resolution = Resolution::from_json(item)?;
+    let resolution = ConflictResolution::from_json(item)?;
     let displayed = user.decode_context(keyspace, &key, &context)?;
     let found = read_key(user, keyspace, deadline, get_all_versions(&key)).await?;
     let resolved = resolution.apply(&found.siblings, &displayed)?;
@@ -120,7 +120,7 @@ impl ConsoleUser<'_> {
     ) -> Result<CausalContext, Status> {
         let shared = &self.console.calls.shared;
         let catalog = shared.catalog();
-        let scope = Scope::find(&catalog, keyspace, shared.zone, shared.clock.times());
+        let scope = RequestScope::find(&catalog, keyspace, shared.zone, shared.clock.times());
         let decoded = scope.and_then(|scope| scope.open_context(key, context));
         decoded.map_err(|error| error.to_status())
     }

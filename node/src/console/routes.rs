@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::error::ConsoleError;
 use super::user::ConsoleUser;
 use super::{actions, browse, cluster, conflicts, edit_key, history, key_versions, resolve};
-use crate::access::Resource;
+use crate::access::ProtectedResource;
 
 impl ConsoleUser<'_> {
     pub(super) async fn handle(
@@ -49,7 +49,7 @@ impl ConsoleUser<'_> {
         let permissions = self.session.principal.permissions();
         let is_allowed = |permission| {
             permissions
-                .find_grant(permission, Resource::Cluster)
+                .find_grant(permission, ProtectedResource::Cluster)
                 .is_some()
         };
         json!({

@@ -14,14 +14,14 @@ use crate::history::{STEP_MS, traffic};
 type SeriesValues = Vec<Option<f64>>;
 
 /// The metric samples of one zone's nodes, grouped by sampling interval.
-pub(super) struct Series<'a>(Vec<StepSamples<'a>>);
+pub(super) struct ZoneTimeSeries<'a>(Vec<StepSamples<'a>>);
 
 struct StepSamples<'a> {
     samples: Vec<&'a Sample>,
     sum: Traffic,
 }
 
-impl<'a> Series<'a> {
+impl<'a> ZoneTimeSeries<'a> {
     pub(super) fn new(
         nodes: impl Iterator<Item = &'a HistoryResponse>,
         steps: &Range<u64>,
@@ -145,7 +145,8 @@ mod tests {
             ..HistoryResponse::default()
         };
         let replica_zones = [("a".to_owned(), 1), ("b".to_owned(), 2)].into();
-        let encoded = Series::new([&node, &node].into_iter(), &(5..8)).to_json("a", &replica_zones);
+        let encoded =
+            ZoneTimeSeries::new([&node, &node].into_iter(), &(5..8)).to_json("a", &replica_zones);
         assert_eq!(encoded["writes"]["per_second"], json!([null, 0.0, 6.0]));
         assert_eq!(encoded["writes"]["p50_ms"], json!([null, null, 1.152]));
         assert_eq!(encoded["behind_ms"], json!({ "b": [null, 0.0, null] }));

@@ -12,7 +12,7 @@ use axum::routing::{get, post};
 use serde_json::{Value, json};
 
 use super::error::ConsoleError;
-use super::sessions::Session;
+use super::sessions::ConsoleSession;
 use super::user::ConsoleUser;
 use super::{Console, csrf};
 use crate::access::{Caller, log_in_with_password};
@@ -128,7 +128,7 @@ fn json_response(value: &Value) -> Response {
     (content_type, value.to_string()).into_response()
 }
 
-fn login_with_link(console: &Console, params: &Value) -> Result<Session, ConsoleError> {
+fn login_with_link(console: &Console, params: &Value) -> Result<ConsoleSession, ConsoleError> {
     let link = params["link"].as_str().unwrap_or_default();
     let message =
         "this login link was already used or has expired: run `kv console` to get a new one";
@@ -140,7 +140,7 @@ async fn login_with_password(
     console: &Console,
     remote: &RemoteInfo,
     params: &Value,
-) -> Result<Session, ConsoleError> {
+) -> Result<ConsoleSession, ConsoleError> {
     let field = |name: &str| params[name].as_str().unwrap_or_default().to_owned();
     let principal = log_in_with_password(
         remote,
@@ -158,7 +158,10 @@ async fn login_with_password(
 ///
 /// A certificate alone authorizes no other request, because browsers present it regardless of which
 /// page sends the request.
-fn login_with_certificate(console: &Console, remote: &RemoteInfo) -> Result<Session, ConsoleError> {
+fn login_with_certificate(
+    console: &Console,
+    remote: &RemoteInfo,
+) -> Result<ConsoleSession, ConsoleError> {
     let is_cluster_cert = match &remote.caller {
         Caller::Certificate(identity) => *identity.cluster() == *console.access.cluster,
         Caller::Anonymous | Caller::PlainText | Caller::NoCertificate | Caller::LoggedIn(_) => {

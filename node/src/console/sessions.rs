@@ -34,7 +34,7 @@ const TOKEN_HEADER: &str = "x-console-token";
 
 /// The session of a logged-in user.
 #[derive(Clone, Debug)]
-pub(super) struct Session {
+pub(super) struct ConsoleSession {
     /// The session id, which the browser stores in a cookie.
     pub(super) id: String,
     /// The CSRF token, which the page stores and sends in a header.
@@ -68,7 +68,7 @@ struct SessionTables {
 
 /// The sessions and unused login links of this node's console.
 #[derive(Debug)]
-pub(crate) struct Sessions {
+pub(crate) struct ConsoleSessions {
     /// The console's base URL, as used in a browser.
     base_url: String,
     /// Host names of this machine that are accepted in addition to IP addresses.
@@ -77,7 +77,7 @@ pub(crate) struct Sessions {
     tables: Mutex<SessionTables>,
 }
 
-impl Sessions {
+impl ConsoleSessions {
     pub(crate) fn from_config(config: &NodeConfig) -> Arc<Self> {
         let address = config.listen_console.0.first();
         let (host, port) = address.map_or_else(Default::default, |address| {
@@ -127,7 +127,7 @@ impl Sessions {
         format!("{}/#open={}", self.base_url, session.id)
     }
 
-    pub(super) fn redeem_link(&self, link: &str) -> Option<Session> {
+    pub(super) fn redeem_link(&self, link: &str) -> Option<ConsoleSession> {
         let mut tables = self.lock_tables();
         let id = blake3::hash(link.as_bytes());
         let index = tables
@@ -145,7 +145,11 @@ impl Sessions {
         })
     }
 
-    pub(super) fn start(&self, principal: Principal, certified_until: Option<Instant>) -> Session {
+    pub(super) fn start(
+        &self,
+        principal: Principal,
+        certified_until: Option<Instant>,
+    ) -> ConsoleSession {
         store_session(&mut self.lock_tables().sessions, principal, certified_until)
     }
 
@@ -158,7 +162,7 @@ impl Sessions {
 
     /// Returns the session of a request that carries both a valid session cookie and the matching
     /// token, and resets the session's idle timer.
-    pub(super) fn authenticate(&self, headers: &HeaderMap) -> Option<Session> {
+    pub(super) fn authenticate(&self, headers: &HeaderMap) -> Option<ConsoleSession> {
         let id = self.session_id_from(headers)?;
         let token = headers.get(TOKEN_HEADER)?.to_str().ok()?;
         let (id_hash, token_hash) = (blake3::hash(id.as_bytes()), blake3::hash(token.as_bytes()));
@@ -168,7 +172,7 @@ impl Sessions {
         let stored =
             sessions.find(|stored| stored.id_hash == id_hash && stored.token_hash == token_hash)?;
         stored.last_used = Instant::now();
-        Some(Session {
+        Some(ConsoleSession {
             id: id.to_owned(),
             token: token.to_owned(),
             principal: stored.principal.clone(),
@@ -208,7 +212,7 @@ fn store_session(
     table: &mut VecDeque<StoredSession>,
     principal: Principal,
     expires_at: Option<Instant>,
-) -> Session {
+) -> ConsoleSession {
     let now = Instant::now();
     let latest = now + LIFETIME_MAX;
     let (id, token) = (random_secret(), random_secret());
@@ -222,7 +226,7 @@ fn store_session(
         last_used: now,
         expires_at: expires_at.map_or(latest, |expires_at| expires_at.min(latest)),
     });
-    Session {
+    ConsoleSession {
         id,
         token,
         principal,
@@ -255,8 +259,8 @@ mod tests {
     use super::*;
     use crate::access::tests::anonymous;
 
-    fn sessions() -> Sessions {
-        Sessions {
+    fn sessions() -> ConsoleSessions {
+        ConsoleSessions {
             base_url: "http://127.0.0.1:7404".to_owned(),
             host_names: Vec::new(),
             cookie_name: "session".to_owned(),
@@ -264,7 +268,7 @@ mod tests {
         }
     }
 
-    fn is_authenticated(sessions: &Sessions, id: &str, token: &str) -> bool {
+    fn is_authenticated(sessions: &ConsoleSessions, id: &str, token: &str) -> bool {
         let mut headers = HeaderMap::new();
         let cookies = format!("other=1; {}={id}", sessions.cookie_name);
         headers.insert(header::COOKIE, cookies.parse().unwrap());

@@ -26,17 +26,17 @@ const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) type StatusSamples = BTreeMap<NodeId, PeerStatusSample>;
 
 /// A node's response to a status request, together with the decoded status that it contains.
-pub(super) struct PeerReport<'a> {
+pub(super) struct NodeStatusReport<'a> {
     pub(super) sample: &'a PeerStatusSample,
     pub(super) status: pb::StatusResponse,
 }
 
-pub(super) type ReportsByNode<'a> = BTreeMap<NodeId, PeerReport<'a>>;
+pub(super) type ReportsByNode<'a> = BTreeMap<NodeId, NodeStatusReport<'a>>;
 
 pub(super) fn decode_reports(samples: &StatusSamples) -> ReportsByNode<'_> {
     let reports = samples.iter().filter_map(|(node, sample)| {
         let status = pb::StatusResponse::decode(&*sample.response.status).ok()?;
-        Some((*node, PeerReport { sample, status }))
+        Some((*node, NodeStatusReport { sample, status }))
     });
     reports.collect()
 }

@@ -6,7 +6,7 @@ use meridian_proto::admin::v1::nodes_client::NodesClient;
 use meridian_proto::kv::v1::kv_client::KvClient;
 
 use super::Console;
-use super::sessions::Session;
+use super::sessions::ConsoleSession;
 use crate::access::InProcessChannel;
 use crate::connections::RemoteInfo;
 use crate::limits::RESPONSE_BYTES_MAX;
@@ -14,7 +14,7 @@ use crate::limits::RESPONSE_BYTES_MAX;
 /// A logged-in user, with in-process gRPC clients that act on the user's behalf.
 pub(super) struct ConsoleUser<'a> {
     pub(super) console: &'a Console,
-    pub(super) session: Session,
+    pub(super) session: ConsoleSession,
     pub(super) remote: RemoteInfo,
 }
 

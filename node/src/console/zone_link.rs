@@ -8,7 +8,7 @@ use meridian_core::ids::NodeId;
 use meridian_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 
-use super::status_cache::{PeerReport, ReportsByNode};
+use super::status_cache::{NodeStatusReport, ReportsByNode};
 
 /// A node whose last message is this old is considered partitioned or down, because every node
 /// sends a message about once a second. `kv status` uses the same threshold.
@@ -21,7 +21,7 @@ struct LinkObservations<'a> {
     /// The nodes of the destination zone. `observers` has the reports from the nodes of the source
     /// zone.
     targets: Vec<&'a pb::Node>,
-    observers: Vec<&'a PeerReport<'a>>,
+    observers: Vec<&'a NodeStatusReport<'a>>,
     /// Whether every node of the source zone sent a status report that includes the state of its
     /// replicas.
     is_complete: bool,
@@ -42,8 +42,8 @@ pub(super) fn link_to_json(
     let observers = sources
         .iter()
         .filter_map(|node| reports.get(&NodeId(node.id)));
-    let observers: Vec<&PeerReport<'_>> = observers.collect();
-    let has_full_report = |observer: &&PeerReport<'_>| !observer.status.cores_silent;
+    let observers: Vec<&NodeStatusReport<'_>> = observers.collect();
+    let has_full_report = |observer: &&NodeStatusReport<'_>| !observer.status.cores_silent;
     let observed = LinkObservations {
         to,
         targets: nodes_in(to),

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Field, Hlc, Incarnation, Map, Subkey, SubkeyKind, Version, ZoneId,
+    CausalContext, Content, FieldVersion, GroupedVersion, Hlc, Incarnation, Map, Subkey,
+    SubkeyKind, ZoneId,
 };
 use meridian_core::api::backup::{
     BackupPage, BackupQuery, BackupSelection, ChangedKey, LogPosition, RestoreBatch,
@@ -71,7 +72,7 @@ fn entry_to_wire(catalog: &Catalog, entry: ChangedKey) -> pb::BackupEntry {
     }
 }
 
-fn version_to_wire(catalog: &Catalog, version: &Version<'_>) -> pb::BackupVersion {
+fn version_to_wire(catalog: &Catalog, version: &GroupedVersion<'_>) -> pb::BackupVersion {
     let newest = version.newest();
     let zone = newest.map_or(ZoneId::GLOBAL, |newest| newest.dot.zone());
     let map = newest.and_then(|newest| newest.content.map());
@@ -88,7 +89,7 @@ fn version_to_wire(catalog: &Catalog, version: &Version<'_>) -> pb::BackupVersio
     }
 }
 
-fn field_to_wire(catalog: &Catalog, field: &Field) -> pb::BackupField {
+fn field_to_wire(catalog: &Catalog, field: &FieldVersion) -> pb::BackupField {
     let version = pb::BackupVersion {
         value: field.value.clone(),
         zone: catalog

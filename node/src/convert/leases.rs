@@ -8,10 +8,10 @@ use meridian_core::limits::{LEASE_NAME_BYTES_MAX, LEASE_TTL_MS_MAX, LEASE_TTL_MS
 use meridian_proto::kv::v1 as kv;
 
 use super::failure::ApiError;
-use super::scope::{Prepared, Scope};
-use crate::access::{Authorized, Resource};
+use super::scope::{PreparedRequest, RequestScope};
+use crate::access::{Authorized, ProtectedResource};
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     /// Validates and authorizes a request to acquire a lease, and returns it with the lease's
     /// shard. `new_id` generates the op id (idempotency key) if the client sent none.
     pub(crate) fn prepare_lease_acquire(
@@ -42,7 +42,7 @@ impl Scope<'_> {
         name: &[u8],
     ) -> Result<Authorized, ApiError> {
         self.permissions
-            .authorize(permission, Resource::Key(self.keyspace, name))
+            .authorize(permission, ProtectedResource::Key(self.keyspace, name))
     }
 
     /// Validates a request to read a lease, and returns it with the lease's shard.
@@ -63,7 +63,7 @@ impl Scope<'_> {
     }
 }
 
-impl Prepared {
+impl PreparedRequest {
     /// Attaches the write to `lease`, so that the key is deleted when the lease ends.
     pub(crate) fn with_lease(mut self, lease: LeaseRef) -> Self {
         if let Request::Write(write) = self.request {

@@ -1,11 +1,11 @@
 //! Wire conversions for maps: field changes in writes, and fields in responses.
 
-use meridian_causal::{Content, Field, FieldChange, Map, MapChange};
+use meridian_causal::{Content, FieldChange, FieldVersion, Map, MapChange};
 use meridian_core::api::fields::check_fields;
 use meridian_proto::kv::v1 as kv;
 
 use super::failure::ApiError;
-use super::scope::Scope;
+use super::scope::RequestScope;
 
 /// Validates the field changes of a write and converts them to the write's content.
 pub(super) fn content_from_wire(
@@ -32,11 +32,11 @@ fn change_from_wire(change: Option<kv::field_change::Change>) -> Result<FieldCha
     }
 }
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     /// Converts the fields of a stored map value to their protobuf form, or returns `None` if
     /// `content` is not a map.
     pub(super) fn map_to_wire(&self, content: &Content) -> Option<kv::Map> {
-        let convert = |fields: &[Field]| {
+        let convert = |fields: &[FieldVersion]| {
             fields
                 .iter()
                 .map(|field| self.field_to_wire(field))
@@ -48,7 +48,7 @@ impl Scope<'_> {
         })
     }
 
-    fn field_to_wire(&self, field: &Field) -> kv::Field {
+    fn field_to_wire(&self, field: &FieldVersion) -> kv::Field {
         kv::Field {
             name: field.name.clone(),
             value: field.value.clone(),

@@ -12,13 +12,13 @@ use meridian_core::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 use meridian_proto::kv::v1 as kv;
 
 use super::failure::ApiError;
-use super::scope::{Prepared, Scope};
+use super::scope::{PreparedRequest, RequestScope};
 use super::{leases, maps, views};
 use crate::limits::{OP_ID_AHEAD_MS_MAX, SESSION_SIZE_BYTES_MAX};
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     /// Validates and authorizes a read of one key.
-    pub(crate) fn prepare_get(&self, get: kv::Get) -> Result<Prepared, ApiError> {
+    pub(crate) fn prepare_get(&self, get: kv::Get) -> Result<PreparedRequest, ApiError> {
         check_key(&get.key)?;
         let authorized = self.authorize_key(Permission::Read, &get.key)?;
         let shard = self.keyspace.shard_of(&get.key);
@@ -30,7 +30,7 @@ impl Scope<'_> {
         } else {
             Query::Get { key }
         };
-        Ok(Prepared {
+        Ok(PreparedRequest {
             shard,
             request: Request::Read(Read {
                 keyspace: self.keyspace.id,
@@ -50,7 +50,7 @@ impl Scope<'_> {
 
     /// Validates and authorizes a read of one key's metadata. The result includes the key's stamp,
     /// which identifies its version so that a transaction can later check that it has not changed.
-    pub(crate) fn prepare_metadata(&self, get: kv::Get) -> Result<Prepared, ApiError> {
+    pub(crate) fn prepare_metadata(&self, get: kv::Get) -> Result<PreparedRequest, ApiError> {
         let key = get.key.clone();
         let mut prepared = self.prepare_get(get)?;
         if let Request::Read(read) = &mut prepared.request {
@@ -93,7 +93,7 @@ impl Scope<'_> {
         &self,
         put: kv::Put,
         new_id: impl FnOnce() -> u128,
-    ) -> Result<Prepared, ApiError> {
+    ) -> Result<PreparedRequest, ApiError> {
         check_value(&put.value)?;
         let expires_at_ms = self.resolve_expiry(put.expires_at_ms, put.ttl_ms);
         let lease = put.lease.map(leases::lease_from_wire).transpose()?;
@@ -127,7 +127,7 @@ impl Scope<'_> {
         &self,
         delete: kv::Delete,
         new_id: impl FnOnce() -> u128,
-    ) -> Result<Prepared, ApiError> {
+    ) -> Result<PreparedRequest, ApiError> {
         self.prepare_write(
             WriteArgs {
                 key: delete.key,
@@ -150,7 +150,7 @@ impl Scope<'_> {
         &self,
         add: kv::Add,
         new_id: impl FnOnce() -> u128,
-    ) -> Result<Prepared, ApiError> {
+    ) -> Result<PreparedRequest, ApiError> {
         self.authorize_key(Permission::Read, &add.key)?;
         let args = WriteArgs {
             content: increment_content(&add),
@@ -169,7 +169,7 @@ impl Scope<'_> {
         &self,
         expire: kv::Expire,
         new_id: impl FnOnce() -> u128,
-    ) -> Result<Prepared, ApiError> {
+    ) -> Result<PreparedRequest, ApiError> {
         self.authorize_key(Permission::Read, &expire.key)?;
         let args = WriteArgs {
             key: expire.key,
@@ -189,7 +189,7 @@ impl Scope<'_> {
         &self,
         change: kv::ChangeFields,
         new_id: impl FnOnce() -> u128,
-    ) -> Result<Prepared, ApiError> {
+    ) -> Result<PreparedRequest, ApiError> {
         self.authorize_key(Permission::Read, &change.key)?;
         let args = WriteArgs {
             key: change.key,
@@ -209,7 +209,7 @@ impl Scope<'_> {
         &self,
         args: WriteArgs,
         new_id: impl FnOnce() -> u128,
-    ) -> Result<Prepared, ApiError> {
+    ) -> Result<PreparedRequest, ApiError> {
         check_key(&args.key)?;
         self.decode_session(&args.session)?;
         let zones = self.required_zones(args.level)?;
@@ -228,7 +228,7 @@ impl Scope<'_> {
             op_id,
             expires_at_ms: args.expires_at_ms,
         };
-        Ok(Prepared {
+        Ok(PreparedRequest {
             shard: self.keyspace.shard_of(&args.key),
             request: match zones {
                 Some(zones) => Request::WriteAt { write, zones },
@@ -472,7 +472,7 @@ fn zone_count(zones: u32) -> Result<u16, ApiError> {
         })
 }
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     /// Returns the number of zones that must have a write before it is acknowledged, or `None` if
     /// the local zone is enough.
     fn required_zones(&self, level: Option<kv::WriteLevel>) -> Result<Option<u16>, ApiError> {

@@ -4,12 +4,14 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::message::{Admission, BootstrapState, PeerMessage, RaftSnapshot};
+use meridian_core::api::message::{
+    AdmissionMessage, BootstrapState, PeerMessage, RaftSnapshotMessage,
+};
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::relay::RelayedMessage;
 use meridian_core::api::request::Response;
 use meridian_core::api::transaction::ActionResult;
-use meridian_core::ids::{KeyspaceId, NodeId, ReplicationSide, RequestId, ShardId};
+use meridian_core::ids::{KeyspaceId, NodeId, ReplicationEndpoint, RequestId, ShardId};
 use meridian_proto::peer::v1 as pb;
 use pb::peer_message::Message as Wire;
 
@@ -144,11 +146,11 @@ pub(crate) fn from_wire(message: pb::PeerMessage) -> Result<PeerMessage, WireErr
         },
         Wire::Exchange(message) => PeerMessage::Replication {
             shard: ShardId(u16_from_wire("shard", message.shard)?),
-            from: ReplicationSide {
+            from: ReplicationEndpoint {
                 keyspace: KeyspaceId(message.from_keyspace),
                 zone: ZoneId(u16_from_wire("zone", message.from_zone)?),
             },
-            to: ReplicationSide {
+            to: ReplicationEndpoint {
                 keyspace: KeyspaceId(message.keyspace),
                 zone: ZoneId(u16_from_wire("zone", message.to_zone)?),
             },
@@ -190,13 +192,13 @@ pub(crate) fn condition_from_wire(condition: i32) -> NodeCondition {
     }
 }
 
-fn snapshot_to_wire(message: RaftSnapshot) -> pb::image::Body {
+fn snapshot_to_wire(message: RaftSnapshotMessage) -> pb::image::Body {
     match message {
-        RaftSnapshot::Fetch { snapshot, after } => pb::image::Body::Fetch(pb::ImageFetch {
+        RaftSnapshotMessage::Fetch { snapshot, after } => pb::image::Body::Fetch(pb::ImageFetch {
             image: snapshot,
             after,
         }),
-        RaftSnapshot::Page {
+        RaftSnapshotMessage::Page {
             snapshot,
             after,
             records,
@@ -207,23 +209,25 @@ fn snapshot_to_wire(message: RaftSnapshot) -> pb::image::Body {
             records: pairs_to_wire(records),
             done,
         }),
-        RaftSnapshot::Lost { snapshot } => pb::image::Body::Lost(pb::ImageLost { image: snapshot }),
+        RaftSnapshotMessage::Lost { snapshot } => {
+            pb::image::Body::Lost(pb::ImageLost { image: snapshot })
+        }
     }
 }
 
-fn snapshot_from_wire(body: pb::image::Body) -> RaftSnapshot {
+fn snapshot_from_wire(body: pb::image::Body) -> RaftSnapshotMessage {
     match body {
-        pb::image::Body::Fetch(fetch) => RaftSnapshot::Fetch {
+        pb::image::Body::Fetch(fetch) => RaftSnapshotMessage::Fetch {
             snapshot: fetch.image,
             after: fetch.after,
         },
-        pb::image::Body::Page(page) => RaftSnapshot::Page {
+        pb::image::Body::Page(page) => RaftSnapshotMessage::Page {
             snapshot: page.image,
             after: page.after,
             records: pairs_from_wire(page.records),
             done: page.done,
         },
-        pb::image::Body::Lost(lost) => RaftSnapshot::Lost {
+        pb::image::Body::Lost(lost) => RaftSnapshotMessage::Lost {
             snapshot: lost.image,
         },
     }
@@ -246,9 +250,9 @@ fn relayed_from_wire(relayed: pb::Detour) -> Result<RelayedMessage, WireError> {
     })
 }
 
-fn admission_to_wire(admission: Admission) -> pb::admission::Body {
+fn admission_to_wire(admission: AdmissionMessage) -> pb::admission::Body {
     match admission {
-        Admission::Hello {
+        AdmissionMessage::Hello {
             cluster,
             store,
             state,
@@ -270,7 +274,7 @@ fn admission_to_wire(admission: Admission) -> pb::admission::Body {
             progress,
             run,
         }),
-        Admission::HelloResponse {
+        AdmissionMessage::HelloResponse {
             store,
             on_record,
             admitted,
@@ -288,9 +292,9 @@ fn admission_to_wire(admission: Admission) -> pb::admission::Body {
     }
 }
 
-fn admission_from_wire(body: pb::admission::Body) -> Result<Admission, WireError> {
+fn admission_from_wire(body: pb::admission::Body) -> Result<AdmissionMessage, WireError> {
     Ok(match body {
-        pb::admission::Body::Hello(hello) => Admission::Hello {
+        pb::admission::Body::Hello(hello) => AdmissionMessage::Hello {
             store: u128_from_wire("store", &hello.store)?,
             state: bootstrap_state_from_wire(hello.standing)?,
             progress: hello.progress,
@@ -305,7 +309,7 @@ fn admission_from_wire(body: pb::admission::Body) -> Result<Admission, WireError
                 .map(|(node, age)| (NodeId(node), age))
                 .collect(),
         },
-        pb::admission::Body::Known(known) => Admission::HelloResponse {
+        pb::admission::Body::Known(known) => AdmissionMessage::HelloResponse {
             store: u128_from_wire("store", &known.store)?,
             on_record: u128_from_wire("store", &known.on_record)?,
             admitted: known.admitted,

@@ -2,11 +2,11 @@
 //! strings map to enums.
 
 use meridian_causal::ZoneId;
-use meridian_core::api::request::AlterRequest;
+use meridian_core::api::request::AlterAction;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{
-    Ack, Alter, Catalog, DefaultReadLevel, Divergence, Keyspace, Mode, OnBreach, OnZoneLoss,
-    Policy, PolicyChange, RecoveryStatus,
+    AckRequirement, Catalog, DefaultReadLevel, Keyspace, KeyspaceReplacement, Mode, OnLagExceeded,
+    OnZoneLoss, Policy, PolicyChange, PromotionDivergence, WriteRecoveryStatus,
 };
 use meridian_core::ids::GroupId;
 use meridian_proto::admin::v1 as pb;
@@ -132,7 +132,7 @@ const KEEP_LOSERS_MS_DEFAULT: u64 = 7 * 24 * 60 * 60 * 1000;
 pub(crate) fn alter_from_wire(
     catalog: &Catalog,
     request: &pb::KeyspaceAlterRequest,
-) -> Result<AlterRequest, ApiError> {
+) -> Result<AlterAction, ApiError> {
     let policy = request.policy.clone().unwrap_or_default();
     let change = change_from_wire(catalog, &policy, request.no_max_lag)?;
     let promote = !request.promote.is_empty();
@@ -152,17 +152,17 @@ pub(crate) fn alter_from_wire(
         ));
     }
     if request.cancel {
-        return Ok(AlterRequest::Cancel);
+        return Ok(AlterAction::Cancel);
     }
     if request.give_up_return {
-        return Ok(AlterRequest::AbandonRecovery);
+        return Ok(AlterAction::AbandonRecovery);
     }
     if promote {
         let zone = zone_id_by_name(catalog, &request.promote)?;
         let force = request.force;
-        return Ok(AlterRequest::Promote { zone, force });
+        return Ok(AlterAction::Promote { zone, force });
     }
-    Ok(AlterRequest::Change(change))
+    Ok(AlterAction::Change(change))
 }
 
 /// Returns the default read level that `policy` specifies, if any.
@@ -212,7 +212,7 @@ const fn read_level_to_wire(level: DefaultReadLevel) -> (&'static str, u64, u16)
 fn parse_optional_choice<T: Copy>(
     field: &str,
     name: &str,
-    choices: &Choices<T>,
+    choices: &OptionChoices<T>,
 ) -> Result<Option<T>, ApiError> {
     if name.is_empty() {
         return Ok(None);
@@ -263,13 +263,13 @@ fn with_conflicts(policy: pb::Policy, conflicts: ConflictPolicy) -> pb::Policy {
     }
 }
 
-fn divergence_to_wire(catalog: &Catalog, divergence: &Divergence) -> pb::Divergence {
+fn divergence_to_wire(catalog: &Catalog, divergence: &PromotionDivergence) -> pb::Divergence {
     let zone = catalog.zones.get(&divergence.old_home);
     let point = &divergence.point;
     let returned = match divergence.recovery {
-        RecoveryStatus::Pending => "awaited",
-        RecoveryStatus::Complete => "whole",
-        RecoveryStatus::Abandoned => "given_up",
+        WriteRecoveryStatus::Pending => "awaited",
+        WriteRecoveryStatus::Complete => "whole",
+        WriteRecoveryStatus::Abandoned => "given_up",
     };
     pb::Divergence {
         old_home: zone.cloned().unwrap_or_default(),
@@ -285,7 +285,7 @@ fn divergence_to_wire(catalog: &Catalog, divergence: &Divergence) -> pb::Diverge
 fn alter_progress_to_wire(
     catalog: &Catalog,
     old: &Keyspace,
-    alter: &Alter,
+    alter: &KeyspaceReplacement,
 ) -> Option<pb::Altering> {
     let successor = catalog.keyspaces.get(&alter.successor)?;
     let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
@@ -339,7 +339,7 @@ const WAITS_FOR_MAX: usize = 8;
 fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
     let name = |zone: &ZoneId| catalog.zones.get(zone).cloned().unwrap_or_default();
     let sync = policy.mode == Mode::Sync;
-    let acks_all = sync && policy.ack == Ack::All;
+    let acks_all = sync && policy.ack == AckRequirement::All;
     let bounded = policy.max_lag_ms.is_some();
     let (read_level, read_max_age_ms, read_zones) = read_level_to_wire(policy.read_level);
     let label = |applies: bool, label: &'static str| {
@@ -369,19 +369,26 @@ fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
 
 /// The two possible values of a policy option, with their names on the wire. The first is the
 /// default, which an empty string selects.
-type Choices<T> = [(&'static str, T); 2];
+type OptionChoices<T> = [(&'static str, T); 2];
 
-const ACKS: Choices<Ack> = [("majority", Ack::Majority), ("all", Ack::All)];
-const ON_ZONE_LOSS: Choices<OnZoneLoss> = [
+const ACKS: OptionChoices<AckRequirement> = [
+    ("majority", AckRequirement::Majority),
+    ("all", AckRequirement::All),
+];
+const ON_ZONE_LOSS: OptionChoices<OnZoneLoss> = [
     ("refuse", OnZoneLoss::Refuse),
     ("degrade", OnZoneLoss::Degrade),
 ];
-const ON_BREACH: Choices<OnBreach> = [
-    ("throttle", OnBreach::Throttle),
-    ("reject", OnBreach::Reject),
+const ON_BREACH: OptionChoices<OnLagExceeded> = [
+    ("throttle", OnLagExceeded::Throttle),
+    ("reject", OnLagExceeded::Reject),
 ];
 
-fn parse_choice<T: Copy>(field: &str, name: &str, choices: &Choices<T>) -> Result<T, ApiError> {
+fn parse_choice<T: Copy>(
+    field: &str,
+    name: &str,
+    choices: &OptionChoices<T>,
+) -> Result<T, ApiError> {
     let [(first, default), (second, other)] = *choices;
     match name {
         "" => Ok(default),
@@ -393,7 +400,7 @@ fn parse_choice<T: Copy>(field: &str, name: &str, choices: &Choices<T>) -> Resul
     }
 }
 
-fn choice_name<T: Copy + PartialEq>(value: T, choices: &Choices<T>) -> &'static str {
+fn choice_name<T: Copy + PartialEq>(value: T, choices: &OptionChoices<T>) -> &'static str {
     let [(first, default), (second, _)] = *choices;
     if value == default { first } else { second }
 }
@@ -431,7 +438,7 @@ mod tests {
         let policy = Policy {
             mode: Mode::Sync,
             zones: vec![ZoneId(1), ZoneId(2)],
-            ack: Ack::All,
+            ack: AckRequirement::All,
             on_zone_loss: OnZoneLoss::Degrade,
             home: Some(ZoneId(2)),
             ..Policy::default()
@@ -440,7 +447,7 @@ mod tests {
         assert_eq!(decode("", wire).unwrap(), policy);
         let policy = Policy {
             max_lag_ms: Some(5_000),
-            on_breach: OnBreach::Reject,
+            on_breach: OnLagExceeded::Reject,
             ..Policy::default()
         };
         let wire = to_wire(&catalog(), &policy);
@@ -533,7 +540,7 @@ mod tests {
         };
         let changed = change(bounded.clone(), false).unwrap();
         assert_eq!(changed.max_lag_ms, Some(Some(500)));
-        assert_eq!(changed.on_breach, Some(OnBreach::Reject));
+        assert_eq!(changed.on_breach, Some(OnLagExceeded::Reject));
         assert!(change(bounded, true).is_err(), "a bound and none");
         let unbounded = change(pb::Policy::default(), true).unwrap();
         assert_eq!(unbounded.max_lag_ms, Some(None));
@@ -550,7 +557,7 @@ mod tests {
         let (zone, force) = (ZoneId(2), true);
         assert_eq!(
             convert(promote.clone()).unwrap(),
-            AlterRequest::Promote { zone, force }
+            AlterAction::Promote { zone, force }
         );
         let both = pb::KeyspaceAlterRequest {
             cancel: true,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_causal::{Content, Hlc, Incarnation, OpId, TransactionTag, VersionVector};
-use meridian_core::api::message::Replication;
+use meridian_core::api::message::ReplicationMessage;
 use meridian_core::api::write::Effect;
 use meridian_proto::peer::v1 as pb;
 use pb::exchange::Body;
@@ -19,9 +19,9 @@ use super::wire::{
     clippy::too_many_lines,
     reason = "one arm for each message, and nothing else"
 )]
-pub(crate) fn to_wire(body: Replication) -> Body {
+pub(crate) fn to_wire(body: ReplicationMessage) -> Body {
     match body {
-        Replication::Subscribe {
+        ReplicationMessage::Subscribe {
             received,
             known,
             relay,
@@ -36,7 +36,7 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             incarnation: incarnation.raw(),
             nothing_ends_by_ms,
         }),
-        Replication::Effects {
+        ReplicationMessage::Effects {
             incarnation,
             first,
             effects,
@@ -47,18 +47,20 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             effects: effects.into_iter().map(effect_to_wire).collect(),
             received: vector_to_wire(&received),
         }),
-        Replication::NeedsAntiEntropy => Body::MustCompare(pb::MustCompare {}),
-        Replication::AntiEntropyOpen { session } => Body::CompareOpen(pb::CompareOpen { session }),
-        Replication::AntiEntropyOpened { session, snapshot } => {
+        ReplicationMessage::NeedsAntiEntropy => Body::MustCompare(pb::MustCompare {}),
+        ReplicationMessage::AntiEntropyOpen { session } => {
+            Body::CompareOpen(pb::CompareOpen { session })
+        }
+        ReplicationMessage::AntiEntropyOpened { session, snapshot } => {
             Body::CompareOpened(pb::CompareOpened {
                 session,
                 snapshot: vector_to_wire(&snapshot),
             })
         }
-        Replication::AntiEntropyHashes { session, from } => {
+        ReplicationMessage::AntiEntropyHashes { session, from } => {
             Body::CompareHashes(pb::CompareHashes { session, from })
         }
-        Replication::AntiEntropyRanges {
+        ReplicationMessage::AntiEntropyRanges {
             session,
             from,
             ranges,
@@ -67,10 +69,10 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             from,
             ranges: ranges.into_iter().map(range_to_wire).collect(),
         }),
-        Replication::AntiEntropyFetch { session, from, to } => {
+        ReplicationMessage::AntiEntropyFetch { session, from, to } => {
             Body::CompareFetch(pb::CompareFetch { session, from, to })
         }
-        Replication::AntiEntropyStates {
+        ReplicationMessage::AntiEntropyStates {
             session,
             from,
             to,
@@ -81,7 +83,7 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             to,
             states: pairs_to_wire(states),
         }),
-        Replication::AntiEntropyFetchOpIds {
+        ReplicationMessage::AntiEntropyFetchOpIds {
             session,
             from,
             received,
@@ -90,7 +92,7 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             from,
             received: vector_to_wire(&received),
         }),
-        Replication::AntiEntropyOpIds {
+        ReplicationMessage::AntiEntropyOpIds {
             session,
             from,
             next,
@@ -103,7 +105,9 @@ pub(crate) fn to_wire(body: Replication) -> Body {
             floor_ms,
             operations: pairs_to_wire(operations),
         }),
-        Replication::AntiEntropyLost { session } => Body::CompareLost(pb::CompareLost { session }),
+        ReplicationMessage::AntiEntropyLost { session } => {
+            Body::CompareLost(pb::CompareLost { session })
+        }
     }
 }
 
@@ -122,10 +126,10 @@ fn known_to_wire(known: BTreeMap<Incarnation, VersionVector>) -> Vec<pb::Known> 
     known.into_iter().map(entry_to_wire).collect()
 }
 
-pub(crate) fn from_wire(body: Option<Body>) -> Result<Replication, WireError> {
+pub(crate) fn from_wire(body: Option<Body>) -> Result<ReplicationMessage, WireError> {
     Ok(match require_variant("exchange", body)? {
         Body::Subscribe(subscribe) => subscribe_from_wire(subscribe)?,
-        Body::Effects(effects) => Replication::Effects {
+        Body::Effects(effects) => ReplicationMessage::Effects {
             incarnation: Incarnation::from_raw(effects.incarnation),
             first: effects.first,
             effects: effects
@@ -135,49 +139,49 @@ pub(crate) fn from_wire(body: Option<Body>) -> Result<Replication, WireError> {
                 .collect::<Result<_, _>>()?,
             received: vector_from_wire("received", &effects.received)?,
         },
-        Body::MustCompare(pb::MustCompare {}) => Replication::NeedsAntiEntropy,
-        Body::CompareOpen(open) => Replication::AntiEntropyOpen {
+        Body::MustCompare(pb::MustCompare {}) => ReplicationMessage::NeedsAntiEntropy,
+        Body::CompareOpen(open) => ReplicationMessage::AntiEntropyOpen {
             session: open.session,
         },
-        Body::CompareOpened(opened) => Replication::AntiEntropyOpened {
+        Body::CompareOpened(opened) => ReplicationMessage::AntiEntropyOpened {
             session: opened.session,
             snapshot: vector_from_wire("snapshot", &opened.snapshot)?,
         },
-        Body::CompareHashes(hashes) => Replication::AntiEntropyHashes {
+        Body::CompareHashes(hashes) => ReplicationMessage::AntiEntropyHashes {
             session: hashes.session,
             from: hashes.from,
         },
         Body::CompareRanges(ranges) => ranges_from_wire(ranges)?,
-        Body::CompareFetch(fetch) => Replication::AntiEntropyFetch {
+        Body::CompareFetch(fetch) => ReplicationMessage::AntiEntropyFetch {
             session: fetch.session,
             from: fetch.from,
             to: fetch.to,
         },
-        Body::CompareStates(states) => Replication::AntiEntropyStates {
+        Body::CompareStates(states) => ReplicationMessage::AntiEntropyStates {
             session: states.session,
             from: states.from,
             to: states.to,
             states: pairs_from_wire(states.states),
         },
-        Body::CompareRecall(recall) => Replication::AntiEntropyFetchOpIds {
+        Body::CompareRecall(recall) => ReplicationMessage::AntiEntropyFetchOpIds {
             session: recall.session,
             from: recall.from,
             received: vector_from_wire("received", &recall.received)?,
         },
-        Body::CompareRecalled(recalled) => Replication::AntiEntropyOpIds {
+        Body::CompareRecalled(recalled) => ReplicationMessage::AntiEntropyOpIds {
             session: recalled.session,
             from: recalled.from,
             next: recalled.next,
             floor_ms: recalled.floor_ms,
             operations: pairs_from_wire(recalled.operations),
         },
-        Body::CompareLost(lost) => Replication::AntiEntropyLost {
+        Body::CompareLost(lost) => ReplicationMessage::AntiEntropyLost {
             session: lost.session,
         },
     })
 }
 
-fn subscribe_from_wire(subscribe: pb::Subscribe) -> Result<Replication, WireError> {
+fn subscribe_from_wire(subscribe: pb::Subscribe) -> Result<ReplicationMessage, WireError> {
     let mut known = BTreeMap::new();
     for entry in subscribe.known {
         known.insert(
@@ -185,7 +189,7 @@ fn subscribe_from_wire(subscribe: pb::Subscribe) -> Result<Replication, WireErro
             vector_from_wire("known", &entry.received)?,
         );
     }
-    Ok(Replication::Subscribe {
+    Ok(ReplicationMessage::Subscribe {
         received: vector_from_wire("received", &subscribe.received)?,
         known,
         relay: subscribe
@@ -199,12 +203,12 @@ fn subscribe_from_wire(subscribe: pb::Subscribe) -> Result<Replication, WireErro
     })
 }
 
-fn ranges_from_wire(ranges: pb::CompareRanges) -> Result<Replication, WireError> {
+fn ranges_from_wire(ranges: pb::CompareRanges) -> Result<ReplicationMessage, WireError> {
     let mut hashes = Vec::with_capacity(ranges.ranges.len());
     for range in ranges.ranges {
         hashes.push((range.to, u128_from_wire("range hash", &range.hash)?));
     }
-    Ok(Replication::AntiEntropyRanges {
+    Ok(ReplicationMessage::AntiEntropyRanges {
         session: ranges.session,
         from: ranges.from,
         ranges: hashes,

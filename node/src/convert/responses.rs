@@ -2,15 +2,15 @@
 //! responses of the client API.
 
 use bytes::Bytes;
-use meridian_causal::{Dot, OpId, SiblingDedup, SiblingSet, Version, ZoneId, token};
-use meridian_core::api::mirror::MirrorStamp;
+use meridian_causal::{Dot, GroupedVersion, OpId, SiblingDedup, SiblingSet, ZoneId, token};
+use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{ReadLevel, Receipt};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
-use meridian_core::reads::watch::Change;
+use meridian_core::reads::watch::WatchedChange;
 use meridian_proto::kv::v1 as kv;
 
 use super::failure::op_id_to_wire;
-use super::scope::Scope;
+use super::scope::RequestScope;
 
 /// The metadata of a response: the node that served it, and the timestamp and session token that
 /// the client uses in its next requests.
@@ -25,10 +25,10 @@ pub(crate) struct ResponseMeta {
     pub(crate) session: Bytes,
     /// Identifies the snapshot from which the read was served, if a mirror (a read-only copy of the
     /// keyspace) served it.
-    pub(crate) mirror: Option<MirrorStamp>,
+    pub(crate) mirror: Option<MirrorReadInfo>,
 }
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     /// Builds the response to a read of one key, applying the keyspace's conflict policy.
     pub(crate) fn get_response(
         &self,
@@ -170,7 +170,7 @@ impl Scope<'_> {
 
     /// Converts one version of a key to a single sibling on the wire. A version stands for one or
     /// more equal writes, each identified by a dot (a unique write id).
-    fn sibling_to_wire(&self, version: &Version<'_>) -> Option<kv::Sibling> {
+    fn sibling_to_wire(&self, version: &GroupedVersion<'_>) -> Option<kv::Sibling> {
         let newest = version.newest()?;
         let dots: Vec<Dot> = version.dots().collect();
         let first = dots.first().copied()?;
@@ -199,7 +199,7 @@ impl Scope<'_> {
 
     /// Builds the watch event for `change`. `revision` is the token that resumes the watch after
     /// this event.
-    pub(crate) fn watch_event(&self, change: Change, revision: Bytes) -> kv::WatchEvent {
+    pub(crate) fn watch_event(&self, change: WatchedChange, revision: Bytes) -> kv::WatchEvent {
         kv::WatchEvent {
             deleted: !change.content.is_live(),
             value: change.content.visible_value().unwrap_or_default(),
@@ -230,7 +230,7 @@ impl Scope<'_> {
 
 /// Converts the sequence number (generation) and time of the snapshot from which a mirror served a
 /// read.
-pub(crate) const fn mirror_to_wire(stamp: MirrorStamp) -> kv::MirrorStamp {
+pub(crate) const fn mirror_to_wire(stamp: MirrorReadInfo) -> kv::MirrorStamp {
     kv::MirrorStamp {
         generation: stamp.generation,
         cut_time_ms: stamp.cut_ms,

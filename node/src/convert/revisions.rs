@@ -11,18 +11,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use super::failure::ApiError;
-use super::scope::Scope;
+use super::scope::RequestScope;
 
 const TOKEN_VERSION: u8 = 2;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian watch revision";
 
 /// A watcher's position in each shard's stream of changes.
-pub(crate) type Positions = BTreeMap<ShardId, ChangePosition>;
+pub(crate) type ShardPositions = BTreeMap<ShardId, ChangePosition>;
 
 /// The payload of a revision token, with which a client resumes a watch.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Revision {
+struct RevisionPayload {
     zone: u16,
     keyspace: u32,
     lineage: u32,
@@ -33,11 +33,11 @@ struct Revision {
 
 /// Creates the authenticated token with which a watch resumes from `positions`. It is valid only in
 /// `zone`, which is this node's zone.
-pub(crate) fn seal(scope: &Scope<'_>, zone: ZoneId, positions: &Positions) -> Bytes {
+pub(crate) fn seal(scope: &RequestScope<'_>, zone: ZoneId, positions: &ShardPositions) -> Bytes {
     let entry = |(shard, position): (&ShardId, &ChangePosition)| {
         (shard.0, position.incarnation, position.change)
     };
-    let revision = Revision {
+    let revision = RevisionPayload {
         zone: zone.0,
         keyspace: scope.keyspace.id.0,
         lineage: scope.keyspace.lineage.0,
@@ -56,11 +56,11 @@ pub(crate) fn seal(scope: &Scope<'_>, zone: ZoneId, positions: &Positions) -> By
 /// Verifies a watch's resume token, and returns the watcher's position in each of `shards`. Fails
 /// unless the token was issued in `zone` for this keyspace and covers all of `shards`.
 pub(crate) fn open(
-    scope: &Scope<'_>,
+    scope: &RequestScope<'_>,
     zone: ZoneId,
     token: &[u8],
     shards: impl IntoIterator<Item = ShardId>,
-) -> Result<Positions, ApiError> {
+) -> Result<ShardPositions, ApiError> {
     let revision = verify_and_decode(scope, token)?;
     if revision.zone != zone.0 {
         return Err(bad_token(
@@ -86,9 +86,9 @@ pub(crate) fn open(
             },
         )
     };
-    let in_token: Positions = revision.shards.into_iter().map(entry).collect();
+    let in_token: ShardPositions = revision.shards.into_iter().map(entry).collect();
     let lookup = |shard| in_token.get(&shard).map(|position| (shard, *position));
-    let found: Option<Positions> = shards.into_iter().map(lookup).collect();
+    let found: Option<ShardPositions> = shards.into_iter().map(lookup).collect();
     found.ok_or_else(|| {
         bad_token(
             "cannot resume the watch: the revision (resume token) was issued for a watch on other keys and does not cover all the \
@@ -97,7 +97,7 @@ pub(crate) fn open(
     })
 }
 
-fn verify_and_decode(scope: &Scope<'_>, token: &[u8]) -> Result<Revision, ApiError> {
+fn verify_and_decode(scope: &RequestScope<'_>, token: &[u8]) -> Result<RevisionPayload, ApiError> {
     let not_issued_here =
         || bad_token("the watch revision (resume token) was not issued by this cluster");
     let (version, rest) = token.split_first().ok_or_else(not_issued_here)?;
@@ -115,7 +115,7 @@ fn verify_and_decode(scope: &Scope<'_>, token: &[u8]) -> Result<Revision, ApiErr
     }
 }
 
-fn compute_mac(scope: &Scope<'_>, body: &[u8]) -> [u8; MAC_BYTES] {
+fn compute_mac(scope: &RequestScope<'_>, body: &[u8]) -> [u8; MAC_BYTES] {
     let mut hasher = blake3::Hasher::new_keyed(&scope.catalog.token_key);
     hasher.update(DOMAIN);
     hasher.update(&scope.catalog.cluster_id.to_be_bytes());
@@ -148,7 +148,7 @@ mod tests {
         }
     }
 
-    fn positions(shards: &[u16]) -> Positions {
+    fn positions(shards: &[u16]) -> ShardPositions {
         let entry = |shard: &u16| {
             let (incarnation, change) = (7, 1_000_000 + u64::from(*shard));
             (
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn revision_token_round_trips_its_positions() {
         let catalog = catalog(1);
-        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let scope = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let token = seal(&scope, ZoneId(2), &positions(&[0, 1, 2]));
         let all = open(&scope, ZoneId(2), &token, [0, 1, 2].map(ShardId));
         assert_eq!(all, Ok(positions(&[0, 1, 2])));
@@ -176,9 +176,9 @@ mod tests {
     #[test]
     fn forged_revision_or_revision_of_another_zone_keyspace_or_cluster_is_rejected() {
         let (catalog, foreign) = (catalog(1), catalog(2));
-        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
-        let other = Scope::find(&catalog, "other", ZoneId(1), 0).unwrap();
-        let foreign = Scope::find(&foreign, "", ZoneId(1), 0).unwrap();
+        let scope = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let other = RequestScope::find(&catalog, "other", ZoneId(1), 0).unwrap();
+        let foreign = RequestScope::find(&foreign, "", ZoneId(1), 0).unwrap();
         let (zone, all) = (ZoneId(2), positions(&[0, 1, 2]));
         let good = seal(&scope, zone, &all);
         let mut forged = good.to_vec();

@@ -10,13 +10,13 @@ use meridian_core::ids::ShardId;
 use meridian_core::limits::CONTEXT_SIZE_BYTES_MAX;
 
 use super::failure::ApiError;
-use crate::access::{Authorized, Permissions, Resource};
+use crate::access::{Authorized, Permissions, ProtectedResource};
 use crate::clock::RequestTimes;
 
 /// The context of one client operation: its keyspace, and the zone, time and permissions of the
 /// request. Tokens that the operation accepts or issues are valid only for this keyspace.
 #[derive(Clone, Copy)]
-pub(crate) struct Scope<'a> {
+pub(crate) struct RequestScope<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) keyspace: &'a Keyspace,
     /// The zone that received the request.
@@ -29,7 +29,7 @@ pub(crate) struct Scope<'a> {
 
 /// A validated and authorized operation, with the data that is needed to build its response.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedRequest {
     pub(crate) shard: ShardId,
     pub(crate) request: Request,
     pub(crate) key: Bytes,
@@ -53,7 +53,7 @@ pub(crate) struct ActionKeys {
     pub(super) otherwise: Vec<Bytes>,
 }
 
-impl<'a> Scope<'a> {
+impl<'a> RequestScope<'a> {
     /// Sets the caller's permissions. Until they are set, every operation is denied, and `self` can
     /// only build responses.
     #[must_use]
@@ -70,7 +70,7 @@ impl<'a> Scope<'a> {
         key: &[u8],
     ) -> Result<Authorized, ApiError> {
         self.permissions
-            .authorize(permission, Resource::Key(self.keyspace, key))
+            .authorize(permission, ProtectedResource::Key(self.keyspace, key))
     }
 
     /// Looks up the keyspace `name` in `catalog`, and returns the context for a request to it that
@@ -140,7 +140,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     pub(crate) fn zone_name(&self, zone: meridian_causal::ZoneId) -> String {
         self.catalog
             .zones

@@ -10,8 +10,8 @@
 use bytes::Bytes;
 use meridian_causal::{CausalContext, SessionVector, VersionVector, ZoneId};
 use meridian_core::Error;
-use meridian_core::api::levels::{AnnotatedRead, OnBehind, Session};
-use meridian_core::api::mirror::MirrorStamp;
+use meridian_core::api::levels::{AnnotatedRead, OnReplicaBehind, ShardSession};
+use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{ReadLevel, ReadResult, Receipt, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{NodeId, ShardId};
@@ -20,7 +20,7 @@ use meridian_proto::kv::v1 as kv;
 use super::failure::ApiError;
 use super::operations::check_session;
 use super::responses::mirror_to_wire;
-use super::scope::Scope;
+use super::scope::RequestScope;
 use crate::limits::SESSION_SIZE_BYTES_MAX;
 
 /// The token that a client sends to start a read-your-writes session.
@@ -53,7 +53,7 @@ fn split_bundle(bundle: &[u8]) -> Result<Vec<&[u8]>, ApiError> {
     Ok(tokens)
 }
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     /// Verifies and decodes a request's session token, or merges its bundle of several tokens.
     /// Returns `None` if the request has no session.
     pub(crate) fn decode_session(&self, token: &[u8]) -> Result<Option<SessionVector>, ApiError> {
@@ -88,7 +88,7 @@ impl Scope<'_> {
         requested: Option<&kv::ReadLevel>,
         level: ReadLevel,
         shard: ShardId,
-    ) -> Result<Option<Box<Session>>, ApiError> {
+    ) -> Result<Option<Box<ShardSession>>, ApiError> {
         let behind = on_behind_from_wire(requested.map_or(0, |level| level.on_behind))?;
         let session = self.decode_session(token)?;
         // A read that is not linearizable reports its staleness, so it needs a `Session` even
@@ -97,7 +97,7 @@ impl Scope<'_> {
         Ok((reports_staleness || session.is_some()).then(|| {
             let session = session.filter(|_| requested.is_none() || level == ReadLevel::Session);
             let after = session.unwrap_or_default().for_shard(shard.0);
-            Box::new(Session {
+            Box::new(ShardSession {
                 after,
                 on_behind: behind,
             })
@@ -203,7 +203,7 @@ impl Scope<'_> {
         get.staleness_ms = annotated.age_ms.unwrap_or(0);
         get.staleness_unknown = annotated.age_ms.is_none();
         get.zones = self.zone_names(&annotated.zones);
-        let mirrored = |(zone, stamp): &(ZoneId, MirrorStamp)| kv::ZoneMirrored {
+        let mirrored = |(zone, stamp): &(ZoneId, MirrorReadInfo)| kv::ZoneMirrored {
             zone: self.catalog.zones.get(zone).cloned().unwrap_or_default(),
             mirror: Some(mirror_to_wire(*stamp)),
             age_ms: stamp.age_ms,
@@ -228,11 +228,11 @@ impl Scope<'_> {
     }
 }
 
-fn on_behind_from_wire(number: i32) -> Result<OnBehind, ApiError> {
+fn on_behind_from_wire(number: i32) -> Result<OnReplicaBehind, ApiError> {
     match kv::OnBehind::try_from(number) {
-        Ok(kv::OnBehind::Wait) => Ok(OnBehind::Wait),
-        Ok(kv::OnBehind::Redirect) => Ok(OnBehind::Redirect),
-        Ok(kv::OnBehind::Fail) => Ok(OnBehind::Fail),
+        Ok(kv::OnBehind::Wait) => Ok(OnReplicaBehind::Wait),
+        Ok(kv::OnBehind::Redirect) => Ok(OnReplicaBehind::Redirect),
+        Ok(kv::OnBehind::Fail) => Ok(OnReplicaBehind::Fail),
         Err(unknown) => {
             let level = format!("session with on_behind {}", unknown.0);
             Err(ApiError::level_unsupported(&level))
@@ -327,7 +327,7 @@ mod tests {
     #[test]
     fn session_starts_with_a_zero_byte_and_records_its_writes() {
         let catalog = catalog();
-        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let scope = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let token = scope.session_after_write(&NEW_SESSION, ShardId(1), &receipt(5));
         let session = scope.decode_session(&token).unwrap().unwrap();
         assert!(session.for_shard(1).covers(dot(5)) && session.for_shard(0).is_empty());
@@ -339,7 +339,7 @@ mod tests {
     #[test]
     fn bundle_merges_its_tokens_and_a_truncated_bundle_is_rejected() {
         let catalog = catalog();
-        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let scope = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let tokens = [1, 0]
             .map(|shard| scope.session_after_write(&NEW_SESSION, ShardId(shard), &receipt(5)));
         let mut bundle = vec![BUNDLE_TAG];
@@ -359,9 +359,9 @@ mod tests {
     #[test]
     fn token_of_another_keyspace_is_rejected() {
         let catalog = catalog();
-        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let scope = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let token = scope.session_after_write(&NEW_SESSION, ShardId(1), &receipt(5));
-        let other = Scope::find(&catalog, "other", ZoneId(1), 0).unwrap();
+        let other = RequestScope::find(&catalog, "other", ZoneId(1), 0).unwrap();
         assert_eq!(
             other.decode_session(&token).unwrap_err().reason(),
             "BAD_TOKEN"
@@ -371,7 +371,7 @@ mod tests {
     #[test]
     fn read_of_an_absent_key_adds_all_received_writes_to_the_session() {
         let catalog = catalog();
-        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let scope = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let seen = [(dot(1).incarnation, 8)].into_iter().collect();
         let absent = ReadResult::Key(SiblingSet::new());
         let token = scope.session_after_read(&NEW_SESSION, ShardId(0), &absent, &seen);
@@ -398,7 +398,7 @@ mod tests {
     fn context_adds_no_lost_write_of_a_retired_zone_to_a_session() {
         let mut catalog = catalog();
         catalog.zone_states.last_id = ZoneId(2);
-        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let scope = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let [retired, newer] = [2, 3].map(|zone| Incarnation::new(ZoneId(zone), 9));
         let mut receipt = receipt(5);
         receipt.context.insert(Dot::new(retired, 12));

@@ -6,13 +6,13 @@ use meridian_causal::{
 };
 use meridian_core::api::internal::InternalResponse;
 use meridian_core::api::message::{
-    Admission, BootstrapState, PeerMessage, RaftSnapshot, Replication,
+    AdmissionMessage, BootstrapState, PeerMessage, RaftSnapshotMessage, ReplicationMessage,
 };
 use meridian_core::api::mirror::MirrorPage;
 use meridian_core::api::relay::RelayedMessage;
 use meridian_core::api::request::{Request, Response, Write};
 use meridian_core::api::write::{Effect, WriteIntent};
-use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ReplicationSide, RequestId, ShardId};
+use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ReplicationEndpoint, RequestId, ShardId};
 use meridian_proto::peer::v1 as pb;
 use proptest::prelude::*;
 use prost::Message as _;
@@ -92,7 +92,7 @@ fn pairs() -> impl Strategy<Value = Vec<(Bytes, Bytes)>> {
     clippy::too_many_lines,
     reason = "one arm for each message, and nothing else"
 )]
-fn replication() -> impl Strategy<Value = Replication> {
+fn replication() -> impl Strategy<Value = ReplicationMessage> {
     prop_oneof![
         (
             vector(),
@@ -104,7 +104,7 @@ fn replication() -> impl Strategy<Value = Replication> {
         )
             .prop_map(
                 |(received, known, relay, rewind, incarnation, nothing_ends_by_ms)| {
-                    Replication::Subscribe {
+                    ReplicationMessage::Subscribe {
                         received,
                         known,
                         relay,
@@ -120,34 +120,38 @@ fn replication() -> impl Strategy<Value = Replication> {
             prop::collection::vec(effect(), 0..4),
             vector()
         )
-            .prop_map(
-                |(incarnation, first, effects, received)| Replication::Effects {
+            .prop_map(|(incarnation, first, effects, received)| {
+                ReplicationMessage::Effects {
                     incarnation,
                     first,
                     effects,
-                    received
+                    received,
                 }
-            ),
-        Just(Replication::NeedsAntiEntropy),
-        any::<u64>().prop_map(|session| Replication::AntiEntropyOpen { session }),
-        (any::<u64>(), vector())
-            .prop_map(|(session, snapshot)| Replication::AntiEntropyOpened { session, snapshot }),
+            }),
+        Just(ReplicationMessage::NeedsAntiEntropy),
+        any::<u64>().prop_map(|session| ReplicationMessage::AntiEntropyOpen { session }),
+        (any::<u64>(), vector()).prop_map(|(session, snapshot)| {
+            ReplicationMessage::AntiEntropyOpened { session, snapshot }
+        }),
         (any::<u64>(), bytes())
-            .prop_map(|(session, from)| Replication::AntiEntropyHashes { session, from }),
+            .prop_map(|(session, from)| ReplicationMessage::AntiEntropyHashes { session, from }),
         (
             any::<u64>(),
             bytes(),
             prop::collection::vec((bytes(), any::<u128>()), 0..3)
         )
-            .prop_map(|(session, from, ranges)| Replication::AntiEntropyRanges {
-                session,
-                from,
-                ranges
-            }),
-        (any::<u64>(), bytes(), bytes())
-            .prop_map(|(session, from, to)| Replication::AntiEntropyFetch { session, from, to }),
+            .prop_map(
+                |(session, from, ranges)| ReplicationMessage::AntiEntropyRanges {
+                    session,
+                    from,
+                    ranges
+                }
+            ),
+        (any::<u64>(), bytes(), bytes()).prop_map(|(session, from, to)| {
+            ReplicationMessage::AntiEntropyFetch { session, from, to }
+        }),
         (any::<u64>(), bytes(), bytes(), pairs()).prop_map(|(session, from, to, states)| {
-            Replication::AntiEntropyStates {
+            ReplicationMessage::AntiEntropyStates {
                 session,
                 from,
                 to,
@@ -155,14 +159,14 @@ fn replication() -> impl Strategy<Value = Replication> {
             }
         }),
         (any::<u64>(), bytes(), vector()).prop_map(|(session, from, received)| {
-            Replication::AntiEntropyFetchOpIds {
+            ReplicationMessage::AntiEntropyFetchOpIds {
                 session,
                 from,
                 received,
             }
         }),
         (any::<(u64, u64)>(), bytes(), bytes(), pairs()).prop_map(
-            |((session, floor_ms), from, next, operations)| Replication::AntiEntropyOpIds {
+            |((session, floor_ms), from, next, operations)| ReplicationMessage::AntiEntropyOpIds {
                 session,
                 from,
                 next,
@@ -170,7 +174,7 @@ fn replication() -> impl Strategy<Value = Replication> {
                 operations,
             }
         ),
-        any::<u64>().prop_map(|session| Replication::AntiEntropyLost { session }),
+        any::<u64>().prop_map(|session| ReplicationMessage::AntiEntropyLost { session }),
     ]
 }
 
@@ -240,7 +244,7 @@ fn message() -> impl Strategy<Value = PeerMessage> {
             message: Box::new(message)
         }),
         (any::<(u32, u32, u16, u16, u16, u64, bool)>(), replication()).prop_map(|(n, body)| {
-            let side = |keyspace, zone| ReplicationSide {
+            let side = |keyspace, zone| ReplicationEndpoint {
                 keyspace: KeyspaceId(keyspace),
                 zone: ZoneId(zone),
             };
@@ -257,7 +261,7 @@ fn message() -> impl Strategy<Value = PeerMessage> {
             |(group, snapshot_id, after, records, done)| {
                 PeerMessage::RaftSnapshot {
                     group,
-                    body: RaftSnapshot::Page {
+                    body: RaftSnapshotMessage::Page {
                         snapshot: snapshot_id,
                         after,
                         records,
@@ -269,7 +273,7 @@ fn message() -> impl Strategy<Value = PeerMessage> {
         (group(), any::<u64>(), bytes()).prop_map(|(group, snapshot_id, after)| {
             PeerMessage::RaftSnapshot {
                 group,
-                body: RaftSnapshot::Fetch {
+                body: RaftSnapshotMessage::Fetch {
                     snapshot: snapshot_id,
                     after,
                 },
@@ -292,7 +296,7 @@ fn relayed((from, to, again): (u64, u64, bool), message: PeerMessage) -> PeerMes
 
 #[test]
 fn relayed_admission_message_and_nested_relay_are_dropped() {
-    let hello = PeerMessage::Admission(Admission::HelloResponse {
+    let hello = PeerMessage::Admission(AdmissionMessage::HelloResponse {
         store: 1,
         on_record: 1,
         admitted: None,
@@ -310,7 +314,7 @@ fn admission() -> impl Strategy<Value = PeerMessage> {
     prop_oneof![
         any::<(u128, u128, [Option<u32>; 2], [u64; 2])>().prop_map(
             |(store, on_record, generations, [run, earlier])| {
-                PeerMessage::Admission(Admission::HelloResponse {
+                PeerMessage::Admission(AdmissionMessage::HelloResponse {
                     store,
                     on_record,
                     admitted: generations[0],
@@ -327,7 +331,7 @@ fn admission() -> impl Strategy<Value = PeerMessage> {
                     BootstrapState::Wiped,
                     BootstrapState::Member,
                 ][usize::from(state % 3)];
-                PeerMessage::Admission(Admission::Hello {
+                PeerMessage::Admission(AdmissionMessage::Hello {
                     cluster: "demo".into(),
                     store,
                     state,

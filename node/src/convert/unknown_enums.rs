@@ -17,7 +17,7 @@ use prost::Message as _;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 use raft::eraftpb;
 
-use super::scope::{Prepared, Scope};
+use super::scope::{PreparedRequest, RequestScope};
 use super::{ApiError, backups, peer};
 use crate::access::Permissions;
 
@@ -93,7 +93,9 @@ fn transaction_with(action: kv::action::Action) -> kv::Transact {
 
 /// Converts each client request that can contain an unknown enum value, and returns the enum's name
 /// with the result.
-fn convert_requests(scope: &Scope<'_>) -> Vec<(&'static str, Result<Prepared, ApiError>)> {
+fn convert_requests(
+    scope: &RequestScope<'_>,
+) -> Vec<(&'static str, Result<PreparedRequest, ApiError>)> {
     let intent = UNKNOWN_VALUE;
     let level = Some(kv::WriteLevel {
         kind: UNKNOWN_VALUE,
@@ -165,7 +167,7 @@ fn unknown_enum_value_is_rejected_in_every_request_field() {
         keyspaces: [(KeyspaceId(1), keyspace)].into(),
         ..Catalog::default()
     };
-    let scope = Scope::find(&catalog, "", ZoneId(1), 0)
+    let scope = RequestScope::find(&catalog, "", ZoneId(1), 0)
         .unwrap()
         .with_permissions(Permissions::all());
     let mut covered = BTreeSet::from([EFFECT, STANDING, FITNESS].map(str::to_owned));

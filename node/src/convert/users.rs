@@ -9,7 +9,7 @@ use meridian_proto::admin::v1 as pb;
 use meridian_tls::{Identity, Role};
 
 use super::ApiError;
-use crate::access::{Caller, Principal, Resource, RolePermissions, UserDirectory};
+use crate::access::{Caller, Principal, ProtectedResource, RolePermissions, UserDirectory};
 
 fn invalid(message: &str) -> ApiError {
     ApiError::invalid("INVALID_ARGUMENT", message)
@@ -203,21 +203,21 @@ pub(crate) fn check_access(
     let identity = Identity::new(&catalog.cluster, Role::User, &request.user);
     let identity =
         identity.ok_or_else(|| invalid(&format!("invalid user name {:?}", request.user)))?;
-    let caller = Caller::Certificate(std::sync::Arc::new(identity.with_life(life)));
+    let caller = Caller::Certificate(std::sync::Arc::new(identity.with_revocation_number(life)));
     let permissions = directory.permissions_for(&caller, &users).without_audit();
     let name = request.on.as_ref().map_or("", |scope| &scope.keyspace);
     let keyspace = catalog.keyspace_named(name);
     let keyspace = || keyspace.ok_or_else(|| ApiError::keyspace_not_found(name));
     let bounds;
     let resource = match scope_from_wire(request.on.clone())? {
-        GrantScopeByName::Everything => Resource::Cluster,
+        GrantScopeByName::Everything => ProtectedResource::Cluster,
         GrantScopeByName::Keyspace(_) if !request.key.is_empty() => {
-            Resource::Key(keyspace()?, &request.key)
+            ProtectedResource::Key(keyspace()?, &request.key)
         }
-        GrantScopeByName::Keyspace(_) => Resource::Keyspace(keyspace()?),
+        GrantScopeByName::Keyspace(_) => ProtectedResource::Keyspace(keyspace()?),
         GrantScopeByName::Prefix(_, prefix) => {
             bounds = (meridian_storage::prefix_end(&prefix), prefix);
-            Resource::Range(keyspace()?, (&bounds.1, Some(&bounds.0)))
+            ProtectedResource::Range(keyspace()?, (&bounds.1, Some(&bounds.0)))
         }
     };
     if let Some(RolePermissions {

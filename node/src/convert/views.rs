@@ -7,12 +7,12 @@
 
 use bytes::Bytes;
 use meridian_core::api::request::ReadLevel;
-use meridian_core::api::transaction::OpenView;
+use meridian_core::api::transaction::ViewHandle;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::ShardId;
 
 use super::failure::ApiError;
-use super::scope::Scope;
+use super::scope::RequestScope;
 
 const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
@@ -20,7 +20,7 @@ const DOMAIN: &[u8] = b"meridian view token";
 
 /// Creates the authenticated token by which a client refers to `view`, a read-only snapshot. The
 /// view includes its keyspace, so the token's MAC covers the keyspace too.
-pub(crate) fn seal(catalog: &Catalog, view: &OpenView) -> Bytes {
+pub(crate) fn seal(catalog: &Catalog, view: &ViewHandle) -> Bytes {
     // Serializing this type into memory cannot fail. If it did, the resulting token would be
     // rejected by `open`.
     let body = postcard::to_allocvec(view).unwrap_or_default();
@@ -32,7 +32,7 @@ pub(crate) fn seal(catalog: &Catalog, view: &OpenView) -> Bytes {
 
 /// Decodes the view (read-only snapshot) that `token` refers to. Fails unless this cluster issued
 /// the token.
-pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<OpenView, ApiError> {
+pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<ViewHandle, ApiError> {
     let (version, rest) = token.split_first().ok_or_else(bad_token)?;
     let (claimed, body) = rest
         .split_first_chunk::<MAC_BYTES>()
@@ -48,10 +48,10 @@ pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<OpenView, ApiError
     }
 }
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     /// Decodes the view (read-only snapshot) that `token` refers to, and checks that it belongs to
     /// this keyspace and covers all of its shards.
-    pub(crate) fn open_view_token(&self, token: &[u8]) -> Result<OpenView, ApiError> {
+    pub(crate) fn open_view_token(&self, token: &[u8]) -> Result<ViewHandle, ApiError> {
         let view = open(self.catalog, token)?;
         let covers_all_shards = view.pins.len() == usize::from(self.keyspace.shards);
         if view.keyspace == self.keyspace.id && covers_all_shards {
@@ -64,7 +64,7 @@ impl Scope<'_> {
 
 /// Returns the read level that directs a read of `shard` to the node that holds that shard's part
 /// of the snapshot `view`.
-pub(crate) fn read_level_for(view: &OpenView, shard: ShardId) -> Result<ReadLevel, ApiError> {
+pub(crate) fn read_level_for(view: &ViewHandle, shard: ShardId) -> Result<ReadLevel, ApiError> {
     let pin = view.pins.get(usize::from(shard.0));
     let node = *pin.ok_or_else(bad_token)?;
     Ok(ReadLevel::View { id: view.id, node })
@@ -104,8 +104,8 @@ mod tests {
         }
     }
 
-    fn view(keyspace: u32, pins: usize) -> OpenView {
-        OpenView {
+    fn view(keyspace: u32, pins: usize) -> ViewHandle {
+        ViewHandle {
             id: 7,
             keyspace: KeyspaceId(keyspace),
             pins: vec![NodeId(3); pins],
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn token_round_trips_its_view() {
         let catalog = catalog(1);
-        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let scope = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let token = seal(&catalog, &view(1, 2));
         let opened = scope.open_view_token(&token).unwrap();
         assert_eq!(opened, view(1, 2));
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn forged_truncated_and_foreign_tokens_are_rejected() {
         let catalog = catalog(1);
-        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let scope = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let good = seal(&catalog, &view(1, 2));
         let mut forged = good.to_vec();
         *forged.last_mut().unwrap() ^= 1;

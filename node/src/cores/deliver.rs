@@ -7,14 +7,14 @@ use std::sync::{Arc, Weak};
 use meridian_core::Outputs;
 use meridian_core::api::address;
 use meridian_core::api::message::PeerMessage;
-use meridian_core::api::output::{Notice, ReleasedRead};
+use meridian_core::api::output::{OperatorNotice, ReleasedRead};
 use meridian_core::api::request::{Query, ReadLevel, ReadResult, Response};
 use meridian_core::catalog::mirrors::mirror_node;
 use meridian_core::error::Error;
 use meridian_core::ids::NodeId;
 
 use super::FailedRead;
-use super::response_queue::{Completion, ResponseQueue, Ticket};
+use super::response_queue::{CompletedRequest, ResponseQueue, ResponseTicket};
 use super::thread::CoreThread;
 
 /// Maximum number of comparisons for which the validation of a transaction's reads runs on the
@@ -94,7 +94,7 @@ impl CoreThread {
                 let served_by = self.remote_responder(&ticket, &result);
                 self.complete(
                     &mut to_wake,
-                    Completion {
+                    CompletedRequest {
                         ticket,
                         served_by,
                         result,
@@ -124,7 +124,7 @@ impl CoreThread {
         if shards == 0 {
             self.complete(
                 to_wake,
-                Completion {
+                CompletedRequest {
                     ticket,
                     served_by: None,
                     result: Err(Error::KeyspaceNotFound),
@@ -138,7 +138,7 @@ impl CoreThread {
                     let (served_by, result) = (None, Ok(Response::Read(read_result)));
                     self.complete(
                         to_wake,
-                        Completion {
+                        CompletedRequest {
                             ticket,
                             served_by,
                             result,
@@ -158,7 +158,7 @@ impl CoreThread {
 
     /// Runs a range read on the blocking thread pool. The core has already taken a snapshot of the
     /// state that the read must see.
-    fn serve_read_blocking(&self, ticket: Ticket, released: ReleasedRead, shards: u16) {
+    fn serve_read_blocking(&self, ticket: ResponseTicket, released: ReleasedRead, shards: u16) {
         let (engine, shared) = (Arc::clone(&self.engine), Arc::clone(&self.shared));
         let (cores, index) = (Weak::clone(&self.cores), self.index);
         let serve = move || {
@@ -179,7 +179,7 @@ impl CoreThread {
             };
             shared.remove_in_flight(1);
             let served_by = None;
-            Completion {
+            CompletedRequest {
                 ticket,
                 served_by,
                 result,
@@ -190,7 +190,11 @@ impl CoreThread {
         drop(self.runtime.spawn_blocking(serve));
     }
 
-    pub(super) fn complete(&self, to_wake: &mut Vec<Arc<ResponseQueue>>, completion: Completion) {
+    pub(super) fn complete(
+        &self,
+        to_wake: &mut Vec<Arc<ResponseQueue>>,
+        completion: CompletedRequest,
+    ) {
         self.shared.remove_in_flight(1);
         let replies = Arc::clone(&completion.ticket.responses);
         if replies.push(completion) {
@@ -203,7 +207,7 @@ impl CoreThread {
     /// do not pass through here.
     fn remote_responder(
         &self,
-        ticket: &Ticket,
+        ticket: &ResponseTicket,
         result: &Result<Response, Error>,
     ) -> Option<NodeId> {
         let view_node = match ticket.level {
@@ -252,10 +256,10 @@ impl CoreThread {
         }
     }
 
-    fn handle_notice(&self, notice: Notice) {
+    fn handle_notice(&self, notice: OperatorNotice) {
         let core = self.index;
         match notice {
-            Notice::Leader {
+            OperatorNotice::Leader {
                 group,
                 leader,
                 term,
@@ -263,12 +267,12 @@ impl CoreThread {
                 tracing::debug!(core, %group, leader = leader.map(|node| node.0), term, "Raft leader changed");
                 self.shared.set_leader(group, leader, term);
             }
-            Notice::Wiped => tracing::warn!(
+            OperatorNotice::Wiped => tracing::warn!(
                 core,
                 "the store is empty, but this node has stored data before; assuming that its disk was lost and rejoining the cluster"
             ),
-            Notice::Admitted => tracing::info!(core, "the node has joined the cluster"),
-            Notice::SeedDiffers { difference } => {
+            OperatorNotice::Admitted => tracing::info!(core, "the node has joined the cluster"),
+            OperatorNotice::ClusterFileDiffers { difference } => {
                 tracing::warn!(
                     core,
                     difference,
@@ -276,17 +280,17 @@ impl CoreThread {
                 );
                 self.shared.record_config_mismatch(difference);
             }
-            Notice::Comparing { group } => {
+            OperatorNotice::AntiEntropyStarted { group } => {
                 tracing::info!(core, %group, "started anti-entropy to catch up with another zone");
             }
-            Notice::Compared { group } => {
+            OperatorNotice::AntiEntropyFinished { group } => {
                 tracing::info!(core, %group, "finished anti-entropy and caught up with another zone");
             }
-            Notice::SnapshotInstalled { group, index } => {
+            OperatorNotice::SnapshotInstalled { group, index } => {
                 tracing::info!(core, %group, index, "installed a Raft snapshot");
                 self.shared.change_notifier.notify_changed(&[group]);
             }
-            Notice::Damaged { detail } => {
+            OperatorNotice::Damaged { detail } => {
                 if let Some(suppressed) = self.damage_log.allow() {
                     tracing::error!(
                         core,
@@ -297,9 +301,9 @@ impl CoreThread {
                 }
                 self.shared.metrics.record_damage();
             }
-            Notice::StoreFailed => self
+            OperatorNotice::StoreFailed => self
                 .shared
-                .poison("a read from the store failed".to_owned()),
+                .record_store_failure("a read from the store failed".to_owned()),
         }
     }
 }

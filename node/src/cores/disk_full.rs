@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use meridian_core::error::{EffectStatus, Error};
 use meridian_storage::{Batch, Durability, StorageError};
 
-use super::response_queue::Completion;
-use super::response_queue::Ticket;
-use super::thread::{CoreThread, Flow};
-use super::{Submission, Work};
+use super::response_queue::CompletedRequest;
+use super::response_queue::ResponseTicket;
+use super::thread::{CoreThread, LoopControl};
+use super::{CoreSubmission, InboxItem};
 
 /// Interval between retries of a write that failed because the disk is full.
 const DISK_FULL_RETRY: Duration = Duration::from_millis(200);
@@ -36,11 +36,11 @@ impl CoreThread {
         self.shared.record_disk_stall(true);
         loop {
             match self.reject_requests_for(DISK_FULL_RETRY) {
-                Flow::Stop => {
+                LoopControl::Stop => {
                     self.shared.record_disk_stall(false);
                     break Err(StorageError::Poisoned);
                 }
-                Flow::Continue => {}
+                LoopControl::Continue => {}
             }
             match self.engine.write(batch, durability) {
                 Err(StorageError::DiskFull { .. }) => {}
@@ -58,44 +58,46 @@ impl CoreThread {
 
     /// Rejects incoming requests for the duration of `timeout`, because no new work can start while
     /// the disk is full. Then fails the pending requests whose deadline has passed.
-    fn reject_requests_for(&mut self, timeout: Duration) -> Flow {
+    fn reject_requests_for(&mut self, timeout: Duration) -> LoopControl {
         let until = Instant::now() + timeout;
         loop {
             let remaining = until.saturating_duration_since(Instant::now());
             match self.inbox.recv_timeout(remaining) {
-                Ok(Work::Requests(submissions)) => {
+                Ok(InboxItem::Requests(submissions)) => {
                     self.depth
                         .requests
                         .fetch_sub(submissions.len(), Ordering::Relaxed);
-                    for Submission { ticket, .. } in submissions {
+                    for CoreSubmission { ticket, .. } in submissions {
                         let error = self.stall_error(&ticket);
                         self.fail_request(ticket, error);
                     }
                 }
-                Ok(Work::ReadFailed(failed)) => self.fail_request(failed.ticket, failed.error),
-                Ok(Work::Peer { bytes, .. }) => {
+                Ok(InboxItem::ReadFailed(failed)) => self.fail_request(failed.ticket, failed.error),
+                Ok(InboxItem::Peer { bytes, .. }) => {
                     self.depth.peer_bytes.fetch_sub(bytes, Ordering::Relaxed);
                 }
                 Ok(
-                    work @ (Work::Catalog(_)
-                    | Work::StoreValidity(_)
-                    | Work::RelayRoutes(_)
-                    | Work::StoreRolledBack
-                    | Work::NodeCondition { .. }
-                    | Work::Announced { .. }),
+                    work @ (InboxItem::Catalog(_)
+                    | InboxItem::StoreValidity(_)
+                    | InboxItem::RelayRoutes(_)
+                    | InboxItem::StoreRolledBack
+                    | InboxItem::NodeCondition { .. }
+                    | InboxItem::PeerVersion { .. }),
                 ) => self.deferred.push(work),
-                Ok(Work::Stop) | Err(RecvTimeoutError::Disconnected) => return Flow::Stop,
+                Ok(InboxItem::Stop) | Err(RecvTimeoutError::Disconnected) => {
+                    return LoopControl::Stop;
+                }
                 Err(RecvTimeoutError::Timeout) => break,
             }
         }
         self.expire_pending();
-        Flow::Continue
+        LoopControl::Continue
     }
 
     /// Returns the error for a request that arrives while this thread is stalled by a full disk. If
     /// the shard's Raft group has other voters, they soon elect a leader without this core, so
     /// `NotLeader` sends the client to another node.
-    fn stall_error(&self, ticket: &Ticket) -> Error {
+    fn stall_error(&self, ticket: &ResponseTicket) -> Error {
         let zone = self.shared.zone;
         let group = self
             .catalog
@@ -128,9 +130,9 @@ impl CoreThread {
         }
     }
 
-    pub(super) fn fail_request(&self, ticket: Ticket, error: Error) {
+    pub(super) fn fail_request(&self, ticket: ResponseTicket, error: Error) {
         self.shared.remove_in_flight(1);
-        Completion {
+        CompletedRequest {
             ticket,
             served_by: None,
             result: Err(error),

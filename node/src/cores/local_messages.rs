@@ -9,7 +9,7 @@ use meridian_core::api::address;
 use meridian_core::api::message::PeerMessage;
 use meridian_core::catalog::Catalog;
 
-use super::{Cores, Inbox, Work};
+use super::{Cores, Inbox, InboxItem};
 use crate::limits::CORE_PEER_BYTES_MAX;
 use crate::links::estimate_size;
 
@@ -33,7 +33,7 @@ impl Cores {
         }
         queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         let from = self.shared.node;
-        let work = Work::Peer {
+        let work = InboxItem::Peer {
             from,
             messages,
             bytes,

@@ -39,8 +39,8 @@ use crate::convert::transactions;
 use crate::limits::{CORE_PEER_BYTES_MAX, CORE_REQUESTS_MAX, TURN_BYTES_MAX};
 use crate::node_state::NodeState;
 
-pub(crate) use response_queue::{Completion, RequestKind, ResponseQueue, Ticket};
-pub(crate) use thread::{StartError, start};
+pub(crate) use response_queue::{CompletedRequest, RequestKind, ResponseQueue, ResponseTicket};
+pub(crate) use thread::{CoreStartError, start};
 
 /// How long peer messages may wait for capacity in a core's inbox before they are dropped.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -52,12 +52,12 @@ const PEER_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 /// A request to submit to a core thread, with the state that is needed to route and encode its
 /// response.
 #[derive(Debug)]
-pub(crate) struct Submission {
+pub(crate) struct CoreSubmission {
     pub(crate) request: Request,
-    pub(crate) ticket: Ticket,
+    pub(crate) ticket: ResponseTicket,
 }
 
-impl Submission {
+impl CoreSubmission {
     /// Returns the combined size of the key and the value, in bytes.
     fn bytes(&self) -> usize {
         self.ticket.key.len() + value_bytes(&self.request)
@@ -75,7 +75,7 @@ fn value_bytes(request: &Request) -> usize {
         | Request::KeyspaceCreate(_)
         | Request::KeyspaceDelete { .. }
         | Request::KeyspaceAlter(_)
-        | Request::AlterReport { .. }
+        | Request::GroupReport { .. }
         | Request::Nodes(_)
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
@@ -92,14 +92,14 @@ fn value_bytes(request: &Request) -> usize {
         | Request::Groups
         | Request::Backup(_)
         | Request::ReplicaHealth => 0,
-        Request::AtHome(inner) => value_bytes(inner),
+        Request::ForwardToHome(inner) => value_bytes(inner),
     }
 }
 
 /// An item in a core thread's inbox.
 #[derive(Debug)]
-enum Work {
-    Requests(Vec<Submission>),
+enum InboxItem {
+    Requests(Vec<CoreSubmission>),
     Peer {
         from: NodeId,
         messages: Vec<PeerMessage>,
@@ -117,7 +117,7 @@ enum Work {
         node: NodeId,
         condition: NodeCondition,
     },
-    Announced {
+    PeerVersion {
         node: NodeId,
         announcement: Option<VersionAnnouncement>,
     },
@@ -128,7 +128,7 @@ enum Work {
 /// another replica can serve it.
 #[derive(Debug)]
 struct FailedRead {
-    ticket: Ticket,
+    ticket: ResponseTicket,
     read: ReleasedRead,
     error: Error,
 }
@@ -136,13 +136,13 @@ struct FailedRead {
 /// The sending end of one core's inbox.
 #[derive(Clone, Debug)]
 struct Inbox {
-    sender: Sender<Work>,
+    sender: Sender<InboxItem>,
     depth: Arc<InboxDepth>,
 }
 
 impl Inbox {
     /// Sends `work` to the core. Returns it in the error if the thread has exited.
-    fn send(&self, work: Work) -> Result<(), SendError<Work>> {
+    fn send(&self, work: InboxItem) -> Result<(), SendError<InboxItem>> {
         self.sender.send(work)
     }
 }
@@ -190,8 +190,8 @@ impl Cores {
 
     /// Submits each request to the core that owns its shard. Requests that do not fit into the
     /// inbox fail immediately with `OVERLOADED`.
-    pub(crate) fn submit(&self, batch: Vec<Submission>) {
-        let mut by_core: Vec<Vec<Submission>> = Vec::new();
+    pub(crate) fn submit(&self, batch: Vec<CoreSubmission>) {
+        let mut by_core: Vec<Vec<CoreSubmission>> = Vec::new();
         by_core.resize_with(self.inboxes.len(), Vec::new);
         for submission in batch {
             let index = self.index_of(submission.ticket.shard);
@@ -207,7 +207,7 @@ impl Cores {
     }
 
     /// Submits requests to the core at `index`, regardless of their shards.
-    pub(crate) fn submit_to(&self, index: usize, submissions: Vec<Submission>) {
+    pub(crate) fn submit_to(&self, index: usize, submissions: Vec<CoreSubmission>) {
         let Some(inbox) = self.inboxes.get(index) else {
             return;
         };
@@ -225,7 +225,7 @@ impl Cores {
                 },
             ))
         } else {
-            unsent_requests(inbox.send(Work::Requests(submissions)).err())
+            unsent_requests(inbox.send(InboxItem::Requests(submissions)).err())
                 .map(|submissions| (submissions, Error::Poisoned))
         };
         if let Some((submissions, error)) = rejected {
@@ -233,7 +233,7 @@ impl Cores {
             self.shared.remove_in_flight(count);
             for submission in submissions {
                 // The request was never started, so a failure of the store cannot have affected it.
-                Completion {
+                CompletedRequest {
                     ticket: submission.ticket,
                     served_by: None,
                     result: Err(error.clone()),
@@ -286,7 +286,7 @@ impl Cores {
             waited += PEER_RETRY_INTERVAL;
         }
         queued_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let work = Work::Peer {
+        let work = InboxItem::Peer {
             from,
             messages,
             bytes,
@@ -305,8 +305,8 @@ impl Cores {
         let Some(inbox) = inbox else {
             return Some(failed);
         };
-        let SendError(unsent) = inbox.send(Work::ReadFailed(failed)).err()?;
-        let Work::ReadFailed(failed) = unsent else {
+        let SendError(unsent) = inbox.send(InboxItem::ReadFailed(failed)).err()?;
+        let InboxItem::ReadFailed(failed) = unsent else {
             return None;
         };
         Some(failed)
@@ -316,7 +316,7 @@ impl Cores {
     pub(crate) fn report_condition(&self, node: NodeId, condition: NodeCondition) {
         for inbox in &self.inboxes {
             // A thread that has exited neither leads nor writes, so it does not need the update.
-            drop(inbox.send(Work::NodeCondition { node, condition }));
+            drop(inbox.send(InboxItem::NodeCondition { node, condition }));
         }
     }
 
@@ -328,7 +328,7 @@ impl Cores {
         announcement: Option<VersionAnnouncement>,
     ) {
         if let Some(inbox) = self.inboxes.first() {
-            drop(inbox.send(Work::Announced { node, announcement }));
+            drop(inbox.send(InboxItem::PeerVersion { node, announcement }));
         }
     }
 
@@ -336,7 +336,7 @@ impl Cores {
     /// the others.
     pub(crate) fn stop_serving(&self, rejection: StoreRejection) {
         if let Some(inbox) = self.inboxes.first() {
-            drop(inbox.send(Work::StoreValidity(StoreValidity::Rejected(rejection))));
+            drop(inbox.send(InboxItem::StoreValidity(StoreValidity::Rejected(rejection))));
         }
     }
 
@@ -344,13 +344,13 @@ impl Cores {
     pub(crate) fn stop(&self) {
         for inbox in &self.inboxes {
             // The send fails only if the thread has already exited.
-            drop(inbox.send(Work::Stop));
+            drop(inbox.send(InboxItem::Stop));
         }
     }
 }
 
 /// Splits requests into chunks that each fit into one turn (one iteration of a core's event loop).
-fn split_into_turns(submissions: Vec<Submission>) -> Vec<Vec<Submission>> {
+fn split_into_turns(submissions: Vec<CoreSubmission>) -> Vec<Vec<CoreSubmission>> {
     let mut chunks = Vec::new();
     let mut chunk = Vec::new();
     let mut bytes = 0;
@@ -367,17 +367,17 @@ fn split_into_turns(submissions: Vec<Submission>) -> Vec<Vec<Submission>> {
 }
 
 /// Extracts the unsent requests from the error of a failed send.
-fn unsent_requests(error: Option<SendError<Work>>) -> Option<Vec<Submission>> {
+fn unsent_requests(error: Option<SendError<InboxItem>>) -> Option<Vec<CoreSubmission>> {
     match error?.0 {
-        Work::Requests(submissions) => Some(submissions),
-        Work::Peer { .. }
-        | Work::ReadFailed(_)
-        | Work::Catalog(_)
-        | Work::StoreValidity(_)
-        | Work::RelayRoutes(_)
-        | Work::StoreRolledBack
-        | Work::Announced { .. }
-        | Work::NodeCondition { .. }
-        | Work::Stop => None,
+        InboxItem::Requests(submissions) => Some(submissions),
+        InboxItem::Peer { .. }
+        | InboxItem::ReadFailed(_)
+        | InboxItem::Catalog(_)
+        | InboxItem::StoreValidity(_)
+        | InboxItem::RelayRoutes(_)
+        | InboxItem::StoreRolledBack
+        | InboxItem::PeerVersion { .. }
+        | InboxItem::NodeCondition { .. }
+        | InboxItem::Stop => None,
     }
 }

@@ -51,7 +51,7 @@ pub(crate) enum RequestKind {
 
 /// The state that is kept for a pending request in order to route and encode its response.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub(crate) struct ResponseTicket {
     pub(crate) responses: Arc<ResponseQueue>,
     /// Matches the response to its request: the id that the client gave the request, or the
     /// request's position in a call that contains several.
@@ -77,8 +77,8 @@ pub(crate) struct Ticket {
 
 /// A completed request: its result, and the state that is needed to route and encode its response.
 #[derive(Debug)]
-pub(crate) struct Completion {
-    pub(crate) ticket: Ticket,
+pub(crate) struct CompletedRequest {
+    pub(crate) ticket: ResponseTicket,
     /// The node that served the request, if it was not this one.
     pub(crate) served_by: Option<NodeId>,
     pub(crate) result: Result<Response, Error>,
@@ -87,7 +87,7 @@ pub(crate) struct Completion {
 /// A queue of completed requests whose responses have not been sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct ResponseQueue {
-    ready: Mutex<Vec<Completion>>,
+    ready: Mutex<Vec<CompletedRequest>>,
     notify: Notify,
 }
 
@@ -98,7 +98,7 @@ impl ResponseQueue {
 
     /// Adds a completed request. Returns `true` if the queue was empty, in which case the caller
     /// must call [`ResponseQueue::wake`] after it has added the rest of its batch.
-    pub(crate) fn push(&self, completion: Completion) -> bool {
+    pub(crate) fn push(&self, completion: CompletedRequest) -> bool {
         let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
         ready.push(completion);
         ready.len() == 1
@@ -110,7 +110,7 @@ impl ResponseQueue {
     }
 
     /// Waits until the queue is not empty, and then takes all of its entries.
-    pub(crate) async fn take(&self) -> Vec<Completion> {
+    pub(crate) async fn take(&self) -> Vec<CompletedRequest> {
         loop {
             let completions = self.take_ready();
             if !completions.is_empty() {
@@ -127,12 +127,12 @@ impl ResponseQueue {
     }
 
     /// Takes all entries without waiting.
-    pub(crate) fn take_ready(&self) -> Vec<Completion> {
+    pub(crate) fn take_ready(&self) -> Vec<CompletedRequest> {
         std::mem::take(&mut *self.ready.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Completion {
+impl CompletedRequest {
     /// Adds this completed request to its response queue, and wakes the task that drains the queue.
     pub(crate) fn deliver(self) {
         let queue = Arc::clone(&self.ticket.responses);

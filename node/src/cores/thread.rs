@@ -22,12 +22,12 @@ use meridian_core::api::store_validity::StoreValidity;
 use meridian_core::catalog::Catalog;
 use meridian_core::error::Error;
 use meridian_core::ids::RequestId;
-use meridian_core::{Core, CoreConfig, Input, Now, OpenError, Outputs, Turn};
+use meridian_core::{Core, CoreConfig, Input, Now, OpenError, Outputs, TurnBatch};
 use meridian_storage::{Engine, StorageError};
 use thiserror::Error as ThisError;
 
-use super::response_queue::Ticket;
-use super::{Cores, FailedRead, Inbox, InboxDepth, Submission, Work};
+use super::response_queue::ResponseTicket;
+use super::{CoreSubmission, Cores, FailedRead, Inbox, InboxDepth, InboxItem};
 use crate::limits::{TURN_BYTES_MAX, TURN_INPUTS_MAX};
 use crate::links::Links;
 use crate::links::log_limit::LogLimiter;
@@ -35,7 +35,7 @@ use crate::node_state::NodeState;
 
 /// The reason that the cores could not be started.
 #[derive(Debug, ThisError)]
-pub enum StartError {
+pub enum CoreStartError {
     /// A core could not open its store.
     #[error("cannot open the store for core thread {index}: {source}")]
     Open {
@@ -60,7 +60,7 @@ pub(super) struct CoreThread {
     pub(super) index: u64,
     pub(super) core: Core,
     pub(super) engine: Arc<dyn Engine>,
-    pub(super) inbox: Receiver<Work>,
+    pub(super) inbox: Receiver<InboxItem>,
     pub(super) depth: Arc<InboxDepth>,
     /// The inboxes of the node's other cores, to which the first core broadcasts the catalog (the
     /// cluster's metadata). This is empty except on the first core.
@@ -73,9 +73,9 @@ pub(super) struct CoreThread {
     pub(super) runtime: tokio::runtime::Handle,
     pub(super) catalog: Arc<Catalog>,
     pub(super) out: Outputs,
-    pub(super) pending: BTreeMap<u64, Ticket>,
+    pub(super) pending: BTreeMap<u64, ResponseTicket>,
     /// Work that arrived during a disk-full stall and must be processed afterwards.
-    pub(super) deferred: Vec<Work>,
+    pub(super) deferred: Vec<InboxItem>,
     /// Rate-limits log lines about damaged data, which every read of a damaged key would otherwise
     /// produce.
     pub(super) damage_log: LogLimiter,
@@ -85,12 +85,12 @@ pub(super) struct CoreThread {
 
 /// The amount of input that has been collected for one turn (iteration) of the event loop.
 #[derive(Clone, Copy, Debug, Default)]
-struct InputSize {
+struct TurnInputSize {
     inputs: usize,
     bytes: usize,
 }
 
-impl InputSize {
+impl TurnInputSize {
     /// One input without a payload.
     const ONE: Self = Self {
         inputs: 1,
@@ -114,14 +114,14 @@ const TURNS_MAX: usize = 2;
 
 /// Whether the event loop continues or stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Flow {
+pub(super) enum LoopControl {
     Continue,
     Stop,
 }
 
 /// What a core thread does after it has written its batches and dispatched its outputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum NextAction {
+enum NextLoopAction {
     /// The core has nothing left to do, so the thread waits for work.
     Wait,
     /// The core may have more to do, so the thread checks its inbox without waiting and continues.
@@ -135,7 +135,7 @@ pub(crate) fn start(
     engine: &Arc<dyn Engine>,
     shared: &Arc<NodeState>,
     links: &Arc<Links>,
-) -> Result<(Arc<Cores>, Vec<JoinHandle<()>>), StartError> {
+) -> Result<(Arc<Cores>, Vec<JoinHandle<()>>), CoreStartError> {
     let mut inboxes = Vec::new();
     let mut threads = Vec::new();
     for config in configs {
@@ -164,13 +164,13 @@ fn open(
     engine: &Arc<dyn Engine>,
     shared: &Arc<NodeState>,
     links: &Arc<Links>,
-    receiver: Receiver<Work>,
+    receiver: Receiver<InboxItem>,
     inbox: &Inbox,
-) -> Result<CoreThread, StartError> {
+) -> Result<CoreThread, CoreStartError> {
     let index = config.core_index;
     let tick = Duration::from_millis(config.timing.tick_ms);
     let core = Core::open(config, Arc::clone(engine), shared.clock.now())
-        .map_err(|source| StartError::Open { index, source })?;
+        .map_err(|source| CoreStartError::Open { index, source })?;
     shared.clock.observe_stamp(core.max_op_id_stamp_ms());
     Ok(CoreThread {
         index: u64::from(index),
@@ -210,19 +210,19 @@ fn init_first_core(threads: &mut [CoreThread], inboxes: &[Inbox]) {
     }
 }
 
-fn spawn(thread: CoreThread) -> Result<JoinHandle<()>, StartError> {
+fn spawn(thread: CoreThread) -> Result<JoinHandle<()>, CoreStartError> {
     let index = u32::try_from(thread.index).unwrap_or(u32::MAX);
     std::thread::Builder::new()
         .name(format!("core-{index}"))
         .spawn(move || thread.run())
-        .map_err(|source| StartError::Thread { index, source })
+        .map_err(|source| CoreStartError::Thread { index, source })
 }
 
 impl Drop for CoreThread {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.shared
-                .poison(format!("core thread {} panicked", self.index));
+                .record_store_failure(format!("core thread {} panicked", self.index));
         }
     }
 }
@@ -230,12 +230,12 @@ impl Drop for CoreThread {
 impl CoreThread {
     fn run(mut self) {
         let mut next_tick = Instant::now();
-        let mut next = NextAction::Wait;
+        let mut next = NextLoopAction::Wait;
         loop {
             let until = match next {
-                NextAction::Wait => self.next_wakeup(next_tick),
-                NextAction::Poll => Instant::now(),
-                NextAction::Stop => return,
+                NextLoopAction::Wait => self.next_wakeup(next_tick),
+                NextLoopAction::Poll => Instant::now(),
+                NextLoopAction::Stop => return,
             };
             let flow = self.collect_inputs(until);
             if Instant::now() >= next_tick {
@@ -248,10 +248,10 @@ impl CoreThread {
                 next_tick = (next_tick + self.tick).max(Instant::now());
             }
             next = self.run_turns();
-            while flow == Flow::Stop && next == NextAction::Poll {
+            while flow == LoopControl::Stop && next == NextLoopAction::Poll {
                 next = self.run_turns();
             }
-            if flow == Flow::Stop {
+            if flow == LoopControl::Stop {
                 return;
             }
         }
@@ -269,7 +269,7 @@ impl CoreThread {
 
     /// Waits for work until `until`, and then passes all queued work to the core, up to the limits
     /// for one event loop iteration.
-    fn collect_inputs(&mut self, until: Instant) -> Flow {
+    fn collect_inputs(&mut self, until: Instant) -> LoopControl {
         for work in std::mem::take(&mut self.deferred) {
             self.step_work(work);
         }
@@ -277,28 +277,28 @@ impl CoreThread {
         let mut work = match self.inbox.recv_timeout(timeout) {
             Ok(work) => Some(work),
             Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => return Flow::Stop,
+            Err(RecvTimeoutError::Disconnected) => return LoopControl::Stop,
         };
-        let mut collected = InputSize::default();
+        let mut collected = TurnInputSize::default();
         while let Some(next) = work {
             let Some(more) = self.step_work(next) else {
-                return Flow::Stop;
+                return LoopControl::Stop;
             };
             collected.add(more);
             work = (!collected.is_full())
                 .then(|| self.inbox.try_recv().ok())
                 .flatten();
         }
-        Flow::Continue
+        LoopControl::Continue
     }
 
     /// Steps the core with one work item and returns the item's size. Returns `None` if the thread
     /// must stop.
-    fn step_work(&mut self, work: Work) -> Option<InputSize> {
+    fn step_work(&mut self, work: InboxItem) -> Option<TurnInputSize> {
         let now = self.shared.clock.now();
         match work {
-            Work::Requests(submissions) => Some(self.step_requests(now, submissions)),
-            Work::Peer {
+            InboxItem::Requests(submissions) => Some(self.step_requests(now, submissions)),
+            InboxItem::Peer {
                 from,
                 messages,
                 bytes,
@@ -309,42 +309,42 @@ impl CoreThread {
                     self.core
                         .step(now, Input::Peer { from, message }, &mut self.out);
                 }
-                Some(InputSize { inputs, bytes })
+                Some(TurnInputSize { inputs, bytes })
             }
-            Work::ReadFailed(failed) => {
+            InboxItem::ReadFailed(failed) => {
                 self.step_failed_read(*failed);
-                Some(InputSize::ONE)
+                Some(TurnInputSize::ONE)
             }
-            Work::Catalog(catalog) => {
+            InboxItem::Catalog(catalog) => {
                 self.catalog = Arc::clone(&catalog);
                 self.core.step(now, Input::Catalog(catalog), &mut self.out);
-                Some(InputSize::ONE)
+                Some(TurnInputSize::ONE)
             }
-            Work::StoreValidity(validity) => {
+            InboxItem::StoreValidity(validity) => {
                 let input = Input::StoreValidity(validity);
                 self.core.step(now, input, &mut self.out);
-                Some(InputSize::ONE)
+                Some(TurnInputSize::ONE)
             }
-            Work::RelayRoutes(routes) => {
+            InboxItem::RelayRoutes(routes) => {
                 self.core
                     .step(now, Input::RelayRoutes(routes), &mut self.out);
-                Some(InputSize::ONE)
+                Some(TurnInputSize::ONE)
             }
-            Work::StoreRolledBack => {
+            InboxItem::StoreRolledBack => {
                 self.core.step(now, Input::StoreRolledBack, &mut self.out);
-                Some(InputSize::ONE)
+                Some(TurnInputSize::ONE)
             }
-            Work::NodeCondition { node, condition } => {
+            InboxItem::NodeCondition { node, condition } => {
                 let input = Input::NodeCondition { node, condition };
                 self.core.step(now, input, &mut self.out);
-                Some(InputSize::ONE)
+                Some(TurnInputSize::ONE)
             }
-            Work::Announced { node, announcement } => {
-                let input = Input::Announced { node, announcement };
+            InboxItem::PeerVersion { node, announcement } => {
+                let input = Input::VersionAnnounced { node, announcement };
                 self.core.step(now, input, &mut self.out);
-                Some(InputSize::ONE)
+                Some(TurnInputSize::ONE)
             }
-            Work::Stop => None,
+            InboxItem::Stop => None,
         }
     }
 
@@ -364,13 +364,13 @@ impl CoreThread {
             .step(now, Input::ReadFailed { read, error }, &mut self.out);
     }
 
-    fn step_requests(&mut self, now: Now, submissions: Vec<Submission>) -> InputSize {
+    fn step_requests(&mut self, now: Now, submissions: Vec<CoreSubmission>) -> TurnInputSize {
         let inputs = submissions.len();
         let mut bytes = 0;
         self.depth.requests.fetch_sub(inputs, Ordering::Relaxed);
         for submission in submissions {
             bytes += submission.bytes();
-            let Submission { request, ticket } = submission;
+            let CoreSubmission { request, ticket } = submission;
             let id = self.next_id;
             self.next_id += 1;
             let deadline_ns = ticket.deadline_ns;
@@ -386,12 +386,12 @@ impl CoreThread {
                 &mut self.out,
             );
         }
-        InputSize { inputs, bytes }
+        TurnInputSize { inputs, bytes }
     }
 
     /// Runs up to `TURNS_MAX` turns of the event loop. Each turn writes the core's pending changes
     /// to the store as one batch, and dispatches its outputs.
-    fn run_turns(&mut self) -> NextAction {
+    fn run_turns(&mut self) -> NextLoopAction {
         for _ in 0..TURNS_MAX {
             let now = self.shared.clock.now();
             let Some(turn) = self.core.turn(now, &mut self.out) else {
@@ -400,14 +400,14 @@ impl CoreThread {
                         "core thread {} could not apply a Raft log entry",
                         self.index
                     ));
-                    return NextAction::Stop;
+                    return NextLoopAction::Stop;
                 }
                 self.deliver_all();
-                return NextAction::Wait;
+                return NextLoopAction::Wait;
             };
             self.deliver_messages();
-            if self.write_turn(turn) == Flow::Stop {
-                return NextAction::Stop;
+            if self.write_turn(turn) == LoopControl::Stop {
+                return NextLoopAction::Stop;
             }
             self.core
                 .on_batch_written(self.shared.clock.now(), &mut self.out);
@@ -419,11 +419,11 @@ impl CoreThread {
                 break;
             }
         }
-        NextAction::Poll
+        NextLoopAction::Poll
     }
 
-    fn write_turn(&mut self, turn: Turn) -> Flow {
-        let Turn { batch, durability } = turn;
+    fn write_turn(&mut self, turn: TurnBatch) -> LoopControl {
+        let TurnBatch { batch, durability } = turn;
         let started = Instant::now();
         let bytes = batch.size_bytes();
         let mut outcome = self.engine.write(&batch, durability);
@@ -435,7 +435,7 @@ impl CoreThread {
                 self.shared
                     .metrics
                     .record_write(started.elapsed(), bytes, durability);
-                Flow::Continue
+                LoopControl::Continue
             }
             Err(error) => self.handle_write_failure(&error),
         }
@@ -443,12 +443,12 @@ impl CoreThread {
 
     /// Handles a write that failed with an unknown outcome: fails all pending requests and stops
     /// the node.
-    fn handle_write_failure(&mut self, error: &StorageError) -> Flow {
+    fn handle_write_failure(&mut self, error: &StorageError) -> LoopControl {
         tracing::error!(core = self.index, %error, "a write to the store failed; stopping the node");
         self.core
             .on_write_failed(self.shared.clock.now(), &mut self.out);
         self.stop_node(format!("a write to the store failed: {error}"));
-        Flow::Stop
+        LoopControl::Stop
     }
 
     /// Fails all pending requests after an unrecoverable error in this core, and ends the process
@@ -463,14 +463,14 @@ impl CoreThread {
         for ticket in std::mem::take(&mut self.pending).into_values() {
             self.fail_request(ticket, Error::Poisoned);
         }
-        self.shared.poison(reason);
+        self.shared.record_store_failure(reason);
     }
 
     /// Tells the other cores and the services whether this node's store is the one that the cluster
     /// has on record for it.
     pub(super) fn publish_store_validity(&self, validity: StoreValidity) {
         for other in &self.other_inboxes {
-            drop(other.send(Work::StoreValidity(validity)));
+            drop(other.send(InboxItem::StoreValidity(validity)));
         }
         self.shared.set_store_validity(validity);
     }
@@ -479,14 +479,14 @@ impl CoreThread {
     /// can forward messages to it.
     pub(super) fn publish_relay_routes(&self, routes: &Arc<RelayRoutes>) {
         for other in &self.other_inboxes {
-            drop(other.send(Work::RelayRoutes(Arc::clone(routes))));
+            drop(other.send(InboxItem::RelayRoutes(Arc::clone(routes))));
         }
     }
 
     /// Notifies the other cores that the node's store was rolled back to an old copy.
     pub(super) fn publish_rollback(&self) {
         for other in &self.other_inboxes {
-            drop(other.send(Work::StoreRolledBack));
+            drop(other.send(InboxItem::StoreRolledBack));
         }
     }
 
@@ -498,7 +498,7 @@ impl CoreThread {
         }
         for other in &self.other_inboxes {
             // A core thread that has exited does not need the catalog.
-            drop(other.send(Work::Catalog(Arc::clone(&catalog))));
+            drop(other.send(InboxItem::Catalog(Arc::clone(&catalog))));
         }
         self.links.apply_catalog(&catalog);
         self.shared.set_catalog(catalog);

@@ -14,9 +14,9 @@ const MERGE_GAP_MS: u64 = 2_000;
 /// A bounded list of recent faults and cluster changes. When it is full, the oldest event is
 /// dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Events(VecDeque<Event>);
+pub(crate) struct EventLog(VecDeque<Event>);
 
-impl Events {
+impl EventLog {
     pub(crate) fn is_same_event(left: &Event, right: &Event) -> bool {
         let starts_before_end =
             |left: &Event, right: &Event| left.from_ms <= right.to_ms.saturating_add(MERGE_GAP_MS);
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn ongoing_event_is_merged_and_a_later_recurrence_is_separate() {
-        let mut events = Events::default();
+        let mut events = EventLog::default();
         for (from_ms, to_ms) in [(0, 5_000), (0, 6_000), (20_000, 25_000)] {
             events.record(Event {
                 from_ms,

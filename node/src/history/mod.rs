@@ -24,7 +24,7 @@ use prost::Message as _;
 
 use crate::cores::RequestKind;
 use crate::limits::HISTORY_BYTES_MAX;
-pub(crate) use events::Events;
+pub(crate) use events::EventLog;
 
 pub(crate) const STEP_MS: u64 = 10_000;
 
@@ -34,14 +34,14 @@ pub(crate) const STEPS: u64 = 360;
 /// The data behind the web console's charts: the request statistics of the current and past
 /// sampling intervals, and the recent events.
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub(crate) struct ConsoleHistory {
     current: Mutex<BTreeMap<KeyspaceId, Traffic>>,
-    completed: Mutex<VecDeque<Step>>,
-    events: Mutex<Events>,
+    completed: Mutex<VecDeque<IntervalSample>>,
+    events: Mutex<EventLog>,
 }
 
 #[derive(Debug)]
-struct Step {
+struct IntervalSample {
     /// The measurements of this sampling interval, with the request statistics of all keyspaces
     /// combined.
     sample: Sample,
@@ -51,7 +51,7 @@ struct Step {
     bytes: usize,
 }
 
-impl Step {
+impl IntervalSample {
     fn keyspace_sample(&self, keyspace: u64) -> Sample {
         let entry = self.by_keyspace.iter().find(|(id, _)| *id == keyspace);
         Sample {
@@ -61,7 +61,7 @@ impl Step {
     }
 }
 
-impl History {
+impl ConsoleHistory {
     /// Records a completed client request. `outcome` is `ok` or an error reason.
     pub(crate) fn record_request(
         &self,
@@ -116,7 +116,7 @@ impl History {
         completed.retain(|old| {
             (sample.step.saturating_sub(STEPS)..sample.step).contains(&old.sample.step)
         });
-        completed.push_back(Step {
+        completed.push_back(IntervalSample {
             sample,
             by_keyspace,
             bytes,
@@ -126,13 +126,13 @@ impl History {
         }
     }
 
-    pub(crate) fn events(&self) -> MutexGuard<'_, Events> {
+    pub(crate) fn events(&self) -> MutexGuard<'_, EventLog> {
         lock(&self.events)
     }
 
     /// Returns the history of one keyspace, or of all keyspaces combined if `keyspace` is `None`.
     pub(crate) fn to_response(&self, keyspace: Option<u64>, uptime_ms: u64) -> HistoryResponse {
-        let sample = |step: &Step| {
+        let sample = |step: &IntervalSample| {
             keyspace.map_or_else(|| step.sample.clone(), |id| step.keyspace_sample(id))
         };
         let samples = lock(&self.completed).iter().map(sample).collect();
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     fn retained_steps(steps: impl IntoIterator<Item = u64>, reason_bytes: usize) -> Vec<u64> {
-        let (history, mut by_keyspace) = (History::default(), BTreeMap::new());
+        let (history, mut by_keyspace) = (ConsoleHistory::default(), BTreeMap::new());
         traffic::record_errors(
             by_keyspace.entry(1).or_default(),
             &"X".repeat(reason_bytes),

@@ -12,12 +12,12 @@ use tonic::transport::{Channel, Endpoint};
 use super::peer_address::PeerAddress;
 use crate::config::TlsMode;
 use crate::limits::WINDOW_BYTES;
-use crate::tls::Tls;
+use crate::tls::NodeTls;
 
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-pub(super) async fn connect(address: &PeerAddress, tls: &Tls) -> Result<Channel, Status> {
+pub(super) async fn connect(address: &PeerAddress, tls: &NodeTls) -> Result<Channel, Status> {
     connect_to(&address.peer_addr, tls.dialer(&address.name), tls.mode).await
 }
 

@@ -42,13 +42,13 @@ pub(crate) struct ZonePair {
 
 /// One fault parameter: a permanent value and an optional temporary override.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Setting<T> {
+struct FaultSetting<T> {
     permanent: T,
     /// A value that overrides the permanent one until the given time.
     temporary: Option<(T, Instant)>,
 }
 
-impl<T: Copy> Setting<T> {
+impl<T: Copy> FaultSetting<T> {
     fn set(&mut self, value: T, until: Option<Instant>) {
         self.temporary = until.map(|until| (value, until));
         if until.is_none() {
@@ -69,13 +69,13 @@ impl<T: Copy> Setting<T> {
 
 /// The injected block, delay and loss for messages in one direction between two zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Settings {
-    blocked: Setting<bool>,
-    delay: Setting<Duration>,
-    loss: Setting<f64>,
+struct LinkFaultSettings {
+    blocked: FaultSetting<bool>,
+    delay: FaultSetting<Duration>,
+    loss: FaultSetting<f64>,
 }
 
-impl Settings {
+impl LinkFaultSettings {
     fn rule_at(&self, now: Instant) -> FaultRule {
         FaultRule {
             blocked: self.blocked.value_at(now),
@@ -94,8 +94,8 @@ impl Settings {
 
     /// Clears all faults except permanent delays, which emulate the distance between zones.
     fn heal(&mut self) {
-        self.blocked = Setting::default();
-        self.loss = Setting::default();
+        self.blocked = FaultSetting::default();
+        self.loss = FaultSetting::default();
         self.delay.temporary = None;
     }
 }
@@ -104,7 +104,7 @@ impl Settings {
 /// automatically at that time.
 #[derive(Debug, Default)]
 pub(crate) struct FaultInjector {
-    rules: RwLock<BTreeMap<(ZoneId, ZoneId), Settings>>,
+    rules: RwLock<BTreeMap<(ZoneId, ZoneId), LinkFaultSettings>>,
     /// Whether any fault is set for any pair of zones. Most clusters never have one, so this flag
     /// saves the lookup.
     has_rules: AtomicBool,
@@ -127,11 +127,11 @@ impl FaultInjector {
     /// all.
     pub(crate) fn heal(&self, pair: Option<ZonePair>) {
         if let Some(zones) = pair {
-            self.update(zones, Settings::heal);
+            self.update(zones, LinkFaultSettings::heal);
             return;
         }
         let mut rules = self.rules.write().unwrap_or_else(PoisonError::into_inner);
-        rules.values_mut().for_each(Settings::heal);
+        rules.values_mut().for_each(LinkFaultSettings::heal);
         self.prune(&mut rules);
     }
 
@@ -161,7 +161,7 @@ impl FaultInjector {
             .collect()
     }
 
-    fn update(&self, zones: ZonePair, change: impl Fn(&mut Settings)) {
+    fn update(&self, zones: ZonePair, change: impl Fn(&mut LinkFaultSettings)) {
         let mut rules = self.rules.write().unwrap_or_else(PoisonError::into_inner);
         change(rules.entry((zones.from, zones.to)).or_default());
         if !zones.one_way {
@@ -170,8 +170,8 @@ impl FaultInjector {
         self.prune(&mut rules);
     }
 
-    fn prune(&self, rules: &mut BTreeMap<(ZoneId, ZoneId), Settings>) {
-        rules.retain(|_, settings| *settings != Settings::default());
+    fn prune(&self, rules: &mut BTreeMap<(ZoneId, ZoneId), LinkFaultSettings>) {
+        rules.retain(|_, settings| *settings != LinkFaultSettings::default());
         self.has_rules.store(!rules.is_empty(), Ordering::Release);
     }
 }
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn temporary_fault_expires_and_restores_the_permanent_setting() {
         let (now, second) = (Instant::now(), Duration::from_secs(1));
-        let mut settings = Settings::default();
+        let mut settings = LinkFaultSettings::default();
         settings.delay.set(DELAY, None);
         settings.delay.set(DELAY * 10, Some(now + second));
         settings.blocked.set(true, Some(now + second * 2));
@@ -248,12 +248,12 @@ mod tests {
     fn permanent_fault_replaces_a_temporary_one() {
         let now = Instant::now();
         let later = Some(now + Duration::from_secs(1));
-        let mut settings = Settings::default();
+        let mut settings = LinkFaultSettings::default();
         settings.loss.set(0.5, later);
         settings.loss.set(0.0, None);
-        assert_eq!(settings, Settings::default());
+        assert_eq!(settings, LinkFaultSettings::default());
         settings.delay.set(DELAY, later);
         settings.heal();
-        assert_eq!(settings, Settings::default());
+        assert_eq!(settings, LinkFaultSettings::default());
     }
 }

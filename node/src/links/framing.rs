@@ -57,7 +57,7 @@ mod tests {
         CausalContext, Content, Dot, Hlc, Incarnation, OpId, Sibling, SiblingSet, VersionVector,
     };
     use meridian_core::Error;
-    use meridian_core::api::message::{PeerMessage as CoreMessage, RaftSnapshot};
+    use meridian_core::api::message::{PeerMessage as CoreMessage, RaftSnapshotMessage};
     use meridian_core::api::relay::RelayedMessage;
     use meridian_core::api::request::{ReadResult, Response};
     use meridian_core::api::transaction::{ActionResult, TransactionResult};
@@ -69,7 +69,7 @@ mod tests {
     fn page(bytes: usize) -> CoreMessage {
         CoreMessage::RaftSnapshot {
             group: GroupId::CONTROL,
-            body: RaftSnapshot::Page {
+            body: RaftSnapshotMessage::Page {
                 snapshot: 1,
                 after: Bytes::new(),
                 records: vec![(Bytes::new(), vec![0; bytes].into())],

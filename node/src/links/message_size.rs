@@ -5,7 +5,7 @@ use bytes::Bytes;
 use meridian_causal::Content;
 use meridian_core::api::backup::{BackupQuery, BackupRequest};
 use meridian_core::api::internal::{InternalRequest, InternalResponse};
-use meridian_core::api::message::{PeerMessage, RaftSnapshot, Replication};
+use meridian_core::api::message::{PeerMessage, RaftSnapshotMessage, ReplicationMessage};
 use meridian_core::api::request::{Query, ReadResult, Request, Response};
 use meridian_core::api::transaction::ActionResult;
 use meridian_core::api::write::Effect;
@@ -40,9 +40,9 @@ pub(crate) fn estimate_size(message: &PeerMessage) -> usize {
         },
         PeerMessage::Replication { body, .. } => replication_size(body),
         PeerMessage::RaftSnapshot { group: _, body } => match body {
-            RaftSnapshot::Page { records, .. } => pairs_size(records),
-            RaftSnapshot::Fetch { after, .. } => after.len(),
-            RaftSnapshot::Lost { .. } => 0,
+            RaftSnapshotMessage::Page { records, .. } => pairs_size(records),
+            RaftSnapshotMessage::Fetch { after, .. } => after.len(),
+            RaftSnapshotMessage::Lost { .. } => 0,
         },
         PeerMessage::Admission(_) => OVERHEAD,
         PeerMessage::Relayed(relayed) => estimate_size(&relayed.message),
@@ -50,22 +50,24 @@ pub(crate) fn estimate_size(message: &PeerMessage) -> usize {
     body + OVERHEAD
 }
 
-fn replication_size(body: &Replication) -> usize {
+fn replication_size(body: &ReplicationMessage) -> usize {
     match body {
-        Replication::Subscribe { known, relay, .. } => OVERHEAD * (known.len() + relay.len() + 1),
-        Replication::Effects { effects, .. } => effects.iter().map(effect_size).sum(),
-        Replication::AntiEntropyRanges { ranges, .. } => {
+        ReplicationMessage::Subscribe { known, relay, .. } => {
+            OVERHEAD * (known.len() + relay.len() + 1)
+        }
+        ReplicationMessage::Effects { effects, .. } => effects.iter().map(effect_size).sum(),
+        ReplicationMessage::AntiEntropyRanges { ranges, .. } => {
             ranges.iter().map(|(to, _)| to.len() + OVERHEAD).sum()
         }
-        Replication::AntiEntropyStates { states, .. } => pairs_size(states),
-        Replication::AntiEntropyOpIds { operations, .. } => pairs_size(operations),
-        Replication::NeedsAntiEntropy
-        | Replication::AntiEntropyOpen { .. }
-        | Replication::AntiEntropyOpened { .. }
-        | Replication::AntiEntropyHashes { .. }
-        | Replication::AntiEntropyFetch { .. }
-        | Replication::AntiEntropyFetchOpIds { .. }
-        | Replication::AntiEntropyLost { .. } => OVERHEAD,
+        ReplicationMessage::AntiEntropyStates { states, .. } => pairs_size(states),
+        ReplicationMessage::AntiEntropyOpIds { operations, .. } => pairs_size(operations),
+        ReplicationMessage::NeedsAntiEntropy
+        | ReplicationMessage::AntiEntropyOpen { .. }
+        | ReplicationMessage::AntiEntropyOpened { .. }
+        | ReplicationMessage::AntiEntropyHashes { .. }
+        | ReplicationMessage::AntiEntropyFetch { .. }
+        | ReplicationMessage::AntiEntropyFetchOpIds { .. }
+        | ReplicationMessage::AntiEntropyLost { .. } => OVERHEAD,
     }
 }
 
@@ -99,7 +101,7 @@ fn request_size(request: &Request) -> usize {
         Request::KeyspaceCreate(_)
         | Request::KeyspaceDelete { .. }
         | Request::KeyspaceAlter(_)
-        | Request::AlterReport { .. }
+        | Request::GroupReport { .. }
         | Request::Nodes(_)
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
@@ -115,7 +117,7 @@ fn request_size(request: &Request) -> usize {
         | Request::Groups
         | Request::ReplicaHealth => OVERHEAD,
         Request::Backup(backup) => backup_size(backup) + OVERHEAD,
-        Request::AtHome(inner) => request_size(inner),
+        Request::ForwardToHome(inner) => request_size(inner),
         Request::Internal(inner) => internal_request_size(inner),
     }
 }
@@ -137,7 +139,7 @@ fn internal_request_size(inner: &InternalRequest) -> usize {
         InternalRequest::Resolve { .. }
         | InternalRequest::QueryOutcome { .. }
         | InternalRequest::ViewPin { .. }
-        | InternalRequest::Measure { .. }
+        | InternalRequest::MeasureStaleness { .. }
         | InternalRequest::Read { .. }
         | InternalRequest::ViewDrop { .. }
         | InternalRequest::MirrorCut { .. }
@@ -183,7 +185,7 @@ fn response_size(response: &Response) -> usize {
                 let read = vote.then.iter().chain(&vote.otherwise);
                 read.map(siblings_size).sum::<usize>() + OVERHEAD
             }
-            InternalResponse::Measured { received, ages, .. } => {
+            InternalResponse::StalenessMeasured { received, ages, .. } => {
                 (received.len() + ages.len()) * 16 + OVERHEAD
             }
             InternalResponse::Resolved

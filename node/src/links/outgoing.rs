@@ -29,7 +29,7 @@ use crate::clock::PeerClockReport;
 use crate::convert::{clocks, peer};
 use crate::limits::{LINK_MESSAGE_BYTES_DEFAULT, LINK_MESSAGE_BYTES_MAX};
 use crate::node_state::NodeState;
-use crate::pubsub::Mailbox;
+use crate::pubsub::PubSubMailbox;
 
 const BACKOFF_MS_MIN: u64 = 50;
 const BACKOFF_MS_MAX: u64 = 2_000;
@@ -53,7 +53,7 @@ pub(super) struct OutgoingLink {
     queue: SendQueue,
     /// Pub/sub messages that are waiting to be sent. They are queued separately, so that a flood of
     /// them cannot displace Raft and replication messages.
-    pub(super) published: Mailbox,
+    pub(super) published: PubSubMailbox,
     connected: AtomicBool,
     closed: AtomicBool,
     /// Notified when the peer opens a link to this node, to cut the reconnect backoff short.
@@ -76,7 +76,7 @@ impl OutgoingLink {
             node,
             address: Mutex::new(address),
             queue: SendQueue::default(),
-            published: Mailbox::default(),
+            published: PubSubMailbox::default(),
             connected: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             peer_seen: Notify::new(),
@@ -439,13 +439,13 @@ fn new_rng() -> SmallRng {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::api::message::RaftSnapshot;
+    use meridian_core::api::message::RaftSnapshotMessage;
     use meridian_core::ids::GroupId;
 
     fn messages(count: u64) -> Vec<PeerMessage> {
         let lost = |snapshot| PeerMessage::RaftSnapshot {
             group: GroupId::CONTROL,
-            body: RaftSnapshot::Lost { snapshot },
+            body: RaftSnapshotMessage::Lost { snapshot },
         };
         (0..count).map(lost).collect()
     }

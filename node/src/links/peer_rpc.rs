@@ -17,7 +17,7 @@ use super::connect::connect;
 use super::peer_address::PeerAddress;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 
-pub(crate) type Peer = PeerClient<Channel>;
+pub(crate) type PeerRpcClient = PeerClient<Channel>;
 
 impl Links {
     /// Calls every connected and reachable peer concurrently, and returns the responses that arrive
@@ -25,7 +25,7 @@ impl Links {
     pub(crate) async fn call_all_peers<T, F>(
         &self,
         time_limit: Duration,
-        rpc: impl Fn(Peer) -> F,
+        rpc: impl Fn(PeerRpcClient) -> F,
     ) -> BTreeMap<NodeId, T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -53,7 +53,7 @@ impl Links {
     pub(super) async fn call_peer<T, F>(
         &self,
         node: NodeId,
-        rpc: impl FnOnce(Peer) -> F,
+        rpc: impl FnOnce(PeerRpcClient) -> F,
     ) -> Option<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,

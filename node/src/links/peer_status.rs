@@ -13,7 +13,7 @@ use meridian_proto::peer::v1::{LookRequest, LookResponse, RoundTrip};
 use tokio::time::{Instant, timeout};
 
 use super::Links;
-use super::peer_rpc::Peer;
+use super::peer_rpc::PeerRpcClient;
 
 /// A callback that produces this node's status for other nodes.
 #[derive(Clone)]
@@ -109,8 +109,9 @@ impl Links {
 
     async fn probe(&self, node: NodeId, with_status: bool) -> Option<PeerStatusSample> {
         let started = Instant::now();
-        let rpc =
-            |mut peer: Peer| async move { peer.look(LookRequest { whole: with_status }).await };
+        let rpc = |mut peer: PeerRpcClient| async move {
+            peer.look(LookRequest { whole: with_status }).await
+        };
         let response = self.call_peer(node, rpc).await?;
         let server_time = Duration::from_micros(response.took_us);
         let round_trip = started.elapsed().saturating_sub(server_time);

@@ -15,10 +15,10 @@ use crate::cores::Cores;
 /// Links are numbered, because a peer that reconnects opens its new link before the old one is
 /// detected as closed.
 #[derive(Debug, Default)]
-pub(crate) struct PeerVersions(Mutex<OpenLinks>);
+pub(crate) struct PeerVersions(Mutex<LinkAnnouncements>);
 
 #[derive(Debug, Default)]
-struct OpenLinks {
+struct LinkAnnouncements {
     last_link: u64,
     links: BTreeMap<NodeId, (u64, VersionAnnouncement)>,
 }
@@ -74,7 +74,7 @@ impl PeerVersions {
             .collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, OpenLinks> {
+    fn lock(&self) -> MutexGuard<'_, LinkAnnouncements> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -11,7 +11,7 @@ use super::message_size::estimate_size;
 use crate::limits::{FRAME_BYTES_MAX, FRAME_MESSAGES_MAX, LINK_BYTES_MAX, LINK_MESSAGES_MAX};
 
 #[derive(Debug, Default)]
-struct QueueState {
+struct SendQueueState {
     messages: VecDeque<(PeerMessage, usize)>,
     bytes: usize,
 }
@@ -19,7 +19,7 @@ struct QueueState {
 /// The send queue of one link.
 #[derive(Debug, Default)]
 pub(super) struct SendQueue {
-    state: Mutex<QueueState>,
+    state: Mutex<SendQueueState>,
     notify: Notify,
 }
 
@@ -94,12 +94,12 @@ impl SendQueue {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use meridian_core::api::message::RaftSnapshot;
+    use meridian_core::api::message::RaftSnapshotMessage;
     use meridian_core::ids::GroupId;
 
     fn page(value: usize) -> PeerMessage {
         let records = vec![(Bytes::new(), Bytes::from(vec![0; value]))];
-        let body = RaftSnapshot::Page {
+        let body = RaftSnapshotMessage::Page {
             snapshot: 1,
             after: Bytes::new(),
             records,

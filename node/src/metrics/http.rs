@@ -11,7 +11,7 @@ use axum::routing::get;
 use meridian_core::catalog::users::Permission;
 
 use super::scrape::Scraper;
-use crate::access::{Access, Caller, Resource, log_in};
+use crate::access::{AccessLayer, Caller, ProtectedResource, log_in};
 use crate::connections::{LimitedListener, RemoteInfo};
 
 /// Serves metrics until `stop` completes.
@@ -30,7 +30,7 @@ pub(crate) async fn serve(
 /// Checks that the caller may read metrics. If permissions are determined by certificate alone, any
 /// certificate of this cluster is sufficient, because metrics contain no keys or values.
 async fn authorize(
-    access: &Access,
+    access: &AccessLayer,
     remote: &RemoteInfo,
     headers: &HeaderMap,
 ) -> Result<(), (StatusCode, String)> {
@@ -40,7 +40,7 @@ async fn authorize(
         let decision = logged_in.and_then(|principal| {
             principal
                 .permissions()
-                .authorize(Permission::Metrics, Resource::Cluster)
+                .authorize(Permission::Metrics, ProtectedResource::Cluster)
         });
         return match decision {
             Ok(_) => Ok(()),
@@ -71,7 +71,7 @@ async fn authorize(
         Ok(())
     } else {
         permissions
-            .authorize(Permission::Metrics, Resource::Cluster)
+            .authorize(Permission::Metrics, ProtectedResource::Cluster)
             .map(drop)
     };
     decision.or_else(|failure| reject(StatusCode::FORBIDDEN, failure.to_status().message()))

@@ -34,7 +34,7 @@ struct OutcomeLabels {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct KindLabel {
+struct RequestKindLabel {
     kind: &'static str,
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Metrics {
     last_core_response: tokio::sync::Mutex<Instant>,
     core_staleness: Gauge<f64, std::sync::atomic::AtomicU64>,
     requests: Family<OutcomeLabels, Counter>,
-    latency: Family<KindLabel, Histogram, fn() -> Histogram>,
+    latency: Family<RequestKindLabel, Histogram, fn() -> Histogram>,
     commit: Histogram,
     apply: Histogram,
     fsync: Histogram,
@@ -415,7 +415,7 @@ impl Metrics {
             })
             .inc();
         self.latency
-            .get_or_create(&KindLabel { kind: name })
+            .get_or_create(&RequestKindLabel { kind: name })
             .observe(elapsed.as_secs_f64());
         if outcome == "ok"
             && matches!(

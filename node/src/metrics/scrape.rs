@@ -14,7 +14,7 @@ use meridian_storage::Engine;
 use prometheus_client::encoding::text::encode;
 
 use super::{ClockLabels, CoreLabel, KeyspaceLabel, PeerLabels, ReplicationLabels};
-use crate::access::Access;
+use crate::access::AccessLayer;
 use crate::core_client::CoreClient;
 use crate::service::admin_api::peer_status;
 
@@ -25,7 +25,7 @@ const CORE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Scraper {
     pub(crate) calls: Arc<CoreClient>,
     pub(crate) engine: Arc<dyn Engine>,
-    pub(crate) access: Access,
+    pub(crate) access: AccessLayer,
 }
 
 impl Scraper {
@@ -58,7 +58,7 @@ impl Scraper {
     /// Updates the metrics that only the cores can provide. If a core does not respond in time,
     /// this returns `None` and the previous values are kept.
     async fn update_from_cores(&self) -> Option<()> {
-        let groups = self.calls.groups(CORE_TIMEOUT).await?;
+        let groups = self.calls.group_statuses(CORE_TIMEOUT).await?;
         let health = self.calls.replica_health(CORE_TIMEOUT).await?;
         let missing = health.missing.values().copied().sum();
         let metrics = &self.calls.shared.metrics;

@@ -76,7 +76,7 @@ fn signature(family: &str) -> String {
 }
 
 /// Returns the name, type and labels of every registered metric.
-fn exported() -> BTreeSet<String> {
+fn exported_metrics() -> BTreeSet<String> {
     let metrics = sampled_metrics();
     let mut text = String::new();
     encode(&mut text, &metrics.registry).unwrap();
@@ -103,7 +103,7 @@ fn alerts() -> BTreeSet<String> {
 /// Lists every disagreement between `page`, the text of the metrics reference, and the actual
 /// metrics and alert rules.
 fn problems(page: &str) -> Vec<String> {
-    let mut found = differences(&exported(), &documented(page, "Metrics", 3));
+    let mut found = differences(&exported_metrics(), &documented(page, "Metrics", 3));
     found.extend(differences(&alerts(), &documented(page, "Alerts", 1)));
     found
 }

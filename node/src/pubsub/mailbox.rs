@@ -26,20 +26,20 @@ pub(crate) fn size_bytes(message: &Published) -> usize {
 
 /// A bounded queue of published messages with a single consumer task.
 #[derive(Debug, Default)]
-pub(crate) struct Mailbox {
-    queue: Mutex<MessageQueue>,
+pub(crate) struct PubSubMailbox {
+    queue: Mutex<MailboxState>,
     not_empty: Notify,
 }
 
 #[derive(Debug, Default)]
-struct MessageQueue {
+struct MailboxState {
     messages: VecDeque<Published>,
     bytes: usize,
     /// The time at which the oldest message reached the front of the queue.
     front_since: Option<Instant>,
 }
 
-impl Mailbox {
+impl PubSubMailbox {
     /// Queues a message. Returns `false` if the mailbox is full and the message was dropped.
     pub(crate) fn push(&self, message: Published) -> bool {
         let mut queue = self.lock_queue();
@@ -88,7 +88,7 @@ impl Mailbox {
         std::mem::take(&mut *self.lock_queue()).messages.len()
     }
 
-    fn lock_queue(&self) -> MutexGuard<'_, MessageQueue> {
+    fn lock_queue(&self) -> MutexGuard<'_, MailboxState> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -99,7 +99,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn publishers_wait_for_a_slow_node_but_not_for_a_stalled_one() {
-        let mailbox = Mailbox::default();
+        let mailbox = PubSubMailbox::default();
         let large = Published {
             payload: vec![0; 1 << 20].into(),
             ..Published::default()

@@ -18,7 +18,7 @@ mod subscriptions;
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-pub(crate) use mailbox::{Mailbox, size_bytes};
+pub(crate) use mailbox::{PubSubMailbox, size_bytes};
 pub(crate) use subscriptions::{Subscriber, Subscriptions, TopicKind};
 
 /// A node's publish/subscribe state: its subscriptions and the messages received from other nodes.
@@ -27,7 +27,7 @@ pub(crate) struct PubSub {
     subscriptions: RwLock<Subscriptions>,
     /// Messages from other nodes. A link queues them here instead of delivering them, so that
     /// subscribers cannot delay the Raft messages that follow on the link.
-    pub(crate) inbox: Mailbox,
+    pub(crate) inbox: PubSubMailbox,
 }
 
 impl PubSub {

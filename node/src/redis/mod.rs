@@ -38,14 +38,14 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::access::{Passwords, UserDirectory};
+use crate::access::{PasswordService, UserDirectory};
 use crate::connections::{LimitedListener, wait_for_shutdown};
 use crate::links::log_limit::LogLimiter;
 use crate::service::KvService;
 use crate::task::AbortOnDrop;
-use backend::cursors::Cursors;
+use backend::cursors::ScanCursors;
 use introspection::key_count_cache::KeyCountCache;
-use introspection::unique_times::UniqueTimes;
+use introspection::unique_times::UniqueTimestamps;
 use scripts::ScriptEngine;
 use transactions::key_latches::KeyLatches;
 use transactions::script_batching::ScriptBatcher;
@@ -54,12 +54,12 @@ use transactions::script_batching::ScriptBatcher;
 pub(crate) struct RedisFrontend {
     service: KvService,
     users: UserDirectory,
-    passwords: Arc<Passwords>,
+    passwords: Arc<PasswordService>,
     /// The keyspace names, indexed by the database number that `SELECT` takes.
     databases: Vec<String>,
-    cursors: Cursors,
+    cursors: ScanCursors,
     scripts: ScriptEngine,
-    times: UniqueTimes,
+    times: UniqueTimestamps,
     latches: KeyLatches,
     script_batcher: Arc<ScriptBatcher>,
     next_client_id: AtomicU64,
@@ -81,7 +81,7 @@ impl RedisFrontend {
     pub(crate) fn new(
         service: KvService,
         users: UserDirectory,
-        passwords: Arc<Passwords>,
+        passwords: Arc<PasswordService>,
         databases: Vec<String>,
         command_timeout: Duration,
         entropy: u64,
@@ -96,9 +96,9 @@ impl RedisFrontend {
             blocked_clients: AtomicUsize::new(0),
             unsent_bytes: Arc::default(),
             started: Instant::now(),
-            cursors: Cursors::new(entropy),
+            cursors: ScanCursors::new(entropy),
             scripts: ScriptEngine::default(),
-            times: UniqueTimes::default(),
+            times: UniqueTimestamps::default(),
             latches: KeyLatches::new(),
             script_batcher: Arc::default(),
             next_client_id: AtomicU64::new(1),

@@ -35,7 +35,9 @@ async fn poll(calls: Arc<CoreClient>, engine: Arc<dyn Engine>) {
         let records = match engine.damaged_records() {
             Ok(records) => records,
             // A background thread may have hit the failure while no core is writing.
-            Err(error) => return shared.poison(format!("a write to the store failed: {error}")),
+            Err(error) => {
+                return shared.record_store_failure(format!("a write to the store failed: {error}"));
+            }
         };
         for record in records
             .iter()

@@ -85,7 +85,7 @@ async fn add_lag(
     calls: &CoreClient,
     by_keyspace: &mut BTreeMap<KeyspaceId, Traffic>,
 ) -> Option<()> {
-    let groups = calls.groups(TIMEOUT).await?;
+    let groups = calls.group_statuses(TIMEOUT).await?;
     let led = groups
         .iter()
         .filter(|status| status.is_leader && status.group.keyspace != KeyspaceId::CONTROL);

@@ -42,12 +42,12 @@ use crate::config::NodeConfig;
 use crate::connections::fd_budget::{self, ConnectionLimits};
 use crate::connections::{Acceptor, LimitedListener};
 use crate::core_client::CoreClient;
-use crate::cores::{self, StartError};
+use crate::cores::{self, CoreStartError};
 use crate::datadir::{DataDir, DataDirError};
 use crate::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
 use crate::links::Links;
 use crate::node_state::NodeState;
-use crate::tls::Tls;
+use crate::tls::NodeTls;
 use shutdown::ShutdownSignals;
 
 /// How long to wait for an exiting process to release the data directory. A killed process first
@@ -77,7 +77,7 @@ pub enum RunError {
     Store(#[from] StorageError),
     /// One of the cores (the state machines that run this node's replicas) failed to start.
     #[error(transparent)]
-    Core(#[from] StartError),
+    Core(#[from] CoreStartError),
     /// A listen address could not be bound.
     #[error("cannot listen on {address} ({service}): {source}")]
     Listen {
@@ -129,7 +129,7 @@ const fn advice(error: &StorageError) -> &'static str {
 }
 
 /// The node's listening sockets, which are bound but not yet serving.
-struct Listeners {
+struct BoundListeners {
     clients: LimitedListener,
     peers: LimitedListener,
     metrics: Option<LimitedListener>,
@@ -139,7 +139,7 @@ struct Listeners {
 
 /// The running parts of a node: the storage engine, the threads of the cores (the state machines
 /// that run its replicas), and the handle that sends requests to them.
-struct Node {
+struct RunningNode {
     calls: Arc<CoreClient>,
     engine: Arc<dyn Engine>,
     threads: Vec<JoinHandle<()>>,
@@ -184,7 +184,7 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
             "fault injection is enabled: clients of the admin.v1 API can block, delay or drop traffic between zones"
         );
     }
-    let tls = Tls::open(&config)?;
+    let tls = NodeTls::open(&config)?;
     let dir = DataDir::open(
         &config.data,
         &config.cluster.cluster,
@@ -196,8 +196,8 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
     let engine = DiskEngine::open(dir.store_dir(), &config.store, value_locator::locate)?;
     let engine: Arc<dyn Engine> = Arc::new(engine);
     let config = identity_check::apply_stored_zone(config, &*engine);
-    let listeners = Listeners::bind(&config, max_connections, &tls).await?;
-    let node = Node::start(&config, engine, &tls).await?;
+    let listeners = BoundListeners::bind(&config, max_connections, &tls).await?;
+    let node = RunningNode::start(&config, engine, &tls).await?;
     let _certificates = tls.spawn_reloader();
     let shutdown_signals = ShutdownSignals::register(&node.calls.shared)?;
     let servers = servers::start(&config, &node, listeners).await?;
@@ -215,11 +215,11 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
     shutdown::shut_down(&config, node, servers, reason).await
 }
 
-impl Listeners {
+impl BoundListeners {
     async fn bind(
         config: &NodeConfig,
         max_connections: ConnectionLimits,
-        tls: &Arc<Tls>,
+        tls: &Arc<NodeTls>,
     ) -> Result<Self, RunError> {
         let grpc = || Acceptor::new(tls, AppProtocol::Http2);
         let metrics = if config.listen_metrics.is_empty() {
@@ -258,7 +258,7 @@ impl Listeners {
 /// without a console instead of failing.
 async fn bind_console(
     config: &NodeConfig,
-    tls: &Arc<Tls>,
+    tls: &Arc<NodeTls>,
 ) -> Result<Option<LimitedListener>, RunError> {
     let (addresses, is_explicit) = &config.listen_console;
     if addresses.is_empty() {
@@ -316,11 +316,11 @@ async fn bind(
     Ok(LimitedListener::new(service, listeners, limits, acceptor))
 }
 
-impl Node {
+impl RunningNode {
     async fn start(
         config: &NodeConfig,
         engine: Arc<dyn Engine>,
-        tls: &Arc<Tls>,
+        tls: &Arc<NodeTls>,
     ) -> Result<Self, RunError> {
         let clock = Clock::start(config.node.id, config.cluster.nodes.len());
         let shared = NodeState::new(config, clock, tls);

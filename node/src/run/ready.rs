@@ -18,11 +18,11 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use super::bootstrap;
-use super::servers::{CLIENT_SERVICES, READS, READY_SERVICES, Servers, set_health};
-use crate::availability::Liveness;
+use super::servers::{CLIENT_SERVICES, READS, READY_SERVICES, ServerHandles, set_health};
+use crate::availability::NodeLiveness;
 use crate::config::NodeConfig;
 use crate::core_client::CoreClient;
-use crate::health::{self, HealthHistory};
+use crate::health::{self, ProblemDurations};
 
 /// How long a starting node waits for all its Raft groups to have leaders before it reports itself
 /// ready. Without leaders, it can still serve eventually consistent reads.
@@ -39,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) fn announce(
     config: &NodeConfig,
     calls: &Arc<CoreClient>,
-    servers: &Servers,
+    servers: &ServerHandles,
 ) -> JoinHandle<()> {
     let (calls, health) = (Arc::clone(calls), servers.health.clone());
     let line = format!(
@@ -84,12 +84,12 @@ fn print_ready_line(line: &str) {
 
 /// Checks the node's health periodically and publishes the result. Never returns.
 async fn monitor_health(calls: &CoreClient, health: &HealthReporter) {
-    let mut history = HealthHistory::default();
+    let mut history = ProblemDurations::default();
     let mut ticks = interval(health::CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let groups = calls.groups(health::CHECK_TIMEOUT).await;
+        let groups = calls.group_statuses(health::CHECK_TIMEOUT).await;
         let catalog = calls.shared.catalog();
         let liveness = peer_liveness(calls, &catalog).await;
         let result = history.check(&catalog, groups, &liveness, calls.shared.disk_condition());
@@ -109,7 +109,7 @@ async fn monitor_health(calls: &CoreClient, health: &HealthReporter) {
 
 /// Determines which peers are down. A peer counts as down from its first missed heartbeat, because
 /// the health check adds its own grace period.
-async fn peer_liveness(calls: &CoreClient, catalog: &Catalog) -> Liveness {
+async fn peer_liveness(calls: &CoreClient, catalog: &Catalog) -> NodeLiveness {
     let (shared, levels) = (&calls.shared, calls.links.peer_versions.levels());
     let is_unresponsive = |node: &NodeId| {
         let level = levels.get(node).copied();
@@ -129,14 +129,14 @@ async fn peer_liveness(calls: &CoreClient, catalog: &Catalog) -> Liveness {
     {
         down.retain(|node| !replicas.reached_by_peers.contains(node));
     }
-    Liveness {
+    NodeLiveness {
         zone: shared.zone,
         down,
     }
 }
 
 async fn all_groups_have_leaders(calls: &CoreClient) -> bool {
-    let groups = calls.groups(TIMEOUT).await;
+    let groups = calls.group_statuses(TIMEOUT).await;
     groups.is_some_and(|groups| {
         !groups.is_empty() && groups.iter().all(|group| group.leader.is_some())
     })

@@ -21,16 +21,16 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tower::layer::util::{Identity, Stack};
 
-use super::{Listeners, Node, RunError, reflection};
-use crate::access::{Access, Denials, UserDirectory};
+use super::{BoundListeners, RunError, RunningNode, reflection};
+use crate::access::{AccessLayer, DenialRecorder, UserDirectory};
 use crate::config::{GrantPolicy, NodeConfig};
 use crate::connections::{LimitedListener, reject_if_over_limit, serve, wait_for_shutdown};
-use crate::console::{self, Console, Sessions};
+use crate::console::{self, Console, ConsoleSessions};
 use crate::limits::{LINK_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, WINDOW_BYTES};
 use crate::links::{PeerService, StatusProvider};
 use crate::metrics::{self, Scraper};
 use crate::redis::RedisFrontend;
-use crate::service::{AdminService, Engine, KvService, ReadersService};
+use crate::service::{AdminService, KvService, ReadersService, StorageHandle};
 
 /// The service name that grpc.health.v1 uses for the entire node.
 const NODE: &str = "";
@@ -57,7 +57,7 @@ pub(super) const READY_SERVICES: [&str; 4] = [
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
 /// The handles of the running servers.
-pub(super) struct Servers {
+pub(super) struct ServerHandles {
     pub(super) health: HealthReporter,
     pub(super) clients: JoinHandle<()>,
     others: Vec<JoinHandle<()>>,
@@ -65,7 +65,7 @@ pub(super) struct Servers {
     stop_others: watch::Sender<bool>,
 }
 
-impl Servers {
+impl ServerHandles {
     /// Stops accepting client connections. The client server exits once its open streams have
     /// closed.
     pub(super) fn stop_clients(&self) {
@@ -90,16 +90,16 @@ pub(super) async fn set_health(health: &HealthReporter, services: &[&str], statu
 
 pub(super) async fn start(
     config: &NodeConfig,
-    node: &Node,
-    listeners: Listeners,
-) -> Result<Servers, RunError> {
+    node: &RunningNode,
+    listeners: BoundListeners,
+) -> Result<ServerHandles, RunError> {
     let (stop_clients, clients_stop) = watch::channel(false);
     let (stop_others, others_stop) = watch::channel(false);
     let access = access_layer(config, node);
     let sessions = listeners
         .console
         .as_ref()
-        .map(|_| Sessions::from_config(config));
+        .map(|_| ConsoleSessions::from_config(config));
     let admin = admin_service(config, node, &access, sessions.clone());
     let redis = redis_server(config, node, &access, listeners.redis, clients_stop.clone())?;
     let (health, services) = client_services(config, node, &admin);
@@ -149,7 +149,7 @@ pub(super) async fn start(
             log_server_error("metrics", served.err());
         }));
     }
-    Ok(Servers {
+    Ok(ServerHandles {
         health,
         clients,
         others,
@@ -160,9 +160,9 @@ pub(super) async fn start(
 
 fn admin_service(
     config: &NodeConfig,
-    node: &Node,
-    access: &Access,
-    console: Option<Arc<Sessions>>,
+    node: &RunningNode,
+    access: &AccessLayer,
+    console: Option<Arc<ConsoleSessions>>,
 ) -> AdminService {
     AdminService {
         calls: Arc::clone(&node.calls),
@@ -170,22 +170,22 @@ fn admin_service(
         user_directory: access.directory.clone(),
         passwords: Arc::clone(&access.passwords),
         seed_zones: config.cluster.zones.clone().into(),
-        engine: Engine(Arc::clone(&node.engine)),
+        engine: StorageHandle(Arc::clone(&node.engine)),
         console_sessions: console,
     }
 }
 
-fn kv_service(node: &Node) -> KvService {
+fn kv_service(node: &RunningNode) -> KvService {
     KvService {
         calls: Arc::clone(&node.calls),
-        engine: Engine(Arc::clone(&node.engine)),
+        engine: StorageHandle(Arc::clone(&node.engine)),
     }
 }
 
 /// Builds the gRPC services for clients and operators.
 fn client_services(
     config: &NodeConfig,
-    node: &Node,
+    node: &RunningNode,
     admin: &AdminService,
 ) -> (HealthReporter, Routes) {
     let kv = KvServer::new(kv_service(node))
@@ -208,7 +208,7 @@ fn client_services(
 }
 
 fn client_server(
-    access: &Access,
+    access: &AccessLayer,
     listener: LimitedListener,
     services: Routes,
     shutdown: watch::Receiver<bool>,
@@ -225,8 +225,8 @@ fn client_server(
 /// listener is configured.
 fn redis_server(
     config: &NodeConfig,
-    node: &Node,
-    access: &Access,
+    node: &RunningNode,
+    access: &AccessLayer,
     listener: Option<LimitedListener>,
     shutdown: watch::Receiver<bool>,
 ) -> Result<impl Future<Output = ()> + Send + use<>, RunError> {
@@ -252,8 +252,8 @@ fn redis_server(
 }
 
 fn peer_server(
-    node: &Node,
-    access: &Access,
+    node: &RunningNode,
+    access: &AccessLayer,
     listener: LimitedListener,
     status: StatusProvider,
     shutdown: watch::Receiver<bool>,
@@ -270,21 +270,21 @@ fn peer_server(
 }
 
 /// Builds the authentication and authorization layer that all listeners share.
-fn access_layer(config: &NodeConfig, node: &Node) -> Access {
+fn access_layer(config: &NodeConfig, node: &RunningNode) -> AccessLayer {
     let shared = &node.calls.shared;
-    Access {
+    AccessLayer {
         cluster: shared.cluster.as_str().into(),
         directory: UserDirectory {
             users: shared.watch_users(),
             grants_required: config.grants == GrantPolicy::Required,
-            denials: Arc::new(Denials::new(shared.tls.rejections.clone())),
+            denials: Arc::new(DenialRecorder::new(shared.tls.rejections.clone())),
         },
         passwords: Arc::default(),
     }
 }
 
 /// Returns a gRPC server builder that identifies the caller of each request.
-fn server_builder(access: &Access) -> Server<Stack<Access, Identity>> {
+fn server_builder(access: &AccessLayer) -> Server<Stack<AccessLayer, Identity>> {
     Server::builder()
         .layer(access.clone())
         .http2_keepalive_interval(Some(KEEPALIVE))

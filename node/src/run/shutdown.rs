@@ -7,8 +7,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic_health::ServingStatus;
 
-use super::servers::{LIVE, READY_SERVICES, Servers, set_health};
-use super::{Node, RunError};
+use super::servers::{LIVE, READY_SERVICES, ServerHandles, set_health};
+use super::{RunError, RunningNode};
 use crate::config::NodeConfig;
 use crate::node_state::NodeState;
 
@@ -46,7 +46,7 @@ impl ShutdownSignals {
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
-            poison: shared.watch_poison(),
+            poison: shared.watch_store_failure(),
         })
     }
 
@@ -66,8 +66,8 @@ impl ShutdownSignals {
 /// stops the threads that run the replicas, and closes the store.
 pub(super) async fn shut_down(
     config: &NodeConfig,
-    node: Node,
-    servers: Servers,
+    node: RunningNode,
+    servers: ServerHandles,
     ended: ShutdownReason,
 ) -> Result<(), RunError> {
     let shared = &node.calls.shared;
@@ -107,7 +107,7 @@ pub(super) async fn shut_down(
     }
 }
 
-async fn join_core_threads(node: Node) {
+async fn join_core_threads(node: RunningNode) {
     node.calls.cores.stop();
     let joined = tokio::task::spawn_blocking(move || {
         for thread in node.threads {

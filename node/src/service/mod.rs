@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use tonic::Request;
 
-use crate::access::{Passwords, Permissions, Principal, UserDirectory};
-use crate::console::Sessions;
+use crate::access::{PasswordService, Permissions, Principal, UserDirectory};
+use crate::console::ConsoleSessions;
 use crate::core_client::CoreClient;
 
 pub(crate) use client_api::dispatch::{ShardOp, WireResponse, fresh_op_id};
@@ -51,7 +51,7 @@ pub(crate) struct CallContext<'a> {
 pub(crate) struct KvService {
     pub(crate) calls: Arc<CoreClient>,
     /// The storage engine, from which watches read changed keys directly.
-    pub(crate) engine: Engine,
+    pub(crate) engine: StorageHandle,
 }
 
 /// Implements the services of `admin.v1`.
@@ -63,18 +63,18 @@ pub(crate) struct AdminService {
     /// The zones listed in the cluster configuration file. Fault injection uses these, because
     /// faults can be set before the node has received the cluster metadata.
     pub(crate) seed_zones: Arc<[meridian_core::config::ZoneSeed]>,
-    pub(crate) engine: Engine,
+    pub(crate) engine: StorageHandle,
     pub(crate) user_directory: UserDirectory,
-    pub(crate) passwords: Arc<Passwords>,
+    pub(crate) passwords: Arc<PasswordService>,
     /// The login sessions of this node's web console, or `None` if the node has no console.
-    pub(crate) console_sessions: Option<Arc<Sessions>>,
+    pub(crate) console_sessions: Option<Arc<ConsoleSessions>>,
 }
 
 /// A handle to the storage engine, used to measure the store's size and to read changes.
 #[derive(Clone)]
-pub(crate) struct Engine(pub(crate) Arc<dyn meridian_storage::Engine>);
+pub(crate) struct StorageHandle(pub(crate) Arc<dyn meridian_storage::Engine>);
 
-impl std::fmt::Debug for Engine {
+impl std::fmt::Debug for StorageHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Engine")
     }

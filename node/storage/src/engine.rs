@@ -11,11 +11,11 @@ use bytes::Bytes;
 use crate::{Batch, DamagedRecord, PartialRecord, StorageError};
 
 /// The callback that a scan invokes with each key and value. Returning `Break` ends the scan.
-pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+pub type ScanCallback<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// The callback that [`Read::scan_partial`] invokes with each key and record. The third argument is
 /// true if the record contains placeholder bytes in place of a damaged value.
-pub type PartialVisitor<'a> = dyn FnMut(&[u8], &[u8], bool) -> ControlFlow<()> + 'a;
+pub type PartialScanCallback<'a> = dyn FnMut(&[u8], &[u8], bool) -> ControlFlow<()> + 'a;
 
 /// Read access to an engine (its latest state) or to a view (a fixed state).
 pub trait Read {
@@ -27,14 +27,19 @@ pub trait Read {
     ///
     /// A scan reads one consistent state, even during concurrent writes. If the scan fails, the
     /// entries visited before the error are still correct.
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError>;
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError>;
 
     /// Like `scan`, but visits the keys in descending order.
     fn scan_back(
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError>;
 
     /// Like [`Read::get`], but if a large value that is stored outside its record is damaged,
@@ -59,7 +64,7 @@ pub trait Read {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut PartialVisitor<'_>,
+        visit: &mut PartialScanCallback<'_>,
     ) -> Result<(), StorageError> {
         self.scan(from, to, &mut |key, record| visit(key, record, false))
     }

@@ -40,7 +40,7 @@ mod value_log;
 pub use batch::{Batch, Op};
 pub use bug_switch::BugSwitch;
 pub use directory::create_dir_durably;
-pub use engine::{Durability, Engine, PartialVisitor, Read, View, Visitor};
+pub use engine::{Durability, Engine, PartialScanCallback, Read, ScanCallback, View};
 pub use error::StorageError;
 pub use keys::{LOG_FAMILY_FIRST, prefix_end};
 pub use memory::MemoryEngine;
@@ -48,6 +48,6 @@ pub use memory::MemoryEngine;
 pub use rocks::{DiskEngine, RocksEngine, RocksOptions};
 pub use tolerant::TolerantRead;
 pub use value_log::{
-    DamagedRecord, DamagedValue, FileBackend, InjectedValueBugs, MemoryFiles, PartialRecord,
-    ValueLocator, ValueLogEngine, ValueOptions, checksum,
+    DamagedRecord, DamagedValue, InjectedValueBugs, MemoryFiles, PartialRecord, ValueFileBackend,
+    ValueLocator, ValueLogEngine, ValueLogOptions, checksum,
 };

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::{Read, StorageError, Visitor};
+use crate::{Read, ScanCallback, StorageError};
 
 /// A reader that returns stand-ins (placeholder bytes) for damaged values instead of failing. See
 /// [`PartialRecord`](crate::PartialRecord).
@@ -18,7 +18,12 @@ impl Read for TolerantRead<'_> {
         Ok(self.0.get_partial(key)?.map(|record| record.bytes))
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
         self.0
             .scan_partial(from, to, &mut |key, record, _| visit(key, record))
     }
@@ -27,7 +32,7 @@ impl Read for TolerantRead<'_> {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         self.0.scan_back(from, to, visit)
     }

@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use crate::certs::{Certs, connect};
+use crate::certs::{TestCa, connect};
 use crate::cluster::Cluster;
 
 /// Allows only nodes to call an RPC. Like the next three constants, it lists certificate roles
@@ -114,7 +114,7 @@ pub(crate) fn rpc_paths(descriptors: &[u8]) -> Vec<String> {
 
 /// Whether an empty request to an RPC was authorized, denied, or could not connect.
 #[derive(Debug, PartialEq, Eq)]
-enum Outcome {
+enum RpcAccessOutcome {
     /// The request passed authorization and reached the service, which may still have returned an
     /// error.
     Served,
@@ -122,17 +122,19 @@ enum Outcome {
     NoConnection(String),
 }
 
-async fn probe(channel: &Channel, path: &str) -> Outcome {
+async fn probe(channel: &Channel, path: &str) -> RpcAccessOutcome {
     let mut grpc = Grpc::new(channel.clone());
     if let Err(error) = grpc.ready().await {
-        return Outcome::NoConnection(root_cause(&error));
+        return RpcAccessOutcome::NoConnection(root_cause(&error));
     }
     let path = path.parse().unwrap();
     let response = grpc.server_streaming(Request::new(()), path, ProstCodec::<(), ()>::default());
     match tokio::time::timeout(Duration::from_secs(10), response).await {
-        Ok(Err(status)) if is_denied(&status) => Outcome::Denied,
-        Ok(Err(status)) if status.source().is_some() => Outcome::NoConnection(root_cause(&status)),
-        Ok(_) | Err(_) => Outcome::Served,
+        Ok(Err(status)) if is_denied(&status) => RpcAccessOutcome::Denied,
+        Ok(Err(status)) if status.source().is_some() => {
+            RpcAccessOutcome::NoConnection(root_cause(&status))
+        }
+        Ok(_) | Err(_) => RpcAccessOutcome::Served,
     }
 }
 
@@ -157,11 +159,11 @@ async fn every_rpc_accepts_only_the_certificate_roles_in_its_row() {
     }
     let cluster = Cluster::prepare(&[1], &[]);
     let dir = cluster.dir.path().to_owned();
-    let certs = Certs::for_cluster(&dir);
+    let certs = TestCa::for_cluster(&dir);
     certs.issue_for_nodes(1);
     cluster.set_tls("required");
     let cluster = cluster.start_all();
-    let other_ca = Certs::new(&dir.join("other"));
+    let other_ca = TestCa::new(&dir.join("other"));
     let foreign = Identity::new("prod", Role::Operator, "eve").unwrap();
     let expired = Identity::new("test", Role::Operator, "late").unwrap();
     let now = SystemTime::now();
@@ -197,24 +199,24 @@ async fn every_rpc_accepts_only_the_certificate_roles_in_its_row() {
                 &clients
             };
             let expected = match caller {
-                "another-ca" => Outcome::NoConnection(
+                "another-ca" => RpcAccessOutcome::NoConnection(
                     "the peer does not trust the CA that issued our certificate".to_owned(),
                 ),
                 // The client aborts this handshake. The unit tests of `access::rpc_policy` cover
                 // the node's response.
-                "another-cluster" => Outcome::NoConnection(
+                "another-cluster" => RpcAccessOutcome::NoConnection(
                     "the peer's certificate does not belong to the expected node and cluster".to_owned(),
                 ),
-                "ended" => Outcome::NoConnection(
+                "ended" => RpcAccessOutcome::NoConnection(
                     "the peer rejected our certificate as expired: renew it, or check the system clocks".to_owned(),
                 ),
-                _ if allowed.split(' ').any(|role| role == caller) => Outcome::Served,
-                _ => Outcome::Denied,
+                _ if allowed.split(' ').any(|role| role == caller) => RpcAccessOutcome::Served,
+                _ => RpcAccessOutcome::Denied,
             };
             let mut outcome = probe(port, &path).await;
             for _ in 0..RETRIES {
                 // Retry, because the handshake can time out on a slow machine.
-                if outcome != expected && matches!(outcome, Outcome::NoConnection(_)) {
+                if outcome != expected && matches!(outcome, RpcAccessOutcome::NoConnection(_)) {
                     outcome = probe(port, &path).await;
                 }
             }
@@ -226,7 +228,7 @@ async fn every_rpc_accepts_only_the_certificate_roles_in_its_row() {
 #[tokio::test]
 async fn node_cannot_connect_under_the_id_of_another_node() {
     let cluster = Cluster::prepare(&[3], &[]);
-    let certs = Certs::for_cluster(cluster.dir.path());
+    let certs = TestCa::for_cluster(cluster.dir.path());
     certs.issue_for_nodes(3);
     cluster.set_tls("required");
     let cluster = cluster.start_all();

@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 use tonic_types::StatusExt as _;
 
 use crate::cluster::{Cluster, TIMEOUT, eventually};
-use crate::redis::Client;
+use crate::redis::RedisTestClient;
 
 async fn nodes_client(cluster: &Cluster, index: usize) -> NodesClient<Channel> {
     let address = format!("http://{}:7400", cluster.nodes[index].ip);
@@ -32,7 +32,7 @@ fn reason(status: &Status) -> String {
 async fn ready_initial_member_supports_its_newest_features() {
     let cluster = Cluster::start(&[1, 1], &[]);
     for index in [0, 1] {
-        let mut redis = Client::connect(&cluster, index);
+        let mut redis = RedisTestClient::connect(&cluster, index);
         assert_eq!(redis.request("PUBLISH news first"), ":0");
         assert_eq!(redis.request(&format!("HSET cart{index} item 1")), ":1");
     }

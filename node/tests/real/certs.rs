@@ -4,19 +4,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use meridian_tls::authority::{Authority, write};
+use meridian_tls::authority::{CertAuthority, write};
 use meridian_tls::{CertFiles, CertReloader, Dialer, Identity, Role, connector};
 use tonic::transport::{Channel, Endpoint};
 
 const HOUR: Duration = Duration::from_hours(1);
 
 /// A CA for the cluster `test` that writes its files and all issued certificates to one directory.
-pub(crate) struct Certs {
+pub(crate) struct TestCa {
     dir: PathBuf,
-    authority: Authority,
+    authority: CertAuthority,
 }
 
-impl Certs {
+impl TestCa {
     /// Creates a CA in the `certs` subdirectory of the cluster's directory, from which the nodes
     /// load their certificates.
     pub(crate) fn for_cluster(cluster_dir: &Path) -> Self {
@@ -28,7 +28,7 @@ impl Certs {
         let expires_at = SystemTime::now() + HOUR;
         Self {
             dir: dir.to_owned(),
-            authority: Authority::create(dir, "test", expires_at).unwrap(),
+            authority: CertAuthority::create(dir, "test", expires_at).unwrap(),
         }
     }
 

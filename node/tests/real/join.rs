@@ -9,14 +9,14 @@ use meridian_proto::admin::v1::admin_client::AdminClient;
 use meridian_proto::admin::v1::{TopologyRequest, TopologyResponse};
 use meridian_tls::Role;
 
-use crate::certs::{Certs, connect};
+use crate::certs::{TestCa, connect};
 use crate::cluster::{Cluster, eventually, run_to_exit};
 
 /// Starts a one-node cluster that requires TLS. Also returns its CA and the index reserved for a
 /// second node.
-fn start_with_tls() -> (Cluster, Certs, usize) {
+fn start_with_tls() -> (Cluster, TestCa, usize) {
     let mut cluster = Cluster::prepare(&[1], &[]);
-    let certs = Certs::for_cluster(cluster.dir.path());
+    let certs = TestCa::for_cluster(cluster.dir.path());
     certs.issue_for_nodes(1);
     cluster.set_tls("required");
     cluster.spawn(0);

@@ -2,7 +2,7 @@
 //! the problem without revealing the file's contents.
 
 use crate::broken::{assert_not_leaked, broken_keys};
-use crate::certs::Certs;
+use crate::certs::TestCa;
 use crate::cluster::{Cluster, eventually, run_to_exit};
 
 /// The files in the cluster's directory that the test replaces with a malformed key, one at a time.
@@ -17,7 +17,7 @@ const FILES: [&str; 5] = [
 #[test]
 fn node_with_a_malformed_key_fails_to_start_without_logging_the_key() {
     let cluster = Cluster::prepare(&[1], &[]);
-    Certs::for_cluster(cluster.dir.path()).issue_for_nodes(1);
+    TestCa::for_cluster(cluster.dir.path()).issue_for_nodes(1);
     cluster.set_tls("required");
     let path = |file: &str| cluster.dir.path().join(file);
     let key = std::fs::read_to_string(path("certs/n1.key")).unwrap();
@@ -39,7 +39,7 @@ fn node_with_a_malformed_key_fails_to_start_without_logging_the_key() {
 #[tokio::test]
 async fn running_node_keeps_its_certificate_and_does_not_log_a_malformed_renewed_key() {
     let cluster = Cluster::prepare(&[1], &[]);
-    Certs::for_cluster(cluster.dir.path()).issue_for_nodes(1);
+    TestCa::for_cluster(cluster.dir.path()).issue_for_nodes(1);
     cluster.set_tls("required");
     let cluster = cluster.start_all();
     let path = cluster.dir.path().join("certs/n1.key");

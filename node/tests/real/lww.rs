@@ -32,7 +32,7 @@ async fn same_value_cached_concurrently_in_two_zones_is_not_a_conflict() {
             .await
             .unwrap();
     }
-    let mut redis = [0, 1].map(|node| redis::Client::connect(&cluster, node));
+    let mut redis = [0, 1].map(|node| redis::RedisTestClient::connect(&cluster, node));
     assert_eq!(redis[0].request("SET page hello EX 600"), "+OK");
     assert_eq!(redis[1].request("SET page hello EX 900"), "+OK");
     for node in [0, 1] {

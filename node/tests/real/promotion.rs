@@ -15,8 +15,8 @@ const SHARDS: u32 = 3;
 
 /// `OLD_HOME` is the node of the home zone that fails, and `NEW_HOME` is the node of the zone that
 /// takes over.
-const OLD: usize = 0;
-const NEW: usize = 1;
+const OLD_HOME: usize = 0;
+const NEW_HOME: usize = 1;
 
 /// A mirror interval that never elapses during a test, so that snapshots are sent to the mirror
 /// zones only on request.
@@ -34,7 +34,7 @@ async fn create(cluster: &Cluster) {
         shards: SHARDS,
         policy: Some(policy),
     };
-    let mut operator = cluster.admin(OLD).await;
+    let mut operator = cluster.admin(OLD_HOME).await;
     operator.keyspace_create(request).await.unwrap();
 }
 
@@ -97,7 +97,7 @@ async fn promote(cluster: &Cluster) {
         force: true,
         ..admin::KeyspaceAlterRequest::default()
     };
-    alter(cluster, NEW, request).await;
+    alter(cluster, NEW_HOME, request).await;
 }
 
 /// Waits until the keyspace, as reported by `node`, satisfies `matches`.
@@ -143,7 +143,7 @@ async fn recovered_writes(cluster: &Cluster) -> Vec<(String, String)> {
             ..admin::ReturnedRequest::default()
         };
         // Any node accepts this request, but the response comes from the home zone.
-        let page = cluster.admin(OLD).await.returned(request).await;
+        let page = cluster.admin(OLD_HOME).await.returned(request).await;
         for row in page.unwrap().into_inner().rows {
             let key = String::from_utf8(row.key.to_vec()).unwrap();
             recovered.push((key, row.writes.last().unwrap().became.clone()));
@@ -158,29 +158,29 @@ async fn mirror_replaces_a_killed_home_zone_whose_last_writes_are_later_recovere
     let mut cluster = Cluster::start(&[1, 1, 1], &[]);
     create(&cluster).await;
     for key in ["both", "old", "kept"] {
-        put(&cluster, OLD, key, "cut").await;
+        put(&cluster, OLD_HOME, key, "cut").await;
     }
-    mirror_now(&cluster, OLD).await;
-    put(&cluster, OLD, "both", "old").await;
-    put(&cluster, OLD, "old", "old").await;
-    put(&cluster, OLD, "added", "old").await;
-    cluster.kill(OLD);
+    mirror_now(&cluster, OLD_HOME).await;
+    put(&cluster, OLD_HOME, "both", "old").await;
+    put(&cluster, OLD_HOME, "old", "old").await;
+    put(&cluster, OLD_HOME, "added", "old").await;
+    cluster.kill(OLD_HOME);
 
     promote(&cluster).await;
-    expect_keyspace(&cluster, NEW, |keyspace| home(keyspace) == "b").await;
+    expect_keyspace(&cluster, NEW_HOME, |keyspace| home(keyspace) == "b").await;
     for key in ["both", "old", "kept"] {
-        assert_eq!(values(&cluster, NEW, key).await, ["cut"], "{key}");
+        assert_eq!(values(&cluster, NEW_HOME, key).await, ["cut"], "{key}");
     }
-    assert_eq!(values(&cluster, NEW, "added").await, [""; 0]);
-    put(&cluster, NEW, "both", "new").await;
+    assert_eq!(values(&cluster, NEW_HOME, "added").await, [""; 0]);
+    put(&cluster, NEW_HOME, "both", "new").await;
 
-    cluster.spawn(OLD);
-    cluster.wait_ready(OLD);
-    expect_keyspace(&cluster, OLD, is_fully_recovered).await;
-    assert_eq!(values(&cluster, NEW, "both").await, ["new", "old"]);
-    assert_eq!(values(&cluster, NEW, "old").await, ["old"]);
-    assert_eq!(values(&cluster, NEW, "added").await, ["old"]);
-    assert_eq!(values(&cluster, NEW, "kept").await, ["cut"]);
+    cluster.spawn(OLD_HOME);
+    cluster.wait_ready(OLD_HOME);
+    expect_keyspace(&cluster, OLD_HOME, is_fully_recovered).await;
+    assert_eq!(values(&cluster, NEW_HOME, "both").await, ["new", "old"]);
+    assert_eq!(values(&cluster, NEW_HOME, "old").await, ["old"]);
+    assert_eq!(values(&cluster, NEW_HOME, "added").await, ["old"]);
+    assert_eq!(values(&cluster, NEW_HOME, "kept").await, ["cut"]);
     let expected = [("added", "newest"), ("both", "sibling"), ("old", "newest")];
     let expected = expected.map(|(key, outcome)| (key.to_owned(), outcome.to_owned()));
     assert_eq!(recovered_writes(&cluster).await, expected);
@@ -192,7 +192,7 @@ async fn mirror_replaces_a_killed_home_zone_whose_last_writes_are_later_recovere
                 ..kv::Put::default()
             }),
         };
-        cluster.kv(OLD).await.put(request).await.unwrap_err()
+        cluster.kv(OLD_HOME).await.put(request).await.unwrap_err()
     };
     let info = error.get_error_details().error_info().unwrap().clone();
     assert_eq!(
@@ -201,7 +201,7 @@ async fn mirror_replaces_a_killed_home_zone_whose_last_writes_are_later_recovere
     );
 
     // Failback: the old home zone mirrors the new one and then takes over from it.
-    mirror_now(&cluster, NEW).await;
+    mirror_now(&cluster, NEW_HOME).await;
     let failback = admin::KeyspaceAlterRequest {
         name: KEYSPACE.into(),
         policy: Some(admin::Policy {
@@ -210,11 +210,11 @@ async fn mirror_replaces_a_killed_home_zone_whose_last_writes_are_later_recovere
         }),
         ..admin::KeyspaceAlterRequest::default()
     };
-    alter(&cluster, NEW, failback).await;
-    expect_keyspace(&cluster, OLD, |keyspace| home(keyspace) == "a").await;
-    assert_eq!(values(&cluster, OLD, "both").await, ["new", "old"]);
-    put(&cluster, OLD, "kept", "back").await;
-    assert_eq!(values(&cluster, OLD, "kept").await, ["back"]);
+    alter(&cluster, NEW_HOME, failback).await;
+    expect_keyspace(&cluster, OLD_HOME, |keyspace| home(keyspace) == "a").await;
+    assert_eq!(values(&cluster, OLD_HOME, "both").await, ["new", "old"]);
+    put(&cluster, OLD_HOME, "kept", "back").await;
+    assert_eq!(values(&cluster, OLD_HOME, "kept").await, ["back"]);
     cluster.expect_no_panic();
 }
 
@@ -231,7 +231,7 @@ async fn promotion_requires_force_and_an_existing_mirror_zone() {
         };
         let call = eventually(async || {
             let response = cluster
-                .admin(NEW)
+                .admin(NEW_HOME)
                 .await
                 .keyspace_alter(request.clone())
                 .await;

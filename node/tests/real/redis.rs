@@ -10,9 +10,9 @@ use crate::cluster::{Cluster, TIMEOUT, eventually};
 use crate::grants::create_alice;
 
 /// A blocking connection to a node's Redis port.
-pub(crate) struct Client(BufReader<TcpStream>);
+pub(crate) struct RedisTestClient(BufReader<TcpStream>);
 
-impl Client {
+impl RedisTestClient {
     pub(crate) fn connect(cluster: &Cluster, node: usize) -> Self {
         let stream = TcpStream::connect((&*cluster.nodes[node].ip, 7403)).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -82,7 +82,7 @@ impl Client {
 #[tokio::test]
 async fn increments_from_all_zones_add_up_and_every_node_serves_every_key() {
     let cluster = Cluster::start(&[2, 1], &[]);
-    let mut clients = [0, 1, 2].map(|node| Client::connect(&cluster, node));
+    let mut clients = [0, 1, 2].map(|node| RedisTestClient::connect(&cluster, node));
     clients[0].expect("incr likes", ":1").await;
     for client in &mut clients {
         for _ in 0..10 {
@@ -108,7 +108,10 @@ async fn increments_from_all_zones_add_up_and_every_node_serves_every_key() {
 #[tokio::test]
 async fn exec_aborts_when_another_client_changed_a_watched_key() {
     let cluster = Cluster::start(&[1], &[]);
-    let (mut client, mut other) = (Client::connect(&cluster, 0), Client::connect(&cluster, 0));
+    let (mut client, mut other) = (
+        RedisTestClient::connect(&cluster, 0),
+        RedisTestClient::connect(&cluster, 0),
+    );
     client.expect("set a 1", "+OK").await;
     for (concurrent, expected) in [("get a", "[+OK]"), ("set a 5", "[]"), ("set a 5", "[]")] {
         assert_eq!(client.request("watch a"), "+OK");
@@ -123,7 +126,7 @@ async fn exec_aborts_when_another_client_changed_a_watched_key() {
 #[tokio::test]
 async fn pipelined_commands_take_effect_in_order() {
     let cluster = Cluster::start(&[3], &[]);
-    let mut client = Client::connect(&cluster, 2);
+    let mut client = RedisTestClient::connect(&cluster, 2);
     client.expect("incr a", ":1").await;
     for round in 0..50 {
         let lines = [
@@ -148,7 +151,7 @@ async fn pipelined_commands_take_effect_in_order() {
 #[tokio::test]
 async fn slow_command_does_not_delay_replies_to_earlier_commands() {
     let mut cluster = Cluster::start(&[1, 1], &[]);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("incr a", ":1").await;
     cluster.kill(1);
     // The other zone is down and cannot receive the write, so `WAIT` blocks until its timeout.
@@ -164,8 +167,10 @@ async fn slow_command_does_not_delay_replies_to_earlier_commands() {
 #[tokio::test]
 async fn every_applied_command_gets_its_reply_during_shutdown() {
     let mut cluster = Cluster::start(&[1], &[]);
-    Client::connect(&cluster, 0).expect("incr a", ":1").await;
-    let mut client = Client::connect(&cluster, 0);
+    RedisTestClient::connect(&cluster, 0)
+        .expect("incr a", ":1")
+        .await;
+    let mut client = RedisTestClient::connect(&cluster, 0);
     let socket = client.0.get_ref().try_clone().unwrap();
     let writer = std::thread::spawn(move || {
         let mut socket = socket;
@@ -187,14 +192,16 @@ async fn every_applied_command_gets_its_reply_during_shutdown() {
     cluster.spawn(0);
     cluster.wait_ready(0);
     let sum = (acked + 1).to_string();
-    Client::connect(&cluster, 0).expect("get a", &sum).await;
+    RedisTestClient::connect(&cluster, 0)
+        .expect("get a", &sum)
+        .await;
 }
 
 #[tokio::test]
 async fn users_log_in_and_are_limited_by_their_roles() {
     let cluster = Cluster::start(&[1], &[]);
     let mut root = create_alice(&cluster, &["reader"], "secret").await;
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("set a 1", "+OK").await;
     let error = client.request("auth alice wrong");
     assert!(error.starts_with("-WRONGPASS "), "{error}");
@@ -217,7 +224,7 @@ async fn unauthenticated_client_is_rejected_and_limited_to_small_commands() {
     let cluster = Cluster::prepare(&[1], &[]);
     cluster.set_config("grants = \"required\"");
     let cluster = cluster.start_all();
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     for line in ["ping", "get a", "set a 1", "nothing"] {
         assert_eq!(client.request(line), "-NOAUTH Authentication required.");
     }
@@ -230,7 +237,7 @@ async fn unauthenticated_client_is_rejected_and_limited_to_small_commands() {
 #[tokio::test]
 async fn every_node_counts_the_keys_of_its_zone() {
     let cluster = Cluster::start(&[3], &[]);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("incr a", ":1").await;
     for line in [
         "mset b 1 c 2 d 3",
@@ -241,7 +248,7 @@ async fn every_node_counts_the_keys_of_its_zone() {
         assert!(!client.request(line).starts_with('-'), "{line}");
     }
     for node in 0..3 {
-        let mut client = Client::connect(&cluster, node);
+        let mut client = RedisTestClient::connect(&cluster, node);
         assert_eq!(client.request("dbsize"), ":4");
         client
             .expect(
@@ -257,7 +264,10 @@ async fn every_node_counts_the_keys_of_its_zone() {
 #[tokio::test]
 async fn pipeline_pauses_while_replies_are_unread_but_its_input_is_still_read() {
     let cluster = Cluster::start(&[1], &[]);
-    let (mut slow, mut other) = (Client::connect(&cluster, 0), Client::connect(&cluster, 0));
+    let (mut slow, mut other) = (
+        RedisTestClient::connect(&cluster, 0),
+        RedisTestClient::connect(&cluster, 0),
+    );
     slow.expect("setrange large 999999 x", ":1000000").await;
     let echo = format!("echo {}", "x".repeat(50_000));
     let lines = [

@@ -9,11 +9,11 @@ use meridian_proto::admin::v1 as admin;
 use meridian_proto::admin::v1::nodes_client::NodesClient;
 
 use crate::cluster::{Cluster, TIMEOUT, eventually};
-use crate::redis::Client;
+use crate::redis::RedisTestClient;
 use crate::redis_scripts::{load_script, start_with_long_timeout};
 
 /// The SHA-1 digest of the script `return 7`.
-const SEVEN: &str = "59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9";
+const RETURN_7_SHA1: &str = "59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9";
 
 async fn create(cluster: &Cluster, name: &str, mode: &str) {
     let request = admin::KeyspaceCreateRequest {
@@ -42,7 +42,7 @@ async fn kv_client(cluster: &Cluster) -> Keyspace {
 #[tokio::test]
 async fn counters_that_two_zones_initialize_and_increment_in_one_script_add_up() {
     let cluster = Cluster::start(&[1, 1], &["--allow-fault-injection"]);
-    let mut clients = [0, 1].map(|node| Client::connect(&cluster, node));
+    let mut clients = [0, 1].map(|node| RedisTestClient::connect(&cluster, node));
     let block = admin::FaultBlockRequest {
         from: "a".into(),
         to: "b".into(),
@@ -81,7 +81,7 @@ async fn counters_that_two_zones_initialize_and_increment_in_one_script_add_up()
 #[tokio::test]
 async fn writes_that_keep_a_ttl_keep_the_exact_deadline() {
     let cluster = start_with_long_timeout(&[1]);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("set a 1 pxat 4000000000123", "+OK").await;
     for write in [
         "set a 2 keepttl",
@@ -99,7 +99,10 @@ async fn writes_that_keep_a_ttl_keep_the_exact_deadline() {
 #[tokio::test]
 async fn exec_fails_after_a_watched_key_has_expired() {
     let cluster = start_with_long_timeout(&[1]);
-    let (mut client, mut other) = (Client::connect(&cluster, 0), Client::connect(&cluster, 0));
+    let (mut client, mut other) = (
+        RedisTestClient::connect(&cluster, 0),
+        RedisTestClient::connect(&cluster, 0),
+    );
     client.expect("set a 1 px 1500", "+OK").await;
     assert_eq!(client.request("watch a"), "+OK");
     let was_live = client.request("exists a") == ":1";
@@ -113,7 +116,7 @@ async fn exec_fails_after_a_watched_key_has_expired() {
 #[tokio::test]
 async fn scripts_of_one_transaction_get_distinct_times() {
     let cluster = start_with_long_timeout(&[1]);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("multi", "+OK").await;
     for _ in 0..20 {
         let time = "return table.concat(redis.call('time'), '.')";
@@ -127,7 +130,7 @@ async fn scripts_of_one_transaction_get_distinct_times() {
 #[tokio::test]
 async fn key_listing_in_a_script_includes_its_own_changes() {
     let cluster = start_with_long_timeout(&[1]);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("mset t:a 1 t:b 1 other 1", "+OK").await;
     let list = "redis.call('del', 't:a') redis.call('set', 't:c', 1)
         local keys = redis.call('keys', 't:*') table.sort(keys) return keys";
@@ -149,8 +152,10 @@ async fn script_that_reads_and_then_writes_in_a_mirror_zone_fails_with_readonly(
     cluster.set_config("redis_databases = [\"pages\"]");
     let cluster = cluster.start_all();
     create(&cluster, "pages", "snapshot").await;
-    Client::connect(&cluster, 0).expect("set a 1", "+OK").await;
-    let mut mirror = Client::connect(&cluster, 1);
+    RedisTestClient::connect(&cluster, 0)
+        .expect("set a 1", "+OK")
+        .await;
+    let mut mirror = RedisTestClient::connect(&cluster, 1);
     mirror.expect("exists a", ":1").await;
     let error = mirror.call(&[
         "EVAL",
@@ -165,21 +170,28 @@ async fn scripts_load_without_a_quorum_and_reach_nodes_that_were_down() {
     let mut cluster = Cluster::start(&[3], &[]);
     cluster.kill(1);
     cluster.kill(2);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     for _ in 0..1100 {
-        assert_eq!(load_script(&mut client, "return 7"), SEVEN);
+        assert_eq!(load_script(&mut client, "return 7"), RETURN_7_SHA1);
     }
     cluster.kill(0);
     (0..3).for_each(|node| cluster.spawn(node));
     (0..3).for_each(|node| cluster.wait_ready(node));
-    let call = format!("evalsha {SEVEN} 0");
+    let call = format!("evalsha {RETURN_7_SHA1} 0");
     for node in [2, 0] {
-        Client::connect(&cluster, node).expect(&call, ":7").await;
+        RedisTestClient::connect(&cluster, node)
+            .expect(&call, ":7")
+            .await;
     }
     assert!(kv_client(&cluster).await.scan("").next().await.is_none());
-    Client::connect(&cluster, 1).expect(&call, ":7").await;
-    assert_eq!(Client::connect(&cluster, 1).request("script flush"), "+OK");
-    let flushed = Client::connect(&cluster, 1).request(&call);
+    RedisTestClient::connect(&cluster, 1)
+        .expect(&call, ":7")
+        .await;
+    assert_eq!(
+        RedisTestClient::connect(&cluster, 1).request("script flush"),
+        "+OK"
+    );
+    let flushed = RedisTestClient::connect(&cluster, 1).request(&call);
     assert!(flushed.starts_with("-NOSCRIPT "), "{flushed}");
 }
 
@@ -187,10 +199,13 @@ async fn scripts_load_without_a_quorum_and_reach_nodes_that_were_down() {
 async fn script_key_of_an_earlier_release_is_hidden_and_migrated() {
     let mut cluster = start_with_long_timeout(&[1]);
     let client = kv_client(&cluster).await;
-    let key = [PREFIX, SEVEN.as_bytes()].concat();
+    let key = [PREFIX, RETURN_7_SHA1.as_bytes()].concat();
     client.put(key.clone(), "return 7").await.unwrap();
     assert!(client.scan("").next().await.is_none());
-    assert_eq!(Client::connect(&cluster, 0).request("dbsize"), ":0");
+    assert_eq!(
+        RedisTestClient::connect(&cluster, 0).request("dbsize"),
+        ":0"
+    );
     assert!(cluster.terminate(0).success());
     cluster.spawn(0);
     cluster.wait_ready(0);
@@ -200,7 +215,7 @@ async fn script_key_of_an_earlier_release_is_hidden_and_migrated() {
     });
     migrated.await.unwrap();
     assert_eq!(
-        Client::connect(&cluster, 0).request(&format!("evalsha {SEVEN} 0")),
+        RedisTestClient::connect(&cluster, 0).request(&format!("evalsha {RETURN_7_SHA1} 0")),
         ":7"
     );
 }
@@ -208,7 +223,7 @@ async fn script_key_of_an_earlier_release_is_hidden_and_migrated() {
 #[tokio::test]
 async fn subscriber_of_a_removed_node_is_disconnected() {
     let cluster = Cluster::start(&[4], &[]);
-    let mut subscriber = Client::connect(&cluster, 3);
+    let mut subscriber = RedisTestClient::connect(&cluster, 3);
     subscriber
         .expect("subscribe news", "[subscribe news :1]")
         .await;

@@ -1,6 +1,6 @@
 //! Tests of the limits on the memory that Redis commands and scripts use on a real node.
 
-use crate::redis::Client;
+use crate::redis::RedisTestClient;
 use crate::redis_scripts::start_with_long_timeout;
 
 /// How much a node's peak memory may grow during a test. It allows for a script's memory limit, one
@@ -10,7 +10,7 @@ const GROWTH_MIB_MAX: u64 = 128;
 #[tokio::test]
 async fn scripts_that_copy_a_large_string_many_times_stay_within_their_budget() {
     let cluster = start_with_long_timeout(&[1]);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("set a 1", "+OK").await;
     let before = cluster.peak_memory_mib(0);
     let setup = "local s, t = string.rep('x', 1e6), {} for i = 1, 800 do t[i] = s end";
@@ -32,7 +32,7 @@ async fn scripts_that_copy_a_large_string_many_times_stay_within_their_budget() 
 #[tokio::test]
 async fn commands_that_need_no_value_do_not_load_large_values() {
     let mut cluster = start_with_long_timeout(&[1]);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("set a 1", "+OK").await;
     let keys: Vec<String> = (0..300).map(|key| format!("k{key}")).collect();
     let filler = "x".repeat(1_000_000);
@@ -44,7 +44,7 @@ async fn commands_that_need_no_value_do_not_load_large_values() {
     assert!(cluster.terminate(0).success());
     cluster.spawn(0);
     cluster.wait_ready(0);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("strlen k0", ":1000002").await;
     let before = cluster.peak_memory_mib(0);
     assert_eq!(client.request(&format!("exists {all}")), ":300");

@@ -4,10 +4,10 @@ use meridian_proto::admin::v1 as pb;
 
 use crate::cluster::Cluster;
 use crate::grants::create_alice;
-use crate::redis::Client;
+use crate::redis::RedisTestClient;
 
-async fn subscribe(cluster: &Cluster, node: usize) -> Client {
-    let mut client = Client::connect(cluster, node);
+async fn subscribe(cluster: &Cluster, node: usize) -> RedisTestClient {
+    let mut client = RedisTestClient::connect(cluster, node);
     client.expect("subscribe news", "[subscribe news :1]").await;
     client
 }
@@ -19,9 +19,9 @@ async fn subscribers_in_all_zones_receive_each_message_once_and_in_order() {
     for node in 0..3 {
         subscribers.push(subscribe(&cluster, node).await);
     }
-    let mut by_pattern = Client::connect(&cluster, 2);
+    let mut by_pattern = RedisTestClient::connect(&cluster, 2);
     assert_eq!(by_pattern.request("psubscribe n*"), "[psubscribe n* :1]");
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client
         .expect("pubsub numsub news x", "[news :3 x :0]")
         .await;
@@ -50,7 +50,10 @@ async fn subscribers_in_all_zones_receive_each_message_once_and_in_order() {
 #[tokio::test]
 async fn messages_are_published_only_on_commit_and_once_even_if_a_script_reruns() {
     let cluster = Cluster::start(&[1], &[]);
-    let (mut subscriber, mut client) = (subscribe(&cluster, 0).await, Client::connect(&cluster, 0));
+    let (mut subscriber, mut client) = (
+        subscribe(&cluster, 0).await,
+        RedisTestClient::connect(&cluster, 0),
+    );
     client.expect("mset a b b 1", "+OK").await;
     for line in ["watch b", "set b 2", "multi", "publish news overtaken"] {
         client.request(line);
@@ -97,7 +100,7 @@ async fn subscriber_can_run_other_commands_only_in_resp3() {
 async fn subscriber_that_never_reads_is_disconnected_without_blocking_others() {
     let cluster = Cluster::start(&[1], &[]);
     let (_stalled, mut active) = (subscribe(&cluster, 0).await, subscribe(&cluster, 0).await);
-    let (mut client, large) = (Client::connect(&cluster, 0), "x".repeat(1 << 20));
+    let (mut client, large) = (RedisTestClient::connect(&cluster, 0), "x".repeat(1 << 20));
     for _ in 0..100 {
         client.call(&["publish", "news", &large]);
         assert!(active.reply().unwrap().len() > large.len());
@@ -109,7 +112,7 @@ async fn subscriber_that_never_reads_is_disconnected_without_blocking_others() {
 async fn read_only_user_cannot_publish_and_stays_subscribed_until_deleted() {
     let cluster = Cluster::start(&[1], &[]);
     let mut root = create_alice(&cluster, &["reader"], "secret").await;
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("auth alice secret", "+OK").await;
     assert!(client.request("publish news x").starts_with("-NOPERM "));
     assert_eq!(client.request("subscribe news"), "[subscribe news :1]");

@@ -5,7 +5,7 @@ use std::thread::scope;
 use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
-use crate::redis::Client;
+use crate::redis::RedisTestClient;
 
 /// A script that releases a lock only if the caller still holds it.
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
@@ -21,7 +21,7 @@ pub(crate) fn start_with_long_timeout(zones: &[usize]) -> Cluster {
     cluster.start_all()
 }
 
-pub(crate) fn load_script(client: &mut Client, script: &str) -> String {
+pub(crate) fn load_script(client: &mut RedisTestClient, script: &str) -> String {
     let sha = client.call(&["SCRIPT", "LOAD", script]);
     assert_eq!(sha.len(), 40, "{sha}");
     sha
@@ -30,7 +30,7 @@ pub(crate) fn load_script(client: &mut Client, script: &str) -> String {
 #[tokio::test]
 async fn only_the_holder_can_release_a_lock() {
     let cluster = start_with_long_timeout(&[1]);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("set lock mine nx px 60000", "+OK").await;
     assert_eq!(client.call(&["EVAL", RELEASE, "1", "lock", "other"]), ":0");
     assert_eq!(client.request("get lock"), "mine");
@@ -49,7 +49,7 @@ async fn only_the_holder_can_release_a_lock() {
 #[tokio::test]
 async fn scripts_are_shared_by_all_nodes_and_not_visible_as_keys() {
     let cluster = start_with_long_timeout(&[3]);
-    let mut clients = [0, 1, 2].map(|node| Client::connect(&cluster, node));
+    let mut clients = [0, 1, 2].map(|node| RedisTestClient::connect(&cluster, node));
     clients[0].expect("incr a", ":1").await;
     let unknown = clients[0].call(&["EVALSHA", &"0".repeat(40), "0"]);
     assert!(unknown.starts_with("-NOSCRIPT "), "{unknown}");
@@ -80,7 +80,7 @@ async fn scripts_are_shared_by_all_nodes_and_not_visible_as_keys() {
 #[tokio::test]
 async fn script_can_use_undeclared_keys_and_sees_a_constant_time() {
     let cluster = start_with_long_timeout(&[1]);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("incr b", ":1").await;
     assert_eq!(client.request("mset next b b 5"), "+OK");
     let script = "local t = redis.call('time') redis.call('incr', 'runs')
@@ -93,12 +93,16 @@ async fn script_can_use_undeclared_keys_and_sees_a_constant_time() {
 #[tokio::test]
 async fn concurrent_rate_limit_calls_on_all_nodes_are_all_counted() {
     let cluster = start_with_long_timeout(&[2, 1]);
-    Client::connect(&cluster, 0).expect("incr a", ":1").await;
-    Client::connect(&cluster, 2).expect("incr b", ":1").await;
+    RedisTestClient::connect(&cluster, 0)
+        .expect("incr a", ":1")
+        .await;
+    RedisTestClient::connect(&cluster, 2)
+        .expect("incr b", ":1")
+        .await;
     let started = Instant::now();
     scope(|scope| {
         for connection in 0..24 {
-            let mut client = Client::connect(&cluster, connection % 3);
+            let mut client = RedisTestClient::connect(&cluster, connection % 3);
             scope.spawn(move || {
                 for _ in 0..5 {
                     let count = client.call(&["EVAL", RATE_LIMIT, "1", "hits", "60000"]);
@@ -109,11 +113,11 @@ async fn concurrent_rate_limit_calls_on_all_nodes_are_all_counted() {
     });
     println!("120 calls: {:?}", started.elapsed());
     for node in 0..3 {
-        Client::connect(&cluster, node)
+        RedisTestClient::connect(&cluster, node)
             .expect("get hits", "120")
             .await;
     }
-    let ttl = Client::connect(&cluster, 2).request("pttl hits");
+    let ttl = RedisTestClient::connect(&cluster, 2).request("pttl hits");
     assert!(
         ttl.trim_start_matches(':').parse::<i64>().unwrap() > 0,
         "{ttl}"
@@ -123,7 +127,7 @@ async fn concurrent_rate_limit_calls_on_all_nodes_are_all_counted() {
 #[tokio::test]
 async fn runaway_scripts_neither_block_other_clients_nor_crash_the_node() {
     let cluster = start_with_long_timeout(&[1]);
-    let mut client = Client::connect(&cluster, 0);
+    let mut client = RedisTestClient::connect(&cluster, 0);
     client.expect("set a 1", "+OK").await;
     let runaway = [
         "while true do pcall(function() while true do end end) end",
@@ -133,7 +137,7 @@ async fn runaway_scripts_neither_block_other_clients_nor_crash_the_node() {
     ];
     scope(|scope| {
         for script in runaway.into_iter().chain(runaway) {
-            let mut client = Client::connect(&cluster, 0);
+            let mut client = RedisTestClient::connect(&cluster, 0);
             scope.spawn(move || {
                 let started = Instant::now();
                 let error = client.call(&["EVAL", script, "1", "a"]);

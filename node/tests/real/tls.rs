@@ -10,17 +10,17 @@ use meridian_proto::admin::v1::admin_client::AdminClient;
 use meridian_tls::Role;
 use tokio::task::JoinHandle;
 
-use crate::certs::{Certs, connect};
+use crate::certs::{TestCa, connect};
 use crate::cluster::{Cluster, eventually};
 
 /// A background task that writes keys sequentially until it is stopped.
-struct Load {
+struct BackgroundWriter {
     stop: Arc<AtomicBool>,
     writes: Arc<AtomicU64>,
     task: JoinHandle<Result<(), meridian_client::Error>>,
 }
 
-impl Load {
+impl BackgroundWriter {
     async fn start(name: &'static str, client: ClientBuilder) -> Self {
         let client = client
             .timeout(Duration::from_secs(20))
@@ -74,7 +74,7 @@ fn restart_each(cluster: &mut Cluster) {
 #[tokio::test(flavor = "multi_thread")]
 async fn running_cluster_enables_tls_and_renews_certificates_without_a_failed_write() {
     let mut cluster = Cluster::start(&[3], &[]);
-    let certs = Certs::for_cluster(cluster.dir.path());
+    let certs = TestCa::for_cluster(cluster.dir.path());
     certs.issue_for_nodes(3);
     let alice = certs.issue(Role::User, "alice", Duration::ZERO);
     let endpoints: Vec<String> = cluster
@@ -83,13 +83,13 @@ async fn running_cluster_enables_tls_and_renews_certificates_without_a_failed_wr
         .map(|node| format!("{}:7400", node.ip))
         .collect();
     let plain = || Client::builder().endpoints(endpoints.clone());
-    let load = Load::start("plain", plain()).await;
+    let load = BackgroundWriter::start("plain", plain()).await;
 
     cluster.set_tls("both");
     restart_each(&mut cluster);
     load.await_progress().await;
     let with_cert = || plain().cert(alice.cert.clone().unwrap());
-    let tls = Load::start("tls", with_cert()).await;
+    let tls = BackgroundWriter::start("tls", with_cert()).await;
     tls.await_progress().await;
     assert!(load.finish().await > 0);
 
@@ -139,16 +139,16 @@ async fn await_reload(cluster: &Cluster) {
 async fn running_cluster_rotates_its_ca_without_a_failed_write() {
     let cluster = Cluster::prepare(&[3], &[]);
     let dir = cluster.dir.path().to_owned();
-    let old = Certs::for_cluster(&dir);
+    let old = TestCa::for_cluster(&dir);
     old.issue_for_nodes(3);
     let alice = old.issue(Role::User, "alice", Duration::ZERO).cert.unwrap();
     cluster.set_tls("required");
     let mut cluster = cluster.start_all();
     let endpoints = cluster.nodes.iter().map(|node| format!("{}:7400", node.ip));
     let client = Client::builder().endpoints(endpoints).cert(&alice);
-    let load = Load::start("ca", client).await;
+    let load = BackgroundWriter::start("ca", client).await;
 
-    let new = Certs::new(&dir.join("new"));
+    let new = TestCa::new(&dir.join("new"));
     let read = |name: &str| std::fs::read_to_string(dir.join(name)).unwrap();
     let both = read("new/ca.crt") + &read("certs/ca.crt");
     std::fs::write(dir.join("certs/ca.crt"), both).unwrap();
@@ -173,7 +173,7 @@ async fn running_cluster_rotates_its_ca_without_a_failed_write() {
 #[tokio::test]
 async fn certificate_that_peers_would_reject_is_not_loaded_and_status_reports_why() {
     let cluster = Cluster::prepare(&[1], &[]);
-    let certs = Certs::for_cluster(cluster.dir.path());
+    let certs = TestCa::for_cluster(cluster.dir.path());
     certs.issue_for_nodes(1);
     cluster.set_tls("required");
     let cluster = cluster.start_all();
@@ -187,7 +187,7 @@ async fn certificate_that_peers_would_reject_is_not_loaded_and_status_reports_wh
     // files consistent, but the other nodes still would not trust it.
     let cert_dir = cluster.dir.path().join("certs");
     let foreign = cluster.dir.path().join("stranger");
-    Certs::new(&foreign).issue(Role::Node, "n1", Duration::from_mins(30));
+    TestCa::new(&foreign).issue(Role::Node, "n1", Duration::from_mins(30));
     let install = |from: &std::path::Path, name: &str| {
         std::fs::copy(from.join(name), cert_dir.join(name)).unwrap();
     };
@@ -231,7 +231,7 @@ async fn certificate_that_peers_would_reject_is_not_loaded_and_status_reports_wh
     fixed.await.unwrap();
 }
 
-async fn cert_expiry_ms(cluster: &Cluster, index: usize, certs: &Certs) -> u64 {
+async fn cert_expiry_ms(cluster: &Cluster, index: usize, certs: &TestCa) -> u64 {
     let operator = certs.issue(Role::Operator, "root", Duration::ZERO);
     let channel = connect(&format!("{}:7400", cluster.nodes[index].ip), operator);
     let status = AdminClient::new(channel).status(StatusRequest {}).await;
@@ -241,7 +241,7 @@ async fn cert_expiry_ms(cluster: &Cluster, index: usize, certs: &Certs) -> u64 {
 #[tokio::test]
 async fn connection_closes_when_its_certificate_expires() {
     let cluster = Cluster::prepare(&[1], &[]);
-    let certs = Certs::for_cluster(cluster.dir.path());
+    let certs = TestCa::for_cluster(cluster.dir.path());
     certs.issue_for_nodes(1);
     cluster.set_tls("required");
     let cluster = cluster.start_all();
@@ -264,7 +264,7 @@ async fn connection_closes_when_its_certificate_expires() {
 #[tokio::test]
 async fn connections_close_gracefully_before_certificate_expiry_and_lose_no_request() {
     let cluster = Cluster::prepare(&[1], &[]);
-    let certs = Certs::for_cluster(cluster.dir.path());
+    let certs = TestCa::for_cluster(cluster.dir.path());
     certs.issue_for_nodes(1);
     cluster.set_tls("required");
     let cluster = cluster.start_all();

@@ -10,13 +10,13 @@ use tonic_types::StatusExt as _;
 use crate::cluster::{Cluster, TIMEOUT, eventually};
 
 /// A watch stream that the test resumes explicitly, without the client library's reconnection.
-struct Watcher {
+struct ResumableWatch {
     prefix: &'static str,
     revision: Bytes,
     stream: Streaming<kv::WatchResponse>,
 }
 
-impl Watcher {
+impl ResumableWatch {
     async fn open(
         cluster: &Cluster,
         index: usize,
@@ -114,7 +114,7 @@ fn reason(status: &Status) -> String {
 #[tokio::test]
 async fn watch_resumed_on_another_node_after_a_kill_sees_each_write_once_and_in_order() {
     let mut cluster = Cluster::start(&[3], &[]);
-    let mut watcher = Watcher::start(&cluster, 0, "k").await;
+    let mut watcher = ResumableWatch::start(&cluster, 0, "k").await;
     let mut seen = Vec::new();
     for round in 0..3 {
         for n in 0..20 {
@@ -150,7 +150,7 @@ async fn watch_resumed_on_another_node_after_a_kill_sees_each_write_once_and_in_
 #[tokio::test]
 async fn events_report_their_origin_zone_and_revisions_are_valid_only_in_their_own_zone() {
     let cluster = Cluster::start(&[1, 1], &[]);
-    let mut watcher = Watcher::start(&cluster, 0, "k").await;
+    let mut watcher = ResumableWatch::start(&cluster, 0, "k").await;
     cluster.put(0, "k1", "here").await.unwrap();
     cluster.put(1, "k2", "there").await.unwrap();
     cluster.put(1, "other", "unwatched").await.unwrap();
@@ -162,7 +162,7 @@ async fn events_report_their_origin_zone_and_revisions_are_valid_only_in_their_o
         let dot = event.dot.as_ref().unwrap();
         !event.deleted && dot.zone == event.zone && !event.revision.is_empty()
     }));
-    let rejected = Watcher::open(&cluster, 1, "k", watcher.revision.clone()).await;
+    let rejected = ResumableWatch::open(&cluster, 1, "k", watcher.revision.clone()).await;
     let status = rejected.err().unwrap();
     assert_eq!(
         (reason(&status).as_str(), status.code()),
@@ -178,12 +178,12 @@ async fn watch_from_a_compacted_revision_fails_with_compacted() {
     std::fs::write(file, "[bounds]\nwatch_bytes = 0\n").unwrap();
     cluster.spawn(0);
     cluster.wait_ready(0);
-    let watcher = Watcher::start(&cluster, 0, "").await;
+    let watcher = ResumableWatch::start(&cluster, 0, "").await;
     let old = watcher.revision.clone();
     drop(watcher);
     cluster.put_until_acknowledged(0, "k", "1").await;
     let compacted = eventually(async || {
-        let mut resumed = Watcher::open(&cluster, 0, "", old.clone()).await;
+        let mut resumed = ResumableWatch::open(&cluster, 0, "", old.clone()).await;
         let watched = match &mut resumed {
             Ok(watcher) => watcher.next_events(1).await.map(drop),
             Err(status) => Err(status.clone()),

@@ -31,7 +31,7 @@ pub const EXPIRY_MAX: Duration = Duration::from_secs(253_402_300_799);
 
 /// The CA of a cluster, including its private key.
 #[derive(Debug)]
-pub struct Authority {
+pub struct CertAuthority {
     cluster: String,
     expiry: SystemTime,
     pem: String,
@@ -51,7 +51,7 @@ fn rcgen_error(error: rcgen::Error) -> TlsError {
     TlsError::Invalid(error.to_string())
 }
 
-impl Authority {
+impl CertAuthority {
     /// Creates the CA of a cluster, and writes `ca.crt` and `ca.key` to `dir`. Fails if those files
     /// already exist.
     pub fn create(dir: &Path, cluster: &str, expiry: SystemTime) -> Result<Self, TlsError> {
@@ -130,7 +130,7 @@ impl Authority {
     ) -> Result<IssuedCert, TlsError> {
         let key = KeyPair::generate().map_err(rcgen_error)?;
         let mut params = base_params(identity.name(), expiry)?;
-        for uri in [Some(identity.uri()), identity.life_uri()]
+        for uri in [Some(identity.uri()), identity.revocation_uri()]
             .into_iter()
             .flatten()
         {

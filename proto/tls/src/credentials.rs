@@ -8,7 +8,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{Error, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::files::{CertFiles, FileContents, TlsError};
+use crate::files::{CertFileContents, CertFiles, TlsError};
 use crate::identity::{self, Identity};
 use crate::pem::{parse_certificates, parse_keys};
 use crate::provider;
@@ -41,7 +41,7 @@ impl Credentials {
         Self::parse(files, &files.read()?)
     }
 
-    pub(crate) fn parse(files: &CertFiles, contents: &FileContents) -> Result<Self, TlsError> {
+    pub(crate) fn parse(files: &CertFiles, contents: &CertFileContents) -> Result<Self, TlsError> {
         let own = match (&files.cert, &contents.own) {
             (Some(path), Some((cert, key))) => Some(parse_own_cert(path, cert, key)?),
             (None, _) | (_, None) => None,

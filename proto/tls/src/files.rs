@@ -95,7 +95,7 @@ pub struct CertFiles {
 
 /// The unparsed contents of the TLS files.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct FileContents {
+pub(crate) struct CertFileContents {
     pub(crate) ca: Vec<u8>,
     pub(crate) own: Option<(Vec<u8>, Vec<u8>)>,
 }
@@ -120,7 +120,7 @@ impl CertFiles {
         }
     }
 
-    pub(crate) fn read(&self) -> Result<FileContents, TlsError> {
+    pub(crate) fn read(&self) -> Result<CertFileContents, TlsError> {
         let own = |cert: &PathBuf| {
             let key = cert.with_extension("key");
             Ok((read(cert, |_| true)?, read(&key, is_private)?))
@@ -129,7 +129,7 @@ impl CertFiles {
         // path.
         let own = self.cert.as_ref().map(own).transpose()?;
         let ca = read(&self.ca, |_| true)?;
-        Ok(FileContents { ca, own })
+        Ok(CertFileContents { ca, own })
     }
 }
 

@@ -13,7 +13,7 @@ const SCHEME: &str = "meridian://";
 /// The prefix of the URI in a certificate that carries the holder's revocation number (how many
 /// times its name had been revoked), if that number is not 0. Releases without revocation ignore
 /// this URI.
-const LIFE_URI_PREFIX: &str = "urn:meridian:life:";
+const REVOCATION_URI_PREFIX: &str = "urn:meridian:life:";
 
 /// Maximum length of the name of a cluster or of a certificate's holder.
 const NAME_BYTES_MAX: usize = 63;
@@ -52,7 +52,7 @@ pub struct Identity {
     /// The revocation number (`--life` on the command line): how many times the name had been
     /// revoked when the certificate was issued. Certificates with an earlier number grant no
     /// access.
-    life: u32,
+    revocation_number: u32,
 }
 
 impl Identity {
@@ -64,32 +64,36 @@ impl Identity {
             cluster: cluster.to_owned(),
             role,
             name: name.to_owned(),
-            life: 0,
+            revocation_number: 0,
         })
     }
 
     /// Returns this identity with the revocation number `life` (how many times its name has been
     /// revoked).
     #[must_use]
-    pub fn with_life(self, life: u32) -> Self {
-        Self { life, ..self }
+    pub fn with_revocation_number(self, life: u32) -> Self {
+        Self {
+            revocation_number: life,
+            ..self
+        }
     }
 
     /// Returns how many times the holder's name had been revoked when the certificate was issued.
-    pub const fn life(&self) -> u32 {
-        self.life
+    pub const fn revocation_number(&self) -> u32 {
+        self.revocation_number
     }
 
     /// Returns whether both identities have the same cluster, role and name, even if that name was
     /// revoked between the two certificates.
     pub fn is_same_holder(&self, other: &Self) -> bool {
-        self.clone().with_life(other.life) == *other
+        self.clone().with_revocation_number(other.revocation_number) == *other
     }
 
     /// Returns the URI that records in a certificate how many times the name had been revoked, or
     /// `None` if it never was.
-    pub fn life_uri(&self) -> Option<String> {
-        (self.life > 0).then(|| format!("{LIFE_URI_PREFIX}{}", self.life))
+    pub fn revocation_uri(&self) -> Option<String> {
+        (self.revocation_number > 0)
+            .then(|| format!("{REVOCATION_URI_PREFIX}{}", self.revocation_number))
     }
 
     /// Returns the name of the cluster.
@@ -169,10 +173,10 @@ fn identity_from_uris(uris: &[&str]) -> Option<Identity> {
     let identity = found.next().filter(|_| found.next().is_none())?;
     let mut lives = uris
         .iter()
-        .filter_map(|uri| uri.strip_prefix(LIFE_URI_PREFIX));
+        .filter_map(|uri| uri.strip_prefix(REVOCATION_URI_PREFIX));
     match (lives.next(), lives.next()) {
         (None, _) => Some(identity),
-        (Some(life), None) => Some(identity.with_life(life.parse().ok()?)),
+        (Some(life), None) => Some(identity.with_revocation_number(life.parse().ok()?)),
         (Some(_), Some(_)) => None,
     }
 }
@@ -200,9 +204,9 @@ mod tests {
     fn certificate_has_one_identity_and_at_most_one_revocation_number() {
         let alice = Identity::new("demo", Role::User, "alice").unwrap();
         let uri = alice.uri();
-        let later = alice.clone().with_life(3);
-        let life = later.life_uri().unwrap();
-        assert_eq!(alice.life_uri(), None);
+        let later = alice.clone().with_revocation_number(3);
+        let life = later.revocation_uri().unwrap();
+        assert_eq!(alice.revocation_uri(), None);
         assert_eq!(identity_from_uris(&[&uri]), Some(alice.clone()));
         assert_eq!(
             identity_from_uris(&[&uri, "https://example.com"]),

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use crate::credentials::Credentials;
-use crate::files::{CertFiles, FileContents, TlsError};
+use crate::files::{CertFileContents, CertFiles, TlsError};
 
 /// The result of polling the certificate files.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct CertReloader {
 /// The contents of the certificate files when they were last polled for changes, and whether those
 /// contents have been validated.
 struct LastPoll {
-    contents: Option<FileContents>,
+    contents: Option<CertFileContents>,
     is_validated: bool,
 }
 

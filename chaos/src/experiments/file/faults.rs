@@ -24,7 +24,7 @@ const FAULT_KEYS: &str =
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
-pub(super) enum Names {
+pub(super) enum RawTargetNames {
     One(String),
     Several(Vec<String>),
 }
@@ -40,12 +40,12 @@ pub(super) struct RawFault {
     one_way: Option<Spanned<bool>>,
     flap: Option<Spanned<String>>,
     by: Option<Spanned<String>>,
-    kill: Option<Spanned<Names>>,
-    pause: Option<Spanned<Names>>,
-    restart: Option<Spanned<Names>>,
-    lose_disk: Option<Spanned<Names>>,
-    fill_disk: Option<Spanned<Names>>,
-    clock: Option<Spanned<Names>>,
+    kill: Option<Spanned<RawTargetNames>>,
+    pause: Option<Spanned<RawTargetNames>>,
+    restart: Option<Spanned<RawTargetNames>>,
+    lose_disk: Option<Spanned<RawTargetNames>>,
+    fill_disk: Option<Spanned<RawTargetNames>>,
+    clock: Option<Spanned<RawTargetNames>>,
     alter: Option<Spanned<String>>,
     promote: Option<Spanned<String>>,
 }
@@ -144,13 +144,13 @@ impl RawFault {
             let flap = self.flap.as_ref().map(|flap| duration_ms("flap", flap));
             let flap = flap.transpose()?.map(|ms| ms.max(10));
             kinds.push((
-                FaultType::Cut(links("cut", zones)?, flap),
+                FaultType::Partition(links("cut", zones)?, flap),
                 DurationRule::Required,
             ));
         }
         if let Some(zones) = &self.loss {
             kinds.push((
-                FaultType::Loss(links("loss", zones)?),
+                FaultType::MessageLoss(links("loss", zones)?),
                 DurationRule::Required,
             ));
         }
@@ -162,7 +162,7 @@ impl RawFault {
                     "slow: `by` is missing; add a delay such as by = \"200ms\"",
                 )
             })?;
-            let slow = FaultType::Slow(links("slow", zones)?, duration_ms("by", by)?.min(10_000));
+            let slow = FaultType::Delay(links("slow", zones)?, duration_ms("by", by)?.min(10_000));
             kinds.push((slow, DurationRule::Required));
         }
         Ok(kinds)
@@ -229,7 +229,7 @@ impl RawFault {
                 );
                 ParseError::at(mode, message)
             })?;
-            kinds.push((FaultType::Alter(found), DurationRule::Fixed(0)));
+            kinds.push((FaultType::ChangeMode(found), DurationRule::Fixed(0)));
         }
         if let Some(zone) = &self.promote {
             let found = topology
@@ -253,16 +253,16 @@ impl RawFault {
     /// expect them to have an effect.
     fn check_options(&self, kind: &FaultType) -> Result<(), ParseError> {
         let (uses_one_way, uses_flap, uses_by) = match kind {
-            FaultType::Cut(..) => (true, true, false),
-            FaultType::Loss(_) => (true, false, false),
-            FaultType::Slow(..) => (true, false, true),
+            FaultType::Partition(..) => (true, true, false),
+            FaultType::MessageLoss(_) => (true, false, false),
+            FaultType::Delay(..) => (true, false, true),
             FaultType::SetClock(..) => (false, false, true),
             FaultType::Kill(_)
             | FaultType::Pause(_)
             | FaultType::Restart(_)
             | FaultType::LoseDisk(_)
             | FaultType::FillDisk(_)
-            | FaultType::Alter(_)
+            | FaultType::ChangeMode(_)
             | FaultType::Promote(_) => (false, false, false),
         };
         let options = [
@@ -336,7 +336,7 @@ fn parse_links(
 /// Parses a list of target nodes like `parse_target`, but rejects `leader`.
 fn parse_nodes(
     field: &str,
-    names: &Spanned<Names>,
+    names: &Spanned<RawTargetNames>,
     topology: &ClusterTopology,
 ) -> Result<Vec<usize>, ParseError> {
     match parse_target(field, names, topology)? {
@@ -354,12 +354,12 @@ fn parse_nodes(
 /// `all`, or `leader`.
 fn parse_target(
     field: &str,
-    names: &Spanned<Names>,
+    names: &Spanned<RawTargetNames>,
     topology: &ClusterTopology,
 ) -> Result<FaultTarget, ParseError> {
     let given = match names.get_ref() {
-        Names::One(name) => std::slice::from_ref(name),
-        Names::Several(names) => names.as_slice(),
+        RawTargetNames::One(name) => std::slice::from_ref(name),
+        RawTargetNames::Several(names) => names.as_slice(),
     };
     if given.iter().any(|name| name == "leader") {
         let problem = "\"leader\" cannot be combined with other targets";

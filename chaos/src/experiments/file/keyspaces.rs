@@ -1,13 +1,15 @@
 //! Parses the `[[keyspace]]` tables: the keyspaces to test, and the guarantees to check for each.
 
 use meridian_causal::ZoneId;
-use meridian_core::catalog::{Ack, Mode, OnZoneLoss, Policy};
+use meridian_core::catalog::{AckRequirement, Mode, OnZoneLoss, Policy};
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::error::{ParseError, parse_choice};
 use super::units::duration_ms;
-use crate::experiments::experiment::{ClusterTopology, Keyspace, Load, ReadConsistency};
+use crate::experiments::experiment::{
+    ClusterTopology, ExperimentKeyspace, ExperimentLoad, ReadConsistency,
+};
 use crate::experiments::guarantee::Guarantee;
 
 /// Maximum number of keyspaces in an experiment. It is small because the report displays them side
@@ -29,14 +31,14 @@ pub(super) struct RawKeyspace {
 pub(super) fn parse_keyspaces(
     raw: &[Spanned<RawKeyspace>],
     topology: &ClusterTopology,
-    load: &Load,
-) -> Result<Vec<Keyspace>, ParseError> {
+    load: &ExperimentLoad,
+) -> Result<Vec<ExperimentKeyspace>, ParseError> {
     if let Some(excess) = raw.get(KEYSPACES_MAX) {
         let message = format!("keyspace: an experiment can have at most {KEYSPACES_MAX} keyspaces");
         return Err(ParseError::at(excess, message));
     }
     if raw.is_empty() {
-        return Ok(vec![Keyspace {
+        return Ok(vec![ExperimentKeyspace {
             label: Mode::Async.name().to_owned(),
             policy: Policy::default(),
             guarantees: parse_guarantees(None, Mode::Async, load)?,
@@ -51,8 +53,8 @@ pub(super) fn parse_keyspaces(
 fn parse_keyspace(
     raw: &RawKeyspace,
     topology: &ClusterTopology,
-    load: &Load,
-) -> Result<Keyspace, ParseError> {
+    load: &ExperimentLoad,
+) -> Result<ExperimentKeyspace, ParseError> {
     let modes = [Mode::Async, Mode::Sync, Mode::Snapshot].map(|mode| (mode.name(), mode));
     let mode = parse_choice("mode", &raw.mode, &modes)?;
     let zones_min = match mode {
@@ -89,7 +91,10 @@ fn parse_keyspace(
         policy.ack = parse_choice(
             "ack",
             ack,
-            &[("majority", Ack::Majority), ("all", Ack::All)],
+            &[
+                ("majority", AckRequirement::Majority),
+                ("all", AckRequirement::All),
+            ],
         )?;
     }
     if let Some(loss) = &raw.on_zone_loss {
@@ -107,7 +112,7 @@ fn parse_keyspace(
         policy.interval_ms = duration_ms("interval", interval)?.max(1);
     }
     let label = raw.label.clone().unwrap_or_else(|| default_label(&policy));
-    Ok(Keyspace {
+    Ok(ExperimentKeyspace {
         label,
         policy,
         guarantees: parse_guarantees(raw.hold.as_ref(), mode, load)?,
@@ -116,7 +121,7 @@ fn parse_keyspace(
 }
 
 fn default_label(policy: &Policy) -> String {
-    let all = if policy.ack == Ack::All {
+    let all = if policy.ack == AckRequirement::All {
         ", all zones"
     } else {
         ""
@@ -149,7 +154,7 @@ fn check_applies<T>(
 fn parse_guarantees(
     hold: Option<&Spanned<Vec<String>>>,
     mode: Mode,
-    load: &Load,
+    load: &ExperimentLoad,
 ) -> Result<Vec<Guarantee>, ParseError> {
     let Some(hold) = hold else {
         let mut guarantees = Guarantee::for_mode(mode);

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::error::{ParseError, parse_choice, parse_in_range};
-use crate::experiments::experiment::{Load, ReadConsistency};
+use crate::experiments::experiment::{ExperimentLoad, ReadConsistency};
 
 /// Maximum number of clients per zone. `RATE_MAX` limits the operations per second of each client.
 const CLIENTS_MAX: u16 = 64;
@@ -30,7 +30,7 @@ impl RawLoad {
     }
 }
 
-pub(super) fn parse_load(raw: &RawLoad) -> Result<Load, ParseError> {
+pub(super) fn parse_load(raw: &RawLoad) -> Result<ExperimentLoad, ParseError> {
     let clients = parse_in_range("clients", raw.clients.as_ref(), 4, (1, CLIENTS_MAX))?;
     let workload = match &raw.of {
         None => WorkloadKind::Everything,
@@ -54,7 +54,7 @@ pub(super) fn parse_load(raw: &RawLoad) -> Result<Load, ParseError> {
         ("linearizable", ReadConsistency::Linearizable),
         ("eventual", ReadConsistency::Eventual),
     ];
-    Ok(Load {
+    Ok(ExperimentLoad {
         clients,
         txn_clients,
         rate: parse_in_range("rate", raw.rate.as_ref(), 10, (1, RATE_MAX))?,

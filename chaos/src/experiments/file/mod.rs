@@ -139,14 +139,19 @@ fn build_experiment(
         return Err(ParseError { span, message });
     }
     let mut keyspaces = parse_keyspaces(&raw.keyspace, &topology, &load)?;
-    let is_move = |fault: &Fault| matches!(fault.kind, FaultType::Alter(_) | FaultType::Promote(_));
+    let is_move =
+        |fault: &Fault| matches!(fault.kind, FaultType::ChangeMode(_) | FaultType::Promote(_));
     if !faults.iter().any(is_move) {
         // No fault would exercise `moves`, so omit it by default. If the file lists it explicitly,
         // it is reported as not tried.
         let defaulted = keyspaces
             .iter_mut()
             .filter(|keyspace| !keyspace.has_hold_list);
-        defaulted.for_each(|keyspace| keyspace.guarantees.retain(|one| *one != Guarantee::Moves));
+        defaulted.for_each(|keyspace| {
+            keyspace
+                .guarantees
+                .retain(|one| *one != Guarantee::SurvivesModeChange)
+        });
     }
     Ok(Experiment {
         name: name.to_owned(),

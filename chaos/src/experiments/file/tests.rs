@@ -25,7 +25,7 @@ fn ten_line_file_is_a_valid_experiment() {
     let [fault] = experiment.faults.as_slice() else {
         panic!("another number of faults");
     };
-    assert_eq!(fault.kind, FaultType::Cut(vec![(0, 1), (1, 0)], None));
+    assert_eq!(fault.kind, FaultType::Partition(vec![(0, 1), (1, 0)], None));
     assert_eq!(
         fault.describe(&experiment.topology),
         "network partition: frankfurt – paris"

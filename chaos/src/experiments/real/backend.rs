@@ -7,7 +7,7 @@ use meridian_client::Client;
 
 /// An environment that runs nodes and can inject faults into them. Zones and nodes are identified
 /// by name.
-pub(super) trait Backend {
+pub(super) trait ClusterBackend {
     /// Returns the names of the zones, in the order of the experiment.
     fn zones(&self) -> Vec<String>;
 

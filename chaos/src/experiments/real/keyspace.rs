@@ -2,11 +2,11 @@
 
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Client, ReadLevel, ReadOptions, WriteOptions};
-use meridian_core::catalog::{Ack, Mode, OnZoneLoss};
+use meridian_core::catalog::{AckRequirement, Mode, OnZoneLoss};
 
 use super::load::zones_by_store;
 use super::{POLL_INTERVAL, READY_TIMEOUT, error_text};
-use crate::experiments::experiment::Keyspace;
+use crate::experiments::experiment::ExperimentKeyspace;
 
 /// The name of the experiment's keyspace, in every replication mode.
 pub(super) const KEYSPACE: &str = "lab";
@@ -22,7 +22,7 @@ const PROBE_KEYS: u32 = 32;
 
 /// Creates the keyspace in `zones` and waits until every zone serves it.
 pub(super) async fn create(
-    keyspace: &Keyspace,
+    keyspace: &ExperimentKeyspace,
     zones: Vec<String>,
     clients: &[Client],
 ) -> Result<(), String> {
@@ -42,7 +42,7 @@ pub(super) async fn create(
         shards: SHARDS,
         policy: Some(admin::Policy {
             mode: policy.mode.name().to_owned(),
-            ack: if_sync(if policy.ack == Ack::All {
+            ack: if_sync(if policy.ack == AckRequirement::All {
                 "all"
             } else {
                 "majority"
@@ -73,7 +73,7 @@ pub(super) async fn create(
 }
 
 /// Stores this process's id under `OWNER_KEY`, as soon as the keyspace accepts writes.
-async fn mark_owner(keyspace: &Keyspace, clients: &[Client]) -> Result<(), String> {
+async fn mark_owner(keyspace: &ExperimentKeyspace, clients: &[Client]) -> Result<(), String> {
     let writers = zones_by_store(keyspace, clients.len()).concat();
     let client = writers.first().and_then(|zone| clients.get(*zone));
     let client = client.ok_or("the cluster has no zones")?;

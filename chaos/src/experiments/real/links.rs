@@ -22,7 +22,7 @@ const EXPIRY_MARGIN_MS: u64 = 60_000;
 
 /// The state of the link from one zone to another, in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Link {
+struct ZoneLinkState {
     delay_ms: u64,
     extra_delay_ms: u64,
     /// The number of active partitions on this link. Several faults may partition the same link.
@@ -31,22 +31,22 @@ struct Link {
 }
 
 /// The state of all links between zones.
-pub(super) struct Links {
+pub(super) struct ZoneLinks {
     zone_names: Vec<String>,
-    by_zone_pair: BTreeMap<(usize, usize), Link>,
+    by_zone_pair: BTreeMap<(usize, usize), ZoneLinkState>,
     fault_ttl_ms: u64,
 }
 
-impl Links {
+impl ZoneLinks {
     /// Creates the links between the zones `zone_names`, with the base delays of `experiment`.
     pub(super) fn new(zone_names: Vec<String>, experiment: &Experiment) -> Self {
         let rows = experiment.topology.delays_ms.iter().enumerate();
         let links = rows.flat_map(|(from, row)| {
             let columns = row.iter().enumerate().filter(move |(to, _)| *to != from);
             columns.map(move |(to, delay_ms)| {
-                let link = Link {
+                let link = ZoneLinkState {
                     delay_ms: *delay_ms,
-                    ..Link::default()
+                    ..ZoneLinkState::default()
                 };
                 ((from, to), link)
             })
@@ -70,7 +70,7 @@ impl Links {
         self.update(links, |link| link.extra_delay_ms = by_ms);
     }
 
-    fn update(&mut self, links: &[(usize, usize)], apply: impl Fn(&mut Link)) {
+    fn update(&mut self, links: &[(usize, usize)], apply: impl Fn(&mut ZoneLinkState)) {
         for pair in links {
             self.by_zone_pair.entry(*pair).and_modify(&apply);
         }
@@ -80,9 +80,9 @@ impl Links {
     /// zones.
     pub(super) fn heal(&mut self) {
         for link in self.by_zone_pair.values_mut() {
-            *link = Link {
+            *link = ZoneLinkState {
                 delay_ms: link.delay_ms,
-                ..Link::default()
+                ..ZoneLinkState::default()
             };
         }
     }
@@ -137,11 +137,11 @@ mod tests {
     fn link_cut_by_two_faults_stays_cut_until_both_end() {
         let zone_names = vec!["a".to_owned(), "b".to_owned()];
         let text = "about = \"\"\nzones = [\"a\", \"b\"]";
-        let mut links = Links::new(
+        let mut links = ZoneLinks::new(
             zone_names,
             &crate::experiments::file::parse("", text).unwrap(),
         );
-        let cuts = |links: &Links| links.by_zone_pair[&(0, 1)].cuts;
+        let cuts = |links: &ZoneLinks| links.by_zone_pair[&(0, 1)].cuts;
         links.set_cut(&[(0, 1)], true);
         links.set_cut(&[(0, 1)], true);
         links.set_cut(&[(0, 1)], false);

@@ -7,11 +7,11 @@ use std::time::Duration;
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Admin, Client};
 
-use super::backend::Backend;
+use super::backend::ClusterBackend;
 use super::error_text;
 use super::keyspace::KEYSPACE;
-use super::links::Links;
-use super::timeline::Step;
+use super::links::ZoneLinks;
+use super::timeline::TimelineStep;
 use crate::experiments::experiment::{Experiment, FaultTarget};
 
 /// Timeout of an admin call, so that a paused node cannot block the experiment for longer.
@@ -21,7 +21,7 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct LiveCluster<S> {
     pub(super) backend: S,
     nodes: Vec<String>,
-    links: Links,
+    links: ZoneLinks,
     admin: Admin,
     /// The nodes that each fault affected, by fault index.
     affected: BTreeMap<usize, Vec<usize>>,
@@ -29,7 +29,7 @@ pub(super) struct LiveCluster<S> {
     paused: BTreeSet<usize>,
 }
 
-impl<S: Backend> LiveCluster<S> {
+impl<S: ClusterBackend> LiveCluster<S> {
     /// Connects to the cluster and applies the experiment's network delays between the zones.
     pub(super) async fn new(experiment: &Experiment, backend: S) -> Result<Self, String> {
         let zones = backend.zones();
@@ -37,7 +37,7 @@ impl<S: Backend> LiveCluster<S> {
         let admin = backend.client(first, ADMIN_TIMEOUT).await?.admin();
         let cluster = Self {
             nodes: backend.nodes(),
-            links: Links::new(zones, experiment),
+            links: ZoneLinks::new(zones, experiment),
             admin,
             backend,
             affected: BTreeMap::new(),
@@ -60,20 +60,20 @@ impl<S: Backend> LiveCluster<S> {
 
     /// Applies one step of the fault schedule to the cluster, such as killing a node or ending a
     /// partition.
-    pub(super) async fn apply_step(&mut self, step: Step) -> Result<(), String> {
+    pub(super) async fn apply_step(&mut self, step: TimelineStep) -> Result<(), String> {
         match step {
-            Step::Cut(links, is_start) => {
+            TimelineStep::Partition(links, is_start) => {
                 let remaining = self.backend.cut(&links, is_start)?;
                 self.links.set_cut(&remaining, is_start);
             }
-            Step::Loss(links, is_start) => self.links.set_lossy(&links, is_start),
-            Step::Slow(links, by_ms) => self.links.set_extra_delay(&links, by_ms),
-            Step::Kill(fault, target) => return self.kill(fault, &target).await,
-            Step::Start(fault) => return self.restart(fault, false).await,
-            Step::StartEmpty(fault) => return self.restart(fault, true).await,
-            Step::Pause(fault, target) => return self.pause(fault, &target).await,
-            Step::Resume(fault) => self.resume(fault)?,
-            Step::Alter(mode) => {
+            TimelineStep::MessageLoss(links, is_start) => self.links.set_lossy(&links, is_start),
+            TimelineStep::Delay(links, by_ms) => self.links.set_extra_delay(&links, by_ms),
+            TimelineStep::Kill(fault, target) => return self.kill(fault, &target).await,
+            TimelineStep::Start(fault) => return self.restart(fault, false).await,
+            TimelineStep::StartEmpty(fault) => return self.restart(fault, true).await,
+            TimelineStep::Pause(fault, target) => return self.pause(fault, &target).await,
+            TimelineStep::Resume(fault) => self.resume(fault)?,
+            TimelineStep::ChangeMode(mode) => {
                 let policy = admin::Policy {
                     mode: mode.name().to_owned(),
                     ..admin::Policy::default()

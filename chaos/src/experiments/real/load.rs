@@ -17,15 +17,15 @@ use meridian_core::catalog::Mode;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::op_classifier::OpClassifier;
-use crate::experiments::experiment::{self, Experiment, Keyspace, ReadConsistency};
+use crate::experiments::experiment::{self, Experiment, ExperimentKeyspace, ReadConsistency};
 use crate::experiments::operation::RecordedOp;
-use crate::histories::jepsen_log::Entry;
-use crate::histories::registers::Record;
+use crate::histories::jepsen_log::JepsenOperation;
+use crate::histories::registers::RegisterRecord;
 use crate::histories::transactions::KeyType;
 use crate::processes::acked_writes::{WriteAttempt, WriteLedger};
-use crate::processes::workload::Writer;
+use crate::processes::workload::RecordingWriter;
 use crate::serializability::Txn;
-use crate::workloads::{self, Session, WorkloadSettings};
+use crate::workloads::{self, WorkloadSession, WorkloadSettings};
 
 /// The number of accounts between which the bank workload transfers money.
 const ACCOUNTS: u64 = 12;
@@ -38,9 +38,9 @@ pub(super) struct ClientHistory {
     pub(super) operations: Vec<RecordedOp>,
     /// The reads and writes to check for linearizability. There is one history per zone, or a
     /// single one if the keyspace is linearizable across all zones.
-    pub(super) registers: Vec<Vec<Record>>,
+    pub(super) registers: Vec<Vec<RegisterRecord>>,
     pub(super) txns: Vec<Vec<Txn>>,
-    pub(super) banks: Vec<Vec<Entry>>,
+    pub(super) banks: Vec<Vec<JepsenOperation>>,
     pub(super) ledger: WriteLedger,
     /// The keys in which a writer found versions from several zones.
     pub(super) in_conflict: BTreeSet<String>,
@@ -54,9 +54,9 @@ pub(super) struct ClientHistory {
 pub(super) struct RunningLoad {
     /// The workload session from which all clients' sessions are forked. It provides their shared
     /// clock and stop signal.
-    pub(super) session: Session,
-    sessions: Vec<Session>,
-    registers: Vec<JoinHandle<Result<Vec<Record>, String>>>,
+    pub(super) session: WorkloadSession,
+    sessions: Vec<WorkloadSession>,
+    registers: Vec<JoinHandle<Result<Vec<RegisterRecord>, String>>>,
     txns: Vec<JoinHandle<Result<Vec<Txn>, String>>>,
     banks: Vec<JoinHandle<Result<workloads::BankRun, String>>>,
     writers: JoinSet<Vec<WriteAttempt>>,
@@ -69,7 +69,7 @@ pub(super) struct RunningLoad {
 /// Groups the zones that accept writes into *stores*: sets of zones whose operations are
 /// linearizable together. That is all zones in `sync` mode, each zone alone in `async` mode, and
 /// the home zone in `snapshot` mode.
-pub(super) fn zones_by_store(keyspace: &Keyspace, zones: usize) -> Vec<Vec<usize>> {
+pub(super) fn zones_by_store(keyspace: &ExperimentKeyspace, zones: usize) -> Vec<Vec<usize>> {
     let home = keyspace.policy.home.map(|home| usize::from(home.0) - 1);
     match keyspace.policy.mode {
         Mode::Sync => vec![(0..zones).collect()],
@@ -82,7 +82,7 @@ impl RunningLoad {
     /// Starts all clients.
     pub(super) fn start(
         experiment: &Experiment,
-        keyspace: &Keyspace,
+        keyspace: &ExperimentKeyspace,
         seed: u64,
         clients: &[Client],
     ) -> Result<Self, String> {
@@ -97,7 +97,7 @@ impl RunningLoad {
         let first = clients.first().cloned().ok_or("the cluster has no zones")?;
         let stores = zones_by_store(keyspace, clients.len());
         let mut load = Self {
-            session: Session::with_zones((0, first), Vec::new(), settings),
+            session: WorkloadSession::with_zones((0, first), Vec::new(), settings),
             sessions: Vec::new(),
             registers: Vec::new(),
             txns: Vec::new(),
@@ -133,7 +133,7 @@ impl RunningLoad {
         &mut self,
         index: usize,
         store: &[usize],
-        load: experiment::Load,
+        load: experiment::ExperimentLoad,
         clients: &[Client],
     ) -> Result<(), String> {
         let name = |kind: &str| format!("{kind}{index}");
@@ -166,7 +166,7 @@ impl RunningLoad {
         for zone in store {
             for writer in 0..writers {
                 let session = self.new_session("chains", &[*zone], clients, 1)?;
-                let writer = Writer::from_session(
+                let writer = RecordingWriter::from_session(
                     format!("{zone}.{writer}"),
                     session,
                     Arc::clone(&self.stop),
@@ -185,7 +185,7 @@ impl RunningLoad {
         zones: &[usize],
         clients: &[Client],
         clients_per_zone: u16,
-    ) -> Result<Session, String> {
+    ) -> Result<WorkloadSession, String> {
         let zone_clients = zones
             .iter()
             .filter_map(|zone| Some((*zone, clients.get(*zone)?.clone())));
@@ -235,7 +235,7 @@ impl RunningLoad {
         }
         history
             .unexpected
-            .extend(self.sessions.iter().flat_map(Session::anomalies));
+            .extend(self.sessions.iter().flat_map(WorkloadSession::anomalies));
         let classifier = OpClassifier::new(&history, self.reads, self.mirror_zones);
         let samples = self.session.samples().into_iter();
         history.operations = samples.map(|sample| classifier.classify(sample)).collect();
@@ -253,7 +253,11 @@ fn spans_several_zones(values: &[String]) -> bool {
 
 /// Reads from a mirror, as an application in its zone would, until `stop` is set. Writes nothing,
 /// so the returned list is empty.
-async fn read_mirror(session: Session, home: usize, stop: Arc<AtomicBool>) -> Vec<WriteAttempt> {
+async fn read_mirror(
+    session: WorkloadSession,
+    home: usize,
+    stop: Arc<AtomicBool>,
+) -> Vec<WriteAttempt> {
     let options = ReadOptions::level(ReadLevel::Eventual);
     for index in 0.. {
         if stop.load(Ordering::Relaxed) {

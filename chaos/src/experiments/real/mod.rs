@@ -36,21 +36,21 @@ use meridian_client::{Client, ReadLevel, WriteOptions};
 use meridian_core::catalog::Mode;
 
 use super::coverage::FaultPeriod;
-use super::experiment::{Experiment, Keyspace};
-use super::outcome::Run;
+use super::experiment::{Experiment, ExperimentKeyspace};
+use super::outcome::KeyspaceRun;
 use super::{time_series, unreplicated_writes};
 use crate::processes::acked_writes::WriteLedger;
 use crate::processes::converge::{check_zone, wait_for_convergence};
 use crate::processes::signals::ShutdownSignals;
-use backend::Backend;
+use backend::ClusterBackend;
 pub(super) use containers::adapt_to_containers;
 pub(super) use containers::undo::restore_containers;
 use keyspace::{KEYSPACE, wait_until_serving};
 use live_cluster::LiveCluster;
 use load::{RunningLoad, zones_by_store};
 pub(super) use orphans::kill_all;
-use timeline::Step;
-use verdicts::{FinalState, build_verdicts};
+use timeline::TimelineStep;
+use verdicts::{FinalStateProblems, build_verdicts};
 
 /// Timeout of a client operation.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -67,9 +67,9 @@ fn error_text(error: impl ToString) -> String {
 }
 
 /// One run of an experiment on real nodes, for one keyspace.
-pub(super) struct Trial<'a> {
+pub(super) struct RealTrial<'a> {
     pub(super) experiment: &'a Experiment,
-    pub(super) keyspace: &'a Keyspace,
+    pub(super) keyspace: &'a ExperimentKeyspace,
     pub(super) seed: u64,
 }
 
@@ -87,14 +87,18 @@ fn until_interrupted<T>(run: impl Future<Output = Result<T, String>>) -> Result<
     })
 }
 
-impl Trial<'_> {
+impl RealTrial<'_> {
     fn print_status(&self, message: &str) {
         eprintln!("{}: {message}", self.keyspace.label);
     }
 
     /// Runs the experiment for this keyspace on the nodes of `backend`, which must already be
     /// serving requests.
-    async fn run_on(&self, backend: impl Backend, steps: Vec<(u64, Step)>) -> Result<Run, String> {
+    async fn run_on(
+        &self,
+        backend: impl ClusterBackend,
+        steps: Vec<(u64, TimelineStep)>,
+    ) -> Result<KeyspaceRun, String> {
         let mut cluster = LiveCluster::new(self.experiment, backend).await?;
         let clients = cluster.clients(OPERATION_TIMEOUT).await?;
         Box::pin(keyspace::create(
@@ -133,7 +137,7 @@ impl Trial<'_> {
         let can_diverge =
             self.keyspace.policy.mode == Mode::Async && self.experiment.load.clients > 0;
         let in_conflict = u64::try_from(history.in_conflict.len()).ok();
-        Ok(Run {
+        Ok(KeyspaceRun {
             one_zone_only_ms: Some(unreplicated_writes::longest_period_ms(
                 self.experiment,
                 self.keyspace,
@@ -154,8 +158,8 @@ impl Trial<'_> {
     /// earlier operations do not count as evidence.
     async fn inject_faults(
         &self,
-        cluster: &mut LiveCluster<impl Backend>,
-        steps: Vec<(u64, Step)>,
+        cluster: &mut LiveCluster<impl ClusterBackend>,
+        steps: Vec<(u64, TimelineStep)>,
         load: &RunningLoad,
         period: &mut FaultPeriod,
     ) -> Result<(), String> {
@@ -201,10 +205,10 @@ impl Trial<'_> {
     /// converge, and they store every acknowledged write.
     async fn verify_final_state(
         &self,
-        cluster: &LiveCluster<impl Backend>,
+        cluster: &LiveCluster<impl ClusterBackend>,
         ledger: &WriteLedger,
-    ) -> Result<FinalState, String> {
-        let mut state = FinalState::default();
+    ) -> Result<FinalStateProblems, String> {
+        let mut state = FinalStateProblems::default();
         let clients = cluster.clients(VERIFY_TIMEOUT).await?;
         let stores = zones_by_store(self.keyspace, clients.len());
         for zone in stores.iter().flatten() {

@@ -7,7 +7,7 @@ use super::load::ClientHistory;
 use crate::experiments::experiment::ReadConsistency;
 use crate::experiments::operation::RecordedOp;
 use crate::experiments::outcome::OpKind;
-use crate::histories::samples::Sample;
+use crate::histories::samples::OperationSample;
 
 /// Determines the kind of an operation from its start time. It stores the start times of the
 /// transactions and eventual reads; any other operation is a plain write or a linearizable read.
@@ -40,7 +40,7 @@ impl OpClassifier {
 
     /// Returns the operation `sample`, labeled as a write, a transaction, a linearizable read or an
     /// eventual read.
-    pub(super) fn classify(&self, sample: Sample) -> RecordedOp {
+    pub(super) fn classify(&self, sample: OperationSample) -> RecordedOp {
         let is_eventual =
             self.eventual.contains(&sample.call_ns) || self.mirror_zones.contains(&sample.zone);
         let kind = if self.transactions.contains(&sample.call_ns) {

@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use meridian_client::Client;
 
-use super::backend::Backend;
+use super::backend::ClusterBackend;
 use super::timeline::schedule_steps;
-use super::{Trial, error_text, orphans, until_interrupted};
+use super::{RealTrial, error_text, orphans, until_interrupted};
 use crate::experiments::experiment::ClusterTopology;
-use crate::experiments::outcome::Run;
+use crate::experiments::outcome::KeyspaceRun;
 use crate::processes::cluster::{Cluster, ClusterConfig};
-use crate::processes::topology::{ClusterShape, Node};
+use crate::processes::topology::{ClusterShape, TopologyNode};
 
-impl Trial<'_> {
+impl RealTrial<'_> {
     /// Runs the experiment for this keyspace on local node processes, which stop when the run ends.
     /// `program` is the path of `kv-node`.
     pub(in crate::experiments) fn run_on_processes(
         &self,
         program: Option<PathBuf>,
-    ) -> Result<Run, String> {
+    ) -> Result<KeyspaceRun, String> {
         orphans::kill_all()?;
         let steps = schedule_steps(&self.experiment.faults)?;
         let dir = orphans::create_owned_dir()?;
@@ -53,7 +53,7 @@ async fn start_cluster(
     Ok(cluster)
 }
 
-impl Backend for Cluster {
+impl ClusterBackend for Cluster {
     fn zones(&self) -> Vec<String> {
         self.topology.zones()
     }
@@ -80,7 +80,7 @@ impl Backend for Cluster {
     }
 
     async fn start(&mut self, nodes: &[String], wipe_disks: bool) -> Result<(), String> {
-        let mut restarted: Vec<Node> = self.topology.nodes();
+        let mut restarted: Vec<TopologyNode> = self.topology.nodes();
         restarted.retain(|node| nodes.contains(&node.name));
         for node in restarted.iter().filter(|_| wipe_disks) {
             let data = self.data_dir(&node.name);

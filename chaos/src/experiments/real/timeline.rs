@@ -12,10 +12,10 @@ const RESTART_DOWNTIME_MS: u64 = 500;
 /// index of the fault in the experiment, so that the step that ends the fault can find the affected
 /// nodes.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Step {
-    Cut(Vec<(usize, usize)>, bool),
-    Loss(Vec<(usize, usize)>, bool),
-    Slow(Vec<(usize, usize)>, u64),
+pub(super) enum TimelineStep {
+    Partition(Vec<(usize, usize)>, bool),
+    MessageLoss(Vec<(usize, usize)>, bool),
+    Delay(Vec<(usize, usize)>, u64),
     Kill(usize, FaultTarget),
     /// Restarts the nodes that the fault killed.
     Start(usize),
@@ -23,12 +23,12 @@ pub(super) enum Step {
     StartEmpty(usize),
     Pause(usize, FaultTarget),
     Resume(usize),
-    Alter(meridian_core::catalog::Mode),
+    ChangeMode(meridian_core::catalog::Mode),
 }
 
 /// Returns the steps of all faults with their times in milliseconds, sorted by time. Fails if a
 /// fault is supported only by the simulator.
-pub(super) fn schedule_steps(faults: &[Fault]) -> Result<Vec<(u64, Step)>, String> {
+pub(super) fn schedule_steps(faults: &[Fault]) -> Result<Vec<(u64, TimelineStep)>, String> {
     let mut steps = Vec::new();
     for (index, fault) in faults.iter().enumerate() {
         steps.extend(fault_steps(index, fault)?);
@@ -37,40 +37,47 @@ pub(super) fn schedule_steps(faults: &[Fault]) -> Result<Vec<(u64, Step)>, Strin
     Ok(steps)
 }
 
-fn fault_steps(index: usize, fault: &Fault) -> Result<Vec<(u64, Step)>, String> {
+fn fault_steps(index: usize, fault: &Fault) -> Result<Vec<(u64, TimelineStep)>, String> {
     let (begin, end) = (fault.at_ms, fault.at_ms + fault.for_ms);
-    let both = |first: Step, last: Step| vec![(begin, first), (end, last)];
+    let both = |first: TimelineStep, last: TimelineStep| vec![(begin, first), (end, last)];
     Ok(match &fault.kind {
-        FaultType::Cut(links, None) => both(
-            Step::Cut(links.clone(), true),
-            Step::Cut(links.clone(), false),
+        FaultType::Partition(links, None) => both(
+            TimelineStep::Partition(links.clone(), true),
+            TimelineStep::Partition(links.clone(), false),
         ),
-        FaultType::Cut(links, Some(flap_ms)) => flap_steps(links, *flap_ms, begin, end),
-        FaultType::Loss(links) => both(
-            Step::Loss(links.clone(), true),
-            Step::Loss(links.clone(), false),
+        FaultType::Partition(links, Some(flap_ms)) => flap_steps(links, *flap_ms, begin, end),
+        FaultType::MessageLoss(links) => both(
+            TimelineStep::MessageLoss(links.clone(), true),
+            TimelineStep::MessageLoss(links.clone(), false),
         ),
-        FaultType::Slow(links, by_ms) => both(
-            Step::Slow(links.clone(), *by_ms),
-            Step::Slow(links.clone(), 0),
+        FaultType::Delay(links, by_ms) => both(
+            TimelineStep::Delay(links.clone(), *by_ms),
+            TimelineStep::Delay(links.clone(), 0),
         ),
-        FaultType::Kill(target) => both(Step::Kill(index, target.clone()), Step::Start(index)),
-        FaultType::Pause(target) => both(Step::Pause(index, target.clone()), Step::Resume(index)),
-        FaultType::LoseDisk(target) => {
-            both(Step::Kill(index, target.clone()), Step::StartEmpty(index))
-        }
+        FaultType::Kill(target) => both(
+            TimelineStep::Kill(index, target.clone()),
+            TimelineStep::Start(index),
+        ),
+        FaultType::Pause(target) => both(
+            TimelineStep::Pause(index, target.clone()),
+            TimelineStep::Resume(index),
+        ),
+        FaultType::LoseDisk(target) => both(
+            TimelineStep::Kill(index, target.clone()),
+            TimelineStep::StartEmpty(index),
+        ),
         FaultType::Restart(nodes) => {
             let restart = |(nth, node): (u64, &usize)| {
                 let at = begin + nth * RESTART_EVERY_MS;
                 let target = FaultTarget::Nodes(vec![*node]);
                 [
-                    (at, Step::Kill(index, target)),
-                    (at + RESTART_DOWNTIME_MS, Step::Start(index)),
+                    (at, TimelineStep::Kill(index, target)),
+                    (at + RESTART_DOWNTIME_MS, TimelineStep::Start(index)),
                 ]
             };
             (0..).zip(nodes).flat_map(restart).collect()
         }
-        FaultType::Alter(mode) => vec![(begin, Step::Alter(*mode))],
+        FaultType::ChangeMode(mode) => vec![(begin, TimelineStep::ChangeMode(*mode))],
         FaultType::FillDisk(_) | FaultType::SetClock(..) | FaultType::Promote(_) => {
             let message = "the faults fill-disk, clock and promote are supported only by the simulator; use --on sim";
             return Err(message.to_owned());
@@ -78,15 +85,20 @@ fn fault_steps(index: usize, fault: &Fault) -> Result<Vec<(u64, Step)>, String> 
     })
 }
 
-fn flap_steps(links: &[(usize, usize)], flap_ms: u64, begin: u64, end: u64) -> Vec<(u64, Step)> {
+fn flap_steps(
+    links: &[(usize, usize)],
+    flap_ms: u64,
+    begin: u64,
+    end: u64,
+) -> Vec<(u64, TimelineStep)> {
     let interval = usize::try_from(flap_ms.max(1)).unwrap_or(usize::MAX);
-    let mut steps: Vec<(u64, Step)> = (begin..end)
+    let mut steps: Vec<(u64, TimelineStep)> = (begin..end)
         .step_by(interval)
         .zip([true, false].into_iter().cycle())
-        .map(|(at, cut)| (at, Step::Cut(links.to_vec(), cut)))
+        .map(|(at, cut)| (at, TimelineStep::Partition(links.to_vec(), cut)))
         .collect();
     if steps.len() % 2 == 1 {
-        steps.push((end, Step::Cut(links.to_vec(), false)));
+        steps.push((end, TimelineStep::Partition(links.to_vec(), false)));
     }
     steps
 }
@@ -99,7 +111,7 @@ mod tests {
     fn flapping_link_ends_up_connected() {
         for (interval, end) in [(100, 1_000), (100, 900), (3_000, 500)] {
             let steps = flap_steps(&[(0, 1)], interval, 0, end);
-            let is_cut = |step: &Step| matches!(step, Step::Cut(_, true));
+            let is_cut = |step: &TimelineStep| matches!(step, TimelineStep::Partition(_, true));
             let cuts = steps.iter().filter(|(_, step)| is_cut(step)).count();
             assert_eq!(steps.len(), cuts * 2, "{interval} {end}");
             assert!(!is_cut(&steps.last().unwrap().1));

@@ -5,17 +5,17 @@
 
 use meridian_core::catalog::Mode;
 
-use super::Trial;
+use super::RealTrial;
 use super::load::ClientHistory;
 use crate::experiments::counterexample::format_counterexample;
-use crate::experiments::coverage::{Assessment, Coverage, FaultPeriod};
+use crate::experiments::coverage::{FaultPeriod, GuaranteeAssessment, GuaranteeCoverage};
 use crate::experiments::experiment::ReadConsistency;
 use crate::experiments::guarantee::Guarantee;
-use crate::experiments::outcome::Verdict;
+use crate::experiments::outcome::GuaranteeVerdict;
 use crate::histories::bank_transfers;
-use crate::histories::registers::{self, Record, RecordStatus, RegisterOp};
+use crate::histories::registers::{self, RecordStatus, RegisterOp, RegisterRecord};
 use crate::serializability;
-use crate::serializability::Status;
+use crate::serializability::OperationStatus;
 use crate::serializability::anomaly::Finding;
 
 /// Maximum number of counterexample lines that are kept.
@@ -28,7 +28,7 @@ const VERIFIED_WRITES: &str = "acknowledged writes (verified after recovery)";
 /// The problems found by verifying the cluster after a run, in addition to the clients'
 /// observations.
 #[derive(Default)]
-pub(super) struct FinalState {
+pub(super) struct FinalStateProblems {
     /// Acknowledged writes that a zone has lost. `mismatched` lists the other discrepancies, such
     /// as replaced versions that a zone still stores.
     pub(super) lost: Vec<String>,
@@ -41,21 +41,21 @@ pub(super) struct FinalState {
 
 /// The violations of one guarantee, and the number of operations that could have revealed one.
 struct GuaranteeCheck {
-    coverage: Coverage,
+    coverage: GuaranteeCoverage,
     violations: Vec<String>,
 }
 
 /// Returns the verdict for each guarantee that is checked for the keyspace under test. Times in
 /// counterexamples are relative to `begin_ns`.
 pub(super) fn build_verdicts(
-    trial: &Trial<'_>,
+    trial: &RealTrial<'_>,
     history: &ClientHistory,
-    state: &FinalState,
+    state: &FinalStateProblems,
     begin_ns: u64,
     period: FaultPeriod,
-) -> Vec<Verdict> {
+) -> Vec<GuaranteeVerdict> {
     let (keyspace, load) = (trial.keyspace, trial.experiment.load);
-    let observed = Observations {
+    let observed = RealRunEvidence {
         mode: keyspace.policy.mode,
         reads: load.reads,
         history,
@@ -68,11 +68,11 @@ pub(super) fn build_verdicts(
         let is_required =
             keyspace.has_hold_list || (result.is_some() && keyspace.requires(*guarantee, load));
         let assessment = match result {
-            None => Assessment::not_tried(unsupported_reason(*guarantee).to_owned()),
+            None => GuaranteeAssessment::not_tried(unsupported_reason(*guarantee).to_owned()),
             Some(GuaranteeCheck {
                 coverage,
                 violations,
-            }) if violations.is_empty() => Assessment::from_coverage(period, &coverage),
+            }) if violations.is_empty() => GuaranteeAssessment::from_coverage(period, &coverage),
             Some(GuaranteeCheck {
                 coverage,
                 violations,
@@ -81,7 +81,7 @@ pub(super) fn build_verdicts(
                     "the guarantee was violated (checked: {} {})",
                     coverage.count, coverage.description
                 );
-                Assessment::broken(
+                GuaranteeAssessment::broken(
                     reason,
                     format_counterexample(
                         violations.iter().take(COUNTEREXAMPLE_LINES_MAX),
@@ -105,15 +105,15 @@ const fn unsupported_reason(guarantee: Guarantee) -> &'static str {
 
 /// The evidence from a finished run on real nodes, against which the guarantees are checked: the
 /// clients' history and the problems found afterward.
-struct Observations<'a> {
+struct RealRunEvidence<'a> {
     mode: Mode,
     reads: ReadConsistency,
     history: &'a ClientHistory,
-    state: &'a FinalState,
+    state: &'a FinalStateProblems,
     period: FaultPeriod,
 }
 
-impl Observations<'_> {
+impl RealRunEvidence<'_> {
     fn check(&self, guarantee: Guarantee) -> Option<GuaranteeCheck> {
         let Self { history, state, .. } = self;
         let (count, description, violations) = match guarantee {
@@ -136,8 +136,8 @@ impl Observations<'_> {
                 "committed transactions",
                 self.find_anomalies(),
             ),
-            Guarantee::Equal if self.mode == Mode::Snapshot => return None,
-            Guarantee::Equal => {
+            Guarantee::Convergence if self.mode == Mode::Snapshot => return None,
+            Guarantee::Convergence => {
                 let violations = state.divergence.iter().cloned().collect();
                 (
                     self.count_successes(true),
@@ -152,12 +152,12 @@ impl Observations<'_> {
             Guarantee::Sessions
             | Guarantee::Staleness
             | Guarantee::Mirrors
-            | Guarantee::Once
+            | Guarantee::AtMostOnce
             | Guarantee::Receipts
-            | Guarantee::Deleted
-            | Guarantee::Moves => return None,
+            | Guarantee::NoResurrection
+            | Guarantee::SurvivesModeChange => return None,
         };
-        let coverage = Coverage { count, description };
+        let coverage = GuaranteeCoverage { count, description };
         Some(GuaranteeCheck {
             coverage,
             violations,
@@ -196,7 +196,7 @@ impl Observations<'_> {
         let committed = txns
             .chain(banks)
             .filter(|(status, invoke_ns, complete_ns)| {
-                *status == Status::Ok && self.period.covers(*invoke_ns, *complete_ns)
+                *status == OperationStatus::Ok && self.period.covers(*invoke_ns, *complete_ns)
             });
         committed.count()
     }
@@ -238,9 +238,9 @@ struct RegisterCheck {
 
 /// Checks the single-key reads and writes of one zone (of all zones, in `sync` mode) for
 /// linearizability.
-fn check_store(records: &[Record], period: FaultPeriod) -> RegisterCheck {
+fn check_store(records: &[RegisterRecord], period: FaultPeriod) -> RegisterCheck {
     let result = registers::check(records);
-    let is_evidence = |record: &&Record| {
+    let is_evidence = |record: &&RegisterRecord| {
         let is_read = record.op == RegisterOp::Get
             && record.status == RecordStatus::Ok
             && record.found == Some(true);
@@ -261,7 +261,7 @@ mod tests {
 
     #[test]
     fn read_that_finds_no_value_is_not_evidence() {
-        let read = |found| Record {
+        let read = |found| RegisterRecord {
             client: 0,
             op: RegisterOp::Get,
             key: "r".to_owned(),

@@ -2,7 +2,7 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::api::node_condition::NodeCondition;
-use meridian_core::api::request::AlterRequest;
+use meridian_core::api::request::AlterAction;
 use meridian_core::catalog::{Mode, PolicyChange};
 
 use super::BOOTSTRAP_NS;
@@ -25,18 +25,18 @@ pub(super) fn script_fault(fault: &Fault, topology: &ClusterTopology) -> Vec<(u6
         script_on_target(target, act, at, for_ns)
     };
     match &fault.kind {
-        FaultType::Cut(links, None) => single(FaultAction::Partition {
+        FaultType::Partition(links, None) => single(FaultAction::Partition {
             links: node_links(links, topology),
             for_ns,
         }),
-        FaultType::Cut(links, Some(flap_ms)) => {
+        FaultType::Partition(links, Some(flap_ms)) => {
             script_flapping(&node_links(links, topology), flap_ms * MS, at, for_ns)
         }
-        FaultType::Loss(links) => single(FaultAction::LossyLinks {
+        FaultType::MessageLoss(links) => single(FaultAction::LossyLinks {
             links: node_links(links, topology),
             for_ns,
         }),
-        FaultType::Slow(links, by_ms) => single(FaultAction::Delay {
+        FaultType::Delay(links, by_ms) => single(FaultAction::Delay {
             links: node_links(links, topology),
             by_ns: by_ms * MS,
             for_ns,
@@ -74,15 +74,15 @@ pub(super) fn script_fault(fault: &Fault, topology: &ClusterTopology) -> Vec<(u6
             };
             nodes.map(set).collect()
         }
-        FaultType::Alter(mode) => vec![(
+        FaultType::ChangeMode(mode) => vec![(
             at,
-            ScriptedFault::Request(AlterRequest::Change(mode_change(*mode))),
+            ScriptedFault::Request(AlterAction::Change(mode_change(*mode))),
         )],
         FaultType::Promote(zone) => {
             let zone = zone_id(*zone);
             vec![(
                 at,
-                ScriptedFault::Request(AlterRequest::Promote { zone, force: true }),
+                ScriptedFault::Request(AlterAction::Promote { zone, force: true }),
             )]
         }
     }

@@ -10,21 +10,23 @@ mod verdicts;
 
 use meridian_core::api::request::ReadLevel;
 use meridian_core::catalog::Mode;
-use meridian_core::config::{Bounds, InjectedBugs};
+use meridian_core::config::{ConfigurableLimits, InjectedBugs};
 
-use super::experiment::{ClusterTopology, Experiment, Keyspace, Load, ReadConsistency};
-use super::outcome::Run;
+use super::experiment::{
+    ClusterTopology, Experiment, ExperimentKeyspace, ExperimentLoad, ReadConsistency,
+};
+use super::outcome::KeyspaceRun;
 use super::{time_series, unreplicated_writes};
 use crate::sim::nemesis::FaultKind;
 use crate::sim::node::zone_id;
 use crate::sim::rng::{MS, SEC};
 use crate::sim::run::run_scenario;
 use crate::sim::scenario::{
-    DiskProfile, FaultProfile, NetworkProfile, Occurrence, OperationMix, Options, Scenario,
+    DiskProfile, FaultProfile, NetworkProfile, OperationMix, RunOptions, Scenario, ScenarioToggle,
     Topology, WorkloadProfile,
 };
 use crate::sim::script::{ScriptedFault, count_alters};
-use crate::sim::trace::Trace;
+use crate::sim::trace::TraceWriter;
 use faults::script_fault;
 use samples::{collect_operations, count_keys_in_conflict};
 use verdicts::build_verdicts;
@@ -37,32 +39,32 @@ const BOOTSTRAP_NS: u64 = 3 * SEC;
 const OPERATION_TIMEOUT_NS: u64 = 3 * SEC;
 
 /// One simulated run of an experiment, for one keyspace and one seed.
-pub(super) struct Trial<'a> {
+pub(super) struct SimulatedTrial<'a> {
     pub(super) experiment: &'a Experiment,
-    pub(super) keyspace: &'a Keyspace,
+    pub(super) keyspace: &'a ExperimentKeyspace,
     pub(super) seed: u64,
     pub(super) injected_bugs: InjectedBugs,
 }
 
-impl Trial<'_> {
+impl SimulatedTrial<'_> {
     /// Runs the simulation and returns its results.
-    pub(super) fn run(&self, trace: Trace) -> Run {
+    pub(super) fn run(&self, trace: TraceWriter) -> KeyspaceRun {
         let Experiment {
             topology: cluster,
             length_ms,
             ..
         } = self.experiment;
-        let options = Options {
+        let options = RunOptions {
             seed: self.seed,
             seconds: length_ms.div_ceil(1_000) + BOOTSTRAP_NS / SEC,
             topology: Some(to_sim_topology(cluster)),
             mode: self.keyspace.policy.mode,
-            alters: Occurrence::Never,
-            members: Occurrence::Never,
-            backups: Occurrence::Never,
-            retires: Occurrence::Never,
-            caches: Occurrence::Never,
-            corruption: Occurrence::Never,
+            alters: ScenarioToggle::Never,
+            members: ScenarioToggle::Never,
+            backups: ScenarioToggle::Never,
+            retires: ScenarioToggle::Never,
+            caches: ScenarioToggle::Never,
+            corruption: ScenarioToggle::Never,
             injected_bugs: self.injected_bugs,
         };
         let report = run_scenario(options, self.build_scenario(&options), trace);
@@ -83,7 +85,7 @@ impl Trial<'_> {
                 }
             }
         }
-        Run {
+        KeyspaceRun {
             zones,
             verdicts: build_verdicts(self, &report, &samples),
             one_zone_only_ms: Some(unreplicated_writes::longest_period_ms(
@@ -97,7 +99,7 @@ impl Trial<'_> {
         }
     }
 
-    fn build_scenario(&self, options: &Options) -> Scenario {
+    fn build_scenario(&self, options: &RunOptions) -> Scenario {
         let topology = &self.experiment.topology;
         let drawn = Scenario::draw(options);
         let faults = self.experiment.faults.iter();
@@ -126,9 +128,9 @@ impl Trial<'_> {
                 stage_crash_rate: 0.0,
                 ..drawn.faults
             },
-            bounds: Bounds {
+            bounds: ConfigurableLimits {
                 watch_bytes: 0,
-                ..Bounds::default()
+                ..ConfigurableLimits::default()
             },
             workload: build_workload(drawn.workload, self.experiment.load),
             policy: self.keyspace.policy.clone(),
@@ -150,7 +152,7 @@ impl Trial<'_> {
 
 /// Builds the simulator's workload from `load`. Parameters that the experiment does not specify
 /// keep the random values in `drawn`.
-fn build_workload(drawn: WorkloadProfile, load: Load) -> WorkloadProfile {
+fn build_workload(drawn: WorkloadProfile, load: ExperimentLoad) -> WorkloadProfile {
     let think_ns = SEC / load.rate.max(1);
     WorkloadProfile {
         clients_per_zone: usize::from(load.clients),
@@ -194,15 +196,15 @@ mod tests {
     use crate::experiments::file::parse;
     use crate::experiments::outcome::GuaranteeStatus;
 
-    fn run(text: &str, seed: u64) -> Run {
+    fn run(text: &str, seed: u64) -> KeyspaceRun {
         let experiment = parse("test", text).unwrap();
-        let trial = Trial {
+        let trial = SimulatedTrial {
             experiment: &experiment,
             keyspace: &experiment.keyspaces[0],
             seed,
             injected_bugs: InjectedBugs::default(),
         };
-        trial.run(Trace::default())
+        trial.run(TraceWriter::default())
     }
 
     const CUT: &str = r#"

@@ -9,27 +9,30 @@ use meridian_core::catalog::Mode;
 use super::OPERATION_TIMEOUT_NS;
 use crate::experiments::operation::RecordedOp;
 use crate::experiments::outcome::OpKind;
-use crate::histories::samples::Sample;
-use crate::serializability::Status;
-use crate::sim::history::{Action, Operation, Outcome};
-use crate::sim::run::Report;
+use crate::histories::samples::OperationSample;
+use crate::serializability::OperationStatus;
+use crate::sim::history::{ClientAction, Operation, OperationOutcome};
+use crate::sim::run::RunReport;
 use crate::sim::transact::check::TxnRecord;
 
 /// Returns all operations and transactions that the clients observed.
-pub(super) fn collect_operations(report: &Report, mode: Mode) -> Vec<RecordedOp> {
+pub(super) fn collect_operations(report: &RunReport, mode: Mode) -> Vec<RecordedOp> {
     let operation = |op: &Operation| {
         let error = match &op.outcome {
-            Outcome::Written(_) | Outcome::Read(_) => None,
-            Outcome::Fail(error) => Some(error.reason().to_owned()),
-            Outcome::Info => Some("OUTCOME_UNKNOWN".to_owned()),
+            OperationOutcome::Written(_) | OperationOutcome::Read(_) => None,
+            OperationOutcome::Fail(error) => Some(error.reason().to_owned()),
+            OperationOutcome::Info => Some("OUTCOME_UNKNOWN".to_owned()),
         };
         let conflict = match &op.outcome {
-            Outcome::Read(ReadResult::Key(set)) => set.live_versions() > 1,
-            Outcome::Written(_) | Outcome::Read(_) | Outcome::Fail(_) | Outcome::Info => false,
+            OperationOutcome::Read(ReadResult::Key(set)) => set.live_versions() > 1,
+            OperationOutcome::Written(_)
+            | OperationOutcome::Read(_)
+            | OperationOutcome::Fail(_)
+            | OperationOutcome::Info => false,
         };
-        let sample = Sample {
+        let sample = OperationSample {
             zone: op.action.visited_zone().unwrap_or(op.zone),
-            is_write: matches!(op.action, Action::Write { .. }),
+            is_write: matches!(op.action, ClientAction::Write { .. }),
             call_ns: op.call_ns,
             return_ns: op.return_ns?,
             error,
@@ -40,11 +43,11 @@ pub(super) fn collect_operations(report: &Report, mode: Mode) -> Vec<RecordedOp>
     };
     let transaction = |op: &TxnRecord| {
         let error = match op.status {
-            Status::Ok => None,
-            Status::Fail => Some("ABORTED".to_owned()),
-            Status::Info => Some("OUTCOME_UNKNOWN".to_owned()),
+            OperationStatus::Ok => None,
+            OperationStatus::Fail => Some("ABORTED".to_owned()),
+            OperationStatus::Info => Some("OUTCOME_UNKNOWN".to_owned()),
         };
-        let sample = Sample {
+        let sample = OperationSample {
             zone: op.client_zone,
             is_write: op.program.has_writes(),
             call_ns: op.invoke_ns,
@@ -76,10 +79,10 @@ const TWO_ZONE_WRITE_EVERY: u128 = 8;
 /// another zone, which may have to wait for data that its session saw elsewhere.
 fn classify(op: &Operation, mode: Mode) -> Option<OpKind> {
     let needs_two_zones = match &op.action {
-        Action::Write { op_id, .. } => {
+        ClientAction::Write { op_id, .. } => {
             mode == Mode::Async && op_id.id.is_multiple_of(TWO_ZONE_WRITE_EVERY)
         }
-        Action::Get { .. } | Action::Scan { .. } | Action::Visit { .. } => false,
+        ClientAction::Get { .. } | ClientAction::Scan { .. } | ClientAction::Visit { .. } => false,
     };
     if needs_two_zones || op.action.visited_zone().is_some() {
         return None;
@@ -100,7 +103,7 @@ fn classify(op: &Operation, mode: Mode) -> Option<OpKind> {
 
 /// Counts the keys for which a read returned live versions written in different zones. Returns
 /// `None` if there were no reads.
-pub(super) fn count_keys_in_conflict(report: &Report) -> Option<u64> {
+pub(super) fn count_keys_in_conflict(report: &RunReport) -> Option<u64> {
     let operations = report.history.operations.iter();
     let read_results = operations
         .flat_map(Operation::keys_read)

@@ -6,29 +6,29 @@ use meridian_core::api::request::ReadLevel;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::KeyspaceId;
 
-use super::{BOOTSTRAP_NS, Trial, to_read_level};
+use super::{BOOTSTRAP_NS, SimulatedTrial, to_read_level};
 use crate::experiments::counterexample::format_counterexample;
-use crate::experiments::coverage::{Assessment, Coverage, FaultPeriod};
+use crate::experiments::coverage::{FaultPeriod, GuaranteeAssessment, GuaranteeCoverage};
 use crate::experiments::guarantee::Guarantee;
 use crate::experiments::operation::RecordedOp;
-use crate::experiments::outcome::Verdict;
+use crate::experiments::outcome::GuaranteeVerdict;
 use crate::histories::registers;
 use crate::histories::simulated::{REGISTER_PREFIX, register_records};
-use crate::serializability::Status;
+use crate::serializability::OperationStatus;
 use crate::serializability::anomaly::Finding;
-use crate::sim::history::{Action, Operation, Outcome};
+use crate::sim::history::{ClientAction, Operation, OperationOutcome};
 use crate::sim::keyspace_history::is_in_first_era;
 use crate::sim::node::zone_id;
-use crate::sim::run::Report;
+use crate::sim::run::RunReport;
 use crate::sim::violation::Violation;
 
 /// Returns the verdict for each guarantee. The simulator stops at the first violation, so all other
 /// guarantees are then reported as not tried.
 pub(super) fn build_verdicts(
-    trial: &Trial<'_>,
-    report: &Report,
+    trial: &SimulatedTrial<'_>,
+    report: &RunReport,
     samples: &[RecordedOp],
-) -> Vec<Verdict> {
+) -> Vec<GuaranteeVerdict> {
     let found = report.violation.as_deref();
     let broken = found.map(|violation| Guarantee::from_checker(violation.check));
     let keyspace = trial.keyspace;
@@ -36,7 +36,7 @@ pub(super) fn build_verdicts(
     let mut guarantees = keyspace.guarantees.clone();
     guarantees.extend(broken.filter(|broken| !guarantees.contains(broken)));
     let period = FaultPeriod::new(trial.experiment, BOOTSTRAP_NS);
-    let observed = Observations {
+    let observed = SimulatedRunEvidence {
         report,
         samples,
         period,
@@ -46,7 +46,7 @@ pub(super) fn build_verdicts(
     let verdict = |guarantee: &Guarantee| {
         let assessment = match found {
             Some(violation) if broken == Some(*guarantee) => assess_violation(violation),
-            Some(_) => Assessment::not_tried(
+            Some(_) => GuaranteeAssessment::not_tried(
                 "the run stopped when another guarantee was broken".to_owned(),
             ),
             None => observed.assess(*guarantee),
@@ -56,39 +56,41 @@ pub(super) fn build_verdicts(
     guarantees.iter().map(verdict).collect()
 }
 
-fn assess_violation(violation: &Violation) -> Assessment {
+fn assess_violation(violation: &Violation) -> GuaranteeAssessment {
     let lines = std::iter::once(violation.message.clone());
     let lines = lines.chain(violation.details.iter().cloned());
     let reason = format!("detected by the checker `{}`", violation.check);
-    Assessment::broken(reason, lines.collect())
+    GuaranteeAssessment::broken(reason, lines.collect())
 }
 
 /// The evidence for assessing each guarantee, from a simulated run in which none of the simulator's
 /// checkers found a violation.
-struct Observations<'a> {
-    report: &'a Report,
+struct SimulatedRunEvidence<'a> {
+    report: &'a RunReport,
     samples: &'a [RecordedOp],
     period: FaultPeriod,
     policy: &'a Policy,
     findings: Vec<Finding>,
 }
 
-impl Observations<'_> {
+impl SimulatedRunEvidence<'_> {
     /// Determines whether one guarantee held, was broken or was not exercised. Linearizability is
     /// checked with the reads at the experiment's read level, even if that level is `eventual`.
-    fn assess(&self, guarantee: Guarantee) -> Assessment {
+    fn assess(&self, guarantee: Guarantee) -> GuaranteeAssessment {
         match self.findings.first() {
             Some(finding) if guarantee == Guarantee::Linearizable => {
                 let lines = std::iter::once(&finding.message).chain(&finding.details);
                 let reason = "the operations on one key are not linearizable".to_owned();
-                Assessment::broken(reason, format_counterexample(lines, BOOTSTRAP_NS))
+                GuaranteeAssessment::broken(reason, format_counterexample(lines, BOOTSTRAP_NS))
             }
-            Some(_) | None => Assessment::from_coverage(self.period, &self.coverage(guarantee)),
+            Some(_) | None => {
+                GuaranteeAssessment::from_coverage(self.period, &self.coverage(guarantee))
+            }
         }
     }
 
     /// Counts the operations that could have revealed a violation of `guarantee`.
-    fn coverage(&self, guarantee: Guarantee) -> Coverage {
+    fn coverage(&self, guarantee: Guarantee) -> GuaranteeCoverage {
         let (count, description) = match guarantee {
             Guarantee::Durable | Guarantee::Receipts => {
                 (self.count_writes(|_| true), "acknowledged writes")
@@ -108,13 +110,13 @@ impl Observations<'_> {
                 self.count_reads(|op| self.is_mirror_read(op)),
                 "reads from mirrors",
             ),
-            Guarantee::Once => (self.count_writes(|op| op.attempts > 1), "retried writes"),
-            Guarantee::Deleted => (self.count_writes(is_delete), "acknowledged deletes"),
-            Guarantee::Moves if self.report.stats.alters.completed == 0 => (
+            Guarantee::AtMostOnce => (self.count_writes(|op| op.attempts > 1), "retried writes"),
+            Guarantee::NoResurrection => (self.count_writes(is_delete), "acknowledged deletes"),
+            Guarantee::SurvivesModeChange if self.report.stats.alters.completed == 0 => (
                 0,
                 "completed change of the keyspace's replication mode or home zone",
             ),
-            Guarantee::Moves | Guarantee::Equal => {
+            Guarantee::SurvivesModeChange | Guarantee::Convergence => {
                 (self.count_successes(true), "acknowledged writes")
             }
             Guarantee::Recovers => (
@@ -122,12 +124,12 @@ impl Observations<'_> {
                 "successful operations",
             ),
         };
-        Coverage { count, description }
+        GuaranteeCoverage { count, description }
     }
 
     fn count_operations(
         &self,
-        has_outcome: fn(&Outcome) -> bool,
+        has_outcome: fn(&OperationOutcome) -> bool,
         predicate: impl Fn(&Operation) -> bool,
     ) -> usize {
         let operations = self.report.history.operations.iter();
@@ -140,17 +142,23 @@ impl Observations<'_> {
     }
 
     fn count_writes(&self, predicate: impl Fn(&Operation) -> bool) -> usize {
-        self.count_operations(|outcome| matches!(outcome, Outcome::Written(_)), predicate)
+        self.count_operations(
+            |outcome| matches!(outcome, OperationOutcome::Written(_)),
+            predicate,
+        )
     }
 
     fn count_reads(&self, predicate: impl Fn(&Operation) -> bool) -> usize {
-        self.count_operations(|outcome| matches!(outcome, Outcome::Read(_)), predicate)
+        self.count_operations(
+            |outcome| matches!(outcome, OperationOutcome::Read(_)),
+            predicate,
+        )
     }
 
     fn count_transactions(&self) -> usize {
         let records = self.report.records.iter();
         let committed = records.filter(|txn| {
-            txn.status == Status::Ok && self.period.covers(txn.invoke_ns, txn.complete_ns)
+            txn.status == OperationStatus::Ok && self.period.covers(txn.invoke_ns, txn.complete_ns)
         });
         committed.count()
     }
@@ -187,7 +195,7 @@ fn has_value(op: &Operation) -> bool {
 
 /// Returns whether `op` is a read in a session that has already read or written data.
 fn is_session_read(op: &Operation) -> bool {
-    matches!(&op.action, Action::Visit { level: ReadLevel::Session, after, .. } if !after.is_empty())
+    matches!(&op.action, ClientAction::Visit { level: ReadLevel::Session, after, .. } if !after.is_empty())
 }
 
 const fn is_bounded(op: &Operation) -> bool {
@@ -197,7 +205,7 @@ const fn is_bounded(op: &Operation) -> bool {
 const fn is_delete(op: &Operation) -> bool {
     matches!(
         op.action,
-        Action::Write {
+        ClientAction::Write {
             content: Content::Tombstone,
             ..
         }

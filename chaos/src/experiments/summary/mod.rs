@@ -12,7 +12,7 @@
 mod unavailability;
 
 use super::guarantee::Guarantee;
-use super::outcome::{GuaranteeStatus, OpKind, Run, ZoneSeries};
+use super::outcome::{GuaranteeStatus, KeyspaceRun, OpKind, ZoneSeries};
 use unavailability::describe_outages;
 
 /// The summary mentions that writes were stored in only one zone if that lasted at least this long.
@@ -20,7 +20,7 @@ const UNREPLICATED_MS_MIN: u64 = 1_000;
 
 /// Returns one sentence that summarizes an experiment's results for one keyspace, without the
 /// keyspace's name.
-pub(super) fn summarize(run: &Run) -> String {
+pub(super) fn summarize(run: &KeyspaceRun) -> String {
     let parts = [
         violation_phrases(run),
         availability_phrases(run),
@@ -57,11 +57,11 @@ fn format_seconds(ms: u64) -> String {
     }
 }
 
-fn has_status(run: &Run, status: GuaranteeStatus) -> bool {
+fn has_status(run: &KeyspaceRun, status: GuaranteeStatus) -> bool {
     run.verdicts.iter().any(|result| result.verdict == status)
 }
 
-fn violation_phrases(run: &Run) -> Vec<String> {
+fn violation_phrases(run: &KeyspaceRun) -> Vec<String> {
     let broken = run.verdicts.iter();
     let broken = broken.filter(|result| result.verdict == GuaranteeStatus::Broken);
     let phrases = broken.map(|result| {
@@ -74,7 +74,7 @@ fn violation_phrases(run: &Run) -> Vec<String> {
     phrases.collect()
 }
 
-fn durability_status(run: &Run) -> GuaranteeStatus {
+fn durability_status(run: &KeyspaceRun) -> GuaranteeStatus {
     let mut verdicts = run.verdicts.iter();
     let durable = verdicts.find(|result| result.promise == Guarantee::Durable.name());
     durable.map_or(GuaranteeStatus::NotTried, |result| result.verdict)
@@ -82,7 +82,7 @@ fn durability_status(run: &Run) -> GuaranteeStatus {
 
 /// Returns the parts of the summary sentence that describe outages, and whether acknowledged writes
 /// survived.
-fn availability_phrases(run: &Run) -> Vec<String> {
+fn availability_phrases(run: &KeyspaceRun) -> Vec<String> {
     let mut parts = describe_outages(&run.zones);
     let has_operations = run.zones.iter().any(|zone| !zone.outages.is_empty());
     if parts.is_empty() && has_operations && !has_status(run, GuaranteeStatus::Broken) {
@@ -96,7 +96,7 @@ fn availability_phrases(run: &Run) -> Vec<String> {
 
 /// Returns the parts of the summary sentence that describe risks: how long writes were stored in
 /// only one zone, and how many keys had conflicting values.
-fn risk_phrases(run: &Run) -> Vec<String> {
+fn risk_phrases(run: &KeyspaceRun) -> Vec<String> {
     let unreplicated = run.one_zone_only_ms.filter(|ms| *ms >= UNREPLICATED_MS_MIN);
     let unreplicated = unreplicated.map(|ms| {
         format!(
@@ -112,7 +112,7 @@ fn risk_phrases(run: &Run) -> Vec<String> {
     unreplicated.into_iter().chain(conflicts).collect()
 }
 
-fn unexercised_phrases(run: &Run) -> Vec<String> {
+fn unexercised_phrases(run: &KeyspaceRun) -> Vec<String> {
     if has_status(run, GuaranteeStatus::Broken) && !has_status(run, GuaranteeStatus::Held) {
         // The simulator stops at the first broken guarantee.
         return vec!["checks of the other guarantees were not tried".to_owned()];
@@ -151,7 +151,7 @@ fn has_only_reads(zone: &ZoneSeries) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::experiments::outcome::{Interval, Outages, Verdict};
+    use crate::experiments::outcome::{GuaranteeVerdict, Outages, TimeInterval};
 
     const ALL_KINDS: [OpKind; 3] = [OpKind::Writes, OpKind::Linearizable, OpKind::Eventual];
 
@@ -160,7 +160,7 @@ mod tests {
     fn zone(name: &str, sent: &[OpKind], unavailable: &[(OpKind, u64)]) -> ZoneSeries {
         let outages = sent.iter().map(|kind| {
             let times = unavailable.iter().filter(|(of, _)| of == kind);
-            let times = times.map(|(_, ms)| Interval {
+            let times = times.map(|(_, ms)| TimeInterval {
                 from_ms: 5_000,
                 to_ms: 5_000 + ms,
             });
@@ -176,21 +176,21 @@ mod tests {
         }
     }
 
-    fn verdicts(all: &[(Guarantee, GuaranteeStatus)]) -> Vec<Verdict> {
-        let verdicts = all.iter().map(|(guarantee, verdict)| Verdict {
+    fn verdicts(all: &[(Guarantee, GuaranteeStatus)]) -> Vec<GuaranteeVerdict> {
+        let verdicts = all.iter().map(|(guarantee, verdict)| GuaranteeVerdict {
             promise: guarantee.name().to_owned(),
             verdict: *verdict,
             asked: Some(true),
-            ..Verdict::default()
+            ..GuaranteeVerdict::default()
         });
         verdicts.collect()
     }
 
-    fn run(zones: Vec<ZoneSeries>, durable: GuaranteeStatus) -> Run {
-        Run {
+    fn run(zones: Vec<ZoneSeries>, durable: GuaranteeStatus) -> KeyspaceRun {
+        KeyspaceRun {
             zones,
             verdicts: verdicts(&[(Guarantee::Durable, durable)]),
-            ..Run::default()
+            ..KeyspaceRun::default()
         }
     }
 
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn unreplicated_writes_and_conflicts_are_reported() {
-        let run = Run {
+        let run = KeyspaceRun {
             one_zone_only_ms: Some(14_980),
             keys_in_conflict: Some(12),
             ..run(vec![zone("a", &ALL_KINDS, &[])], GuaranteeStatus::Held)
@@ -234,7 +234,7 @@ mod tests {
             (Guarantee::Durable, GuaranteeStatus::Broken),
             (Guarantee::Siblings, GuaranteeStatus::NotTried),
         ]);
-        let run = Run {
+        let run = KeyspaceRun {
             verdicts: broken,
             ..run(vec![zone("a", &ALL_KINDS, &[])], GuaranteeStatus::Held)
         };

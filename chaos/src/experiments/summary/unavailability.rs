@@ -2,7 +2,7 @@
 //! outages share one phrase.
 
 use super::{format_seconds, join_words, zone_list};
-use crate::experiments::outcome::{Interval, OpKind, Outages, ZoneSeries};
+use crate::experiments::outcome::{OpKind, Outages, TimeInterval, ZoneSeries};
 
 /// The longest outage that clients wait out. They experience such an outage as a delay and not as a
 /// failure.
@@ -63,7 +63,7 @@ fn zone_unavailability(zone: &ZoneSeries) -> Option<Unavailability<'_>> {
 fn unavailable_operations(zone: &ZoneSeries) -> Vec<(&'static str, &Outages)> {
     let long_outages = |kind| {
         let outages = zone.outages_of(kind)?;
-        let longest = outages.longest().map_or(0, Interval::duration_ms);
+        let longest = outages.longest().map_or(0, TimeInterval::duration_ms);
         (longest > STALL_MS_MAX).then_some(outages)
     };
     let write = long_outages(OpKind::Writes).map(|found| ("write", found));
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     fn zone(name: &str, outages: &[(OpKind, &[u64])]) -> ZoneSeries {
-        let time = |ms: &u64| Interval {
+        let time = |ms: &u64| TimeInterval {
             from_ms: 0,
             to_ms: *ms,
         };

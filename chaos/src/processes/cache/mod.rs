@@ -27,10 +27,10 @@ use clap::Args;
 use meridian_client::Client;
 use meridian_client::proto::admin::v1 as admin;
 
-use super::experiment::Experiment;
-use super::three_zones::{StartOptions, ThreeZoneCluster, error_text, three_delays};
+use super::experiment::ExperimentRunner;
+use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, error_text, three_delays};
 use load::CacheLoad;
-use report::Report;
+use report::CacheReport;
 
 const KEYSPACE: &str = "cached";
 const SHARDS: u32 = 8;
@@ -84,7 +84,7 @@ impl CacheArgs {
 /// Runs the cache experiment. The exit code is 0 if no read was staler than `--max-age-ms`, 1 if
 /// one was or if the cache was not exercised, and 2 if the experiment could not be run.
 pub fn main(args: &CacheArgs) -> ExitCode {
-    let experiment = Experiment {
+    let experiment = ExperimentRunner {
         name: "cache",
         command: args.command_line(),
         time_max: Duration::from_secs(180 + 5 * args.seconds),
@@ -93,7 +93,7 @@ pub fn main(args: &CacheArgs) -> ExitCode {
     experiment.run(async |dir| Box::pin(measure(args, dir)).await)
 }
 
-async fn measure(args: &CacheArgs, dir: &Path) -> Result<Report, String> {
+async fn measure(args: &CacheArgs, dir: &Path) -> Result<CacheReport, String> {
     let (max_age, time) = (
         Duration::from_millis(args.max_age_ms),
         Duration::from_secs(args.seconds),
@@ -133,13 +133,13 @@ async fn measure(args: &CacheArgs, dir: &Path) -> Result<Report, String> {
     zones.cluster.start(&node).await?;
     zones.apply_delays().await?;
     phases.push(load.run_phase("node restarted", time).await);
-    Ok(Report::new(phases, max_age))
+    Ok(CacheReport::new(phases, max_age))
 }
 
 /// Starts the cluster and creates the keyspace. Returns the cluster and a client in the writers'
 /// zone.
 async fn start_cluster(args: &CacheArgs, dir: &Path) -> Result<(ThreeZoneCluster, Client), String> {
-    let zones = ThreeZoneCluster::start(StartOptions {
+    let zones = ThreeZoneCluster::start(ThreeZoneOptions {
         dir,
         program: args.node_bin.clone(),
         core_threads: 1,

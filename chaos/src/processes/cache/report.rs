@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::processes::experiment::{ExperimentReport, Failures};
+use crate::processes::experiment::{ExperimentFailures, ExperimentReport};
 use crate::processes::table;
 
 /// The read and write statistics of one phase of the cache experiment, such as the time during a
@@ -47,15 +47,15 @@ impl PhaseStats {
 /// The results of the cache experiment: the statistics of each phase, and the failures found in
 /// them.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct CacheReport {
     phases: Vec<PhaseStats>,
     #[serde(flatten)]
-    wrong: Failures,
+    wrong: ExperimentFailures,
 }
 
-impl Report {
+impl CacheReport {
     pub(super) fn new(phases: Vec<PhaseStats>, max_age: Duration) -> Self {
-        let mut failures = Failures::default();
+        let mut failures = ExperimentFailures::default();
         for phase in phases.iter().filter(|phase| phase.oldest > max_age) {
             let (oldest, bound) = (table::ms(phase.oldest), table::ms(max_age));
             failures.broken.push(format!(
@@ -80,8 +80,8 @@ impl Report {
     }
 }
 
-impl ExperimentReport for Report {
-    fn failures(&self) -> &Failures {
+impl ExperimentReport for CacheReport {
+    fn failures(&self) -> &ExperimentFailures {
         &self.wrong
     }
 
@@ -124,7 +124,7 @@ mod tests {
             ..PhaseStats::new("quiet", BOUND)
         };
         phase.record_hit(age);
-        let Failures { broken, missed } = Report::new(vec![phase], BOUND).wrong;
+        let ExperimentFailures { broken, missed } = CacheReport::new(vec![phase], BOUND).wrong;
         (broken.len(), !missed.is_empty())
     }
 

@@ -30,12 +30,12 @@ use meridian_client::DEFAULT_KEYSPACE;
 
 use super::backlog;
 use super::cpu_steal::{CpuTicks, stolen_percent};
-use super::experiment::{Experiment, raise_cpu_priority};
-use super::max_rate::{MaxRate, measure_max_rate};
+use super::experiment::{ExperimentRunner, raise_cpu_priority};
+use super::max_rate::{MaxPutRate, measure_max_rate};
 use super::put_load::PutLoad;
-use super::three_zones::{StartOptions, ThreeZoneCluster, three_delays};
-use report::Report;
-use run::{CpuSteal, PhaseTimes, RunResult};
+use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
+use report::CatchUpReport;
+use run::{CatchUpRunResult, PhaseCpuSteal, PhaseTimes};
 
 /// The put rate during each run, as a fraction of the maximum rate that the cluster can replicate.
 const LOAD_FRACTION: f64 = 0.25;
@@ -53,7 +53,7 @@ const EXTRA_TIME_PER_RUN: Duration = Duration::from_mins(2);
 
 /// Blocks a zone under load, heals it, and measures how the backlog drains.
 #[derive(Clone, Debug, Args)]
-pub struct DrainArgs {
+pub struct CatchUpArgs {
     /// Three one-way network delays in milliseconds: between zones 1 and 2, zones 2 and 3, and zones 1 and 3.
     #[arg(long, value_delimiter = ',', default_values_t = [30, 50, 70])]
     pub delays_ms: Vec<u64>,
@@ -95,7 +95,7 @@ pub struct DrainArgs {
     pub node_bin: Option<PathBuf>,
 }
 
-impl DrainArgs {
+impl CatchUpArgs {
     fn command_line(&self) -> String {
         let Self {
             delays_ms,
@@ -130,8 +130,8 @@ impl DrainArgs {
 
 /// Runs the experiment. The exit code is 0 if the backlog drained and puts kept succeeding, 1 if a
 /// guarantee was violated, and 2 if the experiment could not be run.
-pub fn main(args: &DrainArgs) -> ExitCode {
-    let experiment = Experiment {
+pub fn main(args: &CatchUpArgs) -> ExitCode {
+    let experiment = ExperimentRunner {
         name: "drain",
         command: args.command_line(),
         time_max: args.time_max(),
@@ -140,8 +140,8 @@ pub fn main(args: &DrainArgs) -> ExitCode {
     experiment.run(async |dir| measure(args, dir).await)
 }
 
-async fn measure(args: &DrainArgs, dir: &Path) -> Result<Report, String> {
-    let zones = ThreeZoneCluster::start(StartOptions {
+async fn measure(args: &CatchUpArgs, dir: &Path) -> Result<CatchUpReport, String> {
+    let zones = ThreeZoneCluster::start(ThreeZoneOptions {
         dir,
         program: args.node_bin.clone(),
         core_threads: args.core_threads,
@@ -156,7 +156,7 @@ async fn measure(args: &DrainArgs, dir: &Path) -> Result<Report, String> {
     };
     raise_cpu_priority();
     let max_rate = match args.rate {
-        Some(rate) => MaxRate {
+        Some(rate) => MaxPutRate {
             acknowledged: rate,
             replicated: rate,
         },
@@ -169,26 +169,26 @@ async fn measure(args: &DrainArgs, dir: &Path) -> Result<Report, String> {
         backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
     }
     let convergence = backlog::wait_for_convergence(&zones, DRAIN_TIME_MAX).await;
-    Ok(Report::new(max_rate, runs, convergence.err()))
+    Ok(CatchUpReport::new(max_rate, runs, convergence.err()))
 }
 
 /// Partitions and heals a zone once under a load of `per_second` puts per second, and returns the
 /// measurements.
 async fn run_once(
-    args: &DrainArgs,
+    args: &CatchUpArgs,
     zones: &ThreeZoneCluster,
     puts: &PutLoad,
     per_second: f64,
-) -> Result<RunResult, String> {
+) -> Result<CatchUpRunResult, String> {
     let load = puts.start_open_loop(per_second);
     let times = run_phases(args, zones).await;
     let results = load.finish().await?;
-    Ok(RunResult::new(&times?, &results))
+    Ok(CatchUpRunResult::new(&times?, &results))
 }
 
 /// Runs the three phases of one run while the caller keeps the load running: a baseline without
 /// faults, a partition, and the draining of the replication backlog.
-async fn run_phases(args: &DrainArgs, zones: &ThreeZoneCluster) -> Result<PhaseTimes, String> {
+async fn run_phases(args: &CatchUpArgs, zones: &ThreeZoneCluster) -> Result<PhaseTimes, String> {
     tokio::time::sleep(WARM_UP).await;
     let (baseline_start, baseline_ticks) = (Instant::now(), CpuTicks::now());
     let mut baseline_backlog = 0;
@@ -212,7 +212,7 @@ async fn run_phases(args: &DrainArgs, zones: &ThreeZoneCluster) -> Result<PhaseT
         drained: Instant::now(),
         baseline_backlog,
         backlog,
-        stolen: CpuSteal {
+        stolen: PhaseCpuSteal {
             quiet_percent: stolen_percent(baseline_ticks, partitioned_ticks),
             draining_percent: stolen_percent(healed_ticks, CpuTicks::now()),
         },

@@ -3,15 +3,15 @@
 
 use serde::Serialize;
 
-use super::run::RunResult;
-use crate::processes::experiment::{ExperimentReport, Failures};
-use crate::processes::max_rate::MaxRate;
-use crate::processes::repeated_runs::RunSummary;
+use super::run::CatchUpRunResult;
+use crate::processes::experiment::{ExperimentFailures, ExperimentReport};
+use crate::processes::max_rate::MaxPutRate;
+use crate::processes::repeated_runs::MedianOfRuns;
 use crate::processes::table::print;
 
 /// The results of all runs of the catch-up experiment.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct CatchUpReport {
     processors: usize,
     /// The maximum rate at which puts are replicated to every zone, per second.
     maximal_puts_per_second: f64,
@@ -21,19 +21,23 @@ pub(super) struct Report {
     /// The rate at which the replication backlog drained, divided by the rate at which it grew.
     /// This field and the next two summarize the [`CatchUpRunResult`] fields of the same names over
     /// all runs.
-    faster: RunSummary,
-    median_times: RunSummary,
-    p99_times: RunSummary,
-    runs: Vec<RunResult>,
-    wrong: Failures,
+    faster: MedianOfRuns,
+    median_times: MedianOfRuns,
+    p99_times: MedianOfRuns,
+    runs: Vec<CatchUpRunResult>,
+    wrong: ExperimentFailures,
 }
 
-impl Report {
+impl CatchUpReport {
     /// Builds the report and checks the runs. `divergence` is an error message if the zones did not
     /// have the same data afterwards.
-    pub(super) fn new(max_rate: MaxRate, runs: Vec<RunResult>, divergence: Option<String>) -> Self {
-        let summarize = |metric: fn(&RunResult) -> f64| {
-            RunSummary::from_runs(runs.iter().map(metric).collect())
+    pub(super) fn new(
+        max_rate: MaxPutRate,
+        runs: Vec<CatchUpRunResult>,
+        divergence: Option<String>,
+    ) -> Self {
+        let summarize = |metric: fn(&CatchUpRunResult) -> f64| {
+            MedianOfRuns::from_runs(runs.iter().map(metric).collect())
         };
         let mut report = Self {
             processors: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
@@ -43,7 +47,7 @@ impl Report {
             median_times: summarize(|run| run.median_times),
             p99_times: summarize(|run| run.p99_times),
             runs,
-            wrong: Failures::default(),
+            wrong: ExperimentFailures::default(),
         };
         report.check(divergence);
         report
@@ -57,8 +61,8 @@ impl Report {
     }
 }
 
-impl ExperimentReport for Report {
-    fn failures(&self) -> &Failures {
+impl ExperimentReport for CatchUpReport {
+    fn failures(&self) -> &ExperimentFailures {
         &self.wrong
     }
 
@@ -97,7 +101,7 @@ impl ExperimentReport for Report {
     }
 }
 
-fn format_row(run: &RunResult) -> [String; 9] {
+fn format_row(run: &CatchUpRunResult) -> [String; 9] {
     [
         run.quiet_backlog.to_string(),
         format!("{} in {:.0} s", run.backlog, run.blocked_s),
@@ -115,15 +119,15 @@ fn format_row(run: &RunResult) -> [String; 9] {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::super::run::{CpuSteal, PhaseTimes};
+    use super::super::run::{PhaseCpuSteal, PhaseTimes};
     use super::*;
-    use crate::processes::put_load::{AckedPut, LoadResults};
+    use crate::processes::put_load::{AckedPut, PutLoadResults};
 
     const S: Duration = Duration::from_secs(1);
 
     /// Builds a run with a baseline of one second, a partition of six seconds and a drain of two
     /// seconds. Each phase has one put, with the given latency.
-    fn run(latencies_ms: [u64; 3]) -> RunResult {
+    fn run(latencies_ms: [u64; 3]) -> CatchUpRunResult {
         let baseline_start = Instant::now();
         let (partitioned, healed) = (baseline_start + S, baseline_start + 7 * S);
         let times = PhaseTimes {
@@ -133,7 +137,7 @@ mod tests {
             drained: healed + 2 * S,
             baseline_backlog: 1,
             backlog: 600,
-            stolen: CpuSteal {
+            stolen: PhaseCpuSteal {
                 quiet_percent: 0.0,
                 draining_percent: 0.0,
             },
@@ -146,19 +150,19 @@ mod tests {
             acked_at,
             latency: Duration::from_millis(ms),
         });
-        let results = LoadResults {
+        let results = PutLoadResults {
             acked: acked.collect(),
-            ..LoadResults::default()
+            ..PutLoadResults::default()
         };
-        RunResult::new(&times, &results)
+        CatchUpRunResult::new(&times, &results)
     }
 
-    fn failures_for(runs: &[[u64; 3]], divergence: Option<String>) -> Failures {
-        let max_rate = MaxRate {
+    fn failures_for(runs: &[[u64; 3]], divergence: Option<String>) -> ExperimentFailures {
+        let max_rate = MaxPutRate {
             acknowledged: 1200.0,
             replicated: 1000.0,
         };
-        Report::new(
+        CatchUpReport::new(
             max_rate,
             runs.iter().copied().map(run).collect(),
             divergence,
@@ -170,7 +174,7 @@ mod tests {
     fn latencies_during_the_drain_are_reported_but_not_checked() {
         assert_eq!(
             failures_for(&[[10, 90, 15], [10, 10, 300]], None),
-            Failures::default()
+            ExperimentFailures::default()
         );
         assert!((run([10, 90, 15]).median_times - 1.5).abs() < 0.01);
     }
@@ -179,12 +183,15 @@ mod tests {
     fn run_without_acknowledged_puts_during_the_drain_is_a_violation() {
         let mut stuck = run([10, 10, 10]);
         stuck.all.draining.puts = 0;
-        let max_rate = MaxRate {
+        let max_rate = MaxPutRate {
             acknowledged: 1200.0,
             replicated: 1000.0,
         };
         assert_eq!(
-            Report::new(max_rate, vec![stuck], None).wrong.broken.len(),
+            CatchUpReport::new(max_rate, vec![stuck], None)
+                .wrong
+                .broken
+                .len(),
             1
         );
     }

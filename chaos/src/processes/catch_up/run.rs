@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use crate::processes::put_load::{AckedPut, LoadResults, percentile};
+use crate::processes::put_load::{AckedPut, PutLoadResults, percentile};
 
 /// The start time of each phase of a run (baseline, partition and drain), and the size of the
 /// replication backlog.
@@ -19,17 +19,17 @@ pub(super) struct PhaseTimes {
     pub(super) baseline_backlog: u64,
     /// The replication backlog at the end of the partition, in writes.
     pub(super) backlog: u64,
-    pub(super) stolen: CpuSteal,
+    pub(super) stolen: PhaseCpuSteal,
 }
 
 /// The CPU steal time, in percent, before the partition and while the replication backlog drained.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct CpuSteal {
+pub(super) struct PhaseCpuSteal {
     pub(super) quiet_percent: f64,
     pub(super) draining_percent: f64,
 }
 
-impl CpuSteal {
+impl PhaseCpuSteal {
     /// Formats the steal time before the partition and while the replication backlog drained.
     pub(super) fn format(&self) -> String {
         let Self {
@@ -42,14 +42,14 @@ impl CpuSteal {
 
 /// The number of puts in a period, and their latency percentiles in milliseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Latencies {
+pub(super) struct LatencyPercentiles {
     pub(super) puts: usize,
     p50_ms: f64,
     p99_ms: f64,
     most_ms: f64,
 }
 
-impl Latencies {
+impl LatencyPercentiles {
     fn new(acked: &[AckedPut], zone: Option<usize>) -> Self {
         let is_in_zone = |put: &&AckedPut| zone.is_none_or(|zone| put.zone == zone);
         let latencies = acked.iter().filter(is_in_zone).map(|put| put.latency);
@@ -83,14 +83,15 @@ impl Latencies {
 #[derive(Debug, Serialize)]
 pub(super) struct PhaseLatencies {
     zone: String,
-    pub(super) quiet: Latencies,
-    pub(super) blocked: Latencies,
-    pub(super) draining: Latencies,
+    pub(super) quiet: LatencyPercentiles,
+    pub(super) blocked: LatencyPercentiles,
+    pub(super) draining: LatencyPercentiles,
 }
 
 impl PhaseLatencies {
-    fn new(results: &LoadResults, times: &PhaseTimes, zone: Option<usize>) -> Self {
-        let latencies_between = |from, to| Latencies::new(&results.acked_between(from, to), zone);
+    fn new(results: &PutLoadResults, times: &PhaseTimes, zone: Option<usize>) -> Self {
+        let latencies_between =
+            |from, to| LatencyPercentiles::new(&results.acked_between(from, to), zone);
         Self {
             zone: zone.map_or_else(|| "all".to_owned(), |zone| format!("zone-{}", zone + 1)),
             quiet: latencies_between(times.baseline_start, times.partitioned),
@@ -102,10 +103,10 @@ impl PhaseLatencies {
 
 /// The measurements of one partition and the catch-up after it.
 #[derive(Debug, Serialize)]
-pub(super) struct RunResult {
+pub(super) struct CatchUpRunResult {
     pub(super) quiet_backlog: u64,
     pub(super) backlog: u64,
-    pub(super) stolen: CpuSteal,
+    pub(super) stolen: PhaseCpuSteal,
     pub(super) blocked_s: f64,
     pub(super) drained_s: f64,
     /// The rate at which the replication backlog grew during the partition, in writes per second.
@@ -120,12 +121,12 @@ pub(super) struct RunResult {
     pub(super) all: PhaseLatencies,
     zones: Vec<PhaseLatencies>,
     /// The put latencies of all zones, for each second after the partition was healed.
-    draining_by_second: Vec<Latencies>,
+    draining_by_second: Vec<LatencyPercentiles>,
     pub(super) errors: BTreeMap<String, u64>,
 }
 
-impl RunResult {
-    pub(super) fn new(times: &PhaseTimes, results: &LoadResults) -> Self {
+impl CatchUpRunResult {
+    pub(super) fn new(times: &PhaseTimes, results: &PutLoadResults) -> Self {
         let seconds = |from: Instant, to: Instant| to.saturating_duration_since(from).as_secs_f64();
         let blocked_s = seconds(times.partitioned, times.healed);
         let drained_s = seconds(times.healed, times.drained);
@@ -152,13 +153,13 @@ impl RunResult {
     }
 }
 
-fn latencies_by_second(results: &LoadResults, times: &PhaseTimes) -> Vec<Latencies> {
+fn latencies_by_second(results: &PutLoadResults, times: &PhaseTimes) -> Vec<LatencyPercentiles> {
     let second = Duration::from_secs(1);
     let starts = std::iter::successors(Some(times.healed), |start| start.checked_add(second));
     let starts = starts.take_while(|start| *start < times.drained);
     let puts_in_second =
         |start: Instant| results.acked_between(start, times.drained.min(start + second));
     starts
-        .map(|start| Latencies::new(&puts_in_second(start), None))
+        .map(|start| LatencyPercentiles::new(&puts_in_second(start), None))
         .collect()
 }

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::{interval, timeout_at};
 
 use super::{HOME, KEYSPACE};
-use crate::processes::probe::{Probe, level};
+use crate::processes::probe::{TimedClient, read_level_of};
 use crate::processes::three_zones::ThreeZoneCluster;
 
 /// The interval between two puts to the same shard from the same zone.
@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The majority side of the partition: a client for each of the two zones that can still reach each
 /// other.
 pub(super) struct MajoritySide {
-    probes: Vec<Probe>,
+    clients: Vec<TimedClient>,
 }
 
 /// The failover result of one shard.
@@ -34,10 +34,10 @@ pub(super) struct ShardRecovery {
 
 impl MajoritySide {
     pub(super) fn new(zones: &ThreeZoneCluster) -> Self {
-        let probes = zones.probes.iter().enumerate();
-        let probes = probes.filter(|(zone, _)| *zone != HOME);
+        let clients = zones.timed_clients.iter().enumerate();
+        let clients = clients.filter(|(zone, _)| *zone != HOME);
         Self {
-            probes: probes.map(|(_, probe)| probe.clone()).collect(),
+            clients: clients.map(|(_, client)| client.clone()).collect(),
         }
     }
 
@@ -52,7 +52,14 @@ impl MajoritySide {
         let deadline = start + timeout;
         let shards: Vec<_> = keys
             .into_iter()
-            .map(|key| tokio::spawn(wait_for_recovery(self.probes.clone(), key, start, deadline)))
+            .map(|key| {
+                tokio::spawn(wait_for_recovery(
+                    self.clients.clone(),
+                    key,
+                    start,
+                    deadline,
+                ))
+            })
             .collect();
         let mut recoveries = Vec::new();
         for shard in shards {
@@ -65,7 +72,7 @@ impl MajoritySide {
 /// Starts a put of `key` in each zone at a fixed interval, without waiting for earlier puts, until
 /// one is acknowledged or the deadline passes.
 async fn wait_for_recovery(
-    probes: Vec<Probe>,
+    clients: Vec<TimedClient>,
     key: String,
     start: Instant,
     deadline: Instant,
@@ -86,10 +93,10 @@ async fn wait_for_recovery(
                 if due.is_err() {
                     return ShardRecovery { failover_time: None, acked_key: None };
                 }
-                for probe in &probes {
-                    let (probe, key, ack_sender) = (probe.clone(), key.clone(), ack_sender.clone());
+                for client in &clients {
+                    let (client, key, ack_sender) = (client.clone(), key.clone(), ack_sender.clone());
                     tokio::spawn(async move {
-                        if probe.put(KEYSPACE, &key, "majority").await.1.is_ok() {
+                        if client.put(KEYSPACE, &key, "majority").await.1.is_ok() {
                             // Only the first acknowledgment matters, so ignore a full or closed
                             // channel.
                             ack_sender.try_send(Instant::now()).ok();
@@ -105,9 +112,9 @@ async fn wait_for_recovery(
 /// that a zone is missing.
 pub(super) async fn find_missing_keys(zones: &ThreeZoneCluster, keys: &[String]) -> Vec<String> {
     let mut lost = Vec::new();
-    for (zone, probe) in zones.probes.iter().enumerate() {
+    for (zone, client) in zones.timed_clients.iter().enumerate() {
         for key in keys {
-            if !key_exists(probe, key).await {
+            if !key_exists(client, key).await {
                 lost.push(format!("{key} in zone {}", zone + 1));
             }
         }
@@ -117,10 +124,12 @@ pub(super) async fn find_missing_keys(zones: &ThreeZoneCluster, keys: &[String])
 
 /// Returns whether `key` exists, according to the first linearizable read that succeeds. Returns
 /// `false` if no read succeeds in time.
-async fn key_exists(probe: &Probe, key: &str) -> bool {
+async fn key_exists(client: &TimedClient, key: &str) -> bool {
     let deadline = Instant::now() + READ_TIME_MAX;
     while Instant::now() < deadline {
-        let get = probe.get(KEYSPACE, key, level(Kind::Linearizable)).await;
+        let get = client
+            .get(KEYSPACE, key, read_level_of(Kind::Linearizable))
+            .await;
         if let (_, Ok(get)) = get {
             return get.found;
         }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::KEYSPACE;
-use crate::processes::probe::{Probe, TimedResult, level};
+use crate::processes::probe::{TimedClient, TimedResult, read_level_of};
 
 /// The pause between two requests of the same kind.
 const REQUEST_PAUSE: Duration = Duration::from_millis(50);
@@ -60,7 +60,7 @@ enum RequestKind {
 impl MinoritySide {
     /// Starts sending requests. Each kind of request has its own task, because a rejection may take
     /// a long time.
-    pub(super) fn start(probe: &Probe, keys: &[String]) -> Self {
+    pub(super) fn start(client: &TimedClient, keys: &[String]) -> Self {
         let (stop, stopped) = watch::channel(false);
         let request_kinds = [
             RequestKind::Put,
@@ -69,7 +69,7 @@ impl MinoritySide {
         ];
         let tasks = request_kinds.map(|kind| {
             tokio::spawn(send_requests(
-                probe.clone(),
+                client.clone(),
                 keys.to_vec(),
                 kind,
                 stopped.clone(),
@@ -97,7 +97,7 @@ impl MinoritySide {
 }
 
 async fn send_requests(
-    probe: Probe,
+    client: TimedClient,
     keys: Vec<String>,
     kind: RequestKind,
     stopped: watch::Receiver<bool>,
@@ -109,14 +109,20 @@ async fn send_requests(
         }
         match kind {
             RequestKind::Put => {
-                results.record_strong("put", probe.put(KEYSPACE, key, "minority").await);
+                results.record_strong("put", client.put(KEYSPACE, key, "minority").await);
             }
             RequestKind::Linearizable => {
-                let get = probe.get(KEYSPACE, key, level(Kind::Linearizable)).await;
+                let get = client
+                    .get(KEYSPACE, key, read_level_of(Kind::Linearizable))
+                    .await;
                 results.record_strong("linearizable get", get);
             }
             RequestKind::Eventual => {
-                results.record_eventual(probe.get(KEYSPACE, key, level(Kind::Eventual)).await);
+                results.record_eventual(
+                    client
+                        .get(KEYSPACE, key, read_level_of(Kind::Eventual))
+                        .await,
+                );
             }
         }
         tokio::time::sleep(REQUEST_PAUSE).await;

@@ -37,11 +37,11 @@ use meridian_client::proto::routing::shard_of;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::experiment::Experiment;
-use super::three_zones::{StartOptions, ThreeZoneCluster, three_delays};
+use super::experiment::ExperimentRunner;
+use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
 use majority::MajoritySide;
 use minority::MinoritySide;
-use report::{PartitionResult, Report};
+use report::{FailoverReport, PartitionResult};
 
 pub(super) const KEYSPACE: &str = "sync";
 /// The index of the keyspace's home zone, which is the preferred zone for its leaders. The
@@ -63,7 +63,7 @@ const PAUSE_MS: std::ops::RangeInclusive<u64> = 500..=1500;
 
 /// Cuts the leaders' zone of a sync keyspace off, and measures when the others go on.
 #[derive(Clone, Debug, Args)]
-pub struct LeaderArgs {
+pub struct FailoverArgs {
     /// Three one-way network delays in milliseconds: between zones 1 and 2, zones 2 and 3, and zones 1 and 3.
     #[arg(long, value_delimiter = ',', default_values_t = [30, 50, 70])]
     pub delays_ms: Vec<u64>,
@@ -87,7 +87,7 @@ pub struct LeaderArgs {
     pub node_bin: Option<PathBuf>,
 }
 
-impl LeaderArgs {
+impl FailoverArgs {
     fn command_line(&self) -> String {
         let Self {
             delays_ms,
@@ -113,8 +113,8 @@ impl LeaderArgs {
 
 /// Runs the experiment. The exit code is 0 if all targets and guarantees held, 1 if one did not,
 /// and 2 if the experiment could not be run.
-pub fn main(args: &LeaderArgs) -> ExitCode {
-    let experiment = Experiment {
+pub fn main(args: &FailoverArgs) -> ExitCode {
+    let experiment = ExperimentRunner {
         name: "leader",
         command: args.command_line(),
         time_max: args.time_max(),
@@ -123,8 +123,8 @@ pub fn main(args: &LeaderArgs) -> ExitCode {
     experiment.run(async |dir| Box::pin(measure(args, dir)).await)
 }
 
-async fn measure(args: &LeaderArgs, dir: &Path) -> Result<Report, String> {
-    let zones = ThreeZoneCluster::start(StartOptions {
+async fn measure(args: &FailoverArgs, dir: &Path) -> Result<FailoverReport, String> {
+    let zones = ThreeZoneCluster::start(ThreeZoneOptions {
         dir,
         program: args.node_bin.clone(),
         core_threads: args.core_threads,
@@ -145,7 +145,7 @@ async fn measure(args: &LeaderArgs, dir: &Path) -> Result<Report, String> {
         tokio::time::sleep(Duration::from_millis(rng.random_range(PAUSE_MS))).await;
         partitions.push(run_partition(&zones, number, shards).await?);
     }
-    Ok(Report::new(ELECTION_TIMEOUT, &partitions))
+    Ok(FailoverReport::new(ELECTION_TIMEOUT, &partitions))
 }
 
 /// Partitions the home zone once and sends requests to both sides. Then heals the partition, and
@@ -159,7 +159,7 @@ async fn run_partition(
     zones.partition(HOME).await?;
     let keys = (0..shards).map(|shard| key_in_shard(shard, shards, &format!("cut-{number}")));
     let keys: Vec<String> = keys.collect();
-    let minority = MinoritySide::start(zones.probe(HOME)?, &keys);
+    let minority = MinoritySide::start(zones.timed_client(HOME)?, &keys);
     let majority = MajoritySide::new(zones);
     let recoveries = majority
         .wait_for_recovery(keys, start, FAILOVER_TIMEOUT)

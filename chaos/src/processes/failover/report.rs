@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::minority::MinorityResults;
-use crate::processes::experiment::{ExperimentReport, Failures};
+use crate::processes::experiment::{ExperimentFailures, ExperimentReport};
 use crate::processes::put_load::percentile;
 use crate::processes::table::{median_and_max, print};
 
@@ -43,7 +43,7 @@ struct RejectionStats {
 
 /// The results of all partitions of the failover experiment.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct FailoverReport {
     processors: usize,
     election_timeout_ms: f64,
     cuts: usize,
@@ -61,14 +61,14 @@ pub(super) struct Report {
     eventual_most_ms: f64,
     #[serde(skip)]
     eventual: Vec<Duration>,
-    wrong: Failures,
+    wrong: ExperimentFailures,
 }
 
 fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }
 
-impl Report {
+impl FailoverReport {
     pub(super) fn new(election_timeout: Duration, partitions: &[PartitionResult]) -> Self {
         let all = partitions
             .iter()
@@ -104,14 +104,14 @@ impl Report {
             eventual_gets: eventual.len(),
             eventual_most_ms: eventual.iter().max().copied().map_or(f64::NAN, ms),
             eventual,
-            wrong: Failures::default(),
+            wrong: ExperimentFailures::default(),
         };
         report.check(partitions);
         report
     }
 
     fn check(&mut self, partitions: &[PartitionResult]) {
-        let mut failures = Failures::default();
+        let mut failures = ExperimentFailures::default();
         for (number, partition) in (1..).zip(partitions) {
             check_partition(number, partition, &mut failures);
         }
@@ -134,7 +134,7 @@ impl Report {
     }
 }
 
-fn check_partition(number: usize, partition: &PartitionResult, failures: &mut Failures) {
+fn check_partition(number: usize, partition: &PartitionResult, failures: &mut ExperimentFailures) {
     let mut broken = |message: String| {
         failures
             .broken
@@ -177,8 +177,8 @@ fn check_partition(number: usize, partition: &PartitionResult, failures: &mut Fa
     }
 }
 
-impl ExperimentReport for Report {
-    fn failures(&self) -> &Failures {
+impl ExperimentReport for FailoverReport {
+    fn failures(&self) -> &ExperimentFailures {
         &self.wrong
     }
 
@@ -245,15 +245,15 @@ mod tests {
         }
     }
 
-    fn failures_after(modify: impl FnOnce(&mut PartitionResult)) -> Failures {
+    fn failures_after(modify: impl FnOnce(&mut PartitionResult)) -> ExperimentFailures {
         let mut partition = passing_result();
         modify(&mut partition);
-        Report::new(TIMEOUT, &[partition]).wrong
+        FailoverReport::new(TIMEOUT, &[partition]).wrong
     }
 
     #[test]
     fn partition_passes_if_the_majority_recovers_and_the_minority_rejects() {
-        assert_eq!(failures_after(|_| {}), Failures::default());
+        assert_eq!(failures_after(|_| {}), ExperimentFailures::default());
     }
 
     #[test]

@@ -32,12 +32,12 @@ use meridian_client::DEFAULT_KEYSPACE;
 
 use super::backlog;
 use super::cpu_steal::{CpuTicks, stolen_percent};
-use super::experiment::{Experiment, raise_cpu_priority};
-use super::max_rate::{MaxRate, measure_max_rate};
+use super::experiment::{ExperimentRunner, raise_cpu_priority};
+use super::max_rate::{MaxPutRate, measure_max_rate};
 use super::put_load::PutLoad;
-use super::three_zones::{StartOptions, ThreeZoneCluster, three_delays};
-use report::{Report, RunResult};
-use samples::Sampler;
+use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
+use report::{LagReport, LagRunResult};
+use samples::LagSampler;
 
 /// The put rate during each run, as a fraction of the maximum rate that the cluster can replicate.
 const LOAD_FRACTION: f64 = 0.5;
@@ -128,7 +128,7 @@ impl LagArgs {
 /// Runs the experiment. The exit code is 0 if every sampled write was replicated, 1 if one was not,
 /// and 2 if the experiment could not be run.
 pub fn main(args: &LagArgs) -> ExitCode {
-    let experiment = Experiment {
+    let experiment = ExperimentRunner {
         name: "lag",
         command: args.command_line(),
         time_max: args.time_max(),
@@ -137,8 +137,8 @@ pub fn main(args: &LagArgs) -> ExitCode {
     experiment.run(async |dir| measure(args, dir).await)
 }
 
-async fn measure(args: &LagArgs, dir: &Path) -> Result<Report, String> {
-    let zones = ThreeZoneCluster::start(StartOptions {
+async fn measure(args: &LagArgs, dir: &Path) -> Result<LagReport, String> {
+    let zones = ThreeZoneCluster::start(ThreeZoneOptions {
         dir,
         program: args.node_bin.clone(),
         core_threads: args.core_threads,
@@ -153,7 +153,7 @@ async fn measure(args: &LagArgs, dir: &Path) -> Result<Report, String> {
     };
     raise_cpu_priority();
     let max_rate = match args.rate {
-        Some(rate) => MaxRate {
+        Some(rate) => MaxPutRate {
             acknowledged: rate,
             replicated: rate,
         },
@@ -174,7 +174,7 @@ async fn measure(args: &LagArgs, dir: &Path) -> Result<Report, String> {
         );
         backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
     }
-    Ok(Report::new(&zones, max_rate, runs))
+    Ok(LagReport::new(&zones, max_rate, runs))
 }
 
 /// Makes one run: starts a load of `per_second` puts per second, and samples the replication lag
@@ -185,15 +185,15 @@ async fn run_once(
     puts: &PutLoad,
     run: u32,
     per_second: f64,
-) -> Result<RunResult, String> {
+) -> Result<LagRunResult, String> {
     let load = puts.start_open_loop(per_second);
     tokio::time::sleep(WARM_UP).await;
     let start_ticks = CpuTicks::now();
-    let sampler = Sampler::new(zones, &puts.clients, run);
+    let sampler = LagSampler::new(zones, &puts.clients, run);
     let samples = sampler.take_samples(args.samples.max(1), Duration::from_secs(args.seconds));
     let samples = samples.await?;
     let stolen_percent = stolen_percent(start_ticks, CpuTicks::now());
-    Ok(RunResult::new(
+    Ok(LagRunResult::new(
         samples,
         &load.finish().await?,
         stolen_percent,

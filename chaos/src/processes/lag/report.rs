@@ -7,15 +7,15 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::samples::LagSample;
-use crate::processes::experiment::{ExperimentReport, Failures};
-use crate::processes::max_rate::MaxRate;
-use crate::processes::put_load::{LoadResults, percentile};
-use crate::processes::repeated_runs::RunSummary;
+use crate::processes::experiment::{ExperimentFailures, ExperimentReport};
+use crate::processes::max_rate::MaxPutRate;
+use crate::processes::put_load::{PutLoadResults, percentile};
+use crate::processes::repeated_runs::MedianOfRuns;
 use crate::processes::table::print;
 use crate::processes::three_zones::ThreeZoneCluster;
 
 /// The raw measurements of one run of the lag experiment.
-pub(super) struct RunResult {
+pub(super) struct LagRunResult {
     samples: Vec<LagSample>,
     latencies: Vec<Duration>,
     errors: BTreeMap<String, u64>,
@@ -23,8 +23,8 @@ pub(super) struct RunResult {
     stolen_percent: f64,
 }
 
-impl RunResult {
-    pub(super) fn new(samples: Vec<LagSample>, load: &LoadResults, stolen_percent: f64) -> Self {
+impl LagRunResult {
+    pub(super) fn new(samples: Vec<LagSample>, load: &PutLoadResults, stolen_percent: f64) -> Self {
         let latencies = load.acked.iter().map(|put| put.latency);
         Self {
             samples,
@@ -46,16 +46,16 @@ struct ZonePairLag {
     lost: usize,
     /// The median time from a put's acknowledgment until it was visible in the destination zone.
     /// The next two fields are the p99 and the maximum.
-    median_ms: RunSummary,
-    p99_ms: RunSummary,
-    most_ms: RunSummary,
+    median_ms: MedianOfRuns,
+    p99_ms: MedianOfRuns,
+    most_ms: MedianOfRuns,
     /// The p99 of the time from the start of a put until it was visible in the destination zone.
-    since_asked_p99_ms: RunSummary,
+    since_asked_p99_ms: MedianOfRuns,
 }
 
 /// The results of all runs of the lag experiment.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct LagReport {
     processors: usize,
     /// The maximum rate at which puts are replicated to every zone, per second.
     maximal_puts_per_second: f64,
@@ -63,34 +63,38 @@ pub(super) struct Report {
     /// which they are replicated.
     taken_puts_per_second: f64,
     /// The CPU steal time, in percent.
-    stolen_percent: RunSummary,
+    stolen_percent: MedianOfRuns,
     /// The total number of puts that were acknowledged during the runs.
     puts: usize,
     put_p50_ms: f64,
     put_p99_ms: f64,
     errors: BTreeMap<String, u64>,
     pairs: Vec<ZonePairLag>,
-    wrong: Failures,
+    wrong: ExperimentFailures,
 }
 
 fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }
 
-impl Report {
-    pub(super) fn new(zones: &ThreeZoneCluster, max_rate: MaxRate, runs: Vec<RunResult>) -> Self {
+impl LagReport {
+    pub(super) fn new(
+        zones: &ThreeZoneCluster,
+        max_rate: MaxPutRate,
+        runs: Vec<LagRunResult>,
+    ) -> Self {
         let mut pairs = Vec::new();
         for from in 0..zones.count() {
             for to in (0..zones.count()).filter(|to| *to != from) {
                 pairs.push(summarize_pair(from, to, ms(zones.delay(from, to)), &runs));
             }
         }
-        let mut failures = Failures::default();
+        let mut failures = ExperimentFailures::default();
         for pair in &pairs {
             check_pair(pair, &mut failures);
         }
         let stolen_percent =
-            RunSummary::from_runs(runs.iter().map(|run| run.stolen_percent).collect());
+            MedianOfRuns::from_runs(runs.iter().map(|run| run.stolen_percent).collect());
         let mut errors = BTreeMap::new();
         let mut latencies = Vec::new();
         for run in runs {
@@ -116,18 +120,18 @@ impl Report {
     }
 }
 
-fn summarize_pair(from: usize, to: usize, delay_ms: f64, runs: &[RunResult]) -> ZonePairLag {
-    let pair_samples = |run: &RunResult| -> Vec<LagSample> {
+fn summarize_pair(from: usize, to: usize, delay_ms: f64, runs: &[LagRunResult]) -> ZonePairLag {
+    let pair_samples = |run: &LagRunResult| -> Vec<LagSample> {
         let samples = run.samples.iter();
         let samples = samples.filter(|sample| (sample.from, sample.to) == (from, to));
         samples.copied().collect()
     };
     let summarize = |thousandths: usize, time: fn(&LagSample) -> Option<Duration>| {
-        let run_percentile = |run: &RunResult| {
+        let run_percentile = |run: &LagRunResult| {
             let mut times: Vec<Duration> = pair_samples(run).iter().filter_map(time).collect();
             percentile(&mut times, thousandths).map_or(f64::NAN, ms)
         };
-        RunSummary::from_runs(runs.iter().map(run_percentile).collect())
+        MedianOfRuns::from_runs(runs.iter().map(run_percentile).collect())
     };
     let all: Vec<LagSample> = runs.iter().flat_map(pair_samples).collect();
     ZonePairLag {
@@ -143,7 +147,7 @@ fn summarize_pair(from: usize, to: usize, delay_ms: f64, runs: &[RunResult]) -> 
     }
 }
 
-fn check_pair(pair: &ZonePairLag, failures: &mut Failures) {
+fn check_pair(pair: &ZonePairLag, failures: &mut ExperimentFailures) {
     let ZonePairLag { from, to, .. } = pair;
     if pair.samples == 0 {
         failures.broken.push(format!(
@@ -158,8 +162,8 @@ fn check_pair(pair: &ZonePairLag, failures: &mut Failures) {
     }
 }
 
-impl ExperimentReport for Report {
-    fn failures(&self) -> &Failures {
+impl ExperimentReport for LagReport {
+    fn failures(&self) -> &ExperimentFailures {
         &self.wrong
     }
 
@@ -214,7 +218,7 @@ fn format_row(pair: &ZonePairLag) -> [String; 7] {
 mod tests {
     use super::*;
 
-    fn run(lags_ms: &[Option<u64>]) -> RunResult {
+    fn run(lags_ms: &[Option<u64>]) -> LagRunResult {
         let sample = |ms: &Option<u64>| LagSample {
             from: 0,
             to: 1,
@@ -222,11 +226,11 @@ mod tests {
             since_request: ms.map(|ms| Duration::from_millis(ms + 5)),
         };
         let samples = lags_ms.iter().map(sample).collect();
-        RunResult::new(samples, &LoadResults::default(), 0.0)
+        LagRunResult::new(samples, &PutLoadResults::default(), 0.0)
     }
 
-    fn failures_for(runs: &[RunResult]) -> Failures {
-        let mut failures = Failures::default();
+    fn failures_for(runs: &[LagRunResult]) -> ExperimentFailures {
+        let mut failures = ExperimentFailures::default();
         check_pair(&summarize_pair(0, 1, 30.0, runs), &mut failures);
         failures
     }
@@ -236,7 +240,7 @@ mod tests {
         let (fast, slow) = (run(&[Some(31), Some(80)]), run(&[Some(31), Some(900)]));
         let runs = [fast, slow, run(&[Some(31), Some(81)])];
         assert!((summarize_pair(0, 1, 30.0, &runs).p99_ms.median - 81.0).abs() < 0.01);
-        assert_eq!(failures_for(&runs), Failures::default());
+        assert_eq!(failures_for(&runs), ExperimentFailures::default());
     }
 
     #[test]

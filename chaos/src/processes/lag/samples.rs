@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::processes::probe::level;
+use crate::processes::probe::read_level_of;
 use crate::processes::put_load::put;
 use crate::processes::three_zones::ThreeZoneCluster;
 
@@ -37,13 +37,13 @@ pub(super) struct LagSample {
 }
 
 /// Takes lag samples from every zone to every other zone.
-pub(super) struct Sampler<'a> {
+pub(super) struct LagSampler<'a> {
     zones: &'a ThreeZoneCluster,
     clients: &'a [Client],
     run: u32,
 }
 
-impl<'a> Sampler<'a> {
+impl<'a> LagSampler<'a> {
     pub(super) const fn new(zones: &'a ThreeZoneCluster, clients: &'a [Client], run: u32) -> Self {
         Self {
             zones,
@@ -160,7 +160,7 @@ impl KeyPoller {
     async fn is_visible(&self) -> bool {
         let get = wire::Get {
             key: self.key.clone(),
-            level: Some(level(wire::read_level::Kind::Eventual)),
+            level: Some(read_level_of(wire::read_level::Kind::Eventual)),
             ..wire::Get::default()
         };
         let response = self.client.operate(Operation::Get(get)).await;

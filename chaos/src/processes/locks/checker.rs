@@ -14,11 +14,11 @@
 
 use std::collections::BTreeMap;
 
-use super::fenced_register::{Event, EventKind};
+use super::fenced_register::{LeaseEvent, LeaseEventKind};
 
 /// The violations found in the log of lease events, and statistics about those events.
 #[derive(Debug, Default)]
-pub(super) struct Verdict {
+pub(super) struct LockCheckResult {
     /// One message for each violated guarantee.
     pub(super) findings: Vec<String>,
     acquisitions: usize,
@@ -28,7 +28,7 @@ pub(super) struct Verdict {
     lost: usize,
 }
 
-impl Verdict {
+impl LockCheckResult {
     /// Formats the statistics as one line of text.
     pub(super) fn summary(&self) -> String {
         let Self {
@@ -51,7 +51,7 @@ impl Verdict {
 
 #[derive(Default)]
 struct LockChecker {
-    verdict: Verdict,
+    verdict: LockCheckResult,
     /// For each fencing token, the number of the competing process to which it was issued.
     holders: BTreeMap<u64, u32>,
     /// For each competing process, the greatest fencing token that any process had reported before
@@ -67,7 +67,7 @@ struct LockChecker {
 
 /// Checks the lease and fencing guarantees against `events`, which must be in the order in which
 /// they were logged.
-pub(super) fn check_events(events: &[Event]) -> Verdict {
+pub(super) fn check_events(events: &[LeaseEvent]) -> LockCheckResult {
     let mut checker = LockChecker::default();
     for event in events {
         checker.on_event(*event);
@@ -76,15 +76,15 @@ pub(super) fn check_events(events: &[Event]) -> Verdict {
 }
 
 impl LockChecker {
-    fn on_event(&mut self, Event { holder, kind }: Event) {
+    fn on_event(&mut self, LeaseEvent { holder, kind }: LeaseEvent) {
         match kind {
-            EventKind::Requested => {
+            LeaseEventKind::Requested => {
                 self.max_token_at_request.insert(holder, self.max_token);
             }
-            EventKind::Acquired { token } => self.on_acquired(holder, token),
-            EventKind::Paused { .. } => self.verdict.paused += 1,
-            EventKind::Acted { token, accepted } => self.on_action(holder, token, accepted),
-            EventKind::Done { token, kept } => self.on_done(holder, token, kept),
+            LeaseEventKind::Acquired { token } => self.on_acquired(holder, token),
+            LeaseEventKind::Paused { .. } => self.verdict.paused += 1,
+            LeaseEventKind::Acted { token, accepted } => self.on_action(holder, token, accepted),
+            LeaseEventKind::Done { token, kept } => self.on_done(holder, token, kept),
         }
     }
 
@@ -144,34 +144,34 @@ impl LockChecker {
 mod tests {
     use super::*;
 
-    fn events(script: &[(u32, EventKind)]) -> Vec<Event> {
-        let event = |&(holder, kind): &(u32, EventKind)| Event { holder, kind };
+    fn events(script: &[(u32, LeaseEventKind)]) -> Vec<LeaseEvent> {
+        let event = |&(holder, kind): &(u32, LeaseEventKind)| LeaseEvent { holder, kind };
         script.iter().map(event).collect()
     }
 
-    fn findings(script: &[(u32, EventKind)]) -> Vec<String> {
+    fn findings(script: &[(u32, LeaseEventKind)]) -> Vec<String> {
         check_events(&events(script)).findings
     }
 
-    const fn acquired(token: u64) -> EventKind {
-        EventKind::Acquired { token }
+    const fn acquired(token: u64) -> LeaseEventKind {
+        LeaseEventKind::Acquired { token }
     }
 
-    const fn acted(token: u64, accepted: bool) -> EventKind {
-        EventKind::Acted { token, accepted }
+    const fn acted(token: u64, accepted: bool) -> LeaseEventKind {
+        LeaseEventKind::Acted { token, accepted }
     }
 
-    const fn done(token: u64, kept: bool) -> EventKind {
-        EventKind::Done { token, kept }
+    const fn done(token: u64, kept: bool) -> LeaseEventKind {
+        LeaseEventKind::Done { token, kept }
     }
 
     #[test]
     fn sequential_holders_and_a_rejected_stale_action_pass() {
         let script = [
-            (1, EventKind::Requested),
+            (1, LeaseEventKind::Requested),
             (1, acquired(1)),
-            (2, EventKind::Requested),
-            (1, EventKind::Paused { token: 1 }),
+            (2, LeaseEventKind::Requested),
+            (1, LeaseEventKind::Paused { token: 1 }),
             (2, acquired(2)),
             (2, acted(2, true)),
             (1, acted(1, false)),
@@ -189,8 +189,8 @@ mod tests {
     #[test]
     fn same_token_for_two_holders_is_detected() {
         let script = [
-            (1, EventKind::Requested),
-            (2, EventKind::Requested),
+            (1, LeaseEventKind::Requested),
+            (2, LeaseEventKind::Requested),
             (1, acquired(1)),
             (2, acquired(1)),
         ];
@@ -200,10 +200,10 @@ mod tests {
     #[test]
     fn token_that_does_not_increase_is_detected() {
         let script = [
-            (1, EventKind::Requested),
+            (1, LeaseEventKind::Requested),
             (1, acquired(5)),
             (1, done(5, true)),
-            (2, EventKind::Requested),
+            (2, LeaseEventKind::Requested),
             (2, acquired(4)),
         ];
         assert_eq!(findings(&script).len(), 1);
@@ -212,8 +212,8 @@ mod tests {
     #[test]
     fn older_token_accepted_after_a_newer_token_is_detected() {
         let script = [
-            (1, EventKind::Requested),
-            (2, EventKind::Requested),
+            (1, LeaseEventKind::Requested),
+            (2, LeaseEventKind::Requested),
             (1, acquired(1)),
             (2, acquired(2)),
             (2, acted(2, true)),
@@ -225,8 +225,8 @@ mod tests {
     #[test]
     fn overlapping_holders_are_detected() {
         let script = [
-            (1, EventKind::Requested),
-            (2, EventKind::Requested),
+            (1, LeaseEventKind::Requested),
+            (2, LeaseEventKind::Requested),
             (1, acquired(1)),
             (2, acquired(2)),
             (1, done(1, true)),
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn action_with_the_token_of_another_contender_is_detected() {
         let script = [
-            (1, EventKind::Requested),
+            (1, LeaseEventKind::Requested),
             (1, acquired(1)),
             (2, acted(1, true)),
         ];

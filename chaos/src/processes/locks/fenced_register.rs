@@ -19,16 +19,16 @@ use super::LocksArgs;
 
 /// A logged step of one process that competes for the lease, such as acquiring it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Event {
+pub(super) struct LeaseEvent {
     /// The number of the competing process that the event is about.
     pub(super) holder: u32,
     /// The kind of the event.
-    pub(super) kind: EventKind,
+    pub(super) kind: LeaseEventKind,
 }
 
 /// What a contender (a process that competes for the lease) did, or what happened to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum EventKind {
+pub(super) enum LeaseEventKind {
     /// The contender is about to request the lease.
     Requested,
     /// The contender acquired the lease.
@@ -54,7 +54,7 @@ pub(super) struct FencedRegister {
 
 struct RegisterState {
     rng: SmallRng,
-    events: Vec<Event>,
+    events: Vec<LeaseEvent>,
     acquired: u64,
     newest_token: u64,
 }
@@ -72,7 +72,7 @@ enum PausePoint {
 
 /// The register's state for one connected process that competes for the lease.
 #[derive(Default)]
-struct Contender {
+struct ContenderState {
     number: u32,
     pid: Option<Pid>,
     pause_point: PausePoint,
@@ -94,7 +94,7 @@ impl FencedRegister {
     }
 
     /// Returns the events logged so far.
-    pub(super) fn events(&self) -> Vec<Event> {
+    pub(super) fn events(&self) -> Vec<LeaseEvent> {
         self.with_state(|state| state.events.clone())
     }
 
@@ -120,7 +120,7 @@ impl FencedRegister {
 
     async fn serve_connection(&self, stream: UnixStream) -> io::Result<()> {
         let mut lines = BufReader::new(stream);
-        let mut contender = Contender::default();
+        let mut contender = ContenderState::default();
         let mut request = String::new();
         while lines.read_line(&mut request).await? > 0 {
             let response = self
@@ -134,7 +134,7 @@ impl FencedRegister {
 
     async fn handle_request(
         &self,
-        contender: &mut Contender,
+        contender: &mut ContenderState,
         request: &str,
     ) -> io::Result<&'static str> {
         let parts: Vec<&str> = request.split(' ').collect();
@@ -163,7 +163,7 @@ impl FencedRegister {
             ["done", token, status] => {
                 let token = token.parse().map_err(io::Error::other)?;
                 let kept = *status == "kept";
-                self.log_event(contender, EventKind::Done { token, kept });
+                self.log_event(contender, LeaseEventKind::Done { token, kept });
                 Ok("ok\n")
             }
             _ => Err(io::Error::other(format!(
@@ -172,25 +172,25 @@ impl FencedRegister {
         }
     }
 
-    fn log_event(&self, contender: &Contender, kind: EventKind) {
+    fn log_event(&self, contender: &ContenderState, kind: LeaseEventKind) {
         let holder = contender.number;
-        self.with_state(|state| state.events.push(Event { holder, kind }));
+        self.with_state(|state| state.events.push(LeaseEvent { holder, kind }));
     }
 
-    fn on_request(&self, contender: &Contender) -> &'static str {
+    fn on_request(&self, contender: &ContenderState) -> &'static str {
         if self.acquisition_count() >= self.target_acquisitions {
             return "stop\n";
         }
-        self.log_event(contender, EventKind::Requested);
+        self.log_event(contender, LeaseEventKind::Requested);
         "go\n"
     }
 
     /// Logs that `contender` acquired the lease, and decides whether and when to pause it.
-    fn on_acquired(&self, contender: &Contender, token: u64) -> PausePoint {
+    fn on_acquired(&self, contender: &ContenderState, token: u64) -> PausePoint {
         let holder = contender.number;
         self.with_state(|state| {
-            let kind = EventKind::Acquired { token };
-            state.events.push(Event { holder, kind });
+            let kind = LeaseEventKind::Acquired { token };
+            state.events.push(LeaseEvent { holder, kind });
             state.acquired = state.acquired.saturating_add(1);
             let chosen = state.acquired.checked_rem(self.pause_one_in) == Some(0);
             match (chosen, state.rng.random_bool(0.5)) {
@@ -203,13 +203,13 @@ impl FencedRegister {
 
     /// Logs an access to the register, and returns whether it passes the fencing check: `token`
     /// must not be older than the newest token seen.
-    fn on_action(&self, contender: &Contender, token: u64) -> bool {
+    fn on_action(&self, contender: &ContenderState, token: u64) -> bool {
         let holder = contender.number;
         self.with_state(|state| {
             let accepted = token >= state.newest_token;
             state.newest_token = state.newest_token.max(token);
-            let kind = EventKind::Acted { token, accepted };
-            state.events.push(Event { holder, kind });
+            let kind = LeaseEventKind::Acted { token, accepted };
+            state.events.push(LeaseEvent { holder, kind });
             accepted
         })
     }
@@ -218,7 +218,7 @@ impl FencedRegister {
     /// was chosen for its pause.
     async fn pause_if_chosen(
         &self,
-        contender: &mut Contender,
+        contender: &mut ContenderState,
         point: PausePoint,
         token: u64,
     ) -> io::Result<()> {
@@ -229,7 +229,7 @@ impl FencedRegister {
         let extra_ms = self.with_state(|state| state.rng.random_range(0..=self.ttl_ms));
         let pause_ms = self.ttl_ms.saturating_mul(3) / 2;
         kill_process(pid, Signal::STOP)?;
-        self.log_event(contender, EventKind::Paused { token });
+        self.log_event(contender, LeaseEventKind::Paused { token });
         tokio::time::sleep(Duration::from_millis(pause_ms.saturating_add(extra_ms))).await;
         kill_process(pid, Signal::CONT)?;
         Ok(())

@@ -153,7 +153,7 @@ pub fn main(args: &LocksArgs) -> ExitCode {
     ExitCode::from(u8::from(has_violations))
 }
 
-async fn run_experiment(args: &LocksArgs) -> Result<checker::Verdict, String> {
+async fn run_experiment(args: &LocksArgs) -> Result<checker::LockCheckResult, String> {
     let dir = tempfile::Builder::new()
         .prefix("kv-chaos-locks-")
         .tempdir()
@@ -165,7 +165,10 @@ async fn run_experiment(args: &LocksArgs) -> Result<checker::Verdict, String> {
     }
 }
 
-async fn run_in_dir(args: &LocksArgs, dir: &std::path::Path) -> Result<checker::Verdict, String> {
+async fn run_in_dir(
+    args: &LocksArgs,
+    dir: &std::path::Path,
+) -> Result<checker::LockCheckResult, String> {
     let mut cluster = Cluster::create(&ClusterConfig {
         shape: args.cluster,
         program: args.node_bin.clone(),

@@ -77,7 +77,7 @@ enum InodeData {
 
 /// The metadata of a file or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attributes {
+pub struct InodeAttributes {
     /// The inode number.
     pub inode: Inode,
     /// Whether the inode is a directory.
@@ -100,7 +100,7 @@ pub const TOTAL_BYTES: u64 = 64 << 30;
 
 /// An in-memory file system that tracks which changes have been synced.
 #[derive(Debug)]
-pub struct Disk {
+pub struct InMemoryDisk {
     nodes: BTreeMap<Inode, InodeData>,
     open_handles: BTreeMap<Inode, usize>,
     last_inode: Inode,
@@ -108,7 +108,7 @@ pub struct Disk {
     free_bytes: u64,
 }
 
-impl Default for Disk {
+impl Default for InMemoryDisk {
     fn default() -> Self {
         let root = InodeData::Dir {
             names: BTreeMap::new(),
@@ -124,7 +124,7 @@ impl Default for Disk {
     }
 }
 
-impl Disk {
+impl InMemoryDisk {
     /// Returns the free space that the disk reports. The limit is not enforced: writes still
     /// succeed, so a node notices a full disk only if it checks the free space.
     pub const fn free_bytes(&self) -> u64 {
@@ -145,14 +145,14 @@ impl Disk {
     }
 
     /// Returns the metadata of an inode.
-    pub fn attributes(&self, inode: Inode) -> Result<Attributes, DiskError> {
+    pub fn attributes(&self, inode: Inode) -> Result<InodeAttributes, DiskError> {
         match self.nodes.get(&inode) {
-            Some(InodeData::File { bytes, undo: _ }) => Ok(Attributes {
+            Some(InodeData::File { bytes, undo: _ }) => Ok(InodeAttributes {
                 inode,
                 is_dir: false,
                 size: bytes.len() as u64,
             }),
-            Some(InodeData::Dir { .. }) => Ok(Attributes {
+            Some(InodeData::Dir { .. }) => Ok(InodeAttributes {
                 inode,
                 is_dir: true,
                 size: 0,
@@ -162,7 +162,7 @@ impl Disk {
     }
 
     /// Returns the metadata of the entry `name` in a directory.
-    pub fn lookup(&self, dir: Inode, name: &OsStr) -> Result<Attributes, DiskError> {
+    pub fn lookup(&self, dir: Inode, name: &OsStr) -> Result<InodeAttributes, DiskError> {
         let inode = self
             .names(dir)?
             .get(name)
@@ -172,7 +172,7 @@ impl Disk {
     }
 
     /// Returns the entries of a directory, sorted by name.
-    pub fn list(&self, dir: Inode) -> Result<Vec<(OsString, Attributes)>, DiskError> {
+    pub fn list(&self, dir: Inode) -> Result<Vec<(OsString, InodeAttributes)>, DiskError> {
         let entries = self.names(dir)?.iter();
         entries
             .map(|(name, inode)| Ok((name.clone(), self.attributes(*inode)?)))
@@ -203,7 +203,7 @@ impl Disk {
         parent: Inode,
         name: &OsStr,
         is_dir: bool,
-    ) -> Result<Attributes, DiskError> {
+    ) -> Result<InodeAttributes, DiskError> {
         if self.names(parent)?.contains_key(name) {
             return Err(DiskError::AlreadyExists);
         }
@@ -232,7 +232,7 @@ impl Disk {
         self.update_entries(parent, vec![(name.to_owned(), None)])
     }
 
-    fn check_removable(&self, found: Attributes, is_dir: bool) -> Result<(), DiskError> {
+    fn check_removable(&self, found: InodeAttributes, is_dir: bool) -> Result<(), DiskError> {
         match (found.is_dir, is_dir) {
             (true, false) => Err(DiskError::IsDir),
             (false, true) => Err(DiskError::NotDir),
@@ -489,8 +489,8 @@ mod tests {
     }
 
     /// Creates a disk with one synced file `f` that contains `durable`.
-    fn with_file(durable: &[u8]) -> (Disk, Inode) {
-        let mut disk = Disk::default();
+    fn with_file(durable: &[u8]) -> (InMemoryDisk, Inode) {
+        let mut disk = InMemoryDisk::default();
         let file = disk.create(ROOT, name("f"), false).unwrap().inode;
         disk.write(file, 0, durable).unwrap();
         disk.sync(file).unwrap();
@@ -498,7 +498,7 @@ mod tests {
         (disk, file)
     }
 
-    fn content(disk: &Disk, file: &str) -> Option<Vec<u8>> {
+    fn content(disk: &InMemoryDisk, file: &str) -> Option<Vec<u8>> {
         let found = disk.lookup(ROOT, name(file)).ok()?;
         Some(disk.read(found.inode, 0, usize::MAX).unwrap().to_vec())
     }
@@ -575,7 +575,7 @@ mod tests {
 
     #[test]
     fn synced_file_is_lost_if_its_directory_was_not_synced() {
-        let mut disk = Disk::default();
+        let mut disk = InMemoryDisk::default();
         let file = disk.create(ROOT, name("new"), false).unwrap().inode;
         disk.write(file, 0, b"x").unwrap();
         disk.sync(file).unwrap();

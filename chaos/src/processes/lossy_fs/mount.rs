@@ -18,7 +18,7 @@ use fuser::{
     ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
 
-use super::disk::{Attributes, Disk, DiskError, Inode, LostChanges, TOTAL_BYTES};
+use super::disk::{DiskError, InMemoryDisk, Inode, InodeAttributes, LostChanges, TOTAL_BYTES};
 
 /// How long the kernel may cache entries and attributes. All changes pass through this mount, so
 /// the cache stays valid for as long as the mount exists.
@@ -39,7 +39,7 @@ pub fn unavailable_reason() -> Option<String> {
 /// crash.
 #[derive(Debug)]
 pub struct LossyDisk {
-    disk: Arc<Mutex<Disk>>,
+    disk: Arc<Mutex<InMemoryDisk>>,
     dir: PathBuf,
     session: Option<BackgroundSession>,
 }
@@ -90,12 +90,12 @@ impl LossyDisk {
     }
 }
 
-fn lock(disk: &Mutex<Disk>) -> MutexGuard<'_, Disk> {
+fn lock(disk: &Mutex<InMemoryDisk>) -> MutexGuard<'_, InMemoryDisk> {
     disk.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug)]
-struct FuseAdapter(Arc<Mutex<Disk>>);
+struct FuseAdapter(Arc<Mutex<InMemoryDisk>>);
 
 fn errno(error: DiskError) -> Errno {
     match error {
@@ -108,7 +108,7 @@ fn errno(error: DiskError) -> Errno {
     }
 }
 
-fn file_attr(attributes: Attributes) -> FileAttr {
+fn file_attr(attributes: InodeAttributes) -> FileAttr {
     let (kind, perm) = if attributes.is_dir {
         (FileType::Directory, 0o755)
     } else {
@@ -140,7 +140,7 @@ fn reply_empty(result: Result<(), DiskError>, reply: ReplyEmpty) {
     }
 }
 
-fn reply_entry(result: Result<Attributes, DiskError>, reply: ReplyEntry) {
+fn reply_entry(result: Result<InodeAttributes, DiskError>, reply: ReplyEntry) {
     match result {
         Ok(found) => reply.entry(&CACHE_TTL, &file_attr(found), Generation(0)),
         Err(error) => reply.error(errno(error)),
@@ -148,7 +148,7 @@ fn reply_entry(result: Result<Attributes, DiskError>, reply: ReplyEntry) {
 }
 
 impl FuseAdapter {
-    fn disk(&self) -> MutexGuard<'_, Disk> {
+    fn disk(&self) -> MutexGuard<'_, InMemoryDisk> {
         lock(&self.0)
     }
 

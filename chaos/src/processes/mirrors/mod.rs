@@ -33,13 +33,13 @@ use meridian_client::proto::admin::v1 as admin;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::experiment::Experiment;
+use super::experiment::ExperimentRunner;
 use super::process::log_tail;
-use super::three_zones::{StartOptions, ThreeZoneCluster, error_text, three_delays};
-use super::topology::Node;
-use readers::Readers;
-use report::Report;
-use writers::{WriteSummary, Writers};
+use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, error_text, three_delays};
+use super::topology::TopologyNode;
+use readers::MirrorReaders;
+use report::MirrorsReport;
+use writers::{HomeZoneWriters, WriteSummary};
 
 const KEYSPACE: &str = "mirrored";
 const HOME: usize = 0;
@@ -128,7 +128,7 @@ impl MirrorsArgs {
 /// Runs the mirror experiment. The exit code is 0 if every read returned a consistent snapshot, 1
 /// if a guarantee was violated, and 2 if the experiment could not be run.
 pub fn main(args: &MirrorsArgs) -> ExitCode {
-    let experiment = Experiment {
+    let experiment = ExperimentRunner {
         name: "mirrors",
         command: args.command_line(),
         time_max: Duration::from_mins(4) + KILL_TIME_MAX * args.kills,
@@ -137,8 +137,8 @@ pub fn main(args: &MirrorsArgs) -> ExitCode {
     experiment.run(async |dir| Box::pin(measure(args, dir)).await)
 }
 
-async fn measure(args: &MirrorsArgs, dir: &Path) -> Result<Report, String> {
-    let zones = ThreeZoneCluster::start(StartOptions {
+async fn measure(args: &MirrorsArgs, dir: &Path) -> Result<MirrorsReport, String> {
+    let zones = ThreeZoneCluster::start(ThreeZoneOptions {
         dir,
         program: args.node_bin.clone(),
         core_threads: args.core_threads,
@@ -154,14 +154,14 @@ async fn measure(args: &MirrorsArgs, dir: &Path) -> Result<Report, String> {
     let shards = usize::try_from(args.shards.max(1)).map_err(error_text)?;
     Box::pin(zones.create_keyspace(KEYSPACE, args.shards.max(1), policy)).await?;
     let clients = zones.clients(KEYSPACE).await?;
-    let writers = Writers::start(
+    let writers = HomeZoneWriters::start(
         args,
         clients
             .get(HOME)
             .ok_or("internal error: there is no client for the zone that accepts writes")?,
     );
     let sizes = (args.keys.max(1), shards);
-    let readers = Readers::start(&zones.names, &clients, (HOME, sizes));
+    let readers = MirrorReaders::start(&zones.names, &clients, (HOME, sizes));
     let start = Instant::now();
     let kills = kill_and_restart(args, &mut zones).await;
     let written = writers.finish().await?;
@@ -170,7 +170,7 @@ async fn measure(args: &MirrorsArgs, dir: &Path) -> Result<Report, String> {
         .await
         .err();
     let reader_stats = readers.finish().await?;
-    let mut report = Report::new(kills, start.elapsed(), &written, reader_stats);
+    let mut report = MirrorsReport::new(kills, start.elapsed(), &written, reader_stats);
     report.wrong.broken.extend(stuck);
     report.wrong.broken.extend(find_panics(&zones));
     Ok(report)
@@ -220,7 +220,7 @@ async fn reapply_delays(zones: &ThreeZoneCluster) -> Result<(), String> {
     }
 }
 
-fn kill(zones: &mut ThreeZoneCluster, node: &Node) -> Result<(), String> {
+fn kill(zones: &mut ThreeZoneCluster, node: &TopologyNode) -> Result<(), String> {
     let killed = zones.cluster.kill(&node.name);
     killed.map_err(|error| format!("{error}\n{}", log_tail(&zones.cluster.log_path(&node.name))))
 }
@@ -276,7 +276,7 @@ async fn wait_for_transfer(zones: &ThreeZoneCluster, zone: &str) -> Result<(), S
 /// Requests an immediate snapshot, and waits until every mirror returns the final writes.
 async fn wait_for_final_writes(
     zones: &ThreeZoneCluster,
-    readers: &Readers,
+    readers: &MirrorReaders,
     written: &WriteSummary,
 ) -> Result<(), String> {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;

@@ -20,7 +20,7 @@ const VIOLATIONS_MAX: usize = 20;
 
 /// The statistics, violations and latest scan result of the task that reads one mirror.
 #[derive(Debug, Default)]
-pub(super) struct ReaderState {
+pub(super) struct MirrorReaderState {
     pub(super) zone: String,
     pub(super) reads: u64,
     pub(super) generations: u64,
@@ -31,7 +31,7 @@ pub(super) struct ReaderState {
     last: Option<(u64, KeyspaceContents)>,
 }
 
-impl ReaderState {
+impl MirrorReaderState {
     /// Checks and records the result of one scan of the mirror. `generation` is the version number
     /// of the snapshot that served it.
     fn record_scan(
@@ -77,13 +77,13 @@ impl ReaderState {
 }
 
 /// The running tasks that scan the mirrors, one per mirror.
-pub(super) struct Readers {
+pub(super) struct MirrorReaders {
     stop: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
-    states: Vec<Arc<Mutex<ReaderState>>>,
+    states: Vec<Arc<Mutex<MirrorReaderState>>>,
 }
 
-impl Readers {
+impl MirrorReaders {
     /// Starts one reader for each zone except the home zone.
     pub(super) fn start(
         zones: &[String],
@@ -94,9 +94,9 @@ impl Readers {
         let (mut tasks, mut states) = (Vec::new(), Vec::new());
         let mirrors = zones.iter().zip(clients).enumerate();
         for (_, (zone, client)) in mirrors.filter(|(zone, _)| *zone != home) {
-            let state = Arc::new(Mutex::new(ReaderState {
+            let state = Arc::new(Mutex::new(MirrorReaderState {
                 zone: zone.clone(),
-                ..ReaderState::default()
+                ..MirrorReaderState::default()
             }));
             states.push(Arc::clone(&state));
             tasks.push(tokio::spawn(run_reader(
@@ -125,7 +125,7 @@ impl Readers {
     }
 
     /// Stops the readers, and returns their results.
-    pub(super) async fn finish(self) -> Result<Vec<ReaderState>, String> {
+    pub(super) async fn finish(self) -> Result<Vec<MirrorReaderState>, String> {
         self.stop.send_replace(true);
         for task in self.tasks {
             task.await.map_err(|error| error.to_string())?;
@@ -140,7 +140,7 @@ impl Readers {
 
 async fn run_reader(
     client: Client,
-    state: Arc<Mutex<ReaderState>>,
+    state: Arc<Mutex<MirrorReaderState>>,
     sizes: (usize, usize),
     stopped: watch::Receiver<bool>,
 ) {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     fn count_violations(scans: &[(u64, u64)]) -> usize {
-        let mut state = ReaderState::default();
+        let mut state = MirrorReaderState::default();
         for (generation, number) in scans {
             state.record_scan(*generation, contents(*number), 2, 2);
         }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::KillCounts;
-use super::readers::ReaderState;
+use super::readers::MirrorReaderState;
 use super::writers::WriteSummary;
-use crate::processes::experiment::{ExperimentReport, Failures};
+use crate::processes::experiment::{ExperimentFailures, ExperimentReport};
 use crate::processes::table::print;
 
 /// The read statistics of one mirror.
@@ -23,7 +23,7 @@ struct MirrorStats {
 
 /// The results of the mirror experiment.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct MirrorsReport {
     kills: u32,
     /// The number of kills that happened while the home zone reported that the killed mirror was
     /// receiving a snapshot.
@@ -32,17 +32,17 @@ pub(super) struct Report {
     puts: u64,
     transactions: u64,
     mirrors: Vec<MirrorStats>,
-    pub(super) wrong: Failures,
+    pub(super) wrong: ExperimentFailures,
 }
 
-impl Report {
+impl MirrorsReport {
     pub(super) fn new(
         kills: KillCounts,
         time: Duration,
         written: &WriteSummary,
-        readers: Vec<ReaderState>,
+        readers: Vec<MirrorReaderState>,
     ) -> Self {
-        let mut failures = Failures::default();
+        let mut failures = ExperimentFailures::default();
         let mut mirrors = Vec::new();
         for reader in readers {
             if reader.reads == 0 {
@@ -71,8 +71,8 @@ impl Report {
     }
 }
 
-impl ExperimentReport for Report {
-    fn failures(&self) -> &Failures {
+impl ExperimentReport for MirrorsReport {
+    fn failures(&self) -> &ExperimentFailures {
         &self.wrong
     }
 

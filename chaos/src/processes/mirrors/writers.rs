@@ -27,17 +27,17 @@ pub(super) struct WriteSummary {
 }
 
 /// The running tasks that write to the home zone of the mirrored keyspace.
-pub(super) struct Writers {
+pub(super) struct HomeZoneWriters {
     stop: watch::Sender<bool>,
-    chains: Vec<JoinHandle<Writer>>,
-    batches: Vec<JoinHandle<Writer>>,
+    chains: Vec<JoinHandle<HomeZoneWriter>>,
+    batches: Vec<JoinHandle<HomeZoneWriter>>,
 }
 
-impl Writers {
+impl HomeZoneWriters {
     pub(super) fn start(args: &MirrorsArgs, home: &Client) -> Self {
         let (stop, stopped) = watch::channel(false);
         let shards = args.shards.max(1);
-        let writer = |kind: &str, number: usize| Writer {
+        let writer = |kind: &str, number: usize| HomeZoneWriter {
             name: format!("{kind}-{number}"),
             client: home.clone(),
             padding: vec![b'x'; args.value_bytes],
@@ -76,7 +76,7 @@ impl Writers {
     }
 }
 
-struct Writer {
+struct HomeZoneWriter {
     name: String,
     client: Client,
     padding: Vec<u8>,
@@ -85,7 +85,7 @@ struct Writer {
     acknowledged: u64,
 }
 
-impl Writer {
+impl HomeZoneWriter {
     fn is_stopped(&self) -> bool {
         *self.stopped.borrow()
     }

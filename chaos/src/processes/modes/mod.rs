@@ -27,7 +27,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::signals::ShutdownSignals;
-use super::three_zones::{StartOptions, ThreeZoneCluster, three_delays};
+use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
 use phases::ModesBenchmark;
 
 /// Measures the modes on real processes with slow links.
@@ -83,7 +83,7 @@ async fn run_experiment(args: &ModesArgs) -> Result<Vec<String>, String> {
 
 async fn run_in_dir(args: &ModesArgs, dir: &Path) -> Result<Vec<String>, String> {
     let delays_ms = three_delays(&args.delays_ms)?;
-    let zones = ThreeZoneCluster::start(StartOptions {
+    let zones = ThreeZoneCluster::start(ThreeZoneOptions {
         dir,
         program: args.node_bin.clone(),
         core_threads: 1,

@@ -8,7 +8,7 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::kv::v1 as wire;
 use wire::read_level::Kind;
 
-use crate::processes::probe::{Probe, TimedResult, format_result, level};
+use crate::processes::probe::{TimedClient, TimedResult, format_result, read_level_of};
 use crate::processes::table::{median_and_max, ms, print};
 use crate::processes::three_zones::{ThreeZoneCluster, error_text};
 
@@ -47,8 +47,8 @@ impl ModesBenchmark {
         }
     }
 
-    fn probe(&self, zone: usize) -> Result<&Probe, String> {
-        self.zones.probe(zone)
+    fn timed_client(&self, zone: usize) -> Result<&TimedClient, String> {
+        self.zones.timed_client(zone)
     }
 
     /// Creates a keyspace of each mode, and waits until every node serves it.
@@ -89,13 +89,21 @@ impl ModesBenchmark {
         let mut rows = Vec::new();
         for keyspace in KEYSPACES {
             for zone in 0..self.zones.count() {
-                let probe = self.probe(zone)?;
+                let client = self.timed_client(zone)?;
                 let (mut puts, mut gets, mut eventual) = (Vec::new(), Vec::new(), Vec::new());
                 for n in 0..operations {
                     let key = format!("quiet-{zone}-{n}");
-                    puts.push(probe.put(keyspace, &key, "v").await);
-                    gets.push(probe.get(keyspace, &key, level(Kind::Linearizable)).await);
-                    eventual.push(probe.get(keyspace, &key, level(Kind::Eventual)).await);
+                    puts.push(client.put(keyspace, &key, "v").await);
+                    gets.push(
+                        client
+                            .get(keyspace, &key, read_level_of(Kind::Linearizable))
+                            .await,
+                    );
+                    eventual.push(
+                        client
+                            .get(keyspace, &key, read_level_of(Kind::Eventual))
+                            .await,
+                    );
                 }
                 rows.push([
                     keyspace.to_owned(),
@@ -122,16 +130,16 @@ impl ModesBenchmark {
         self.zones.partition(LOST_ZONE).await?;
         let mut rows = Vec::new();
         for keyspace in KEYSPACES {
-            let probe = self.probe(LOST_ZONE)?.clone();
+            let client = self.timed_client(LOST_ZONE)?.clone();
             // The first request is sent immediately after the partition starts. The others are sent
             // after the node has detected it.
             let minority = async {
-                let put = probe.put(keyspace, "cut", "minority").await;
-                let get = probe
-                    .get(keyspace, "quiet-0-0", level(Kind::Linearizable))
+                let put = client.put(keyspace, "cut", "minority").await;
+                let get = client
+                    .get(keyspace, "quiet-0-0", read_level_of(Kind::Linearizable))
                     .await;
-                let eventual = probe
-                    .get(keyspace, "quiet-0-0", level(Kind::Eventual))
+                let eventual = client
+                    .get(keyspace, "quiet-0-0", read_level_of(Kind::Eventual))
                     .await;
                 (put, get, eventual)
             };
@@ -162,10 +170,10 @@ impl ModesBenchmark {
     /// Retries a put on the majority side until it succeeds, fails permanently or times out.
     /// Returns a description of the result.
     async fn put_on_majority(&self, keyspace: &str) -> Result<String, String> {
-        let probe = self.probe(0)?;
+        let client = self.timed_client(0)?;
         let start = Instant::now();
         loop {
-            let put = probe.put(keyspace, "cut", "majority").await;
+            let put = client.put(keyspace, "cut", "majority").await;
             match &put.1 {
                 Ok(_) => {
                     return Ok(format!(
@@ -219,9 +227,9 @@ impl ModesBenchmark {
     /// Writes to one zone for the duration `time`, kills that zone, and counts the acknowledged
     /// writes that the other zones are missing.
     pub(super) async fn measure_zone_loss(&mut self, time: Duration) -> Result<(), String> {
-        let probe = self.probe(LOST_ZONE)?.clone();
+        let client = self.timed_client(LOST_ZONE)?.clone();
         let writers =
-            KEYSPACES.map(|keyspace| tokio::spawn(write_until_failure(probe.clone(), keyspace)));
+            KEYSPACES.map(|keyspace| tokio::spawn(write_until_failure(client.clone(), keyspace)));
         tokio::time::sleep(time).await;
         for node in self.zones.cluster.topology.nodes() {
             if node.zone == self.zones.name(LOST_ZONE)? {
@@ -259,7 +267,7 @@ impl ModesBenchmark {
     }
 
     async fn count_missing(&self, keyspace: &str, count: u64) -> Result<(u64, String), String> {
-        let probe = self.probe(0)?;
+        let client = self.timed_client(0)?;
         let kind = if keyspace == "snapshot" {
             Kind::Eventual
         } else {
@@ -267,7 +275,11 @@ impl ModesBenchmark {
         };
         let (mut missing, mut first, mut errors) = (0, None, String::new());
         for n in 0..count {
-            match probe.get(keyspace, &lost_key(n), level(kind)).await.1 {
+            match client
+                .get(keyspace, &lost_key(n), read_level_of(kind))
+                .await
+                .1
+            {
                 Ok(get) if get.found => {}
                 Ok(_) => {
                     missing += 1;
@@ -293,9 +305,9 @@ fn lost_key(n: u64) -> String {
 
 /// Writes one key after another until a put is not acknowledged. Returns the number of acknowledged
 /// puts.
-async fn write_until_failure(probe: Probe, keyspace: &'static str) -> u64 {
+async fn write_until_failure(client: TimedClient, keyspace: &'static str) -> u64 {
     let mut count = 0;
-    while probe.put(keyspace, &lost_key(count), "v").await.1.is_ok() {
+    while client.put(keyspace, &lost_key(count), "v").await.1.is_ok() {
         count += 1;
     }
     count

@@ -14,9 +14,9 @@ use tokio::time::timeout;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A connection to the Redis port of one node.
-pub(super) struct Connection(BufReader<TcpStream>);
+pub(super) struct NonRetryingConnection(BufReader<TcpStream>);
 
-impl Connection {
+impl NonRetryingConnection {
     pub(super) async fn open(addr: &str) -> io::Result<Self> {
         let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(addr)).await??;
         Ok(Self(BufReader::new(stream)))

@@ -31,12 +31,12 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::experiment::{Experiment, ExperimentReport, Failures};
-use super::probe::level;
-use super::three_zones::{StartOptions, ThreeZoneCluster, error_text};
-use super::topology::Node;
-use connection::Connection;
-use workload::{Operation, Outcome, SHARED_KEY};
+use super::experiment::{ExperimentFailures, ExperimentReport, ExperimentRunner};
+use super::probe::read_level_of;
+use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, error_text};
+use super::topology::TopologyNode;
+use connection::NonRetryingConnection;
+use workload::{RedisOperation, ReplyOutcome, SHARED_KEY};
 
 const KEYSPACE: &str = "redis";
 const SHARDS: u32 = 4;
@@ -85,7 +85,7 @@ pub struct RedisArgs {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Fault {
+enum LeaderFault {
     Kill,
     Partition,
 }
@@ -93,15 +93,15 @@ enum Fault {
 /// The results of the Redis experiment: the faults injected, the operations by outcome, and the
 /// violations.
 #[derive(Debug, Serialize)]
-struct Report {
+struct RedisReport {
     kills: u32,
     partitions: u32,
-    operations: BTreeMap<Outcome, usize>,
-    wrong: Failures,
+    operations: BTreeMap<ReplyOutcome, usize>,
+    wrong: ExperimentFailures,
 }
 
-impl ExperimentReport for Report {
-    fn failures(&self) -> &Failures {
+impl ExperimentReport for RedisReport {
+    fn failures(&self) -> &ExperimentFailures {
         &self.wrong
     }
 
@@ -111,9 +111,9 @@ impl ExperimentReport for Report {
             "{} leader kills, {} partitions: {} operations acknowledged, {} rejected, {} unknown; {} violations",
             self.kills,
             self.partitions,
-            count(Outcome::Acknowledged),
-            count(Outcome::NoEffect),
-            count(Outcome::Unknown),
+            count(ReplyOutcome::Acknowledged),
+            count(ReplyOutcome::NoEffect),
+            count(ReplyOutcome::Unknown),
             self.wrong.broken.len()
         );
     }
@@ -122,7 +122,7 @@ impl ExperimentReport for Report {
 /// Runs the workload. The exit code is 0 without violations, 1 with violations, and 2 if the run
 /// could not be completed.
 pub fn main(args: &RedisArgs) -> ExitCode {
-    let experiment = Experiment {
+    let experiment = ExperimentRunner {
         name: "redis",
         command: format!(
             "kv-chaos redis --seed {} --kills {} --partitions {} --clients {} --delay-ms {}",
@@ -135,7 +135,7 @@ pub fn main(args: &RedisArgs) -> ExitCode {
     experiment.run(async |dir| Box::pin(run(args, dir)).await)
 }
 
-async fn run(args: &RedisArgs, dir: &Path) -> Result<Report, String> {
+async fn run(args: &RedisArgs, dir: &Path) -> Result<RedisReport, String> {
     let mut zones = Box::pin(start_cluster(args, dir)).await?;
     let nodes = zones.cluster.topology.nodes();
     let (mut rng, mut clients) = (SmallRng::seed_from_u64(args.seed), JoinSet::new());
@@ -148,9 +148,9 @@ async fn run(args: &RedisArgs, dir: &Path) -> Result<Report, String> {
             Arc::clone(&stop),
         ));
     }
-    let kills = (0..args.kills).map(|_| Fault::Kill);
-    let mut faults: Vec<Fault> = kills
-        .chain((0..args.partitions).map(|_| Fault::Partition))
+    let kills = (0..args.kills).map(|_| LeaderFault::Kill);
+    let mut faults: Vec<LeaderFault> = kills
+        .chain((0..args.partitions).map(|_| LeaderFault::Partition))
         .collect();
     faults.shuffle(&mut rng);
     for fault in faults {
@@ -164,7 +164,7 @@ async fn run(args: &RedisArgs, dir: &Path) -> Result<Report, String> {
     }
     sleep(Duration::from_millis(FAULT_PAUSE_MS.end)).await;
     stop.store(true, Ordering::Relaxed);
-    let operations: Vec<Operation> = clients.join_all().await.into_iter().flatten().collect();
+    let operations: Vec<RedisOperation> = clients.join_all().await.into_iter().flatten().collect();
     // An attempt that timed out may still be in flight.
     sleep(PARTITION_TIME).await;
     let values = read_values(
@@ -172,11 +172,11 @@ async fn run(args: &RedisArgs, dir: &Path) -> Result<Report, String> {
         &operations,
     )
     .await?;
-    let mut report = Report {
+    let mut report = RedisReport {
         kills: args.kills,
         partitions: args.partitions,
         operations: BTreeMap::new(),
-        wrong: Failures::default(),
+        wrong: ExperimentFailures::default(),
     };
     report.wrong.broken = checker::check(&operations, &values);
     let exited = zones.cluster.exited_nodes().into_iter();
@@ -187,7 +187,7 @@ async fn run(args: &RedisArgs, dir: &Path) -> Result<Report, String> {
     for operation in &operations {
         *report.operations.entry(operation.outcome()).or_default() += 1;
     }
-    let has_progress = report.operations.contains_key(&Outcome::Acknowledged);
+    let has_progress = report.operations.contains_key(&ReplyOutcome::Acknowledged);
     report
         .wrong
         .check_target(has_progress, || "no operation was acknowledged".to_owned());
@@ -195,7 +195,7 @@ async fn run(args: &RedisArgs, dir: &Path) -> Result<Report, String> {
 }
 
 async fn start_cluster(args: &RedisArgs, dir: &Path) -> Result<ThreeZoneCluster, String> {
-    let start = StartOptions {
+    let start = ThreeZoneOptions {
         dir,
         program: args.node_bin.clone(),
         core_threads: 1,
@@ -213,16 +213,20 @@ async fn start_cluster(args: &RedisArgs, dir: &Path) -> Result<ThreeZoneCluster,
 
 /// Injects a fault at the leader of the shard of `key`, waits, and then restarts the node or heals
 /// the partition.
-async fn inject_fault(zones: &mut ThreeZoneCluster, fault: Fault, key: &str) -> Result<(), String> {
+async fn inject_fault(
+    zones: &mut ThreeZoneCluster,
+    fault: LeaderFault,
+    key: &str,
+) -> Result<(), String> {
     let (zone, node) = with_retries(async || find_leader(zones, key).await).await?;
     match fault {
-        Fault::Kill => {
+        LeaderFault::Kill => {
             zones.cluster.kill(&node.name)?;
             sleep(DOWNTIME).await;
             zones.cluster.start(&node).await?;
             with_retries(async || zones.apply_delays().await).await
         }
-        Fault::Partition => {
+        LeaderFault::Partition => {
             zones.partition(zone).await?;
             sleep(PARTITION_TIME).await;
             zones.heal(zone).await?;
@@ -232,10 +236,10 @@ async fn inject_fault(zones: &mut ThreeZoneCluster, fault: Fault, key: &str) -> 
 }
 
 /// Returns the zone index and the node of the current leader of the shard of `key`.
-async fn find_leader(zones: &ThreeZoneCluster, key: &str) -> Result<(usize, Node), String> {
+async fn find_leader(zones: &ThreeZoneCluster, key: &str) -> Result<(usize, TopologyNode), String> {
     let (_, response) = zones
-        .probe(0)?
-        .get(KEYSPACE, key, level(Kind::Linearizable))
+        .timed_client(0)?
+        .get(KEYSPACE, key, read_level_of(Kind::Linearizable))
         .await;
     let leader = response
         .map_err(error_text)?
@@ -250,8 +254,8 @@ async fn find_leader(zones: &ThreeZoneCluster, key: &str) -> Result<(usize, Node
 
 /// Reads the keys of all operations, and returns the values of those that exist.
 async fn read_values(
-    node: &Node,
-    operations: &[Operation],
+    node: &TopologyNode,
+    operations: &[RedisOperation],
 ) -> Result<BTreeMap<String, i64>, String> {
     let operation_keys = operations
         .iter()
@@ -261,7 +265,7 @@ async fn read_values(
     for keys in keys.chunks(READ_KEYS_MAX) {
         let command = [[&["MGET".to_owned()], keys].concat()];
         let elements = with_retries(async || {
-            let mut connection = Connection::open(&node.redis_addr())
+            let mut connection = NonRetryingConnection::open(&node.redis_addr())
                 .await
                 .map_err(error_text)?;
             let elements = connection.call(&command).await.map_err(error_text)?;

@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde::Serialize;
 
-use super::connection::Connection;
+use super::connection::NonRetryingConnection;
 
 /// The key that all operations of [`RedisOperationKind::SharedScript`] increment.
 pub(super) const SHARED_KEY: &str = "shared";
@@ -26,7 +26,7 @@ const PAUSE_MS: Range<u64> = 0..300;
 
 /// The Redis command, transaction or script that an operation sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum RedisOperationKind {
     Increment,
     /// A `MULTI` transaction that decrements one key and increments another. The keys are usually
     /// in different shards.
@@ -41,7 +41,7 @@ pub(super) enum Kind {
 /// What an operation's reply says about whether the operation took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Outcome {
+pub(super) enum ReplyOutcome {
     Acknowledged,
     /// The reply was `UNAVAILABLE` or `CONTENDED`, so the operation had no effect.
     NoEffect,
@@ -53,14 +53,14 @@ pub(super) enum Outcome {
 
 /// One operation that a Redis client sent, with its reply.
 #[derive(Clone, Debug)]
-pub(super) struct Operation {
+pub(super) struct RedisOperation {
     pub(super) id: String,
-    pub(super) kind: Kind,
+    pub(super) kind: RedisOperationKind,
     /// The last element of the operation's reply, or `None` if the connection was lost.
     pub(super) reply: Option<String>,
 }
 
-impl Operation {
+impl RedisOperation {
     /// Returns the key that the operation increments.
     pub(super) fn target(&self) -> String {
         format!("to/{}", self.id)
@@ -68,20 +68,23 @@ impl Operation {
 
     /// Returns the key that the operation decrements, or `None` if it only increments.
     pub(super) fn source(&self) -> Option<String> {
-        let is_transfer = matches!(self.kind, Kind::MultiTransfer | Kind::ScriptTransfer);
+        let is_transfer = matches!(
+            self.kind,
+            RedisOperationKind::MultiTransfer | RedisOperationKind::ScriptTransfer
+        );
         is_transfer.then(|| format!("from/{}", self.id))
     }
 
-    pub(super) fn outcome(&self) -> Outcome {
+    pub(super) fn outcome(&self) -> ReplyOutcome {
         match self
             .reply
             .as_deref()
             .and_then(|reply| reply.split(' ').next())
         {
-            Some(":1") => Outcome::Acknowledged,
-            Some("-UNAVAILABLE" | "-CONTENDED") => Outcome::NoEffect,
-            Some("-UNKNOWN") | None => Outcome::Unknown,
-            Some(_) => Outcome::Unexpected,
+            Some(":1") => ReplyOutcome::Acknowledged,
+            Some("-UNAVAILABLE" | "-CONTENDED") => ReplyOutcome::NoEffect,
+            Some("-UNKNOWN") | None => ReplyOutcome::Unknown,
+            Some(_) => ReplyOutcome::Unexpected,
         }
     }
 
@@ -89,17 +92,19 @@ impl Operation {
         let (source, target) = (self.source().unwrap_or_default(), self.target());
         let command = |args: &[&str]| args.iter().map(ToString::to_string).collect();
         match self.kind {
-            Kind::Increment => vec![command(&["INCR", &target])],
-            Kind::MultiTransfer => vec![
+            RedisOperationKind::Increment => vec![command(&["INCR", &target])],
+            RedisOperationKind::MultiTransfer => vec![
                 command(&["MULTI"]),
                 command(&["DECR", &source]),
                 command(&["INCR", &target]),
                 command(&["EXEC"]),
             ],
-            Kind::ScriptTransfer => {
+            RedisOperationKind::ScriptTransfer => {
                 vec![command(&["EVAL", TRANSFER_SCRIPT, "2", &source, &target])]
             }
-            Kind::SharedScript => vec![command(&["EVAL", SHARED_COUNTER_SCRIPT, "1", &target])],
+            RedisOperationKind::SharedScript => {
+                vec![command(&["EVAL", SHARED_COUNTER_SCRIPT, "1", &target])]
+            }
         }
     }
 }
@@ -111,25 +116,25 @@ pub(super) async fn run_client(
     client: u64,
     seed: u64,
     stop: Arc<AtomicBool>,
-) -> Vec<Operation> {
+) -> Vec<RedisOperation> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let (mut operations, mut connection) = (Vec::new(), None);
     while !stop.load(Ordering::Relaxed) {
         tokio::time::sleep(Duration::from_millis(rng.random_range(PAUSE_MS))).await;
         if connection.is_none() {
             // The node may be down. In that case, no operation is sent in this iteration.
-            connection = Connection::open(&addr).await.ok();
+            connection = NonRetryingConnection::open(&addr).await.ok();
         }
         let Some(open) = &mut connection else {
             continue;
         };
-        let mut operation = Operation {
+        let mut operation = RedisOperation {
             id: format!("{client}.{}", operations.len()),
             kind: match rng.random_range(0..16) {
-                0 => Kind::SharedScript,
-                1..5 => Kind::Increment,
-                5..9 => Kind::MultiTransfer,
-                _ => Kind::ScriptTransfer,
+                0 => RedisOperationKind::SharedScript,
+                1..5 => RedisOperationKind::Increment,
+                5..9 => RedisOperationKind::MultiTransfer,
+                _ => RedisOperationKind::ScriptTransfer,
             },
             reply: None,
         };

@@ -14,7 +14,7 @@ const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The counts of remaining and acknowledged writes, which all writers share.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct WriterProgress {
     /// The number of writes that have not been started yet.
     remaining: AtomicI64,
     /// The number of acknowledged writes.
@@ -30,9 +30,9 @@ struct KeyProgress {
 
 /// The final state of a key to which the numbers 1, 2, … were written: its name, its last
 /// acknowledged number, and whether the next number may also have been written.
-pub(super) type KeyResult = (String, u64, bool);
+pub(super) type FinalKeyState = (String, u64, bool);
 
-impl Progress {
+impl WriterProgress {
     pub(super) fn new(changes: u64) -> Arc<Self> {
         Arc::new(Self {
             remaining: AtomicI64::new(i64::try_from(changes).unwrap_or(i64::MAX)),
@@ -51,8 +51,8 @@ impl Progress {
 pub(super) async fn run_writer(
     name: String,
     client: Client,
-    progress: Arc<Progress>,
-) -> Vec<KeyResult> {
+    progress: Arc<WriterProgress>,
+) -> Vec<FinalKeyState> {
     let mut results = Vec::new();
     let mut key_count = 0_u64;
     let mut new_key = || {

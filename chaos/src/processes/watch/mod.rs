@@ -25,8 +25,8 @@ use tokio::task::JoinHandle;
 
 use super::cluster::{Cluster, ClusterConfig};
 use super::signals::ShutdownSignals;
-use super::topology::{ClusterShape, Node};
-use load::{KeyResult, Progress};
+use super::topology::{ClusterShape, TopologyNode};
+use load::{FinalKeyState, WriterProgress};
 use sequence::SequenceChecker;
 
 const SHAPE: ClusterShape = ClusterShape {
@@ -128,9 +128,9 @@ async fn run_in_dir(args: &WatchArgs, dir: &Path) -> Result<Vec<String>, String>
     let client = client.map_err(|error| error.to_string())?;
     let start = Instant::now();
     let (results_sender, key_results) = watch::channel(None);
-    let watcher = Watcher::start(client.clone(), args, key_results).await?;
+    let watcher = CheckingWatcher::start(client.clone(), args, key_results).await?;
     let watching = tokio::spawn(watcher.run());
-    let progress = Progress::new(args.changes);
+    let progress = WriterProgress::new(args.changes);
     let writers = start_writers(args.writers, &client, &progress);
     let changes = change_leaders(&mut cluster, args, &progress).await?;
     let written = join_writers(writers).await?;
@@ -148,8 +148,8 @@ async fn run_in_dir(args: &WatchArgs, dir: &Path) -> Result<Vec<String>, String>
 fn start_writers(
     count: u32,
     client: &Client,
-    progress: &Arc<Progress>,
-) -> Vec<JoinHandle<Vec<KeyResult>>> {
+    progress: &Arc<WriterProgress>,
+) -> Vec<JoinHandle<Vec<FinalKeyState>>> {
     let writer = |number: u32| {
         let write = load::run_writer(number.to_string(), client.clone(), Arc::clone(progress));
         tokio::spawn(write)
@@ -157,7 +157,9 @@ fn start_writers(
     (1..=count).map(writer).collect()
 }
 
-async fn join_writers(writers: Vec<JoinHandle<Vec<KeyResult>>>) -> Result<Vec<KeyResult>, String> {
+async fn join_writers(
+    writers: Vec<JoinHandle<Vec<FinalKeyState>>>,
+) -> Result<Vec<FinalKeyState>, String> {
     let mut written = Vec::new();
     for writer in writers {
         written.extend(writer.await.map_err(|error| error.to_string())?);
@@ -170,7 +172,7 @@ async fn join_writers(writers: Vec<JoinHandle<Vec<KeyResult>>>) -> Result<Vec<Ke
 async fn change_leaders(
     cluster: &mut Cluster,
     args: &WatchArgs,
-    progress: &Progress,
+    progress: &WriterProgress,
 ) -> Result<u64, String> {
     let nodes = cluster.topology.nodes();
     let zone = nodes
@@ -206,7 +208,7 @@ async fn restart_leader(
     cluster: &mut Cluster,
     client: &Client,
     shard: u32,
-    node: &Node,
+    node: &TopologyNode,
 ) -> Result<String, String> {
     cluster.kill(&node.name)?;
     let next = wait_for_leader(client, shard, Some(&node.name)).await?;
@@ -246,12 +248,12 @@ async fn wait_for_leader(
 }
 
 /// A client that watches the writers' keys and checks the sequence of changes.
-struct Watcher {
+struct CheckingWatcher {
     client: Client,
     watch: Watch,
     sequence: SequenceChecker,
     /// Receives each key's last acknowledged value, after all writers have finished.
-    key_results: watch::Receiver<Option<Vec<KeyResult>>>,
+    key_results: watch::Receiver<Option<Vec<FinalKeyState>>>,
     /// The watch is dropped and resumed each time this many changes have been received.
     drop_every: u64,
     drops: u64,
@@ -260,12 +262,12 @@ struct Watcher {
     node_switches: u64,
 }
 
-impl Watcher {
+impl CheckingWatcher {
     /// Starts the watch, and waits until it is established.
     async fn start(
         client: Client,
         args: &WatchArgs,
-        key_results: watch::Receiver<Option<Vec<KeyResult>>>,
+        key_results: watch::Receiver<Option<Vec<FinalKeyState>>>,
     ) -> Result<Self, String> {
         let mut watch = client.watch(WatchQuery::prefix(PREFIX));
         let first = watch.next_batch().await;

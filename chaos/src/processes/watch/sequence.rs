@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// How far the writer and the watcher have got in one key's sequence of values 1, 2, ….
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct KeyState {
+struct KeySequence {
     /// The last value of the key that the watcher received.
     seen: u64,
     /// The last value of the key whose write was acknowledged.
@@ -22,7 +22,7 @@ struct KeyState {
 /// Compares the changes that the watcher received with the writes that were made.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SequenceChecker {
-    keys: BTreeMap<String, KeyState>,
+    keys: BTreeMap<String, KeySequence>,
     seen: u64,
 }
 
@@ -82,7 +82,7 @@ impl SequenceChecker {
     /// written.
     pub(super) fn find_unwritten(&self) -> Vec<String> {
         let highest_written =
-            |state: &KeyState| state.acknowledged.saturating_add(u64::from(state.unknown));
+            |state: &KeySequence| state.acknowledged.saturating_add(u64::from(state.unknown));
         let unwritten = self
             .keys
             .iter()

@@ -133,16 +133,19 @@ fn lost_acknowledged_append_is_detected() {
 fn read_of_an_append_is_g1a_if_it_failed_but_not_if_its_outcome_is_unknown() {
     let writer = ok(0..1, &[append(1, 1)]);
     let reader = ok(2..3, &[list(1, &[1])]);
-    let failed = with_status(Status::Fail, writer.clone());
+    let failed = with_status(OperationStatus::Fail, writer.clone());
     assert_eq!(anomalies(&[failed, reader.clone()]), ["G1a"]);
-    let unknown = with_status(Status::Info, writer);
+    let unknown = with_status(OperationStatus::Info, writer);
     assert!(anomalies(&[unknown.clone(), reader]).is_empty());
     assert!(anomalies(&[unknown, ok(2..3, &[list(1, &[])])]).is_empty());
 }
 
 #[test]
 fn observed_transaction_with_unknown_outcome_must_be_atomic_and_permanent() {
-    let unknown = with_status(Status::Info, ok(0..1, &[append(1, 1), append(2, 1)]));
+    let unknown = with_status(
+        OperationStatus::Info,
+        ok(0..1, &[append(1, 1), append(2, 1)]),
+    );
     let half = ok(2..3, &[list(1, &[1]), list(2, &[])]);
     assert_eq!(anomalies(&[unknown.clone(), half]), ["G-single"]);
     let lost = [
@@ -156,7 +159,7 @@ fn observed_transaction_with_unknown_outcome_must_be_atomic_and_permanent() {
 #[test]
 fn successful_append_after_a_failed_one_is_a_dirty_update() {
     let txns = [
-        with_status(Status::Fail, ok(0..1, &[append(1, 1)])),
+        with_status(OperationStatus::Fail, ok(0..1, &[append(1, 1)])),
         ok(2..3, &[append(1, 2)]),
         ok(4..5, &[list(1, &[1, 2])]),
     ];

@@ -6,7 +6,7 @@ mod random;
 mod registers;
 
 use super::anomaly::Finding;
-use super::model::{MicroOp, Status, Txn};
+use super::model::{MicroOp, OperationStatus, Txn};
 
 fn append(key: u64, value: u64) -> MicroOp {
     MicroOp::Append { key, value }
@@ -36,13 +36,13 @@ fn ok(interval: std::ops::Range<u64>, ops: &[MicroOp]) -> Txn {
         process: OWN_PROCESS,
         invoke_ns: interval.start,
         complete_ns: Some(interval.end),
-        status: Status::Ok,
+        status: OperationStatus::Ok,
         ops: ops.to_vec(),
     }
 }
 
 /// Returns `txn` with the outcome `status`.
-fn with_status(status: Status, txn: Txn) -> Txn {
+fn with_status(status: OperationStatus, txn: Txn) -> Txn {
     Txn { status, ..txn }
 }
 

@@ -10,17 +10,17 @@ use rand::rngs::SmallRng;
 
 use super::*;
 use crate::serializability::find_anomalies;
-use crate::sim::rng::{Draw, RngStreams};
+use crate::sim::rng::{RandomDraws, RngStreams};
 
 /// An in-memory reference store that executes transactions one at a time. It keeps lists and
 /// registers under separate keys.
 #[derive(Default)]
-struct Store {
+struct ModelStore {
     lists: BTreeMap<u64, Vec<u64>>,
     registers: BTreeMap<u64, u64>,
 }
 
-impl Store {
+impl ModelStore {
     fn execute(&mut self, op: &mut MicroOp) {
         match op {
             MicroOp::Append { key, value } => self.lists.entry(*key).or_default().push(*value),
@@ -46,7 +46,7 @@ struct HistoryGenerator {
     rng: SmallRng,
     key_type: KeyType,
     keys: u64,
-    store: Store,
+    store: ModelStore,
     now: u64,
     value: u64,
     next_process: u64,
@@ -59,7 +59,7 @@ impl HistoryGenerator {
             rng: RngStreams::new(seed).stream("serial", 0),
             key_type,
             keys,
-            store: Store::default(),
+            store: ModelStore::default(),
             now: 0,
             value: 0,
             next_process: 0,
@@ -85,7 +85,7 @@ impl HistoryGenerator {
             process,
             invoke_ns: self.now,
             complete_ns: None,
-            status: Status::Info,
+            status: OperationStatus::Info,
             ops: (0..ops).map(|_| self.random_op()).collect(),
         }
     }
@@ -101,11 +101,11 @@ impl HistoryGenerator {
             txn.ops.iter_mut().for_each(|op| self.store.execute(op));
         }
         txn.status = match (is_failed, is_unknown) {
-            (true, _) => Status::Fail,
-            (false, true) => Status::Info,
-            (false, false) => Status::Ok,
+            (true, _) => OperationStatus::Fail,
+            (false, true) => OperationStatus::Info,
+            (false, false) => OperationStatus::Ok,
         };
-        if txn.status != Status::Ok {
+        if txn.status != OperationStatus::Ok {
             txn.ops = requested;
         }
     }
@@ -129,7 +129,7 @@ impl HistoryGenerator {
                 }
                 Some((mut txn, true)) => {
                     txn.complete_ns = Some(self.now);
-                    if txn.status == Status::Info {
+                    if txn.status == OperationStatus::Info {
                         *process = self.next_process;
                         self.next_process += 1;
                     }
@@ -141,7 +141,7 @@ impl HistoryGenerator {
         let open = running.into_iter().filter_map(|(_, state)| state);
         let open = open.map(|(txn, _)| Txn {
             ops: txn.ops.iter().map(MicroOp::without_result).collect(),
-            ..with_status(Status::Info, txn)
+            ..with_status(OperationStatus::Info, txn)
         });
         self.txns.extend(open);
         self.txns
@@ -166,7 +166,7 @@ fn histories_of_serial_executions_pass() {
 /// the same key. Returns whether the history changed.
 fn make_stale(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
     let acked: Vec<usize> = (0..txns.len())
-        .filter(|at| txns[*at].status == Status::Ok)
+        .filter(|at| txns[*at].status == OperationStatus::Ok)
         .collect();
     let target = *rng.pick(&acked).unwrap();
     for op in 0..txns[target].ops.len() {
@@ -178,7 +178,7 @@ fn make_stale(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
             let begin = txns[target].invoke_ns;
             let earlier = txns
                 .iter()
-                .filter(|txn| txn.status == Status::Ok && txn.complete_ns < Some(begin));
+                .filter(|txn| txn.status == OperationStatus::Ok && txn.complete_ns < Some(begin));
             let other = earlier.flat_map(|txn| txn.ops.iter()).find(|old| {
                 old.written().is_none() && old.key() == current.key() && **old != current
             });

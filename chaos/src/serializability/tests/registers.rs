@@ -96,7 +96,7 @@ fn update_of_a_stale_version_is_detected() {
 
 #[test]
 fn reading_a_failed_write_is_g1a_and_updating_it_is_a_dirty_update() {
-    let failed = with_status(Status::Fail, ok(0..1, &[write(1, 1)]));
+    let failed = with_status(OperationStatus::Fail, ok(0..1, &[write(1, 1)]));
     assert_eq!(
         anomalies(&[failed.clone(), ok(2..3, &[read(1, 1)])]),
         ["G1a"]
@@ -152,7 +152,7 @@ fn unwritten_and_reused_values_are_detected() {
 fn write_with_unknown_outcome_may_take_effect_late_but_is_then_permanent() {
     let txns = [
         ok(0..1, &[write(1, 1)]),
-        with_status(Status::Info, ok(2..3, &[write(1, 2)])),
+        with_status(OperationStatus::Info, ok(2..3, &[write(1, 2)])),
         ok(4..5, &[read(1, 1)]),
         ok(6..7, &[read(1, 2)]),
     ];

@@ -24,13 +24,13 @@ use meridian_core::api::backup::{
     BackupPage, BackupQuery, BackupRequest, BackupSelection, ChangedKey,
 };
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
-use meridian_core::api::transaction::OpenView;
+use meridian_core::api::transaction::ViewHandle;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use rand::rngs::SmallRng;
 
 use super::{BackupCounts, CompletedBackup, ShardBackup};
 use crate::sim::client::should_retry;
-use crate::sim::rng::{Draw, MS, SEC};
+use crate::sim::rng::{MS, RandomDraws, SEC};
 
 /// Maximum number of attempts for one request.
 const ATTEMPTS_MAX: u32 = 6;
@@ -45,7 +45,7 @@ const SLOW_SHARE: f64 = 0.15;
 
 /// One request in the sequence that makes a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum BackupStep {
     Begin(ShardId),
     Open,
     Read {
@@ -72,12 +72,12 @@ pub struct BackupClient {
     zone: usize,
     is_slow: bool,
     /// The remaining requests, in the order in which they will be sent.
-    steps: VecDeque<Step>,
+    steps: VecDeque<BackupStep>,
     /// Number of failed attempts of the first request in `steps`.
     failures: u32,
     /// Number of views (point-in-time snapshots) that became unreadable during the current backup.
     views_lost: u32,
-    view: Option<OpenView>,
+    view: Option<ViewHandle>,
     opened_ns: (u64, u64),
     /// The most recently read contents of each shard, from this or an earlier snapshot. Incremental
     /// reads start from these.
@@ -133,8 +133,8 @@ impl BackupClient {
         }
         self.is_slow = self.rng.chance(SLOW_SHARE);
         (self.failures, self.views_lost) = (0, 0);
-        self.steps = self.all_shards().map(Step::Begin).collect();
-        self.steps.push_back(Step::Open);
+        self.steps = self.all_shards().map(BackupStep::Begin).collect();
+        self.steps.push_back(BackupStep::Open);
     }
 
     fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
@@ -146,23 +146,23 @@ impl BackupClient {
     pub fn next_request(&mut self, now: u64) -> Option<(Request, usize, usize)> {
         let keyspace = KeyspaceId::DEFAULT;
         let request = match self.steps.front()? {
-            Step::Begin(shard) => Request::Backup(BackupRequest::Started {
+            BackupStep::Begin(shard) => Request::Backup(BackupRequest::Started {
                 keyspace,
                 shard: *shard,
             }),
-            Step::Open => {
+            BackupStep::Open => {
                 self.opened_ns.0 = now;
                 Request::ViewOpen { keyspace }
             }
-            Step::Read {
+            BackupStep::Read {
                 shard,
                 selection,
                 from,
             } => self.read_request(*shard, *selection, from.clone())?,
-            Step::Close => Request::ViewClose {
+            BackupStep::Close => Request::ViewClose {
                 view: self.view.clone()?,
             },
-            Step::End(shard) => Request::Backup(BackupRequest::Completed {
+            BackupStep::End(shard) => Request::Backup(BackupRequest::Completed {
                 keyspace,
                 shard: *shard,
                 position: self.view_shards.get(shard)?.position,
@@ -221,25 +221,25 @@ impl BackupClient {
     /// Gives up on the next request after it has failed permanently or too often.
     fn abandon_step(&mut self) {
         match self.steps.pop_front() {
-            Some(Step::Read { .. }) => {
+            Some(BackupStep::Read { .. }) => {
                 self.counts.views_lost += 1;
                 self.views_lost += 1;
                 self.steps.clear();
                 if self.views_lost < VIEWS_MAX {
-                    self.steps.push_back(Step::Open);
+                    self.steps.push_back(BackupStep::Open);
                 }
             }
-            Some(Step::Begin(_) | Step::Open) => self.steps.clear(),
+            Some(BackupStep::Begin(_) | BackupStep::Open) => self.steps.clear(),
             // The backup is already complete. At worst, the next one is larger.
-            Some(Step::Close | Step::End(_)) | None => {}
+            Some(BackupStep::Close | BackupStep::End(_)) | None => {}
         }
     }
 
     fn on_response(&mut self, now: u64, response: Response) -> Option<CompletedBackup> {
         match (self.steps.pop_front()?, response) {
-            (Step::Begin(_) | Step::End(_), Response::Backup(_))
-            | (Step::Close, Response::ViewClosed) => None,
-            (Step::Open, Response::ViewOpened(view)) => {
+            (BackupStep::Begin(_) | BackupStep::End(_), Response::Backup(_))
+            | (BackupStep::Close, Response::ViewClosed) => None,
+            (BackupStep::Open, Response::ViewOpened(view)) => {
                 self.opened_ns.1 = now;
                 self.view = Some(view);
                 self.view_shards.clear();
@@ -251,7 +251,7 @@ impl BackupClient {
                 None
             }
             (
-                Step::Read {
+                BackupStep::Read {
                     shard, selection, ..
                 },
                 Response::Read(ReadResult::BackupDelta(page)),
@@ -267,14 +267,14 @@ impl BackupClient {
 
     /// Returns the requests that read `shard`. A backup that was chosen to be slow first sends a
     /// keep-alive read to every shard, so that its snapshot stays open.
-    fn read_steps(&self, shard: ShardId) -> Vec<Step> {
-        let read = |shard, selection| Step::Read {
+    fn read_steps(&self, shard: ShardId) -> Vec<BackupStep> {
+        let read = |shard, selection| BackupStep::Read {
             shard,
             selection,
             from: Bytes::new(),
         };
         let keep_alive = self.all_shards().filter(|_| self.is_slow);
-        let mut steps: Vec<Step> = keep_alive
+        let mut steps: Vec<BackupStep> = keep_alive
             .map(|other| read(other, BackupSelection::KeepAlive))
             .collect();
         steps.extend(
@@ -292,7 +292,7 @@ impl BackupClient {
     ) -> Option<CompletedBackup> {
         self.changes.extend(page.keys);
         if let Some(from) = page.next {
-            self.steps.push_front(Step::Read {
+            self.steps.push_front(BackupStep::Read {
                 shard,
                 selection,
                 from,
@@ -333,8 +333,8 @@ impl BackupClient {
             shards: self.view_shards.clone(),
         };
         self.counts.completed += 1;
-        self.steps.push_back(Step::Close);
-        self.steps.extend(self.all_shards().map(Step::End));
+        self.steps.push_back(BackupStep::Close);
+        self.steps.extend(self.all_shards().map(BackupStep::End));
         Some(backup)
     }
 
@@ -342,7 +342,7 @@ impl BackupClient {
     /// that is, if the run is waiting for the backup to complete.
     pub fn next_delay_ns(&mut self, is_awaited: bool) -> u64 {
         let next = self.steps.front();
-        let begins_shard = matches!(next, Some(Step::Read { selection, .. }) if *selection == BackupSelection::RemovedKeys);
+        let begins_shard = matches!(next, Some(BackupStep::Read { selection, .. }) if *selection == BackupSelection::RemovedKeys);
         let (min_ns, max_ns) = match next {
             None if !is_awaited => (SEC, self.max_pause_ns),
             Some(_) if self.is_slow && begins_shard && !is_awaited => (2 * SEC, 15 * SEC),
@@ -365,7 +365,7 @@ mod tests {
     /// no key has changed.
     fn respond(request: &Request, index: u64) -> Response {
         if let Request::ViewOpen { keyspace } = request {
-            return Response::ViewOpened(OpenView {
+            return Response::ViewOpened(ViewHandle {
                 id: index,
                 keyspace: *keyspace,
                 pins: vec![NodeId(1); 2],
@@ -393,7 +393,7 @@ mod tests {
     fn drive(client: &mut BackupClient, index: u64, stop_early: bool) -> Option<CompletedBackup> {
         loop {
             let (request, ..) = client.next_request(0)?;
-            let is_second = matches!(client.steps.front(), Some(Step::Read { shard, selection, .. })
+            let is_second = matches!(client.steps.front(), Some(BackupStep::Read { shard, selection, .. })
                 if *shard == ShardId(1) && *selection == BackupSelection::RemovedKeys);
             if stop_early && is_second {
                 return None;

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Hlc, Incarnation, SiblingSet, Subkey, SubkeyKind, Version, ZoneId,
+    CausalContext, Content, GroupedVersion, Hlc, Incarnation, SiblingSet, Subkey, SubkeyKind,
+    ZoneId,
 };
 use meridian_core::api::backup::{BackupRequest, RestoreBatch};
 use meridian_core::api::request::{
-    Filter, KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadLevel, ReadResult,
-    Request, Response,
+    ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadLevel, ReadResult,
+    Request, Response, ScanFilter,
 };
 use meridian_core::api::write::Effect;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
@@ -38,7 +39,7 @@ pub type VisibleVersion = (Content, Option<u64>, ZoneId, Hlc);
 /// The backed-up versions of one shard that were originally written in one zone, in the order in
 /// which a restore sends them. They are numbered from 1.
 #[derive(Clone, Debug)]
-struct Stream {
+struct RestoreStream {
     shard: ShardId,
     incarnation: Incarnation,
     effects: Vec<Effect>,
@@ -70,7 +71,7 @@ pub struct RestoreClient {
     policy: Policy,
     conflicts: ConflictPolicy,
     shards: u16,
-    streams: Vec<Stream>,
+    streams: Vec<RestoreStream>,
     op_floor_ms: u64,
     keyspace: Option<KeyspaceId>,
     /// The number of backed-up versions that each zone has received, by zone and index into
@@ -88,7 +89,7 @@ pub fn visible_versions(set: &SiblingSet) -> Vec<VisibleVersion> {
     visible
 }
 
-fn visible_version(version: &Version<'_>) -> VisibleVersion {
+fn visible_version(version: &GroupedVersion<'_>) -> VisibleVersion {
     let newest = version.newest();
     let zone = newest.map_or(ZoneId::GLOBAL, |newest| newest.dot.zone());
     let written_at = newest.map_or(Hlc(0), |newest| newest.written_at);
@@ -139,7 +140,7 @@ fn versions_to_restore(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, VisibleVers
 /// Groups the versions of a backup into one stream per shard and originating zone. Each version
 /// becomes a replicated write that replaces nothing. A stream numbers its writes under an
 /// incarnation (writer id) derived from its zone and `nonce`.
-fn split_into_streams(backup: &CompletedBackup, nonce: u64) -> Vec<Stream> {
+fn split_into_streams(backup: &CompletedBackup, nonce: u64) -> Vec<RestoreStream> {
     let mut streams: BTreeMap<(ShardId, ZoneId), Vec<Effect>> = BTreeMap::new();
     for (shard, contents) in &backup.shards {
         for (key, set) in &contents.keys {
@@ -158,7 +159,7 @@ fn split_into_streams(backup: &CompletedBackup, nonce: u64) -> Vec<Stream> {
         }
     }
     let streams = streams.into_iter();
-    let stream = |((shard, zone), effects)| Stream {
+    let stream = |((shard, zone), effects)| RestoreStream {
         shard,
         incarnation: Incarnation::new(zone, nonce),
         effects,
@@ -270,7 +271,7 @@ impl RestoreClient {
                     let request = BackupRequest::RestoreBegin(Box::new(create));
                     return Some((near, Request::Backup(request)));
                 }
-                let request = KeyspaceConflicts {
+                let request = ConflictPolicyRequest {
                     name: NAME.to_owned(),
                     conflicts: self.conflicts,
                     combined_with: Some(KeyspaceRequest::Restore(create)),
@@ -329,7 +330,7 @@ impl RestoreClient {
                 from,
                 to: None,
                 limit: SCAN_KEYS_MAX,
-                filter: Filter::Live,
+                filter: ScanFilter::Live,
                 keys_only: false,
             },
             session: None,

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
-use meridian_core::catalog::{Ack, Mode, OnZoneLoss, Policy};
+use meridian_core::catalog::{AckRequirement, Mode, OnZoneLoss, Policy};
 use rand::rngs::SmallRng;
 
-use super::{FaultProfile, Occurrence, Options, Topology, WorkloadProfile};
+use super::{FaultProfile, RunOptions, ScenarioToggle, Topology, WorkloadProfile};
 use crate::sim::nemesis::FaultKind;
-use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 
 /// The fraction of seeds in which an operator changes the keyspace's replication policy. Of the
 /// seeds with mirrors, it is also the fraction in which a mirror is promoted.
@@ -43,7 +43,7 @@ pub(super) fn draw_stale_disks(streams: RngStreams, keeps_disks: bool, faults: &
 /// Decides whether a single-node zone loses its disk around the middle of the run. Returns the node
 /// and the time.
 pub(super) fn draw_sole_disk_loss(
-    options: &Options,
+    options: &RunOptions,
     topology: Topology,
     rng: &mut SmallRng,
 ) -> Option<(usize, u64)> {
@@ -86,7 +86,7 @@ pub(super) fn draw_expiry(
 /// Decides whether nodes are added and removed. Returns that decision and the topology to use,
 /// which may be larger if they are.
 pub(super) fn draw_members(
-    options: &Options,
+    options: &RunOptions,
     topology: Topology,
     rng: &mut SmallRng,
 ) -> (bool, Topology) {
@@ -147,7 +147,11 @@ pub(super) fn draw_sync_policy(
     let has_home = rng.chance(0.3);
     Policy {
         mode: Mode::Sync,
-        ack: if ack_all { Ack::All } else { Ack::Majority },
+        ack: if ack_all {
+            AckRequirement::All
+        } else {
+            AckRequirement::Majority
+        },
         on_zone_loss: if ack_all && degrade {
             OnZoneLoss::Degrade
         } else {
@@ -160,7 +164,7 @@ pub(super) fn draw_sync_policy(
 
 /// Returns how many times an operator changes the replication policy or promotes a mirror in a run:
 /// one to three, or never.
-pub(super) fn draw_alters(occurrence: Occurrence, rng: &mut SmallRng) -> u32 {
+pub(super) fn draw_alters(occurrence: ScenarioToggle, rng: &mut SmallRng) -> u32 {
     let (by_seed, count) = (rng.chance(ALTER_SHARE), rng.between(1, 4));
     u32::try_from(count).map_or(0, |count| {
         if occurrence.resolve(by_seed) {

@@ -1,12 +1,12 @@
 //! Generates the environment of a run: the cluster size, the network, disks, clients and clocks,
 //! and the enabled faults.
 
-use meridian_core::config::Bounds;
+use meridian_core::config::ConfigurableLimits;
 use rand::rngs::SmallRng;
 
 use super::{DiskProfile, FaultProfile, NetworkProfile, Topology, WorkloadProfile};
 use crate::sim::nemesis::FaultKind;
-use crate::sim::rng::{Draw, MS, SEC};
+use crate::sim::rng::{MS, RandomDraws, SEC};
 
 /// The maximum wall clock jump in any seed: three days.
 const JUMP_MS_MAX: u64 = 3 * 24 * 3_600_000;
@@ -125,13 +125,13 @@ pub(super) fn draw_faults(rng: &mut SmallRng, topology: Topology) -> FaultProfil
     }
 }
 
-pub(super) fn draw_bounds(rng: &mut SmallRng) -> Bounds {
+pub(super) fn draw_bounds(rng: &mut SmallRng) -> ConfigurableLimits {
     // Keep no effects for watchers, so that an outbox is empty on an idle cluster. Keep the record
     // cache small, so that only some records are in memory.
-    let mut bounds = Bounds {
+    let mut bounds = ConfigurableLimits {
         watch_bytes: 0,
         record_cache_bytes: 16 << 10,
-        ..Bounds::default()
+        ..ConfigurableLimits::default()
     };
     if rng.chance(0.4) {
         bounds.outbox_bytes_max = rng.between(2_000, 20_000);

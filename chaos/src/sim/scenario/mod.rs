@@ -16,16 +16,16 @@ mod zone_retirement;
 use std::collections::BTreeSet;
 
 use meridian_core::catalog::{Mode, Policy};
-use meridian_core::config::{Bounds, InjectedBugs};
+use meridian_core::config::{ConfigurableLimits, InjectedBugs};
 
-pub use options::{Occurrence, Options};
+pub use options::{RunOptions, ScenarioToggle};
 pub use profiles::{DiskProfile, FaultProfile, NetworkProfile, OperationMix, WorkloadProfile};
 pub use topology::Topology;
 pub use zone_retirement::{ZoneFailure, ZoneRetirement};
 
 use crate::sim::nemesis::FaultKind;
-use crate::sim::rng::{Draw, RngStreams, SEC};
-use crate::sim::script::Script;
+use crate::sim::rng::{RandomDraws, RngStreams, SEC};
+use crate::sim::script::FaultScript;
 use changes::{
     draw_absent, draw_alters, draw_disk_poll_ns, draw_expiry, draw_members, draw_snapshot_policy,
     draw_sole_disk_loss, draw_stale_disks, draw_sync_policy,
@@ -88,7 +88,7 @@ pub struct Scenario {
     /// The enabled faults and their frequency.
     pub faults: FaultProfile,
     /// The resource limits of every node, such as the maximum size of a Raft log.
-    pub bounds: Bounds,
+    pub bounds: ConfigurableLimits,
     /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.
     pub injected_bugs: InjectedBugs,
     /// The initial replication policy of the keyspace.
@@ -132,7 +132,7 @@ pub struct Scenario {
     pub delays_ns: Vec<Vec<u64>>,
     /// Faults that occur at fixed times. It is empty unless a fault-injection experiment specifies
     /// them.
-    pub script: Script,
+    pub script: FaultScript,
 }
 
 impl Scenario {
@@ -144,7 +144,7 @@ impl Scenario {
 
     /// Generates the scenario for `options.seed`.
     #[expect(clippy::too_many_lines, reason = "each part of a world is drawn once")]
-    pub fn draw(options: &Options) -> Self {
+    pub fn draw(options: &RunOptions) -> Self {
         let streams = RngStreams::new(options.seed);
         let mut rng = streams.stream("scenario", 0);
         let seed_topology = draw_topology(&mut rng).for_mode(options.mode);
@@ -252,7 +252,7 @@ impl Scenario {
             ends_partitioned: ends_partitioned && retirement.is_none(),
             skips_hours_at_end,
             delays_ns: zone_delays_ns(topology),
-            script: Script::new(),
+            script: FaultScript::new(),
         }
     }
 }
@@ -261,18 +261,18 @@ impl Scenario {
 mod tests {
     use super::*;
 
-    fn options(seed: u64, topology: Option<Topology>) -> Options {
-        Options {
+    fn options(seed: u64, topology: Option<Topology>) -> RunOptions {
+        RunOptions {
             seed,
             seconds: 60,
             topology,
             mode: Mode::Async,
-            alters: Occurrence::BySeed,
-            members: Occurrence::Never,
-            backups: Occurrence::Never,
-            retires: Occurrence::Never,
-            caches: Occurrence::Never,
-            corruption: Occurrence::Never,
+            alters: ScenarioToggle::BySeed,
+            members: ScenarioToggle::Never,
+            backups: ScenarioToggle::Never,
+            retires: ScenarioToggle::Never,
+            caches: ScenarioToggle::Never,
+            corruption: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         }
     }

@@ -7,7 +7,7 @@ use super::Topology;
 
 /// The parameters of a run that the caller specifies. The seed determines all others.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct RunOptions {
     /// The random seed.
     pub seed: u64,
     /// The duration of load and faults, in simulated seconds.
@@ -17,19 +17,19 @@ pub struct Options {
     /// The replication mode of the keyspace.
     pub mode: Mode,
     /// Whether the keyspace's replication policy is changed during the run.
-    pub alters: Occurrence,
+    pub alters: ScenarioToggle,
     /// Whether nodes are added and removed during the run.
-    pub members: Occurrence,
+    pub members: ScenarioToggle,
     /// Whether a client takes backups during the run, and the newest one is restored at the end.
-    pub backups: Occurrence,
+    pub backups: ScenarioToggle,
     /// Whether a zone is permanently lost during the run and then retired (removed from the
     /// cluster).
-    pub retires: Occurrence,
+    pub retires: ScenarioToggle,
     /// Whether each zone has clients, one per shard, that cache their reads until they receive an
     /// invalidation.
-    pub caches: Occurrence,
+    pub caches: ScenarioToggle,
     /// Whether bytes in value log files (which store large values) are flipped during the run.
-    pub corruption: Occurrence,
+    pub corruption: ScenarioToggle,
     /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.
     pub injected_bugs: InjectedBugs,
 }
@@ -40,7 +40,7 @@ pub struct Options {
 /// has mirrors), membership changes, backups, the permanent loss of a zone, client caches, and the
 /// corruption of value log files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Occurrence {
+pub enum ScenarioToggle {
     /// The seed decides whether this part of the scenario occurs.
     #[default]
     BySeed,
@@ -50,7 +50,7 @@ pub enum Occurrence {
     Never,
 }
 
-impl Occurrence {
+impl ScenarioToggle {
     /// Returns whether the part of the scenario that this value controls occurs, given the seed's
     /// random choice `by_seed`.
     pub const fn resolve(self, by_seed: bool) -> bool {
@@ -71,7 +71,7 @@ impl Occurrence {
     }
 }
 
-impl std::str::FromStr for Occurrence {
+impl std::str::FromStr for ScenarioToggle {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {

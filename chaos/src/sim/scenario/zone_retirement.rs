@@ -4,8 +4,8 @@
 use meridian_core::catalog::Mode;
 use rand::rngs::SmallRng;
 
-use super::{Options, Topology};
-use crate::sim::rng::{Draw, MS};
+use super::{RunOptions, Topology};
+use crate::sim::rng::{MS, RandomDraws};
 
 /// The fraction of seeds in which a zone is lost and then permanently removed from the cluster.
 const RETIREMENT_SHARE: f64 = 0.15;
@@ -33,7 +33,11 @@ pub enum ZoneFailure {
 }
 
 impl ZoneRetirement {
-    pub(super) fn draw(options: &Options, topology: Topology, rng: &mut SmallRng) -> Option<Self> {
+    pub(super) fn draw(
+        options: &RunOptions,
+        topology: Topology,
+        rng: &mut SmallRng,
+    ) -> Option<Self> {
         let is_enabled = options.retires.resolve(rng.chance(RETIREMENT_SHARE));
         let zones = usize::from(topology.zones);
         let zone = rng.index(zones);

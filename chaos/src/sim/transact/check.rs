@@ -14,9 +14,9 @@ use meridian_causal::SiblingSet;
 use meridian_core::ids::KeyspaceId;
 
 use super::execution::TxnRead;
-use super::program::{self, ACCOUNTS, OPENING_BALANCE, Program, Step};
+use super::program::{self, ACCOUNTS, KeyAccess, OPENING_BALANCE, TxnProgram};
 use super::values;
-use crate::serializability::{self, MicroOp, Status, Txn, bank, long_fork, write_skew};
+use crate::serializability::{self, MicroOp, OperationStatus, Txn, bank, long_fork, write_skew};
 use crate::sim::keyspace_history::is_in_first_era;
 use crate::sim::violation::{CheckerResult, Violation};
 
@@ -35,9 +35,9 @@ pub struct TxnRecord {
     /// The time at which the client received the final response.
     pub complete_ns: Option<u64>,
     /// The outcome of the transaction.
-    pub status: Status,
+    pub status: OperationStatus,
     /// The operations that the transaction was to perform.
-    pub program: Program,
+    pub program: TxnProgram,
     /// The results of the transaction's reads.
     pub reads: Vec<TxnRead>,
     /// Whether all conditions (comparisons) of the transaction held.
@@ -85,7 +85,7 @@ impl TxnRecord {
 
     /// Returns the transaction's operations on lists and registers.
     pub fn ops(&self) -> Vec<MicroOp> {
-        let step = |step: &Step, is_list: bool| match (step.write, is_list) {
+        let step = |step: &KeyAccess, is_list: bool| match (step.write, is_list) {
             (None, true) => self.list_read(step.key),
             (None, false) => self.register_read(step.key),
             (Some(value), true) => MicroOp::Append {
@@ -98,20 +98,20 @@ impl TxnRecord {
             },
         };
         match &self.program {
-            Program::Lists(_, steps) => steps.iter().map(|one| step(one, true)).collect(),
-            Program::Registers(_, steps) => steps.iter().map(|one| step(one, false)).collect(),
-            Program::Swap {
+            TxnProgram::Lists(_, steps) => steps.iter().map(|one| step(one, true)).collect(),
+            TxnProgram::Registers(_, steps) => steps.iter().map(|one| step(one, false)).collect(),
+            TxnProgram::Swap {
                 key,
                 expected,
                 other,
                 writes: [first, second],
             } => {
-                if self.status == Status::Ok && !self.succeeded {
+                if self.status == OperationStatus::Ok && !self.succeeded {
                     return vec![self.register_read(*key), self.register_read(*other)];
                 }
                 let read = MicroOp::ReadRegister {
                     key: register_number(*key),
-                    value: (self.status == Status::Ok).then_some(Some(*expected)),
+                    value: (self.status == OperationStatus::Ok).then_some(Some(*expected)),
                 };
                 let write = |key, value| MicroOp::Write {
                     key: register_number(key),
@@ -119,14 +119,14 @@ impl TxnRecord {
                 };
                 vec![read, write(*key, *first), write(*other, *second)]
             }
-            Program::Transfer { .. }
-            | Program::Audit(_)
-            | Program::Withdraw { .. }
-            | Program::ReadPair(..)
-            | Program::Claim { .. }
-            | Program::ScanGroup(_)
-            | Program::ForkWrite { .. }
-            | Program::ForkRead(..) => Vec::new(),
+            TxnProgram::Transfer { .. }
+            | TxnProgram::Audit(_)
+            | TxnProgram::Withdraw { .. }
+            | TxnProgram::ReadPair(..)
+            | TxnProgram::Claim { .. }
+            | TxnProgram::ScanGroup(_)
+            | TxnProgram::ForkWrite { .. }
+            | TxnProgram::ForkRead(..) => Vec::new(),
         }
     }
 
@@ -144,7 +144,8 @@ impl TxnRecord {
     }
 
     fn succeeded_at(&self) -> Option<u64> {
-        self.complete_ns.filter(|_| self.status == Status::Ok)
+        self.complete_ns
+            .filter(|_| self.status == OperationStatus::Ok)
     }
 }
 
@@ -206,7 +207,7 @@ pub fn in_first_era(
     is_in_first_era(oldest, first_promoted).then(|| {
         Cow::Owned(TxnRecord {
             complete_ns: None,
-            status: Status::Info,
+            status: OperationStatus::Info,
             reads: Vec::new(),
             ..record.clone()
         })
@@ -238,7 +239,7 @@ fn check_bank(records: &[&TxnRecord]) -> CheckerResult {
         .collect();
     let read = |record: &&TxnRecord| {
         let complete_ns = record.succeeded_at()?;
-        let Program::Audit(_) = record.program else {
+        let TxnProgram::Audit(_) = record.program else {
             return None;
         };
         let balances = (0..ACCOUNTS).filter_map(|number| {
@@ -259,7 +260,8 @@ fn check_bank(records: &[&TxnRecord]) -> CheckerResult {
 /// had no effect.
 fn pair_reads(records: &[&TxnRecord]) -> Vec<write_skew::PairRead> {
     let read = |record: &&TxnRecord| {
-        let (Program::Withdraw { pair, .. } | Program::ReadPair(pair, _)) = record.program else {
+        let (TxnProgram::Withdraw { pair, .. } | TxnProgram::ReadPair(pair, _)) = record.program
+        else {
             return None;
         };
         let side = |side| record.sibling_set(&program::pair_key(record.key_zone, pair, side));
@@ -277,7 +279,8 @@ fn pair_reads(records: &[&TxnRecord]) -> Vec<write_skew::PairRead> {
 /// no scan may find more than one key in a group.
 fn check_claims(records: &[&TxnRecord]) -> CheckerResult {
     for record in records {
-        let (Program::Claim { group, .. } | Program::ScanGroup(group)) = record.program else {
+        let (TxnProgram::Claim { group, .. } | TxnProgram::ScanGroup(group)) = record.program
+        else {
             continue;
         };
         let Some(at) = record.succeeded_at() else {
@@ -300,9 +303,9 @@ fn check_claims(records: &[&TxnRecord]) -> CheckerResult {
     Ok(())
 }
 
-fn fork_reads(records: &[&TxnRecord]) -> Vec<long_fork::GroupRead> {
+fn fork_reads(records: &[&TxnRecord]) -> Vec<long_fork::KeyGroupRead> {
     let read = |record: &&TxnRecord| {
-        let Program::ForkRead(group, _) = record.program else {
+        let TxnProgram::ForkRead(group, _) = record.program else {
             return None;
         };
         let written = record.program.read_keys(record.key_zone);
@@ -310,7 +313,7 @@ fn fork_reads(records: &[&TxnRecord]) -> Vec<long_fork::GroupRead> {
             let set = record.sibling_set(key);
             set.is_some_and(SiblingSet::has_live)
         });
-        Some(long_fork::GroupRead {
+        Some(long_fork::KeyGroupRead {
             invoke_ns: record.invoke_ns,
             complete_ns: record.succeeded_at()?,
             group,
@@ -325,9 +328,9 @@ pub fn count_by_status(records: &[TxnRecord]) -> BTreeMap<&'static str, u64> {
     let mut counts = BTreeMap::new();
     for record in records {
         let name = match record.status {
-            Status::Ok => "ok",
-            Status::Fail => "fail",
-            Status::Info => "info",
+            OperationStatus::Ok => "ok",
+            OperationStatus::Fail => "fail",
+            OperationStatus::Info => "info",
         };
         *counts.entry(name).or_default() += 1;
     }

@@ -11,19 +11,19 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
 use meridian_core::Error;
 use meridian_core::api::request::{
-    Filter, Query, Read, ReadLevel, ReadResult, Request, Response, Write,
+    Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter, Write,
 };
 use meridian_core::api::transaction::{
-    Action, ActionResult, Compare, OpenView, Stamp, Transaction,
+    ActionResult, KeyChangeIndex, Transaction, TransactionAction, TransactionComparison, ViewHandle,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-use super::program::{self, Program, ReadMode};
-use super::stamps::{self, ShardLogs, ValidSpan};
+use super::program::{self, TxnProgram, TxnReadMode};
+use super::stamps::{self, ShardLogIds, UnchangedLogRange};
 use super::values;
-use crate::serializability::Status;
+use crate::serializability::OperationStatus;
 use crate::sim::client::should_retry;
 
 /// The next step that the client must take for a transaction.
@@ -34,7 +34,7 @@ pub enum NextTxnStep {
     /// Send the same request again after a pause.
     Retry,
     /// The transaction has finished with this status.
-    Done(Status),
+    Done(OperationStatus),
 }
 
 /// The result of reading one key in a transaction.
@@ -44,8 +44,8 @@ pub struct TxnRead {
     pub key: Bytes,
     /// The versions that the key had.
     pub set: SiblingSet,
-    stamp: Stamp,
-    span: Option<ValidSpan>,
+    stamp: KeyChangeIndex,
+    span: Option<UnchangedLogRange>,
 }
 
 impl TxnRead {
@@ -68,7 +68,7 @@ enum PendingRead {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum TxnPhase {
     Opening,
     Reading,
     Validating,
@@ -79,7 +79,7 @@ enum Phase {
 #[derive(Clone, Debug)]
 pub struct TxnExecution {
     /// The operations that the transaction is to perform.
-    pub program: Program,
+    pub program: TxnProgram,
     /// The results of the transaction's reads, in order.
     pub reads: Vec<TxnRead>,
     /// Whether all conditions (comparisons) of the transaction held. This is known once the
@@ -88,14 +88,14 @@ pub struct TxnExecution {
     /// Whether the commit was a retry of an attempt that had already taken effect. The results of
     /// reads inside the commit request are then unknown.
     pub repeated: bool,
-    ranges: Vec<Compare>,
+    ranges: Vec<TransactionComparison>,
     pending_reads: VecDeque<PendingRead>,
-    validations: VecDeque<(ShardId, Vec<Compare>)>,
-    phase: Phase,
+    validations: VecDeque<(ShardId, Vec<TransactionComparison>)>,
+    phase: TxnPhase,
     request: Option<Request>,
     /// The view (read-only snapshot) that the transaction reads from, if any. It must be closed at
     /// the end.
-    pub view: Option<OpenView>,
+    pub view: Option<ViewHandle>,
     shards: u16,
     key_zone: usize,
     op_id: OpId,
@@ -109,7 +109,7 @@ pub struct TxnExecution {
     oldest_in_doubt: Option<KeyspaceId>,
     /// The ids of the shards' Raft logs in the keyspace `sent_to`, according to the node that
     /// received the request.
-    logs: ShardLogs,
+    logs: ShardLogIds,
     /// The time after which no new attempt is started.
     pub give_up_at: u64,
 }
@@ -117,7 +117,7 @@ pub struct TxnExecution {
 impl TxnExecution {
     /// Creates a transaction that has not sent any request.
     pub fn new(
-        program: Program,
+        program: TxnProgram,
         key_zone: usize,
         shards: u16,
         op_id: OpId,
@@ -140,9 +140,9 @@ impl TxnExecution {
             );
         }
         let phase = match program.read_mode() {
-            ReadMode::View => Phase::Opening,
-            ReadMode::Interactive if !pending_reads.is_empty() => Phase::Reading,
-            ReadMode::Interactive | ReadMode::OneShot => Phase::Committing,
+            TxnReadMode::View => TxnPhase::Opening,
+            TxnReadMode::Interactive if !pending_reads.is_empty() => TxnPhase::Reading,
+            TxnReadMode::Interactive | TxnReadMode::OneShot => TxnPhase::Committing,
         };
         Self {
             program,
@@ -162,7 +162,7 @@ impl TxnExecution {
             sent_to: None,
             newest: None,
             oldest_in_doubt: None,
-            logs: ShardLogs::default(),
+            logs: ShardLogIds::default(),
             give_up_at,
         }
     }
@@ -177,11 +177,11 @@ impl TxnExecution {
 
     fn next_request(&mut self) -> Option<Request> {
         match self.phase {
-            Phase::Opening => Some(Request::ViewOpen {
+            TxnPhase::Opening => Some(Request::ViewOpen {
                 keyspace: KeyspaceId::DEFAULT,
             }),
-            Phase::Reading => self.read_request(),
-            Phase::Validating => self.validations.front().map(|(shard, compare)| {
+            TxnPhase::Reading => self.read_request(),
+            TxnPhase::Validating => self.validations.front().map(|(shard, compare)| {
                 build_read(
                     ReadLevel::Linearizable,
                     Query::Validate {
@@ -190,7 +190,7 @@ impl TxnExecution {
                     },
                 )
             }),
-            Phase::Committing => self.commit_request(),
+            TxnPhase::Committing => self.commit_request(),
         }
     }
 
@@ -229,7 +229,7 @@ impl TxnExecution {
                         from,
                         to,
                         limit: 100,
-                        filter: Filter::Live,
+                        filter: ScanFilter::Live,
                         keys_only: false,
                     }
                 } else {
@@ -254,14 +254,14 @@ impl TxnExecution {
     /// Returns the keyspace that the last request was sent to, if the transaction may have
     /// committed there. A read-only transaction has no effect, but it also commits.
     pub fn may_have_committed_at(&self) -> Option<KeyspaceId> {
-        let is_committing_read = self.phase == Phase::Committing && self.program.is_read_only();
+        let is_committing_read = self.phase == TxnPhase::Committing && self.program.is_read_only();
         self.sent_to
             .filter(|_| self.may_have_effect || is_committing_read)
     }
 
     /// Records that a request is about to be sent to `keyspace`, whose shards have the Raft logs
     /// identified by `logs`.
-    pub fn record_target(&mut self, keyspace: KeyspaceId, logs: ShardLogs) {
+    pub fn record_target(&mut self, keyspace: KeyspaceId, logs: ShardLogIds) {
         self.oldest_in_doubt = self
             .oldest_in_doubt
             .into_iter()
@@ -290,7 +290,7 @@ impl TxnExecution {
 
     /// Handles a timeout of the current request.
     pub fn on_timeout(&mut self, now: u64) -> NextTxnStep {
-        self.may_have_effect |= self.phase == Phase::Committing && !self.program.is_read_only();
+        self.may_have_effect |= self.phase == TxnPhase::Committing && !self.program.is_read_only();
         if now < self.give_up_at && self.can_retry() {
             NextTxnStep::Retry
         } else {
@@ -302,21 +302,21 @@ impl TxnExecution {
     /// (read-only snapshot) and only the response was lost, the client simply requests a new view.
     fn can_retry(&self) -> bool {
         match self.phase {
-            Phase::Opening | Phase::Reading | Phase::Validating => true,
-            Phase::Committing => self.op_id.id != 0,
+            TxnPhase::Opening | TxnPhase::Reading | TxnPhase::Validating => true,
+            TxnPhase::Committing => self.op_id.id != 0,
         }
     }
 
     fn give_up(&self) -> NextTxnStep {
         NextTxnStep::Done(if self.may_have_effect {
-            Status::Info
+            OperationStatus::Info
         } else {
-            Status::Fail
+            OperationStatus::Fail
         })
     }
 
     fn on_error(&mut self, now: u64, error: &Error) -> NextTxnStep {
-        let is_committing = self.phase == Phase::Committing && !self.program.is_read_only();
+        let is_committing = self.phase == TxnPhase::Committing && !self.program.is_read_only();
         self.may_have_effect |= is_committing && error.effect() != EffectStatus::None;
         if should_retry(error) && now < self.give_up_at {
             return NextTxnStep::Retry;
@@ -329,18 +329,20 @@ impl TxnExecution {
         match response {
             Response::ViewOpened(view) => {
                 self.view = Some(view);
-                self.phase = Phase::Reading;
+                self.phase = TxnPhase::Reading;
                 self.advance()
             }
             Response::Read(ReadResult::Validated(true)) => {
                 self.validations.pop_front();
                 self.advance()
             }
-            Response::Read(ReadResult::Validated(false)) => NextTxnStep::Done(Status::Fail),
+            Response::Read(ReadResult::Validated(false)) => {
+                NextTxnStep::Done(OperationStatus::Fail)
+            }
             Response::Read(read) => self.on_read_result(read),
             Response::Written(_) => {
                 self.succeeded = true;
-                NextTxnStep::Done(Status::Ok)
+                NextTxnStep::Done(OperationStatus::Ok)
             }
             Response::Transacted(transacted) => {
                 self.succeeded = transacted.succeeded;
@@ -351,7 +353,7 @@ impl TxnExecution {
                         self.reads.push(TxnRead::unstamped(key, set));
                     }
                 }
-                NextTxnStep::Done(Status::Ok)
+                NextTxnStep::Done(OperationStatus::Ok)
             }
             Response::KeyspaceCreated(_)
             | Response::NodeChanged(_)
@@ -370,12 +372,12 @@ impl TxnExecution {
             | Response::MirrorGeneration(_)
             | Response::CounterWritten(..)
             | Response::LeasesFreed(_)
-            | Response::Internal(_) => NextTxnStep::Done(Status::Info),
+            | Response::Internal(_) => NextTxnStep::Done(OperationStatus::Info),
         }
     }
 
     fn on_read_result(&mut self, result: ReadResult) -> NextTxnStep {
-        let is_one_shot = self.phase == Phase::Committing;
+        let is_one_shot = self.phase == TxnPhase::Committing;
         let key = match self.pending_reads.pop_front() {
             Some(PendingRead::Key(key)) => key,
             Some(PendingRead::Range(..)) | None => Bytes::new(),
@@ -402,7 +404,7 @@ impl TxnExecution {
             } => {
                 let shard = ShardId(u16::try_from(self.ranges.len()).unwrap_or(0));
                 let from = self.program.scan_prefix(self.key_zone).unwrap_or_default();
-                self.ranges.push(Compare::RangeUnchanged {
+                self.ranges.push(TransactionComparison::RangeUnchanged {
                     shard,
                     from,
                     to: end,
@@ -421,11 +423,11 @@ impl TxnExecution {
             | ReadResult::Mirrored(..) => {}
         }
         if is_one_shot {
-            return NextTxnStep::Done(Status::Ok);
+            return NextTxnStep::Done(OperationStatus::Ok);
         }
         if self.view.is_none() && !validations.is_empty() && !self.has_consistent_reads() {
             self.validations = validations;
-            self.phase = Phase::Validating;
+            self.phase = TxnPhase::Validating;
         }
         self.advance()
     }
@@ -446,29 +448,29 @@ impl TxnExecution {
     }
 
     /// Returns the comparisons that validate the reads so far, grouped by shard.
-    fn build_validations(&self) -> VecDeque<(ShardId, Vec<Compare>)> {
-        let mut by_shard: BTreeMap<ShardId, Vec<Compare>> = BTreeMap::new();
+    fn build_validations(&self) -> VecDeque<(ShardId, Vec<TransactionComparison>)> {
+        let mut by_shard: BTreeMap<ShardId, Vec<TransactionComparison>> = BTreeMap::new();
         for compare in self.compares() {
             let shard = match &compare {
-                Compare::RangeUnchanged { shard, .. } => *shard,
-                Compare::Unchanged { key, .. }
-                | Compare::Absent { key }
-                | Compare::Exists { key }
-                | Compare::Value { key, .. }
-                | Compare::Context { key, .. } => program::shard(key, self.shards),
+                TransactionComparison::RangeUnchanged { shard, .. } => *shard,
+                TransactionComparison::Unchanged { key, .. }
+                | TransactionComparison::Absent { key }
+                | TransactionComparison::Exists { key }
+                | TransactionComparison::Value { key, .. }
+                | TransactionComparison::Context { key, .. } => program::shard(key, self.shards),
             };
             by_shard.entry(shard).or_default().push(compare);
         }
         by_shard.into_iter().collect()
     }
 
-    fn compares(&self) -> Vec<Compare> {
+    fn compares(&self) -> Vec<TransactionComparison> {
         if !self.ranges.is_empty() {
             return self.ranges.clone();
         }
         self.reads
             .iter()
-            .map(|read| Compare::Unchanged {
+            .map(|read| TransactionComparison::Unchanged {
                 key: read.key.clone(),
                 stamp: read.stamp,
             })
@@ -476,26 +478,26 @@ impl TxnExecution {
     }
 
     fn advance(&mut self) -> NextTxnStep {
-        if self.phase == Phase::Validating && self.validations.is_empty() {
-            self.phase = Phase::Reading;
+        if self.phase == TxnPhase::Validating && self.validations.is_empty() {
+            self.phase = TxnPhase::Reading;
         }
-        if self.phase == Phase::Reading && self.pending_reads.is_empty() {
+        if self.phase == TxnPhase::Reading && self.pending_reads.is_empty() {
             self.succeeded = true;
             if self.program.is_read_only() {
-                return NextTxnStep::Done(Status::Ok);
+                return NextTxnStep::Done(OperationStatus::Ok);
             }
-            self.phase = Phase::Committing;
+            self.phase = TxnPhase::Committing;
         }
         match self.request() {
             Some(request) => NextTxnStep::Send(Box::new(request)),
             // The transaction has nothing to write.
-            None => NextTxnStep::Done(Status::Ok),
+            None => NextTxnStep::Done(OperationStatus::Ok),
         }
     }
 
     fn commit_request(&mut self) -> Option<Request> {
         match (&self.program, self.program.read_mode()) {
-            (Program::Registers(ReadMode::OneShot, steps), _) if steps.len() == 1 => {
+            (TxnProgram::Registers(TxnReadMode::OneShot, steps), _) if steps.len() == 1 => {
                 let step = steps.first()?;
                 let key = program::register_key(self.key_zone, step.key);
                 return Some(match step.write {
@@ -503,7 +505,7 @@ impl TxnExecution {
                     Some(value) => self.plain_write(key, value),
                 });
             }
-            (Program::ForkWrite { group, key }, _) => {
+            (TxnProgram::ForkWrite { group, key }, _) => {
                 return Some(self.plain_write(program::fork_key(self.key_zone, *group, *key), 1));
             }
             (_, _) => {}
@@ -529,8 +531,14 @@ impl TxnExecution {
         })
     }
 
-    fn commit_branches(&self) -> Option<(Vec<Compare>, Vec<Action>, Vec<Action>)> {
-        if let Program::Swap {
+    fn commit_branches(
+        &self,
+    ) -> Option<(
+        Vec<TransactionComparison>,
+        Vec<TransactionAction>,
+        Vec<TransactionAction>,
+    )> {
+        if let TxnProgram::Swap {
             key,
             expected,
             other,
@@ -539,11 +547,11 @@ impl TxnExecution {
         {
             let key = program::register_key(self.key_zone, key);
             let other = program::register_key(self.key_zone, other);
-            let compare = Compare::Value {
+            let compare = TransactionComparison::Value {
                 key: key.clone(),
                 value: values::encode_number(expected),
             };
-            let get = |key: &Bytes| Action::Get { key: key.clone() };
+            let get = |key: &Bytes| TransactionAction::Get { key: key.clone() };
             let put = |key: &Bytes, value| write_action(key, values::encode_number(value));
             return Some((
                 vec![compare],
@@ -551,11 +559,11 @@ impl TxnExecution {
                 vec![get(&key), get(&other)],
             ));
         }
-        if let Program::Registers(ReadMode::OneShot, steps) = &self.program {
+        if let TxnProgram::Registers(TxnReadMode::OneShot, steps) = &self.program {
             let actions = steps.iter().map(|step| {
                 let key = program::register_key(self.key_zone, step.key);
                 match step.write {
-                    None => Action::Get { key },
+                    None => TransactionAction::Get { key },
                     Some(value) => write_action(&key, values::encode_number(value)),
                 }
             });
@@ -579,8 +587,8 @@ impl TxnExecution {
 
 /// Returns a write action for a transaction. It overwrites any existing version, because the
 /// transaction's reads are validated separately.
-pub fn write_action(key: &Bytes, value: Bytes) -> Action {
-    Action::Write {
+pub fn write_action(key: &Bytes, value: Bytes) -> TransactionAction {
+    TransactionAction::Write {
         key: key.clone(),
         content: Content::Value(value),
         intent: WriteIntent::Overwrite,

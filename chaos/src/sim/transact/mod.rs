@@ -20,10 +20,10 @@ use meridian_causal::OpId;
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::{Draw, MS};
+use crate::sim::rng::{MS, RandomDraws};
 use crate::sim::scenario::WorkloadProfile;
 use execution::TxnExecution;
-use program::Program;
+use program::TxnProgram;
 
 /// A simulated client that runs one transaction after the other.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub struct TxnClient {
     /// The number of requests sent so far.
     pub sent: u32,
     /// The number of the request whose response is awaited, or 0 while the client pauses.
-    pub awaited: u32,
+    pub awaited_request: u32,
     /// The logical process id under which the client appears in the transaction history. As in
     /// Jepsen, it changes after each transaction with an unknown outcome.
     pub process: u64,
@@ -70,7 +70,7 @@ impl TxnClient {
             running: None,
             invoke_ns: 0,
             sent: 0,
-            awaited: 0,
+            awaited_request: 0,
             process: u64::try_from(index).unwrap_or(0),
             values_written: 0,
             last_seen: 0,
@@ -87,12 +87,12 @@ impl TxnClient {
             (index + 1) * 1_000_000 + written
         };
         let mut program = if self.profile.mix.is_some_and(|mix| mix.is_bank) {
-            Program::draw_bank(&mut self.rng)
+            TxnProgram::draw_bank(&mut self.rng)
         } else {
-            Program::draw(&mut self.rng, now, next_value)
+            TxnProgram::draw(&mut self.rng, now, next_value)
         };
         self.values_written = written;
-        if let Program::Swap { expected, .. } = &mut program {
+        if let TxnProgram::Swap { expected, .. } = &mut program {
             *expected = self.last_seen;
         }
         let op_id = OpId {

@@ -10,7 +10,7 @@ use meridian_core::catalog::shard_of;
 use meridian_core::ids::ShardId;
 use rand::rngs::SmallRng;
 
-use crate::sim::rng::{Draw, SEC};
+use crate::sim::rng::{RandomDraws, SEC};
 
 /// The number of accounts per zone in the bank-transfer workload.
 pub const ACCOUNTS: u64 = 6;
@@ -31,7 +31,7 @@ const KEY_ROTATION_NS: u64 = 12 * SEC;
 
 /// One read or write of a list or register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct KeyAccess {
     /// The number of the list or register that is accessed.
     pub key: u64,
     /// The value to append or write, or `None` for a read.
@@ -40,7 +40,7 @@ pub struct Step {
 
 /// The way in which a transaction performs its reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadMode {
+pub enum TxnReadMode {
     /// The keys are read one after the other, and validated when the transaction commits.
     Interactive,
     /// The keys are read from a view (a read-only snapshot of the keyspace).
@@ -52,11 +52,11 @@ pub enum ReadMode {
 
 /// The operations of one simulated transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Program {
+pub enum TxnProgram {
     /// Appends to lists and reads them.
-    Lists(ReadMode, Vec<Step>),
+    Lists(TxnReadMode, Vec<KeyAccess>),
     /// Writes registers and reads them.
-    Registers(ReadMode, Vec<Step>),
+    Registers(TxnReadMode, Vec<KeyAccess>),
     /// A compare-and-swap. If a register holds the value that this client last saw, writes that
     /// register and a second one. Otherwise reads both.
     Swap {
@@ -79,7 +79,7 @@ pub enum Program {
         amount: i64,
     },
     /// Reads all bank accounts, so that their total can be checked.
-    Audit(ReadMode),
+    Audit(TxnReadMode),
     /// Withdraws from one side of a pair of balances, if the sum of both sides covers the amount.
     /// This tests for write skew.
     Withdraw {
@@ -91,7 +91,7 @@ pub enum Program {
         amount: i64,
     },
     /// Reads both balances of a pair that `Withdraw` updates, to detect write skew.
-    ReadPair(u64, ReadMode),
+    ReadPair(u64, TxnReadMode),
     /// Scans a group of keys with a common prefix, and claims the group by inserting a key if it is
     /// empty. Otherwise it may release the group by deleting that key. This tests for phantoms.
     Claim {
@@ -113,10 +113,10 @@ pub enum Program {
     },
     /// Reads all keys of a group that `ForkWrite` writes, to detect the long-fork anomaly. These
     /// keys are written once.
-    ForkRead(u64, ReadMode),
+    ForkRead(u64, TxnReadMode),
 }
 
-impl Program {
+impl TxnProgram {
     /// Returns whether the program may write anything.
     pub fn has_writes(&self) -> bool {
         match self {
@@ -163,9 +163,9 @@ impl Program {
             }
             30..50 => {
                 let mode = match rng.between(0, 10) {
-                    0..5 => ReadMode::Interactive,
-                    5..7 => ReadMode::View,
-                    _ => ReadMode::OneShot,
+                    0..5 => TxnReadMode::Interactive,
+                    5..7 => TxnReadMode::View,
+                    _ => TxnReadMode::OneShot,
                 };
                 let steps = draw_steps(rng, 0, REGISTERS, &mut next_value);
                 Self::Registers(mode, drop_view_writes(mode, steps))
@@ -203,12 +203,12 @@ impl Program {
     /// Returns read-only transactions that together read all lists, registers and accounts that
     /// exist at `now`, from one snapshot.
     pub fn read_everything(now: u64) -> [Self; 3] {
-        let read = |key| Step { key, write: None };
+        let read = |key| KeyAccess { key, write: None };
         let lists = (now / KEY_ROTATION_NS + 1) * LISTS;
         [
-            Self::Lists(ReadMode::View, (0..lists).map(read).collect()),
-            Self::Registers(ReadMode::View, (0..REGISTERS + 2).map(read).collect()),
-            Self::Audit(ReadMode::View),
+            Self::Lists(TxnReadMode::View, (0..lists).map(read).collect()),
+            Self::Registers(TxnReadMode::View, (0..REGISTERS + 2).map(read).collect()),
+            Self::Audit(TxnReadMode::View),
         ]
     }
 
@@ -228,17 +228,17 @@ impl Program {
     }
 
     /// Returns the way in which the program performs its reads.
-    pub const fn read_mode(&self) -> ReadMode {
+    pub const fn read_mode(&self) -> TxnReadMode {
         match self {
             Self::Lists(mode, _)
             | Self::Registers(mode, _)
             | Self::Audit(mode)
             | Self::ReadPair(_, mode)
             | Self::ForkRead(_, mode) => *mode,
-            Self::ScanGroup(_) => ReadMode::View,
-            Self::Swap { .. } | Self::ForkWrite { .. } => ReadMode::OneShot,
+            Self::ScanGroup(_) => TxnReadMode::View,
+            Self::Swap { .. } | Self::ForkWrite { .. } => TxnReadMode::OneShot,
             Self::Transfer { .. } | Self::Withdraw { .. } | Self::Claim { .. } => {
-                ReadMode::Interactive
+                TxnReadMode::Interactive
             }
         }
     }
@@ -295,18 +295,18 @@ impl Program {
     }
 }
 
-fn draw_read_mode(rng: &mut SmallRng, view_share: f64) -> ReadMode {
+fn draw_read_mode(rng: &mut SmallRng, view_share: f64) -> TxnReadMode {
     if rng.chance(view_share) {
-        ReadMode::View
+        TxnReadMode::View
     } else {
-        ReadMode::Interactive
+        TxnReadMode::Interactive
     }
 }
 
 /// Turns all writes in `steps` into reads if the transaction reads from a view, which is a
 /// read-only snapshot.
-fn drop_view_writes(mode: ReadMode, mut steps: Vec<Step>) -> Vec<Step> {
-    if mode == ReadMode::View {
+fn drop_view_writes(mode: TxnReadMode, mut steps: Vec<KeyAccess>) -> Vec<KeyAccess> {
+    if mode == TxnReadMode::View {
         for step in &mut steps {
             step.write = None;
         }
@@ -319,9 +319,9 @@ fn draw_steps(
     first: u64,
     key_count: u64,
     next_value: &mut impl FnMut() -> u64,
-) -> Vec<Step> {
+) -> Vec<KeyAccess> {
     let count = rng.between(1, 5);
-    let mut steps: Vec<Step> = Vec::new();
+    let mut steps: Vec<KeyAccess> = Vec::new();
     for _ in 0..count {
         let key = first + rng.between(0, key_count);
         let write = rng.chance(0.5).then(&mut *next_value);
@@ -329,7 +329,7 @@ fn draw_steps(
             .iter()
             .any(|step| step.key == key && (step.write.is_some() || write.is_some()));
         if !conflicts {
-            steps.push(Step { key, write });
+            steps.push(KeyAccess { key, write });
         }
     }
     steps

@@ -10,7 +10,7 @@
 
 use meridian_causal::{Incarnation, ZoneId};
 use meridian_core::api::request::{Query, Request};
-use meridian_core::api::transaction::{Compare, Stamp};
+use meridian_core::api::transaction::{KeyChangeIndex, TransactionComparison};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
@@ -18,7 +18,7 @@ use super::program;
 
 /// The range of log indexes during which a key had the value that a read returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ValidSpan {
+pub(super) struct UnchangedLogRange {
     pub(super) log: Incarnation,
     pub(super) from: u64,
     pub(super) through: u64,
@@ -27,9 +27,9 @@ pub(super) struct ValidSpan {
 /// The identities of the Raft logs that serve the shards of a keyspace in one zone, indexed by
 /// shard.
 #[derive(Clone, Debug, Default)]
-pub struct ShardLogs(Vec<Incarnation>);
+pub struct ShardLogIds(Vec<Incarnation>);
 
-impl ShardLogs {
+impl ShardLogIds {
     /// Looks up, in a node's cluster metadata, the id of the Raft log that serves each shard of
     /// `keyspace` in `zone`.
     pub fn from_catalog(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -> Self {
@@ -49,7 +49,7 @@ impl ShardLogs {
     /// XORs a key's stamp (the log index of its last change) with the id of the shard's Raft log,
     /// so that it is valid only in that log. This is its own inverse, so it also unmasks a stamp
     /// that a client sends back.
-    pub(super) fn mask_key(&self, shard: ShardId, stamp: Stamp) -> Stamp {
+    pub(super) fn mask_key(&self, shard: ShardId, stamp: KeyChangeIndex) -> KeyChangeIndex {
         stamp.map(|index| index ^ self.log_of(shard).raw())
     }
 
@@ -61,10 +61,15 @@ impl ShardLogs {
 
     /// Returns the range of log indexes during which a key had the value that was read, or `None`
     /// if nothing is stored for the key.
-    pub(super) fn span(&self, shard: ShardId, stamp: Stamp, through: u64) -> Option<ValidSpan> {
+    pub(super) fn span(
+        &self,
+        shard: ShardId,
+        stamp: KeyChangeIndex,
+        through: u64,
+    ) -> Option<UnchangedLogRange> {
         let log = self.log_of(shard);
         let from = stamp.filter(|from| *from <= through)?;
-        Some(ValidSpan { log, from, through })
+        Some(UnchangedLogRange { log, from, through })
     }
 
     /// Restores the raw read stamps (tokens that validate a transaction's reads) in a client's
@@ -79,32 +84,32 @@ impl ShardLogs {
         }
     }
 
-    fn unmask_all(&self, compares: &mut [Compare]) {
+    fn unmask_all(&self, compares: &mut [TransactionComparison]) {
         for compare in compares {
             self.unmask_compare(compare);
         }
     }
 
-    fn unmask_compare(&self, compare: &mut Compare) {
+    fn unmask_compare(&self, compare: &mut TransactionComparison) {
         let shards = u16::try_from(self.0.len()).unwrap_or(u16::MAX);
         match compare {
-            Compare::Unchanged { key, stamp } => {
+            TransactionComparison::Unchanged { key, stamp } => {
                 *stamp = self.mask_key(program::shard(key, shards.max(1)), *stamp);
             }
-            Compare::RangeUnchanged { shard, stamp, .. } => {
+            TransactionComparison::RangeUnchanged { shard, stamp, .. } => {
                 *stamp = self.mask_range(*shard, *stamp);
             }
-            Compare::Absent { .. }
-            | Compare::Exists { .. }
-            | Compare::Value { .. }
-            | Compare::Context { .. } => {}
+            TransactionComparison::Absent { .. }
+            | TransactionComparison::Exists { .. }
+            | TransactionComparison::Value { .. }
+            | TransactionComparison::Context { .. } => {}
         }
     }
 }
 
 /// Returns whether all reads were current at one point in time: the index ranges in `spans` all
 /// belong to one Raft log and have an index in common.
-pub(super) fn spans_overlap(spans: &[Option<ValidSpan>]) -> bool {
+pub(super) fn spans_overlap(spans: &[Option<UnchangedLogRange>]) -> bool {
     let Some(spans) = spans.iter().copied().collect::<Option<Vec<_>>>() else {
         return false;
     };
@@ -123,16 +128,16 @@ mod tests {
 
     use super::*;
 
-    fn logs(raw: u64) -> ShardLogs {
-        ShardLogs(vec![
+    fn logs(raw: u64) -> ShardLogIds {
+        ShardLogIds(vec![
             Incarnation::from_raw(raw),
             Incarnation::from_raw(raw + 1),
         ])
     }
 
-    fn validate_request(stamp: Stamp, range: u128) -> Request {
+    fn validate_request(stamp: KeyChangeIndex, range: u128) -> Request {
         let key = Bytes::from_static(b"x/0/r/0");
-        let range = Compare::RangeUnchanged {
+        let range = TransactionComparison::RangeUnchanged {
             shard: ShardId(1),
             from: Bytes::new(),
             to: Bytes::new(),
@@ -143,7 +148,7 @@ mod tests {
             level: ReadLevel::Linearizable,
             query: Query::Validate {
                 shard: ShardId(0),
-                compare: vec![Compare::Unchanged { key, stamp }, range],
+                compare: vec![TransactionComparison::Unchanged { key, stamp }, range],
             },
             session: None,
         })

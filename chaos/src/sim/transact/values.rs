@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, SiblingSet};
-use meridian_core::api::transaction::Action;
+use meridian_core::api::transaction::TransactionAction;
 use meridian_core::api::write::WriteIntent;
 
 use super::execution::{TxnRead, write_action};
-use super::program::{self, OPENING_BALANCE, Program};
+use super::program::{self, OPENING_BALANCE, TxnProgram};
 
 /// Encodes a number as a stored value, in decimal text.
 pub fn encode_number(value: u64) -> Bytes {
@@ -20,7 +20,9 @@ fn encode_amount(value: i64) -> Bytes {
 
 fn value_text(set: &SiblingSet) -> Option<String> {
     let versions = set.versions();
-    let value = versions.iter().find_map(meridian_causal::Version::value);
+    let value = versions
+        .iter()
+        .find_map(meridian_causal::GroupedVersion::value);
     value.and_then(|value| String::from_utf8(value.to_vec()).ok())
 }
 
@@ -54,9 +56,13 @@ fn find_read<'f>(reads: &'f [TxnRead], key: &Bytes) -> Option<&'f SiblingSet> {
 
 /// Returns the writes that an interactive transaction commits, given the results of its reads.
 /// Returns `None` if there is nothing to write.
-pub fn build_writes(program: &Program, zone: usize, reads: &[TxnRead]) -> Option<Vec<Action>> {
+pub fn build_writes(
+    program: &TxnProgram,
+    zone: usize,
+    reads: &[TxnRead],
+) -> Option<Vec<TransactionAction>> {
     let writes = match program {
-        Program::Lists(_, steps) => steps
+        TxnProgram::Lists(_, steps) => steps
             .iter()
             .filter_map(|step| {
                 let value = step.write?;
@@ -67,7 +73,7 @@ pub fn build_writes(program: &Program, zone: usize, reads: &[TxnRead]) -> Option
                 Some(write_action(&key, Bytes::from(current.join(","))))
             })
             .collect(),
-        Program::Registers(_, steps) => steps
+        TxnProgram::Registers(_, steps) => steps
             .iter()
             .filter_map(|step| {
                 Some(write_action(
@@ -76,19 +82,19 @@ pub fn build_writes(program: &Program, zone: usize, reads: &[TxnRead]) -> Option
                 ))
             })
             .collect(),
-        Program::Transfer { from, to, amount } => {
+        TxnProgram::Transfer { from, to, amount } => {
             transfer_writes(zone, [*from, *to], *amount, reads)?
         }
-        Program::Withdraw { pair, side, amount } => {
+        TxnProgram::Withdraw { pair, side, amount } => {
             vec![withdraw_write(zone, *pair, *side, *amount, reads)?]
         }
-        Program::Claim { group, name } => match reads {
+        TxnProgram::Claim { group, name } => match reads {
             [] => {
                 let mut key = program::group_prefix(zone, *group).to_vec();
                 key.extend_from_slice(name.to_string().as_bytes());
                 vec![write_action(&Bytes::from(key), encode_number(*name))]
             }
-            [current, ..] if name.is_multiple_of(2) => vec![Action::Write {
+            [current, ..] if name.is_multiple_of(2) => vec![TransactionAction::Write {
                 key: current.key.clone(),
                 content: Content::Tombstone,
                 intent: WriteIntent::Overwrite,
@@ -96,12 +102,12 @@ pub fn build_writes(program: &Program, zone: usize, reads: &[TxnRead]) -> Option
             }],
             _ => return None,
         },
-        Program::Swap { .. }
-        | Program::Audit(_)
-        | Program::ReadPair(..)
-        | Program::ScanGroup(_)
-        | Program::ForkWrite { .. }
-        | Program::ForkRead(..) => return None,
+        TxnProgram::Swap { .. }
+        | TxnProgram::Audit(_)
+        | TxnProgram::ReadPair(..)
+        | TxnProgram::ScanGroup(_)
+        | TxnProgram::ForkWrite { .. }
+        | TxnProgram::ForkRead(..) => return None,
     };
     (!writes.is_empty()).then_some(writes)
 }
@@ -111,7 +117,7 @@ fn transfer_writes(
     [from, to]: [u64; 2],
     quantity: i64,
     reads: &[TxnRead],
-) -> Option<Vec<Action>> {
+) -> Option<Vec<TransactionAction>> {
     let (from, to) = (
         program::account_key(zone, from),
         program::account_key(zone, to),
@@ -132,7 +138,7 @@ fn withdraw_write(
     side: u64,
     quantity: i64,
     reads: &[TxnRead],
-) -> Option<Action> {
+) -> Option<TransactionAction> {
     let sides = [
         program::pair_key(zone, pair, 0),
         program::pair_key(zone, pair, 1),

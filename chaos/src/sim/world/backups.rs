@@ -10,13 +10,13 @@ use meridian_core::error::Error;
 use super::World;
 use super::event::Event;
 use super::request_ids::BACKUPS;
-use crate::serializability::Status;
+use crate::serializability::OperationStatus;
 use crate::sim::backup::CompletedBackup;
 use crate::sim::backup::client::BackupClient;
 use crate::sim::rng::{MS, RngStreams, SEC};
 use crate::sim::transact::check::TxnRecord;
 use crate::sim::transact::execution::TxnRead;
-use crate::sim::transact::program::Program;
+use crate::sim::transact::program::TxnProgram;
 
 /// No backup starts before this time, so that the cluster can bootstrap first.
 const EARLIEST_START_NS: u64 = 4 * SEC;
@@ -133,7 +133,7 @@ impl World {
             backup.zone
         };
         let (invoke_ns, complete_ns) = backup.opened_ns;
-        for (process, program) in (FIRST_PROCESS..).zip(Program::read_everything(complete_ns)) {
+        for (process, program) in (FIRST_PROCESS..).zip(TxnProgram::read_everything(complete_ns)) {
             let keys = program.read_keys(zone).into_iter();
             let found = keys.map(|key| {
                 let set = backup.get(&key);
@@ -145,7 +145,7 @@ impl World {
                 process,
                 invoke_ns,
                 complete_ns: Some(complete_ns),
-                status: Status::Ok,
+                status: OperationStatus::Ok,
                 reads: found.collect(),
                 program,
                 succeeded: true,

@@ -4,8 +4,10 @@
 //! `checkers::caches` checks that every change is covered by an invalidation.
 
 use bytes::Bytes;
-use meridian_core::api::invalidation::{ChangePosition, Invalidation};
-use meridian_core::api::request::{Filter, Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::api::invalidation::{ChangePosition, InvalidationQuery};
+use meridian_core::api::request::{
+    Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter,
+};
 use meridian_core::error::Error;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::SCAN_KEYS_MAX;
@@ -15,7 +17,7 @@ use super::World;
 use super::event::Event;
 use super::request_ids::{CACHES, split_attempt_id};
 use crate::checkers::CacheChecker;
-use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::sim::scenario::Scenario;
 use crate::sim::violation::Violation;
 
@@ -74,12 +76,12 @@ impl CacheClient {
                 from: Bytes::new(),
                 to: None,
                 limit: SCAN_KEYS_MAX,
-                filter: Filter::Live,
+                filter: ScanFilter::Live,
                 keys_only: false,
             }
         } else {
             let prefix = Bytes::new();
-            Query::Invalidation(Invalidation {
+            Query::Invalidation(InvalidationQuery {
                 shard,
                 prefix,
                 after,

@@ -17,9 +17,9 @@ use super::request_ids::{
 };
 use crate::checkers::MirrorRead;
 use crate::sim::client::{RetryDecision, RunningOp, build_request};
-use crate::sim::history::{Action, Operation, Outcome};
+use crate::sim::history::{ClientAction, Operation, OperationOutcome};
 use crate::sim::nemesis::FaultKind;
-use crate::sim::rng::{Draw, MS};
+use crate::sim::rng::{MS, RandomDraws};
 
 impl World {
     /// Sends the next attempt of a client's operation, starting a new operation if none is in
@@ -77,7 +77,7 @@ impl World {
             attempts: 0,
             keyspace: KeyspaceId::DEFAULT,
             action,
-            outcome: Outcome::Info,
+            outcome: OperationOutcome::Info,
         });
     }
 
@@ -100,7 +100,7 @@ impl World {
         // stay in their own zone, so that the results describe that zone.
         let unconditional = matches!(
             running.action,
-            Action::Write {
+            ClientAction::Write {
                 intent: WriteIntent::Blind,
                 ..
             }
@@ -283,23 +283,23 @@ impl World {
 
 /// Replaces a read in another zone with a local linearizable read. Used when only one zone accepts
 /// writes, so a client has no other zone to move to.
-fn as_local_read(action: Action) -> Action {
+fn as_local_read(action: ClientAction) -> ClientAction {
     match action {
-        Action::Visit { key, .. } => Action::Get {
+        ClientAction::Visit { key, .. } => ClientAction::Get {
             key,
             level: ReadLevel::Linearizable,
         },
-        Action::Write { .. } | Action::Get { .. } | Action::Scan { .. } => action,
+        ClientAction::Write { .. } | ClientAction::Get { .. } | ClientAction::Scan { .. } => action,
     }
 }
 
 /// Converts a read into an eventual read, which the zone's mirror serves. Other actions are
 /// unchanged.
-fn as_mirror_read(action: Action) -> Action {
+fn as_mirror_read(action: ClientAction) -> ClientAction {
     let level = ReadLevel::Eventual;
     match action {
-        Action::Get { key, .. } => Action::Get { key, level },
-        Action::Scan { shard, from, .. } => Action::Scan { shard, from, level },
-        Action::Write { .. } | Action::Visit { .. } => action,
+        ClientAction::Get { key, .. } => ClientAction::Get { key, level },
+        ClientAction::Scan { shard, from, .. } => ClientAction::Scan { shard, from, level },
+        ClientAction::Write { .. } | ClientAction::Visit { .. } => action,
     }
 }

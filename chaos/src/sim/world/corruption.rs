@@ -20,7 +20,7 @@ use rand::rngs::SmallRng;
 use super::World;
 use crate::sim::disk::ValueLocation;
 use crate::sim::node::SimNode;
-use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// Maximum number of records whose values one fault damages.
@@ -28,7 +28,7 @@ const RECORDS_MAX: u64 = 16;
 
 /// The state of the fault that flips bytes in the stored values of one node at a time.
 #[derive(Debug)]
-pub(super) struct Corruption {
+pub(super) struct CorruptionFault {
     rng: SmallRng,
     /// When the next fault starts, or the current one ends.
     due_ns: u64,
@@ -40,7 +40,7 @@ pub(super) struct Corruption {
     reporting: BTreeSet<usize>,
 }
 
-impl Corruption {
+impl CorruptionFault {
     pub(super) fn new(streams: RngStreams) -> Self {
         let mut rng = streams.stream("corruption", 0);
         Self {
@@ -124,7 +124,7 @@ impl World {
         let Some((machine, catalog)) = machine.zip(machine.and_then(SimNode::catalog)) else {
             return Ok(());
         };
-        let targets = Targets::find(machine, &catalog)?;
+        let targets = CorruptionTargets::find(machine, &catalog)?;
         let mut damaged = 0;
         for _ in 0..rng.between(1, RECORDS_MAX) {
             if let Some(key) = rng.pick(&targets.records) {
@@ -145,7 +145,7 @@ impl World {
 
 /// The records of one node that a fault may damage.
 #[derive(Debug, Default)]
-struct Targets {
+struct CorruptionTargets {
     /// The storage keys of the records that may be damaged: the values in mirrors, and in Raft
     /// groups with several voters.
     records: Vec<Vec<u8>>,
@@ -156,7 +156,7 @@ struct Targets {
     spared: BTreeSet<ValueLocation>,
 }
 
-impl Targets {
+impl CorruptionTargets {
     fn find(machine: &SimNode, catalog: &Catalog) -> Result<Self, StorageError> {
         let voters = |stored: &[u8]| {
             let group = VersionKey::shard_prefix(stored).ok().and_then(|prefix| {

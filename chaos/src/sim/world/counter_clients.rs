@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::request::{KeyspaceConflicts, Request, Response, Write};
+use meridian_core::api::request::{ConflictPolicyRequest, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::error::{EffectStatus, Error};
@@ -26,7 +26,7 @@ use crate::checkers::CounterUpdate;
 use crate::sim::client::should_retry;
 use crate::sim::keys::{RATE_LIMIT_KEY, TTL_COUNTER_PREFIX};
 use crate::sim::map_workload::{self, MapWrite};
-use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 
 /// Number of counter clients in each zone.
 const CLIENTS_PER_ZONE: usize = 2;
@@ -53,14 +53,14 @@ const RETRY_LIMIT_NS: u64 = 8 * SEC;
 struct CounterClient {
     zone: usize,
     sent: u64,
-    pending: Option<PendingWrite>,
-    limiter: Option<LimiterStep>,
+    pending: Option<PendingCounterWrite>,
+    limiter: Option<RateLimiterStep>,
     writes_maps: bool,
 }
 
 /// The next operation of a rate-limiter client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LimiterStep {
+enum RateLimiterStep {
     Increment,
     /// Sets the TTL of the rate limiter's counter, because the client's last increment returned 1
     /// (so it started a new window) or its result is unknown.
@@ -68,7 +68,7 @@ enum LimiterStep {
 }
 
 #[derive(Clone, Debug)]
-struct PendingWrite {
+struct PendingCounterWrite {
     request: Request,
     op_id: OpId,
     request_id: u64,
@@ -105,7 +105,7 @@ impl CounterClients {
         let limiters = (0..zones).filter(|_| has_limiters);
         let counters =
             (0..zones * CLIENTS_PER_ZONE).map(|index| client(index / CLIENTS_PER_ZONE, None));
-        let limiters = limiters.map(|zone| client(zone, Some(LimiterStep::Increment)));
+        let limiters = limiters.map(|zone| client(zone, Some(RateLimiterStep::Increment)));
         let has_maps = streams.stream("mapping", 0).chance(MAPS_SHARE);
         let map_writers = (0..zones).filter(|_| has_maps).map(|zone| CounterClient {
             writes_maps: true,
@@ -135,11 +135,11 @@ impl CounterClients {
     }
 
     /// Returns the key, content and TTL of a rate-limiter client's next write.
-    fn limiter_write(&mut self, step: LimiterStep) -> (Bytes, Content, Option<u64>) {
+    fn limiter_write(&mut self, step: RateLimiterStep) -> (Bytes, Content, Option<u64>) {
         let key = Bytes::from_static(RATE_LIMIT_KEY);
         match step {
-            LimiterStep::Increment => (key, Content::Add(1), None),
-            LimiterStep::SetTtl => {
+            RateLimiterStep::Increment => (key, Content::Add(1), None),
+            RateLimiterStep::SetTtl => {
                 let (min_ms, max_ms) = WINDOW_MS;
                 (
                     key,
@@ -176,12 +176,16 @@ impl CounterClients {
 impl CounterClient {
     /// Returns whether this client still has to set the TTL of the rate limiter's counter.
     fn must_set_ttl(&self) -> bool {
-        self.limiter == Some(LimiterStep::SetTtl)
+        self.limiter == Some(RateLimiterStep::SetTtl)
     }
 
     /// Chooses a rate-limiter client's next step after an operation has finished or run out of
     /// retries.
-    fn advance_limiter(&mut self, done: &PendingWrite, result: Option<&Result<Response, Error>>) {
+    fn advance_limiter(
+        &mut self,
+        done: &PendingCounterWrite,
+        result: Option<&Result<Response, Error>>,
+    ) {
         let Some(step) = &mut self.limiter else {
             return;
         };
@@ -189,18 +193,18 @@ impl CounterClient {
             matches!(&done.request, Request::Write(write) if write.content.delta().is_some());
         *step = match result {
             Some(Ok(Response::Written(receipt))) if is_increment => match receipt.number {
-                Some(number) if number > 1 && !receipt.repeated => LimiterStep::Increment,
-                Some(_) | None => LimiterStep::SetTtl,
+                Some(number) if number > 1 && !receipt.repeated => RateLimiterStep::Increment,
+                Some(_) | None => RateLimiterStep::SetTtl,
             },
-            Some(Ok(_) | Err(Error::InvalidUpdate(_))) => LimiterStep::Increment,
+            Some(Ok(_) | Err(Error::InvalidUpdate(_))) => RateLimiterStep::Increment,
             Some(Err(error))
                 if is_increment
                     && error.effect() == EffectStatus::None
                     && !done.may_have_effect =>
             {
-                LimiterStep::Increment
+                RateLimiterStep::Increment
             }
-            Some(Err(_)) | None => LimiterStep::SetTtl,
+            Some(Err(_)) | None => RateLimiterStep::SetTtl,
         };
     }
 }
@@ -250,7 +254,7 @@ impl World {
             }
             let write = self.begin_counter_write(index, zone);
             if let Some(client) = self.counters.clients.get_mut(index) {
-                client.pending = Some(PendingWrite {
+                client.pending = Some(PendingCounterWrite {
                     op_id: write.op_id,
                     request: Request::Write(write),
                     request_id: 0,
@@ -335,7 +339,7 @@ impl World {
         let clock_spread_ms = 2 * self.scenario.faults.skew_ms_max;
         self.observer
             .record_conflict_policy(self.queue.now(), counters.conflicts, clock_spread_ms);
-        let request = KeyspaceConflicts {
+        let request = ConflictPolicyRequest {
             name: KEYSPACE_NAME.to_owned(),
             conflicts: counters.conflicts,
             combined_with: None,

@@ -14,7 +14,7 @@ use super::World;
 use super::event::Event;
 use crate::sim::nemesis::FaultKind;
 use crate::sim::operator::OperatorAction;
-use crate::sim::rng::{Draw, MS};
+use crate::sim::rng::{MS, RandomDraws};
 
 impl World {
     /// Replaces the next disk if the cluster reports that this is safe, and schedules the next

@@ -6,7 +6,7 @@ use meridian_core::api::request::{Request, Response};
 use meridian_core::error::Error;
 
 use super::faults::FaultStep;
-use super::zone_retirement::RetireStep;
+use super::zone_retirement::RetirementStep;
 use crate::sim::cluster_clock::ClockMessage;
 use crate::sim::operator::OperatorAction;
 
@@ -145,7 +145,7 @@ pub(super) enum Event {
     },
     /// A step is due in the scenario in which a zone is lost and then permanently removed from the
     /// cluster.
-    Retire(RetireStep),
+    Retire(RetirementStep),
     /// All clocks skip an hour in which nothing happens.
     SkipHour,
     /// The nemesis (fault injector) injects its next random fault.

@@ -12,7 +12,7 @@ use super::World;
 use super::event::Event;
 use crate::sim::node::NextCoreStep;
 use crate::sim::operator;
-use crate::sim::rng::{Draw, MS, RngStreams};
+use crate::sim::rng::{MS, RandomDraws, RngStreams};
 use crate::sim::violation::{CheckerResult, Violation};
 
 impl World {

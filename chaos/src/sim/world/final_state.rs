@@ -5,21 +5,21 @@
 
 use bytes::Bytes;
 use meridian_core::api::key_count::{CountKind, KeyCount};
-use meridian_core::api::request::{Filter, Query, ReadResult};
+use meridian_core::api::request::{Query, ReadResult, ScanFilter};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::ids::ShardId;
 use meridian_core::reads;
 
 use super::World;
-use crate::checkers::{FinalState, RecoveredWrites, ReplicaState};
+use crate::checkers::{FinalClusterState, RecoveredWrites, ReplicaState};
 use crate::sim::history::Operation;
 use crate::sim::node::zone_id;
 use crate::sim::violation::{CheckerResult, Violation};
 
 impl World {
     /// Reads the state of every replica directly from its storage engine.
-    pub(super) fn final_state(&self) -> Result<FinalState, Box<Violation>> {
-        let mut state = FinalState {
+    pub(super) fn final_state(&self) -> Result<FinalClusterState, Box<Violation>> {
+        let mut state = FinalClusterState {
             replicas: Vec::new(),
             at_ns: self.queue.now(),
             lineage: self.observer.lineage().clone(),
@@ -114,7 +114,7 @@ impl World {
                 from,
                 to: None,
                 limit: 100,
-                filter: Filter::Live,
+                filter: ScanFilter::Live,
                 keys_only: false,
             };
             let ReadResult::Page { keys, more } = self.query_engine(node, &query)? else {

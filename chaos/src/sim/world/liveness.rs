@@ -42,7 +42,7 @@ use super::event::Event;
 use super::name_resolution::KEYSPACE_NAME;
 use super::request_ids::WORLD_CLIENT;
 use crate::sim::client::build_request;
-use crate::sim::history::{Action, Operation, Outcome};
+use crate::sim::history::{ClientAction, Operation, OperationOutcome};
 use crate::sim::node::{node_index, zone_id};
 use crate::sim::operator::OperatorAction;
 use crate::sim::rng::{MS, SEC};
@@ -63,14 +63,14 @@ const CLOCK_REPAIR_NS: u64 = 20 * SEC;
 /// A request that the simulator sends to check convergence. It is stored so that the response can
 /// be interpreted.
 #[derive(Clone, Debug)]
-enum Probe {
+enum ConvergenceProbe {
     Groups { node: usize, core: usize },
     Lag { zone: usize, shard: u16 },
     Read { zone: usize, shard: u16 },
     Write { target: ZoneShard, operation: usize },
 }
 
-impl std::fmt::Display for Probe {
+impl std::fmt::Display for ConvergenceProbe {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Groups { node, core } => {
@@ -104,7 +104,7 @@ type ZoneShard = (usize, u16);
 /// The stages of the liveness phase, which starts when all faults are healed and waits for the
 /// cluster to converge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Phase {
+enum LivenessStage {
     #[default]
     Converging,
     /// All clocks are advanced an hour at a time until every stored op id (idempotency key) has
@@ -122,9 +122,9 @@ pub(super) struct LivenessState {
     pub(super) is_done: bool,
     /// The responses to the simulator's own requests, by request id.
     pub(super) responses: BTreeMap<u64, Result<Response, Error>>,
-    probes: BTreeMap<u64, Probe>,
+    probes: BTreeMap<u64, ConvergenceProbe>,
     sent: u64,
-    phase: Phase,
+    phase: LivenessStage,
     /// For each zone and shard, the index in the operation history of the write that tests whether
     /// it accepts writes again. The first convergence check creates these. A write that is retried
     /// for so long that its op id (idempotency key) expires is replaced by a new one.
@@ -166,7 +166,7 @@ impl World {
         let obstacle = self
             .check_convergence()
             .or_else(|| (!is_unchanged).then(changed));
-        if self.liveness.phase == Phase::ExpiringOpIds && self.liveness.has_op_ids() {
+        if self.liveness.phase == LivenessStage::ExpiringOpIds && self.liveness.has_op_ids() {
             self.skip_hour();
         }
         let Some(reason) = obstacle else {
@@ -203,17 +203,17 @@ impl World {
         self.send_probes()
     }
 
-    fn next_phase(&mut self) -> Option<Phase> {
+    fn next_phase(&mut self) -> Option<LivenessStage> {
         if self.heal_partial_partition() {
-            return Some(Phase::Converging);
+            return Some(LivenessStage::Converging);
         }
         match self.liveness.phase {
-            Phase::Converging => self
+            LivenessStage::Converging => self
                 .scenario
                 .skips_hours_at_end
-                .then_some(Phase::ExpiringOpIds),
-            Phase::ExpiringOpIds => Some(Phase::FinalWrites),
-            Phase::FinalWrites => None,
+                .then_some(LivenessStage::ExpiringOpIds),
+            LivenessStage::ExpiringOpIds => Some(LivenessStage::FinalWrites),
+            LivenessStage::FinalWrites => None,
         }
     }
 
@@ -241,17 +241,17 @@ impl World {
             let found = match (probe, responses.get(id)) {
                 (_, None) => Some(format!("no response to {probe}")),
                 (probe, Some(Err(error))) => {
-                    if let (Probe::Write { target, .. }, Error::OutcomeUnknown { .. }) =
+                    if let (ConvergenceProbe::Write { target, .. }, Error::OutcomeUnknown { .. }) =
                         (probe, error)
                     {
                         expired.push(*target);
                     }
                     Some(format!("{probe} failed: {error}"))
                 }
-                (Probe::Groups { node, core }, Some(Ok(Response::Groups(found)))) => {
+                (ConvergenceProbe::Groups { node, core }, Some(Ok(Response::Groups(found)))) => {
                     self.check_groups(*node, *core, found, &mut groups)
                 }
-                (Probe::Lag { zone, shard }, Some(Ok(Response::Lag(lags)))) => {
+                (ConvergenceProbe::Lag { zone, shard }, Some(Ok(Response::Lag(lags)))) => {
                     lags.iter().find(|lag| lag.entries > 0).map(|lag| {
                         format!(
                             "zone {} shard {shard} still has a replication backlog: {lag:?}",
@@ -259,11 +259,14 @@ impl World {
                         )
                     })
                 }
-                (Probe::Write { operation, .. }, Some(Ok(Response::Written(receipt)))) => {
+                (
+                    ConvergenceProbe::Write { operation, .. },
+                    Some(Ok(Response::Written(receipt))),
+                ) => {
                     written.push((*operation, receipt.clone()));
                     Some("waiting for the final test writes to replicate".to_string())
                 }
-                (Probe::Read { zone, shard }, Some(Ok(Response::Read(result)))) => {
+                (ConvergenceProbe::Read { zone, shard }, Some(Ok(Response::Read(result)))) => {
                     self.mirror_mismatch(*zone, *shard, result)
                 }
                 (_, Some(Ok(other))) => Some(format!("{probe} returned {other:?}")),
@@ -277,7 +280,7 @@ impl World {
         for (number, receipt) in written {
             if let Some(operation) = self.history.operations.get_mut(number) {
                 operation.return_ns = Some(now);
-                operation.outcome = Outcome::Written(receipt);
+                operation.outcome = OperationOutcome::Written(receipt);
             }
         }
         reason.or_else(|| self.pending_expiry())
@@ -378,7 +381,7 @@ impl World {
         }
         let home = self.home_zone();
         let home_probe = self.liveness.probes.iter().find(|(_, probe)| {
-            matches!(probe, Probe::Read { zone, shard: probed_shard } if *probed_shard == shard && Some(*zone) == home)
+            matches!(probe, ConvergenceProbe::Read { zone, shard: probed_shard } if *probed_shard == shard && Some(*zone) == home)
         });
         let home = home_probe.and_then(|(id, _)| self.liveness.responses.get(id));
         match (result, home) {
@@ -457,7 +460,7 @@ impl World {
             if !is_stable || has_backlog {
                 return Some(format!("n{}: {status:?}", node + 1));
             }
-            if self.liveness.phase == Phase::ExpiringOpIds && status.op_ids > 0 {
+            if self.liveness.phase == LivenessStage::ExpiringOpIds && status.op_ids > 0 {
                 return Some(format!(
                     "n{} has not discarded its expired op ids (idempotency keys): {status:?}",
                     node + 1
@@ -481,8 +484,10 @@ impl World {
     /// test whether the healed cluster accepts writes.
     pub(super) fn test_write_index(&self, id: u64) -> Option<usize> {
         match self.liveness.probes.get(&id)? {
-            Probe::Write { operation, .. } => Some(*operation),
-            Probe::Groups { .. } | Probe::Lag { .. } | Probe::Read { .. } => None,
+            ConvergenceProbe::Write { operation, .. } => Some(*operation),
+            ConvergenceProbe::Groups { .. }
+            | ConvergenceProbe::Lag { .. }
+            | ConvergenceProbe::Read { .. } => None,
         }
     }
 
@@ -501,13 +506,18 @@ impl World {
                 .get(node)
                 .map_or(0, crate::sim::node::SimNode::core_count)
             {
-                self.send_probe(Probe::Groups { node, core }, node, core, Request::Groups)?;
+                self.send_probe(
+                    ConvergenceProbe::Groups { node, core },
+                    node,
+                    core,
+                    Request::Groups,
+                )?;
             }
         }
         for zone in self.keyspace_zones() {
             for shard in 0..self.scenario.shards {
                 self.probe_shard(zone, shard)?;
-                if self.liveness.phase != Phase::ExpiringOpIds {
+                if self.liveness.phase != LivenessStage::ExpiringOpIds {
                     self.send_test_write((zone, shard))?;
                 }
             }
@@ -524,7 +534,7 @@ impl World {
             shard: ShardId(shard),
         };
         if !self.is_mirror_zone(zone) {
-            self.send_probe(Probe::Lag { zone, shard }, node, core, lag)?;
+            self.send_probe(ConvergenceProbe::Lag { zone, shard }, node, core, lag)?;
         }
         let query = Query::Digest {
             shard: ShardId(shard),
@@ -539,7 +549,7 @@ impl World {
             query,
             session: None,
         });
-        self.send_probe(Probe::Read { zone, shard }, node, core, read)
+        self.send_probe(ConvergenceProbe::Read { zone, shard }, node, core, read)
     }
 
     /// Sends the write that tests whether a shard accepts writes in a zone after healing, unless it
@@ -562,7 +572,7 @@ impl World {
         let core = self.core_for_shard(target.1);
         let node = self.first_node_in(target.0);
         self.send_probe(
-            Probe::Write {
+            ConvergenceProbe::Write {
                 target,
                 operation: number,
             },
@@ -591,14 +601,14 @@ impl World {
             return_ns: None,
             attempts: 1,
             keyspace: KeyspaceId::DEFAULT,
-            action: Action::Write {
+            action: ClientAction::Write {
                 key: key.unwrap_or_default(),
                 content: Content::Value(Bytes::from(format!("last-{number}"))),
                 intent: WriteIntent::Blind,
                 op_id: OpId { stamp_ms, id },
                 ttl_ms: None,
             },
-            outcome: Outcome::Info,
+            outcome: OperationOutcome::Info,
         }
     }
 
@@ -609,7 +619,7 @@ impl World {
 
     fn send_probe(
         &mut self,
-        probe: Probe,
+        probe: ConvergenceProbe,
         node: usize,
         core: usize,
         request: Request,
@@ -648,14 +658,14 @@ impl World {
     fn describe_groups(&self) -> Vec<String> {
         let responses = self.liveness.probes.iter().filter_map(|(id, probe)| {
             match (probe, self.liveness.responses.get(id)) {
-                (Probe::Groups { node, .. }, Some(Ok(Response::Groups(found)))) => {
+                (ConvergenceProbe::Groups { node, .. }, Some(Ok(Response::Groups(found)))) => {
                     Some((*node, found))
                 }
                 (
-                    Probe::Groups { .. }
-                    | Probe::Lag { .. }
-                    | Probe::Read { .. }
-                    | Probe::Write { .. },
+                    ConvergenceProbe::Groups { .. }
+                    | ConvergenceProbe::Lag { .. }
+                    | ConvergenceProbe::Read { .. }
+                    | ConvergenceProbe::Write { .. },
                     _,
                 ) => None,
             }

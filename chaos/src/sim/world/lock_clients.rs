@@ -17,9 +17,9 @@ use rand::rngs::SmallRng;
 use super::World;
 use super::event::Event;
 use super::request_ids::LOCKS;
-use crate::checkers::{Holder, Lock};
-use crate::sim::keyspace_history::Lineage;
-use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::checkers::{LockHolder, LockId};
+use crate::sim::keyspace_history::KeyspaceLineage;
+use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 
 /// Fraction of seeds that have lock clients.
 const LOCKS_SHARE: f64 = 0.5;
@@ -36,7 +36,7 @@ const ACQUIRE_LIMIT_NS: u64 = 5 * SEC;
 
 /// The state of a lock client.
 #[derive(Clone, Debug)]
-enum LockState {
+enum LockClientState {
     /// The client neither holds nor wants a lock.
     Idle,
     /// The client tries to acquire a lock until a deadline.
@@ -46,7 +46,7 @@ enum LockState {
     },
     /// The client holds a lock, which it releases or abandons at `release_at`.
     Holding {
-        lock: Lock,
+        lock: LockId,
         lease: LeaseRef,
         valid_until: u64,
         release_at: u64,
@@ -58,10 +58,10 @@ enum LockState {
 struct LockClient {
     zone: usize,
     sent: u64,
-    state: LockState,
+    state: LockClientState,
     /// The request in flight: its id, the time at which it was sent, and the lock that it refers to
     /// on the node that received it.
-    pending: Option<(u64, u64, Option<Lock>)>,
+    pending: Option<(u64, u64, Option<LockId>)>,
 }
 
 /// All lock clients of a run.
@@ -79,7 +79,7 @@ impl LockClients {
         let client = |index: usize| LockClient {
             zone: index / CLIENTS_PER_ZONE,
             sent: 0,
-            state: LockState::Idle,
+            state: LockClientState::Idle,
             pending: None,
         };
         let mut rng = streams.stream("locking", 0);
@@ -98,16 +98,16 @@ impl LockClients {
     /// Returns whether any client is trying to acquire a lock.
     pub(super) fn is_any_acquiring(&self) -> bool {
         let is_acquiring =
-            |client: &LockClient| matches!(client.state, LockState::Acquiring { .. });
+            |client: &LockClient| matches!(client.state, LockClientState::Acquiring { .. });
         self.clients.iter().any(is_acquiring)
     }
 
     /// Records that the simulator advanced all clocks by an hour: every held lock has expired, and
     /// the response to any request in flight arrives too late.
-    pub(super) fn on_hour_skipped(&mut self, now: u64, keyspaces: &Lineage) {
+    pub(super) fn on_hour_skipped(&mut self, now: u64, keyspaces: &KeyspaceLineage) {
         self.old_promotions = keyspaces.era(keyspaces.serving());
         for client in &mut self.clients {
-            if let LockState::Holding { valid_until, .. } = &mut client.state {
+            if let LockClientState::Holding { valid_until, .. } = &mut client.state {
                 *valid_until = now;
             }
             if let Some((_, sent_at, _)) = &mut client.pending {
@@ -171,34 +171,34 @@ impl World {
         };
         let (zone, state) = (client.zone, client.state.clone());
         match state {
-            LockState::Idle if self.is_healing => {}
-            LockState::Idle => {
+            LockClientState::Idle if self.is_healing => {}
+            LockClientState::Idle => {
                 let node = self.nodes.get(self.first_node_in(zone));
                 let stamp_ms = node.map_or(0, |node| node.clock.stamp_ms(now));
                 let acquire = self.locks.random_acquire(stamp_ms);
                 let deadline_ns = now + ACQUIRE_LIMIT_NS;
                 self.set_lock_state(
                     index,
-                    LockState::Acquiring {
+                    LockClientState::Acquiring {
                         acquire,
                         deadline_ns,
                     },
                 );
                 self.wake_lock_client(index);
             }
-            LockState::Acquiring { deadline_ns, .. } if now >= deadline_ns => {
+            LockClientState::Acquiring { deadline_ns, .. } if now >= deadline_ns => {
                 self.idle_lock_client(index);
             }
-            LockState::Acquiring { acquire, .. } => {
+            LockClientState::Acquiring { acquire, .. } => {
                 self.send_lock_request(index, Request::LeaseAcquire(acquire));
             }
-            LockState::Holding {
+            LockClientState::Holding {
                 valid_until, lock, ..
             } if now >= valid_until => {
                 self.observer.record_unlock(&lock, index);
                 self.idle_lock_client(index);
             }
-            LockState::Holding {
+            LockClientState::Holding {
                 lock,
                 lease,
                 release_at,
@@ -213,21 +213,21 @@ impl World {
                 }
                 self.idle_lock_client(index);
             }
-            LockState::Holding { lease, .. } => {
+            LockClientState::Holding { lease, .. } => {
                 let keyspace = KeyspaceId::DEFAULT;
                 self.send_lock_request(index, Request::LeaseRenew { keyspace, lease });
             }
         }
     }
 
-    fn set_lock_state(&mut self, index: usize, state: LockState) {
+    fn set_lock_state(&mut self, index: usize, state: LockClientState) {
         if let Some(client) = self.locks.clients.get_mut(index) {
             (client.state, client.pending) = (state, None);
         }
     }
 
     fn idle_lock_client(&mut self, index: usize) {
-        self.set_lock_state(index, LockState::Idle);
+        self.set_lock_state(index, LockClientState::Idle);
         let pause = self.locks.rng.between(100 * MS, 2 * SEC);
         self.queue.after(pause, Event::WakeLock { client: index });
     }
@@ -269,16 +269,16 @@ impl World {
             && *pending == id
         {
             let name = match &client.state {
-                LockState::Acquiring { acquire, .. } => acquire.name.clone(),
-                LockState::Holding { lease, .. } => lease.name.clone(),
-                LockState::Idle => Bytes::new(),
+                LockClientState::Acquiring { acquire, .. } => acquire.name.clone(),
+                LockClientState::Holding { lease, .. } => lease.name.clone(),
+                LockClientState::Idle => Bytes::new(),
             };
             // A forced promotion excludes the lock holders of the old home zone for an hour. If
             // that zone stays unaware of the promotion for longer, its leases exclude only each
             // other (`docs/internals/leases.md`).
             let keyspaces = self.observer.lineage();
             let is_split = keyspaces.era(keyspace.id) < self.locks.old_promotions;
-            *lock = Some(Lock {
+            *lock = Some(LockId {
                 keyspace: if is_split {
                     KeyspaceId(u32::MAX - keyspace.id.0)
                 } else {
@@ -306,9 +306,9 @@ impl World {
                 self.on_lock_granted(index, lock, holding, now, sent_at)
             }
             (Some(Err(Error::LeaseLost)), _) => {
-                if let Some(LockState::Holding { lock, .. }) = self.lock_state(index) {
+                if let Some(LockClientState::Holding { lock, .. }) = self.lock_state(index) {
                     self.observer.record_unlock(&lock, index);
-                    self.set_lock_state(index, LockState::Idle);
+                    self.set_lock_state(index, LockClientState::Idle);
                 }
                 SEC
             }
@@ -317,7 +317,7 @@ impl World {
         self.queue.after(pause, Event::WakeLock { client: index });
     }
 
-    fn lock_state(&self, index: usize) -> Option<LockState> {
+    fn lock_state(&self, index: usize) -> Option<LockClientState> {
         let client = self.locks.clients.get(index);
         client.map(|client| client.state.clone())
     }
@@ -327,7 +327,7 @@ impl World {
     fn on_lock_granted(
         &mut self,
         index: usize,
-        lock: Lock,
+        lock: LockId,
         holding: LeaseGrant,
         now: u64,
         sent_at: u64,
@@ -335,7 +335,7 @@ impl World {
         let ttl_ns = holding.ttl_ms * MS;
         let new_deadline = lease_deadline(sent_at, ttl_ns);
         let (old_deadline, release_at) = match self.lock_state(index) {
-            Some(LockState::Holding {
+            Some(LockClientState::Holding {
                 valid_until,
                 release_at,
                 ..
@@ -347,7 +347,7 @@ impl World {
             // lost or requests it again.
             return MS;
         }
-        let holder = Holder {
+        let holder = LockHolder {
             client: index,
             token: holding.lease.token,
             good_until: new_deadline,
@@ -357,7 +357,7 @@ impl World {
         self.deferred_check = std::mem::replace(&mut self.deferred_check, Ok(())).and(checked);
         self.set_lock_state(
             index,
-            LockState::Holding {
+            LockClientState::Holding {
                 lock,
                 lease: holding.lease,
                 valid_until: new_deadline,

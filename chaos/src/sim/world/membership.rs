@@ -19,9 +19,9 @@ use super::World;
 use super::event::Event;
 use super::faults::FaultStep;
 use crate::checkers::find_misplacement;
-use crate::sim::membership_plan::{MembershipChange, MembershipState, draw_membership_change};
+use crate::sim::membership_plan::{MachinesByMembership, MembershipChange, draw_membership_change};
 use crate::sim::node::{SimNode, next_node_id, node_id, node_index, zone_id};
-use crate::sim::rng::{Draw, MS};
+use crate::sim::rng::{MS, RandomDraws};
 use crate::sim::violation::CheckerResult;
 
 impl World {
@@ -149,7 +149,7 @@ impl World {
     /// Randomly chooses the operator's next membership request, if one is possible.
     pub(super) fn next_membership_request(&mut self) -> Option<NodeRequest> {
         let catalog = Arc::clone(&self.latest_catalog);
-        let mut nodes = MembershipState::default();
+        let mut nodes = MachinesByMembership::default();
         for node in 0..self.nodes.len() {
             let is_draining = catalog.members.draining.contains(&self.node_id_of(node));
             let list = match (self.is_member(node), is_draining) {

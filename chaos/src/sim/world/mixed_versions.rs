@@ -12,7 +12,7 @@ use meridian_core::shard::load_meta;
 use super::World;
 use super::event::Event;
 use crate::sim::node::SimNode;
-use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::sim::violation::CheckerResult;
 
 /// Fraction of nodes that start with the previous release.
@@ -106,12 +106,12 @@ impl World {
             manual_upgrade: false,
         });
         let node = self.node_id_of(from);
-        self.push_input(to, 0, Input::Announced { node, announcement })
+        self.push_input(to, 0, Input::VersionAnnounced { node, announcement })
     }
 
     /// Notifies all running nodes that their links to the crashed `node` are closed.
     pub(super) fn disconnect_peers(&mut self, node: usize) {
-        let closed = Input::Announced {
+        let closed = Input::VersionAnnounced {
             node: self.node_id_of(node),
             announcement: None,
         };

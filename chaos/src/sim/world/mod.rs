@@ -51,24 +51,24 @@ mod zone_retirement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_core::api::output::Stage;
+use meridian_core::api::output::CrashPoint;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::KeyspaceId;
 use meridian_core::{Input, Outputs};
 
-use crate::checkers::Observer;
+use crate::checkers::RunObserver;
 use crate::sim::arrivals::EffectArrivals;
 use crate::sim::backup::BackupCounts;
-use crate::sim::client::{Client, WorkloadKeys};
-use crate::sim::history::{Action, History, level_name};
-use crate::sim::keyspace_history::AlterCounts;
+use crate::sim::client::{KeyValueClient, WorkloadKeys};
+use crate::sim::history::{ClientAction, OperationHistory, level_name};
+use crate::sim::keyspace_history::PolicyChangeCounts;
 use crate::sim::nemesis::{FaultKind, Nemesis};
 use crate::sim::network::Network;
 use crate::sim::node::SimNode;
 use crate::sim::queue::EventQueue;
 use crate::sim::rng::RngStreams;
 use crate::sim::scenario::Scenario;
-use crate::sim::trace::Trace;
+use crate::sim::trace::TraceWriter;
 use crate::sim::transact::TxnClient;
 use crate::sim::transact::check::{TxnRecord, count_by_status};
 use crate::sim::violation::{CheckerResult, Violation};
@@ -76,7 +76,7 @@ use event::Event;
 
 /// Statistics about a run, for reports.
 #[derive(Clone, Debug, Default)]
-pub struct Stats {
+pub struct RunStats {
     /// Number of events handled.
     pub events: u64,
     /// Number of messages delivered.
@@ -97,7 +97,7 @@ pub struct Stats {
     pub levels: BTreeMap<&'static str, (u64, u64)>,
     /// For each crash point (a stage of two-phase commit, of opening a snapshot or of updating a
     /// mirror), how often it was reached and how often a node was crashed there.
-    pub stages: BTreeMap<Stage, (u64, u64)>,
+    pub stages: BTreeMap<CrashPoint, (u64, u64)>,
     /// Number of write batches lost in crashes.
     pub batches_lost: u64,
     /// Number of anti-entropy rounds started.
@@ -110,7 +110,7 @@ pub struct Stats {
     /// once per zone.
     pub generations: u64,
     /// The outcomes of the keyspace's alters (changes of its replication policy).
-    pub alters: AlterCounts,
+    pub alters: PolicyChangeCounts,
     /// Statistics about the backups.
     pub backups: BackupCounts,
     /// Number of locks that clients acquired.
@@ -140,7 +140,7 @@ pub struct World {
     queue: EventQueue<Event>,
     nodes: Vec<SimNode>,
     network: Network,
-    clients: Vec<Client>,
+    clients: Vec<KeyValueClient>,
     txn_clients: Vec<TxnClient>,
     records: Vec<TxnRecord>,
     stage_rng: rand::rngs::SmallRng,
@@ -149,10 +149,10 @@ pub struct World {
     /// keyspace `default`, as configured by the scenario.
     catalog: Catalog,
     nemesis: Nemesis,
-    observer: Observer,
-    history: History,
-    trace: Trace,
-    stats: Stats,
+    observer: RunObserver,
+    history: OperationHistory,
+    trace: TraceWriter,
+    stats: RunStats,
     out: Outputs,
     rng: rand::rngs::SmallRng,
     is_healing: bool,
@@ -171,7 +171,7 @@ pub struct World {
     synced_revision: u64,
     /// The nodes that lost their disks.
     wiped: Vec<usize>,
-    stale_disks: stale_disks::StaleDisks,
+    stale_disks: stale_disks::StaleDiskState,
     /// The time at which the current `WrongClocks` fault ends. Until then, some wall clock may be
     /// wrong.
     clocks_wrong_until: u64,
@@ -185,7 +185,7 @@ pub struct World {
     counters: counter_clients::CounterClients,
     locks: lock_clients::LockClients,
     caches: cache_clients::CacheClients,
-    corruption: corruption::Corruption,
+    corruption: corruption::CorruptionFault,
     restore: Option<restore::RestoreState>,
     /// The paused nodes, each with the time at which it resumes.
     paused: BTreeMap<usize, u64>,
@@ -213,9 +213,9 @@ fn sharding_catalog(scenario: &Scenario) -> Catalog {
 #[derive(Debug)]
 pub struct RunResult {
     /// Statistics about the run.
-    pub stats: Stats,
+    pub stats: RunStats,
     /// The clients' operations and their outcomes.
-    pub history: History,
+    pub history: OperationHistory,
     /// The transactions of the run, in the order in which they ended.
     pub records: Vec<TxnRecord>,
     /// The first keyspace that was created by promoting a mirror to be the home zone, if any.
@@ -223,7 +223,7 @@ pub struct RunResult {
     /// The guarantee that was violated, if any.
     pub violation: Option<Box<Violation>>,
     /// The trace of the run. The caller must flush it.
-    pub trace: Trace,
+    pub trace: TraceWriter,
     /// The time at which each replicated write reached each zone. Recorded only in runs with
     /// scripted faults.
     pub arrivals: Option<EffectArrivals>,
@@ -232,7 +232,7 @@ pub struct RunResult {
 impl World {
     /// Creates the simulated cluster, network and clients for `scenario`, in their state before the
     /// first event.
-    pub fn new(scenario: Scenario, trace: Trace) -> Self {
+    pub fn new(scenario: Scenario, trace: TraceWriter) -> Self {
         let streams = RngStreams::new(scenario.seed);
         let topology = scenario.topology;
         Self {
@@ -248,10 +248,10 @@ impl World {
             keys: WorkloadKeys::new(&scenario),
             catalog: sharding_catalog(&scenario),
             nemesis: Nemesis::new(topology, scenario.faults, streams),
-            observer: Observer::new(scenario.policy.clone()),
-            history: History::default(),
+            observer: RunObserver::new(scenario.policy.clone()),
+            history: OperationHistory::default(),
             trace,
-            stats: Stats::default(),
+            stats: RunStats::default(),
             out: Outputs::default(),
             rng: streams.stream("world", 0),
             is_healing: false,
@@ -262,7 +262,7 @@ impl World {
             latest_catalog: Arc::default(),
             synced_revision: 0,
             wiped: Vec::new(),
-            stale_disks: stale_disks::StaleDisks::default(),
+            stale_disks: stale_disks::StaleDiskState::default(),
             clocks_wrong_until: 0,
             deferred_check: Ok(()),
             liveness: liveness::LivenessState::default(),
@@ -270,7 +270,7 @@ impl World {
             users: users::UserWorkload::new(streams),
             counters: counter_clients::CounterClients::new(usize::from(topology.zones), streams),
             locks: lock_clients::LockClients::new(usize::from(topology.zones), streams),
-            corruption: corruption::Corruption::new(streams),
+            corruption: corruption::CorruptionFault::new(streams),
             caches: cache_clients::CacheClients::new(&scenario, streams),
             backups: scenario
                 .backup_pause_ns
@@ -287,7 +287,7 @@ impl World {
         let mut violation = self.run_to_end().err();
         self.stats.simulated_ns = self.queue.now();
         for operation in &self.history.operations {
-            if let Action::Visit { level, .. } = &operation.action {
+            if let ClientAction::Visit { level, .. } = &operation.action {
                 let tally = self.stats.levels.entry(level_name(*level)).or_default();
                 match operation.status() {
                     "ok" => tally.0 += 1,
@@ -370,11 +370,11 @@ impl World {
 }
 
 /// Creates the clients that send single operations, zone by zone.
-fn new_clients(scenario: &Scenario, streams: RngStreams) -> Vec<Client> {
+fn new_clients(scenario: &Scenario, streams: RngStreams) -> Vec<KeyValueClient> {
     let per_zone = scenario.workload.clients_per_zone;
     let client = |index: usize| {
         let rng = streams.stream("client", u64::try_from(index).unwrap_or(0));
-        Client::new(
+        KeyValueClient::new(
             index,
             index.checked_div(per_zone).unwrap_or(0),
             scenario.workload,

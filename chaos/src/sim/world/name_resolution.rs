@@ -22,7 +22,7 @@ use super::World;
 use super::request_ids::{split_attempt_id, split_txn_id};
 use crate::sim::keys::RATE_LIMIT_KEY;
 use crate::sim::node::zone_id;
-use crate::sim::transact::stamps::ShardLogs;
+use crate::sim::transact::stamps::ShardLogIds;
 
 /// After a forced failover, one in this many requests to the old home zone is routed to the
 /// replaced keyspace, to simulate outdated routing.
@@ -85,7 +85,7 @@ impl World {
         let zone = self.scenario.topology.zone_of(node);
         let stale = stale_route(&catalog, id, zone_id(zone));
         let keyspace = stale.unwrap_or(keyspace);
-        let logs = ShardLogs::from_catalog(&catalog, keyspace.id, zone_id(zone));
+        let logs = ShardLogIds::from_catalog(&catalog, keyspace.id, zone_id(zone));
         let mut request = with_write_level(keyspace, request);
         logs.unmask(&mut request);
         if !self.record_lock_target(id, keyspace, zone)
@@ -98,7 +98,7 @@ impl World {
             && keyspace.policy.home != Some(zone_id(zone))
             && needs_home_zone(&request)
         {
-            request = Request::AtHome(Box::new(request));
+            request = Request::ForwardToHome(Box::new(request));
         }
         Some(request)
     }
@@ -118,7 +118,7 @@ impl World {
 
     /// Records which keyspace the request with id `id` was routed to. Returns `false` if the
     /// request must not be sent to that keyspace.
-    fn record_target(&mut self, id: u64, keyspace: KeyspaceId, logs: ShardLogs) -> bool {
+    fn record_target(&mut self, id: u64, keyspace: KeyspaceId, logs: ShardLogIds) -> bool {
         if let Some(txn_request) = split_txn_id(id) {
             return self.record_txn_target(txn_request, keyspace, logs);
         }
@@ -180,10 +180,10 @@ fn needs_home_zone(request: &Request) -> bool {
         | Request::LeaseRenew { .. }
         | Request::LeaseEnd { .. }
         | Request::LeasedWrite { .. } => true,
-        Request::AtHome(_)
+        Request::ForwardToHome(_)
         | Request::KeyspaceCreate(_)
         | Request::KeyspaceDelete { .. }
-        | Request::AlterReport { .. }
+        | Request::GroupReport { .. }
         | Request::Reincarnate { .. }
         | Request::UpgradeFinish
         | Request::Nodes(_)
@@ -202,7 +202,7 @@ fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
         | Request::LeasedWrite { write, .. } => write.keyspace = id,
         Request::Read(read) => read.keyspace = id,
         Request::Transact(transaction) => transaction.keyspace = id,
-        Request::AtHome(inner) => set_keyspace_id(inner, id),
+        Request::ForwardToHome(inner) => set_keyspace_id(inner, id),
         Request::LeaseAcquire(acquire) => acquire.keyspace = id,
         Request::Backup(
             BackupRequest::Started { keyspace, .. } | BackupRequest::Completed { keyspace, .. },
@@ -215,7 +215,7 @@ fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
         Request::KeyspaceCreate(_)
         | Request::KeyspaceAlter(_)
         | Request::KeyspaceDelete { .. }
-        | Request::AlterReport { .. }
+        | Request::GroupReport { .. }
         | Request::Reincarnate { .. }
         | Request::UpgradeFinish
         | Request::Nodes(_)

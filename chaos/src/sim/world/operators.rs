@@ -4,7 +4,7 @@
 //! Responses may be lost, so the outcome of a change is determined from the nodes' cluster metadata
 //! instead (`keyspace_history`).
 
-use meridian_core::api::request::{AlterRequest, KeyspaceAlter, Request, Response};
+use meridian_core::api::request::{AlterAction, KeyspaceAlter, Request, Response};
 use meridian_core::catalog::Policy;
 use meridian_core::error::Error;
 use rand::rngs::SmallRng;
@@ -16,7 +16,7 @@ use super::request_ids::OPERATOR;
 use crate::sim::nemesis::FaultKind;
 use crate::sim::node::zone_id;
 use crate::sim::operator::{self, OperatorAction};
-use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 
 /// Maximum number of attempts for one operator action. Each attempt goes to a newly chosen node.
 const ATTEMPTS_MAX: u32 = 8;
@@ -74,7 +74,7 @@ impl World {
         }
         let policy = self.policy_in(zone);
         let change = match action {
-            OperatorAction::Alter(_) => AlterRequest::Change(operator::draw_policy_change(
+            OperatorAction::Alter(_) => AlterAction::Change(operator::draw_policy_change(
                 topology,
                 &policy,
                 &mut self.operator.rng,
@@ -88,7 +88,7 @@ impl World {
             OperatorAction::Cancel
             | OperatorAction::ChangeMembers
             | OperatorAction::Retire
-            | OperatorAction::ReplaceDisk => AlterRequest::Cancel,
+            | OperatorAction::ReplaceDisk => AlterAction::Cancel,
             OperatorAction::Scripted(index) => {
                 let Some(change) = self.scripted_request(index) else {
                     return;
@@ -124,7 +124,7 @@ impl World {
     ///
     /// The usual reason for a promotion is an unreachable home zone, so in most cases this also
     /// partitions the home zone, which keeps running on its own for a while.
-    fn promotion_request(&mut self, policy: &Policy, attempt: u32) -> Option<AlterRequest> {
+    fn promotion_request(&mut self, policy: &Policy, attempt: u32) -> Option<AlterAction> {
         let topology = self.scenario.topology;
         let zone = operator::draw_promotion_zone(topology, policy, &mut self.operator.rng)?;
         if attempt == 0 && self.operator.rng.chance(0.7) {
@@ -135,7 +135,7 @@ impl World {
                 self.apply_fault(self.nemesis.isolate_zone(home, for_ns));
             }
         }
-        Some(AlterRequest::Promote { zone, force: true })
+        Some(AlterAction::Promote { zone, force: true })
     }
 
     pub(super) fn send_operator_request(

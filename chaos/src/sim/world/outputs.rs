@@ -4,7 +4,7 @@
 use meridian_causal::ZoneId;
 use meridian_core::api::address;
 use meridian_core::api::message::PeerMessage;
-use meridian_core::api::output::{Notice, Observation, ReleasedRead};
+use meridian_core::api::output::{Observation, OperatorNotice, ReleasedRead};
 use meridian_core::api::request::Response;
 use meridian_core::error::Error;
 use meridian_core::ids::NodeId;
@@ -14,7 +14,7 @@ use super::World;
 use super::event::Event;
 use crate::checkers::WriteAck;
 use crate::sim::node::{SimNode, node_index, zone_id};
-use crate::sim::rng::Draw;
+use crate::sim::rng::RandomDraws;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// The prefix of the message of [`Error::Corruption`].
@@ -207,7 +207,7 @@ impl World {
                     .record(now, format_args!("observe n{} {observation:?}", node + 1));
             }
             match &observation {
-                Observation::Leads { .. } => self.stats.leaders += 1,
+                Observation::BecameLeader { .. } => self.stats.leaders += 1,
                 Observation::Effect { group, dot, .. } => {
                     let zone = self.scenario.topology.zone_of(node);
                     if let Some(arrivals) = &mut self.arrivals {
@@ -216,9 +216,9 @@ impl World {
                 }
                 Observation::Applied { .. }
                 | Observation::Committed { .. }
-                | Observation::Ended { .. }
+                | Observation::VersionExpired { .. }
                 | Observation::WriteChecked { .. }
-                | Observation::Stage { .. }
+                | Observation::CrashPointReached { .. }
                 | Observation::Stored { .. }
                 | Observation::Pinned { .. }
                 | Observation::Durable { .. } => {}
@@ -228,7 +228,7 @@ impl World {
         Ok(())
     }
 
-    fn on_notice(&mut self, node: usize, notice: &Notice) -> CheckerResult {
+    fn on_notice(&mut self, node: usize, notice: &OperatorNotice) -> CheckerResult {
         if self.trace.is_enabled() {
             self.trace.record(
                 self.queue.now(),
@@ -236,47 +236,52 @@ impl World {
             );
         }
         match notice {
-            Notice::Comparing { group } => {
+            OperatorNotice::AntiEntropyStarted { group } => {
                 self.stats.anti_entropy_rounds += 1;
                 self.observer.record_anti_entropy(*group, false);
             }
-            Notice::Compared { group } => self.observer.record_anti_entropy(*group, true),
-            Notice::SnapshotInstalled { group, index } => {
+            OperatorNotice::AntiEntropyFinished { group } => {
+                self.observer.record_anti_entropy(*group, true)
+            }
+            OperatorNotice::SnapshotInstalled { group, index } => {
                 self.stats.snapshots += 1;
                 self.observer.record_snapshot(node, *group, *index);
             }
             // Expected in a retired zone: other zones attribute more writes to it than it ever
             // made.
-            Notice::Damaged { .. } if self.is_in_lost_zone(node) => {}
-            Notice::Damaged { detail }
+            OperatorNotice::Damaged { .. } if self.is_in_lost_zone(node) => {}
+            OperatorNotice::Damaged { detail }
                 if self.corruption.has_affected(node) && detail.starts_with(CORRUPTION_PREFIX) =>
             {
                 self.stats.damage_found += 1;
             }
-            Notice::Damaged { detail } => {
+            OperatorNotice::Damaged { detail } => {
                 let message = format!(
                     "n{} reported data corruption, but none was injected: {detail}",
                     node + 1
                 );
                 return Err(Violation::new("damage", self.queue.now(), message));
             }
-            Notice::StoreFailed if self.nodes.get(node).is_some_and(SimNode::has_failed) => {}
-            Notice::StoreFailed => {
+            OperatorNotice::StoreFailed
+                if self.nodes.get(node).is_some_and(SimNode::has_failed) => {}
+            OperatorNotice::StoreFailed => {
                 let message = format!(
                     "n{} reported a storage failure, but none was injected",
                     node + 1
                 );
                 return Err(Violation::new("damage", self.queue.now(), message));
             }
-            Notice::Wiped if self.wiped.contains(&node) => {}
-            Notice::Wiped => {
+            OperatorNotice::Wiped if self.wiped.contains(&node) => {}
+            OperatorNotice::Wiped => {
                 let message = format!(
                     "n{} reported that its disk was wiped, but it was not",
                     node + 1
                 );
                 return Err(Violation::new("damage", self.queue.now(), message));
             }
-            Notice::Leader { .. } | Notice::Admitted | Notice::SeedDiffers { .. } => {}
+            OperatorNotice::Leader { .. }
+            | OperatorNotice::Admitted
+            | OperatorNotice::ClusterFileDiffers { .. } => {}
         }
         Ok(())
     }

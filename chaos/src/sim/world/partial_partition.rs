@@ -13,7 +13,7 @@ use rand::rngs::SmallRng;
 use super::World;
 use crate::sim::network::Network;
 use crate::sim::node::SimNode;
-use crate::sim::rng::{Draw, RngStreams};
+use crate::sim::rng::{RandomDraws, RngStreams};
 
 /// Fraction of partial partitions that separate a node from only one other zone instead of all of
 /// them.
@@ -22,7 +22,7 @@ const ONE_ZONE_SHARE: f64 = 0.3;
 const TWO_NODES_SHARE: f64 = 0.25;
 
 /// Directed network links, as pairs of sender and receiver.
-type Links = Vec<(usize, usize)>;
+type DirectedLinks = Vec<(usize, usize)>;
 
 impl World {
     /// Starts the partial partition, if the scenario has one. Must be called after all other faults
@@ -89,7 +89,7 @@ impl World {
 
     /// Randomly chooses the links between `node` and other zones to cut: outgoing, incoming or
     /// both.
-    fn choose_links_to_cut(&self, node: usize, rng: &mut SmallRng) -> Links {
+    fn choose_links_to_cut(&self, node: usize, rng: &mut SmallRng) -> DirectedLinks {
         let topology = self.scenario.topology;
         let zone = topology.zone_of(node);
         let mut others: Vec<usize> = (0..usize::from(topology.zones))

@@ -1,7 +1,7 @@
 //! Runs the scripted faults of an experiment at their scheduled times, and defers the events of
 //! paused nodes.
 
-use meridian_core::api::request::AlterRequest;
+use meridian_core::api::request::AlterAction;
 use meridian_core::ids::ShardId;
 
 use super::World;
@@ -33,7 +33,7 @@ impl World {
 
     /// Returns the request to alter a keyspace that is at position `index` of the scenario's fault
     /// script, or `None` if that position holds a fault.
-    pub(super) fn scripted_request(&self, index: usize) -> Option<AlterRequest> {
+    pub(super) fn scripted_request(&self, index: usize) -> Option<AlterAction> {
         match self.scenario.script.get(index) {
             Some((_, ScriptedFault::Request(request))) => Some(request.clone()),
             Some((_, ScriptedFault::Fault(_) | ScriptedFault::OnLeader(..))) | None => None,

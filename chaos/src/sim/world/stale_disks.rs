@@ -23,7 +23,7 @@ use super::event::Event;
 use super::faults::FaultStep;
 use super::outputs::response_in;
 use crate::sim::node::SimNode;
-use crate::sim::rng::{Draw, MS};
+use crate::sim::rng::{MS, RandomDraws};
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// How long clients are blocked from a node before it loses its disk, so that its acknowledged
@@ -37,15 +37,15 @@ const STARTUP_WAIT_NS: u64 = 1_400 * MS;
 /// The start of a node from a stale disk: one that, according to the cluster's metadata, has been
 /// replaced by a newer disk.
 #[derive(Debug)]
-struct StaleStart {
+struct StaleDiskStart {
     at: u64,
     /// The peers that know that the disk is stale and have been reachable since the node started.
     informed_peers: BTreeSet<usize>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct StaleDisks {
-    stale_starts: BTreeMap<usize, StaleStart>,
+pub(super) struct StaleDiskState {
+    stale_starts: BTreeMap<usize, StaleDiskStart>,
     /// Nodes whose incoming client requests are dropped, each with the time at which that ends.
     requests_blocked: BTreeMap<usize, u64>,
     /// Nodes whose responses to clients are dropped, each with the time at which that ends.
@@ -72,7 +72,7 @@ fn read_identity(machine: &SimNode) -> Option<NodeIdentity> {
 fn has_newer_disk(catalog: &Catalog, identity: &NodeIdentity) -> bool {
     let record = catalog.nodes.get(&identity.node);
     let is_newer = record
-        .zip(identity.admitted)
+        .zip(identity.admitted_generation)
         .is_some_and(|(record, own)| record.generation > own);
     is_newer
         && record.is_some_and(|record| record.store.is_some_and(|store| store != identity.store))
@@ -154,7 +154,7 @@ impl World {
             let at = self.queue.now();
             self.stale_disks
                 .stale_starts
-                .insert(node, StaleStart { at, informed_peers });
+                .insert(node, StaleDiskStart { at, informed_peers });
             self.prune_informed_peers(node);
         }
     }

@@ -8,15 +8,15 @@ use meridian_core::ids::KeyspaceId;
 use super::World;
 use super::event::Event;
 use super::request_ids::txn_request_id;
-use crate::serializability::Status;
-use crate::sim::rng::{Draw, MS};
+use crate::serializability::OperationStatus;
+use crate::sim::rng::{MS, RandomDraws};
 use crate::sim::transact::check::TxnRecord;
 use crate::sim::transact::execution::{NextTxnStep, TxnExecution};
-use crate::sim::transact::stamps::ShardLogs;
+use crate::sim::transact::stamps::ShardLogIds;
 
 /// Added to a client's process id after a transaction with an unknown outcome, so that the client
 /// continues as a new process in the history.
-const PROCESS_STEP: u64 = 1000;
+const PROCESS_ID_INCREMENT: u64 = 1000;
 
 impl World {
     /// Starts the next transaction of client `index`, or retries its current request.
@@ -53,7 +53,7 @@ impl World {
             return;
         };
         client.sent += 1;
-        client.awaited = client.sent;
+        client.awaited_request = client.sent;
         let id = txn_request_id(index, client.sent);
         let choice = client.rng.index(usize::from(topology.nodes_per_zone));
         let delay_ns = client.rng.between(50_000, 300_000);
@@ -82,12 +82,16 @@ impl World {
         &mut self,
         (index, sent): (usize, u32),
         keyspace: KeyspaceId,
-        logs: ShardLogs,
+        logs: ShardLogIds,
     ) -> bool {
         let Some(client) = self.txn_clients.get_mut(index) else {
             return true;
         };
-        let Some(attempt) = client.running.as_mut().filter(|_| client.awaited == sent) else {
+        let Some(attempt) = client
+            .running
+            .as_mut()
+            .filter(|_| client.awaited_request == sent)
+        else {
             return true;
         };
         let origin = |keyspace| self.observer.lineage().handover_origin(keyspace);
@@ -97,8 +101,8 @@ impl World {
         if may_send {
             attempt.record_target(keyspace, logs);
         } else {
-            client.awaited = 0;
-            self.finish_transaction(index, Status::Info);
+            client.awaited_request = 0;
+            self.finish_transaction(index, OperationStatus::Info);
         }
         may_send
     }
@@ -113,10 +117,14 @@ impl World {
         let Some(client) = self.txn_clients.get_mut(index) else {
             return;
         };
-        let Some(attempt) = client.running.as_mut().filter(|_| client.awaited == sent) else {
+        let Some(attempt) = client
+            .running
+            .as_mut()
+            .filter(|_| client.awaited_request == sent)
+        else {
             return;
         };
-        client.awaited = 0;
+        client.awaited_request = 0;
         let next = match result {
             Some(result) => attempt.on_response(now, result),
             None => attempt.on_timeout(now),
@@ -131,7 +139,7 @@ impl World {
         }
     }
 
-    fn finish_transaction(&mut self, index: usize, status: Status) {
+    fn finish_transaction(&mut self, index: usize, status: OperationStatus) {
         let now = self.queue.now();
         let Some(client) = self.txn_clients.get_mut(index) else {
             return;
@@ -141,15 +149,15 @@ impl World {
         };
         client.remember_register(&attempt);
         let process = client.process;
-        if status == Status::Info {
-            client.process += PROCESS_STEP;
+        if status == OperationStatus::Info {
+            client.process += PROCESS_ID_INCREMENT;
         }
         self.records.push(TxnRecord {
             key_zone: client.key_zone,
             client_zone: client.zone,
             process,
             invoke_ns: client.invoke_ns,
-            complete_ns: (status != Status::Info).then_some(now),
+            complete_ns: (status != OperationStatus::Info).then_some(now),
             status,
             program: attempt.program.clone(),
             reads: std::mem::take(&mut attempt.reads),

@@ -2,26 +2,26 @@
 //! reaches the stage, before any output of that step is sent.
 
 use meridian_core::Outputs;
-use meridian_core::api::output::{Observation, Stage};
+use meridian_core::api::output::{CrashPoint, Observation};
 
 use super::World;
-use crate::sim::rng::{Draw, MS};
+use crate::sim::rng::{MS, RandomDraws};
 
 /// Returns the factor by which the crash probability at `stage` is multiplied. Rare stages have a
 /// higher factor, so that a swarm (a batch of seeds) crashes at every stage a few hundred times.
-const fn crash_weight(stage: Stage) -> f64 {
+const fn crash_weight(stage: CrashPoint) -> f64 {
     match stage {
-        Stage::Inquired | Stage::Aborted => 6.0,
-        Stage::Pinned | Stage::AllPinned | Stage::Forgotten => 2.0,
-        Stage::MirrorPage | Stage::MirrorFlipped => 1.0,
-        Stage::Began
-        | Stage::Prepared
-        | Stage::Voted
-        | Stage::Deciding
-        | Stage::Decided
-        | Stage::Announced
-        | Stage::Resolved
-        | Stage::Followed => 1.0,
+        CrashPoint::OutcomeQueried | CrashPoint::Aborted => 6.0,
+        CrashPoint::Pinned | CrashPoint::AllPinned | CrashPoint::DecisionDeleted => 2.0,
+        CrashPoint::MirrorPage | CrashPoint::MirrorSwitched => 1.0,
+        CrashPoint::Began
+        | CrashPoint::Prepared
+        | CrashPoint::Voted
+        | CrashPoint::Deciding
+        | CrashPoint::Decided
+        | CrashPoint::DecisionAnnounced
+        | CrashPoint::Resolved
+        | CrashPoint::ResolvedEverywhere => 1.0,
     }
 }
 
@@ -33,16 +33,16 @@ impl World {
             .observations
             .iter()
             .filter_map(|observation| match observation {
-                Observation::Stage { stage, .. } => Some(*stage),
+                Observation::CrashPointReached { stage, .. } => Some(*stage),
                 Observation::Applied { .. }
                 | Observation::Committed { .. }
-                | Observation::Ended { .. }
+                | Observation::VersionExpired { .. }
                 | Observation::WriteChecked { .. }
                 | Observation::Effect { .. }
                 | Observation::Durable { .. }
                 | Observation::Stored { .. }
                 | Observation::Pinned { .. }
-                | Observation::Leads { .. } => None,
+                | Observation::BecameLeader { .. } => None,
             });
         for stage in stages {
             let probability = self.scenario.faults.stage_crash_rate * crash_weight(stage);

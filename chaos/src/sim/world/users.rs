@@ -14,7 +14,7 @@ use rand::rngs::SmallRng;
 use super::World;
 use super::event::Event;
 use super::request_ids::USERS;
-use crate::sim::rng::{Draw, MS, RngStreams, SEC};
+use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// Number of distinct user names. It is small, so that names are deleted and reused.

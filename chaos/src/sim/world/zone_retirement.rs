@@ -16,16 +16,16 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use super::World;
 use super::event::Event;
 use super::faults::FaultStep;
-use crate::sim::history::{History, Operation, Outcome};
+use crate::sim::history::{Operation, OperationHistory, OperationOutcome};
 use crate::sim::network::Network;
 use crate::sim::node::zone_id;
 use crate::sim::operator::OperatorAction;
-use crate::sim::rng::{Draw, MS, SEC};
+use crate::sim::rng::{MS, RandomDraws, SEC};
 use crate::sim::scenario::ZoneFailure;
 
 /// A step in the loss and retirement of a zone.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum RetireStep {
+pub(super) enum RetirementStep {
     /// The zone loses power or is partitioned.
     LoseZone,
     /// The operator requests that the lost zone be retired (removed from the cluster permanently).
@@ -48,15 +48,15 @@ impl World {
     pub(super) fn schedule_zone_loss(&mut self) {
         if let Some(plan) = self.scenario.retirement {
             self.queue
-                .at(plan.at_ns, Event::Retire(RetireStep::LoseZone));
+                .at(plan.at_ns, Event::Retire(RetirementStep::LoseZone));
         }
     }
 
-    pub(super) fn run_retire_step(&mut self, step: RetireStep) {
+    pub(super) fn run_retire_step(&mut self, step: RetirementStep) {
         match step {
-            RetireStep::LoseZone => self.lose_zone(),
-            RetireStep::Request => self.request_retirement(),
-            RetireStep::ShutDown(node) => self.remove_machine(node),
+            RetirementStep::LoseZone => self.lose_zone(),
+            RetirementStep::Request => self.request_retirement(),
+            RetirementStep::ShutDown(node) => self.remove_machine(node),
         }
     }
 
@@ -65,7 +65,8 @@ impl World {
             return;
         };
         if self.latest_catalog.level < FeatureLevel::AGREED_TIME {
-            self.queue.after(SEC, Event::Retire(RetireStep::LoseZone));
+            self.queue
+                .after(SEC, Event::Retire(RetirementStep::LoseZone));
             return;
         }
         self.observer.record_zone_wipe(plan.zone);
@@ -97,7 +98,7 @@ impl World {
         }
         let delay_ns = self.rng.between(500 * MS, DECISION_NS_MAX);
         self.queue
-            .after(delay_ns, Event::Retire(RetireStep::Request));
+            .after(delay_ns, Event::Retire(RetirementStep::Request));
     }
 
     fn request_retirement(&mut self) {
@@ -122,7 +123,8 @@ impl World {
             Request::Nodes(Box::new(request)),
         );
         let pause = self.rng.between(SEC, 3 * SEC);
-        self.queue.after(pause, Event::Retire(RetireStep::Request));
+        self.queue
+            .after(pause, Event::Retire(RetirementStep::Request));
     }
 
     fn is_retired(&self, zone: usize) -> bool {
@@ -146,7 +148,7 @@ impl World {
         let is_lost = self.is_in_lost_zone(node);
         if is_lost && self.pending_removal.insert(node) {
             let delay_ns = self.rng.between(0, SHUTDOWN_NS_MAX);
-            let event = Event::Retire(RetireStep::ShutDown(node));
+            let event = Event::Retire(RetirementStep::ShutDown(node));
             self.queue.after(delay_ns, event);
         }
         is_lost
@@ -190,7 +192,7 @@ impl World {
     /// Two kinds of operation by that zone's clients get an unknown outcome: acknowledged writes,
     /// and operations that had not returned before the loss. The latter are served by other zones,
     /// which may be missing the lost zone's data.
-    pub(super) fn history_to_check(&self) -> Cow<'_, History> {
+    pub(super) fn history_to_check(&self) -> Cow<'_, OperationHistory> {
         let Some(plan) = self.scenario.retirement else {
             return Cow::Borrowed(&self.history);
         };
@@ -202,7 +204,7 @@ impl World {
         };
         let lost = operations.filter(is_lost);
         for operation in lost {
-            operation.outcome = Outcome::Info;
+            operation.outcome = OperationOutcome::Info;
         }
         Cow::Owned(history)
     }

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::layers::{Source, core_sources};
+use super::layers::{SourceFile, core_sources};
 
 /// The current number of calls from a layer (top-level module) of `meridian-core` to methods that a
 /// higher layer defines. Never raise it; lower it when you remove such a call.
@@ -35,7 +35,7 @@ const STD_METHODS: &[&str] = &[
 ];
 
 /// A line of source code, joined with the following lines that continue its method chain.
-struct Line {
+struct LogicalLine {
     number: usize,
     /// The type of the enclosing `impl` block.
     owner: String,
@@ -43,8 +43,8 @@ struct Line {
 }
 
 /// Splits a file into logical lines. A method chain that spans several lines becomes one line.
-fn logical_lines(source: &Source) -> Vec<Line> {
-    let mut lines: Vec<Line> = Vec::new();
+fn logical_lines(source: &SourceFile) -> Vec<LogicalLine> {
+    let mut lines: Vec<LogicalLine> = Vec::new();
     let mut owner = "";
     for (at, line) in source.code.lines().enumerate() {
         let code = line.trim();
@@ -57,7 +57,7 @@ fn logical_lines(source: &Source) -> Vec<Line> {
         }
         match lines.last_mut() {
             Some(last) if code.is_empty() || code.starts_with('.') => last.code.push_str(code),
-            _ => lines.push(Line {
+            _ => lines.push(LogicalLine {
                 number: at + 1,
                 owner: owner.to_owned(),
                 code: code.to_owned(),
@@ -75,10 +75,10 @@ fn leading_identifier(text: &str) -> &str {
 
 /// Maps a method name to its definitions. Each is a pair of the type that has the method and the
 /// layer (top-level module) that defines it.
-type Methods = BTreeMap<String, BTreeSet<(String, String)>>;
+type MethodDefinitions = BTreeMap<String, BTreeSet<(String, String)>>;
 
-fn index_methods(sources: &[Source]) -> Methods {
-    let mut methods = Methods::new();
+fn index_methods(sources: &[SourceFile]) -> MethodDefinitions {
+    let mut methods = MethodDefinitions::new();
     for source in sources {
         for line in logical_lines(source) {
             if let Some((_, defined)) = line.code.split_once("fn ") {
@@ -93,7 +93,7 @@ fn index_methods(sources: &[Source]) -> Methods {
 }
 
 /// A method call, or a path that refers to a method.
-struct Call<'a> {
+struct MethodCall<'a> {
     owner: &'a str,
     name: &'a str,
     /// Whether the receiver's type, `owner`, was guessed from the name of a variable or field, and
@@ -101,10 +101,10 @@ struct Call<'a> {
     is_variable: bool,
 }
 
-fn find_calls(line: &Line) -> Vec<Call<'_>> {
+fn find_calls(line: &LogicalLine) -> Vec<MethodCall<'_>> {
     let calls = RECEIVERS.iter().flat_map(|(receiver, owner)| {
         let names = called_methods(&line.code, receiver);
-        names.map(|name| Call {
+        names.map(|name| MethodCall {
             owner: owner.unwrap_or(&line.owner),
             name,
             is_variable: owner.is_some() && receiver.ends_with('.'),
@@ -129,7 +129,7 @@ fn called_methods<'a>(code: &'a str, receiver: &'a str) -> impl Iterator<Item = 
 
 /// Returns the layer (top-level module) that defines the called method, if it is unambiguously a
 /// method of `Core`, `Group` or `NodeContext`.
-fn defining_layer<'a>(methods: &'a Methods, call: &Call<'_>) -> Option<&'a str> {
+fn defining_layer<'a>(methods: &'a MethodDefinitions, call: &MethodCall<'_>) -> Option<&'a str> {
     let definitions = methods.get(call.name)?;
     let mut candidates = definitions.iter().filter(|(owner, _)| owner == call.owner);
     let (_, layer) = candidates.next()?;
@@ -141,7 +141,7 @@ fn defining_layer<'a>(methods: &'a Methods, call: &Call<'_>) -> Option<&'a str> 
 
 /// Lists the calls in `sources` to methods that are defined in a higher layer (top-level module)
 /// than the caller.
-fn upward_calls(sources: &[Source]) -> Vec<String> {
+fn upward_calls(sources: &[SourceFile]) -> Vec<String> {
     let methods = index_methods(sources);
     let mut found = Vec::new();
     for source in sources {
@@ -183,15 +183,15 @@ fn sample_calls(layer: &str, body: &str) -> Vec<String> {
     let impl_block = |owner: &str, body: &str| format!("impl {owner} {{\n    fn {body}\n}}\n");
     let caller = format!("own(&self) {{\n        {body}\n    }}");
     upward_calls(&[
-        Source::new("mirror/cuts.rs", &impl_block("Core", "cut(&self) {}")),
-        Source::new("consensus/mod.rs", &impl_block("Group", "lead(&self) {}")),
-        Source::new("consensus/log.rs", &impl_block("Group", "take(&self) {}")),
-        Source::new(
+        SourceFile::new("mirror/cuts.rs", &impl_block("Core", "cut(&self) {}")),
+        SourceFile::new("consensus/mod.rs", &impl_block("Group", "lead(&self) {}")),
+        SourceFile::new("consensus/log.rs", &impl_block("Group", "take(&self) {}")),
+        SourceFile::new(
             "consensus/multi_zone/acks.rs",
             &impl_block("Group", "zone(&self) {}"),
         ),
-        Source::new("ids.rs", &impl_block("GroupId", "zone(&self) {}")),
-        Source::new(layer, &impl_block("Core", &caller)),
+        SourceFile::new("ids.rs", &impl_block("GroupId", "zone(&self) {}")),
+        SourceFile::new(layer, &impl_block("Core", &caller)),
     ])
 }
 

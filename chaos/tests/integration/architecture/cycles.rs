@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use super::layers::Source;
-use super::names::{Files, Path, parse_path};
+use super::layers::SourceFile;
+use super::names::{CrateSymbols, RustPath, parse_path};
 use super::{collect_rust_files, root};
 
 /// The number of files in the largest import cycle of each crate, where 1 means no cycle. Never
@@ -27,7 +27,10 @@ const CYCLE_FILES_MAX: &[(&str, usize)] = &[
 const SHARED_TYPE: &str = "sim::world::World";
 
 /// Returns `from` and all modules that it depends on, directly or indirectly.
-fn reachable_from(from: &Path, used: &BTreeMap<&Path, BTreeSet<Path>>) -> BTreeSet<Path> {
+fn reachable_from(
+    from: &RustPath,
+    used: &BTreeMap<&RustPath, BTreeSet<RustPath>>,
+) -> BTreeSet<RustPath> {
     let (mut reached, mut pending) = (BTreeSet::new(), vec![from]);
     while let Some(module) = pending.pop() {
         if reached.insert(module.clone()) {
@@ -38,16 +41,17 @@ fn reachable_from(from: &Path, used: &BTreeMap<&Path, BTreeSet<Path>>) -> BTreeS
 }
 
 /// Returns the files of the largest strongly connected component of the import graph.
-fn largest_cycle(files: &Files) -> Vec<&str> {
+fn largest_cycle(files: &CrateSymbols) -> Vec<&str> {
     let shared_type = parse_path(SHARED_TYPE);
     let with_dependencies =
         |(module, file)| (module, files.used_modules(module, file, &shared_type));
-    let used: BTreeMap<&Path, BTreeSet<Path>> = files.0.iter().map(with_dependencies).collect();
-    let with_reachable = |from: &&Path| ((*from).clone(), reachable_from(from, &used));
-    let reached: BTreeMap<Path, BTreeSet<Path>> = used.keys().map(with_reachable).collect();
+    let used: BTreeMap<&RustPath, BTreeSet<RustPath>> =
+        files.0.iter().map(with_dependencies).collect();
+    let with_reachable = |from: &&RustPath| ((*from).clone(), reachable_from(from, &used));
+    let reached: BTreeMap<RustPath, BTreeSet<RustPath>> = used.keys().map(with_reachable).collect();
     let cycles = reached.iter().map(|(from, all)| {
         let reaches_back =
-            |module: &&Path| reached.get(*module).is_some_and(|all| all.contains(from));
+            |module: &&RustPath| reached.get(*module).is_some_and(|all| all.contains(from));
         let files = all
             .iter()
             .filter(reaches_back)
@@ -58,18 +62,18 @@ fn largest_cycle(files: &Files) -> Vec<&str> {
 }
 
 /// Parses all files of a crate, except test files.
-fn read_crate(name: &str) -> Files {
+fn read_crate(name: &str) -> CrateSymbols {
     let directory = root().join(name).join("src");
     let mut files = Vec::new();
     collect_rust_files(&directory, &mut files);
     let read = files.iter().map(|file| {
         let name = file.strip_prefix(&directory).unwrap().to_string_lossy();
-        Source::new(&name, &fs::read_to_string(file).unwrap())
+        SourceFile::new(&name, &fs::read_to_string(file).unwrap())
     });
-    let read: Vec<Source> = read
+    let read: Vec<SourceFile> = read
         .filter(|source| !source.name.contains("tests"))
         .collect();
-    Files::new(&read)
+    CrateSymbols::new(&read)
 }
 
 #[test]
@@ -94,11 +98,11 @@ fn import_cycles_do_not_grow() {
 #[test]
 fn cycles_follow_definitions_and_not_reexports() {
     let found = |top: &str, low: &str| {
-        let files = Files::new(&[
-            Source::new("lib.rs", "mod top;\nmod low;\nuse top::run;\n"),
-            Source::new("top/mod.rs", top),
-            Source::new("top/words.rs", "pub struct Word;\n"),
-            Source::new("low.rs", low),
+        let files = CrateSymbols::new(&[
+            SourceFile::new("lib.rs", "mod top;\nmod low;\nuse top::run;\n"),
+            SourceFile::new("top/mod.rs", top),
+            SourceFile::new("top/words.rs", "pub struct Word;\n"),
+            SourceFile::new("low.rs", low),
         ]);
         largest_cycle(&files).join(" ")
     };

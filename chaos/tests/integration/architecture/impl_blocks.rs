@@ -4,7 +4,7 @@
 //! Without this rule, any module can add methods to `Group` or `Replica`, and the type grows to
 //! cover the whole crate.
 
-use super::layers::{Source, core_sources};
+use super::layers::{SourceFile, core_sources};
 
 /// The types whose `impl` blocks are restricted, each with the only top-level module of
 /// `meridian-core` that may contain them.
@@ -34,7 +34,7 @@ fn implemented_type(line: &str) -> Option<&str> {
 }
 
 /// Lists the `impl` blocks of a file that belong in another module.
-fn misplaced_impls(source: &Source) -> Vec<String> {
+fn misplaced_impls(source: &SourceFile) -> Vec<String> {
     let types = source.code.lines().filter_map(implemented_type);
     let owners = types.filter_map(|name| OWNERS.iter().find(|(owned, _)| *owned == name));
     owners
@@ -55,7 +55,7 @@ fn per_replica_types_have_impl_blocks_only_in_their_own_modules() {
 
 #[test]
 fn an_impl_block_is_reported_only_outside_the_module_of_its_type() {
-    let found = |file: &str, text: &str| misplaced_impls(&Source::new(file, text));
+    let found = |file: &str, text: &str| misplaced_impls(&SourceFile::new(file, text));
     assert_eq!(
         found("requests/route.rs", "impl Group {\n}\n"),
         ["requests/route.rs: impl Group belongs in consensus/"]

@@ -43,7 +43,7 @@ const LAYERS: &[&str] = &[
 const SHARED_TYPES: &[&str] = &["crate::core::Core", "crate::node_context::NodeContext"];
 
 /// A source file, reduced to its production code.
-pub(crate) struct Source {
+pub(crate) struct SourceFile {
     /// The top-level module that contains the file.
     pub(crate) layer: String,
     /// The path of the file, relative to the crate's `src` directory.
@@ -52,7 +52,7 @@ pub(crate) struct Source {
     pub(crate) code: String,
 }
 
-impl Source {
+impl SourceFile {
     pub(crate) fn new(name: &str, text: &str) -> Self {
         let layer = name.split('/').next().unwrap().trim_end_matches(".rs");
         let code = text.lines().map(|line| line.split("//").next().unwrap());
@@ -85,14 +85,14 @@ fn without_tests<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 }
 
 /// Reads all source files of `meridian-core`, except test files.
-pub(crate) fn core_sources() -> Vec<Source> {
+pub(crate) fn core_sources() -> Vec<SourceFile> {
     let directory = root().join("node/core/src");
     let mut files = Vec::new();
     collect_rust_files(&directory, &mut files);
     files.sort();
     let read = files.iter().map(|file| {
         let name = file.strip_prefix(&directory).unwrap().to_string_lossy();
-        Source::new(&name, &fs::read_to_string(file).unwrap())
+        SourceFile::new(&name, &fs::read_to_string(file).unwrap())
     });
     read.filter(|source| !source.name.contains("/tests"))
         .collect()
@@ -100,7 +100,7 @@ pub(crate) fn core_sources() -> Vec<Source> {
 
 /// Returns the paths that a file imports from higher layers: top-level modules that come after its
 /// own in `LAYERS`.
-fn upward_imports(source: &Source) -> Vec<String> {
+fn upward_imports(source: &SourceFile) -> Vec<String> {
     let paths = source.code.match_indices("crate::").filter_map(|(at, _)| {
         let path = source.code.get(at..)?.chars();
         let path: String = path.take_while(|c| is_path_char(*c)).collect();
@@ -118,7 +118,7 @@ fn is_path_char(character: char) -> bool {
 fn core_layers_import_only_from_lower_layers() {
     let mut found = Vec::new();
     for source in core_sources() {
-        let Source { layer, name, .. } = &source;
+        let SourceFile { layer, name, .. } = &source;
         assert!(
             LAYERS.contains(&layer.as_str()),
             "module {layer} is missing from LAYERS"
@@ -135,7 +135,7 @@ fn core_layers_import_only_from_lower_layers() {
 
 #[test]
 fn only_imports_from_higher_layers_are_reported() {
-    let found = |layer: &str, text: &str| upward_imports(&Source::new(layer, text)).len();
+    let found = |layer: &str, text: &str| upward_imports(&SourceFile::new(layer, text)).len();
     assert_eq!(found("shard", "use crate::mirror::{codec, serve};"), 1);
     assert_eq!(found("shard", "let x = crate::reads::serve(y);"), 1);
     assert_eq!(found("shard", "use crate::core::Core;"), 0);

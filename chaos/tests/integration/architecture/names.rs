@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::layers::Source;
+use super::layers::SourceFile;
 
 /// The keywords that are followed by the name of a new item.
 const ITEM_KEYWORDS: &[&str] = &[
@@ -18,26 +18,26 @@ const ITEM_KEYWORDS: &[&str] = &[
 ];
 
 /// The segments of a Rust path.
-pub(crate) type Path = Vec<String>;
+pub(crate) type RustPath = Vec<String>;
 
 /// The names that a file defines, imports and re-exports.
 #[derive(Default)]
-pub(crate) struct File {
+pub(crate) struct FileSymbols {
     pub(crate) name: String,
     defined: BTreeSet<String>,
     /// The private `use` declarations, as pairs of local name and path.
-    imports: Vec<(String, Path)>,
+    imports: Vec<(String, RustPath)>,
     /// The public `use` declarations, as pairs of exported name and path.
-    exports: Vec<(String, Path)>,
+    exports: Vec<(String, RustPath)>,
     /// The qualified paths that occur outside `use` declarations.
-    paths: Vec<Path>,
+    paths: Vec<RustPath>,
 }
 
 fn is_identifier_char(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
-pub(crate) fn parse_path(text: &str) -> Path {
+pub(crate) fn parse_path(text: &str) -> RustPath {
     let parts = text.split("::").map(str::trim);
     parts
         .filter(|part| !part.is_empty())
@@ -46,7 +46,7 @@ pub(crate) fn parse_path(text: &str) -> Path {
 }
 
 /// Appends the local name and full path of each leaf of a `use` tree to `found`.
-fn flatten_use_tree(prefix: &[String], tree: &str, found: &mut Vec<(String, Path)>) {
+fn flatten_use_tree(prefix: &[String], tree: &str, found: &mut Vec<(String, RustPath)>) {
     let (head, inner) = tree.split_once('{').unwrap_or((tree, ""));
     let (head, alias) = head.split_once(" as ").unwrap_or((head, ""));
     let mut path = [prefix, &parse_path(head)].concat();
@@ -71,8 +71,8 @@ fn flatten_use_tree(prefix: &[String], tree: &str, found: &mut Vec<(String, Path
     }
 }
 
-impl File {
-    fn new(source: &Source) -> Self {
+impl FileSymbols {
+    fn new(source: &SourceFile) -> Self {
         let mut file = Self {
             name: source.name.clone(),
             ..Self::default()
@@ -111,22 +111,22 @@ impl File {
 }
 
 /// The names that each file of a crate defines, imports and re-exports, keyed by module path.
-pub(crate) struct Files(pub(crate) BTreeMap<Path, File>);
+pub(crate) struct CrateSymbols(pub(crate) BTreeMap<RustPath, FileSymbols>);
 
-impl Files {
-    pub(crate) fn new(sources: &[Source]) -> Self {
+impl CrateSymbols {
+    pub(crate) fn new(sources: &[SourceFile]) -> Self {
         let files = sources.iter().map(|source| {
             let module = source.name.trim_end_matches(".rs").replace('/', "::");
             let mut module = parse_path(&module);
             module.pop_if(|last| last == "mod" || last == "lib");
-            (module, File::new(source))
+            (module, FileSymbols::new(source))
         });
         Self(files.collect())
     }
 
     /// Converts a path that is used in `module` to a path from the crate root. Returns `None` for a
     /// path outside the crate.
-    fn to_absolute(&self, module: &[String], path: &[String]) -> Option<Path> {
+    fn to_absolute(&self, module: &[String], path: &[String]) -> Option<RustPath> {
         let (first, rest) = path.split_first()?;
         match first.as_str() {
             "crate" => Some(rest.to_vec()),
@@ -148,7 +148,7 @@ impl Files {
 
     /// Returns the module that defines the item at `path`, following re-exports. Returns `None` if
     /// the item is itself a module.
-    fn defining_module(&self, path: &[String]) -> Option<Path> {
+    fn defining_module(&self, path: &[String]) -> Option<RustPath> {
         let is_module = self.0.contains_key(path);
         let mut parts = (0..path.len()).rev().map(|depth| path.split_at(depth));
         let (module, rest) = parts.find(|(module, _)| self.0.contains_key(*module))?;
@@ -170,10 +170,10 @@ impl Files {
     /// `ignored` are skipped.
     pub(crate) fn used_modules(
         &self,
-        module: &Path,
-        file: &File,
-        ignored: &Path,
-    ) -> BTreeSet<Path> {
+        module: &RustPath,
+        file: &FileSymbols,
+        ignored: &RustPath,
+    ) -> BTreeSet<RustPath> {
         let imported = file.imports.iter().map(|(_, path)| path.clone());
         let qualified = file.paths.iter().map(|path| {
             let (first, rest) = path.split_first().unwrap();

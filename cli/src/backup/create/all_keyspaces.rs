@@ -3,7 +3,7 @@
 //! Invariant: a keyspace that cannot be read does not prevent the backup of the others, and is
 //! reported as missing.
 
-use meridian_backup::{Keyspace, MissingKeyspace};
+use meridian_backup::{KeyspaceManifest, MissingKeyspace};
 use meridian_client::proto::admin::v1 as wire;
 
 use super::base;
@@ -15,7 +15,7 @@ use crate::human;
 /// The keyspaces that were copied, and those that were requested but could not be copied.
 #[derive(Default)]
 pub(super) struct CopiedKeyspaces {
-    pub(super) keyspaces: Vec<Keyspace>,
+    pub(super) keyspaces: Vec<KeyspaceManifest>,
     pub(super) missing: Vec<MissingKeyspace>,
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn copy(
 /// files from the destination.
 async fn check_objects_exist(
     ctx: &BackupContext<'_>,
-    keyspaces: &[Keyspace],
+    keyspaces: &[KeyspaceManifest],
 ) -> Result<(), Failure> {
     let listing = ctx.dest.list().await?;
     let mut keyspaces = keyspaces.iter();

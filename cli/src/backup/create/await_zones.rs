@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use meridian_client::{Client, Error, ReadLevel, ReadOptions, ScanQuery, SessionToken, reason};
 
-use crate::settings::Settings;
+use crate::settings::ConnectionSettings;
 
 /// How long to wait for the zone from which a backup is read to receive another zone's writes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -19,7 +19,7 @@ pub(super) type UnconfirmedZone = (String, Error);
 /// Waits until the zone of `local` has every write that `zones` had at the time of the call.
 /// Returns the zones for which this could not be confirmed.
 pub(super) async fn wait_for_all(
-    settings: &Settings,
+    settings: &ConnectionSettings,
     local: &Client,
     keyspace: &str,
     zones: &[String],
@@ -34,7 +34,7 @@ pub(super) async fn wait_for_all(
 }
 
 async fn wait_for_zone(
-    settings: &Settings,
+    settings: &ConnectionSettings,
     local: &Client,
     keyspace: &str,
     zone: &str,

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_backup::{Id, Keyspace, Manifest, RunningMarker, Shard, paths};
+use meridian_backup::{BackupId, KeyspaceManifest, Manifest, RunningMarker, ShardManifest, paths};
 use meridian_client::proto::admin::v1 as wire;
 
-use super::super::dest::Dest;
-use crate::backup::index::{self, Listing};
+use super::super::dest::BackupDestination;
+use crate::backup::index::{self, FileListing};
 use crate::backup::known_destinations;
 use crate::exit::Failure;
 use crate::human;
@@ -22,13 +22,13 @@ const IDS_MAX: u32 = 60;
 
 /// A backup that has claimed its id and selected the earlier backups that it builds on.
 pub(super) struct StartedBackup {
-    pub(super) id: Id,
+    pub(super) id: BackupId,
     /// The content of the file that marks the backup as in progress (`running.json`).
     marker: Bytes,
     /// Whether the destination contained no backups before this one.
     pub(super) is_first: bool,
     /// The shards of the newest earlier backup of each keyspace.
-    bases: Bases,
+    bases: BaseBackups,
 }
 
 /// The parameters of a backup that is about to start.
@@ -43,7 +43,7 @@ pub(super) struct BackupSpec<'a> {
 }
 
 impl BackupSpec<'_> {
-    fn has_all_bases(&self, bases: &Bases) -> bool {
+    fn has_all_bases(&self, bases: &BaseBackups) -> bool {
         let mut keyspaces = self.incremental.iter();
         keyspaces.all(|keyspace| bases.contains_key(&keyspace.name))
     }
@@ -51,20 +51,23 @@ impl BackupSpec<'_> {
 
 /// The earlier backup that each keyspace's incremental backup builds on, by keyspace name: the time
 /// of its snapshot, its id, and its shards.
-type Bases = BTreeMap<String, (u64, Id, Vec<Shard>)>;
+type BaseBackups = BTreeMap<String, (u64, BackupId, Vec<ShardManifest>)>;
 
 impl StartedBackup {
     /// Starts a backup: selects the earlier backups to build on, and claims an id by writing an
     /// in-progress marker (`running.json`) that lists them.
-    pub(super) async fn start(dest: &Dest, spec: &BackupSpec<'_>) -> Result<Self, Failure> {
+    pub(super) async fn start(
+        dest: &BackupDestination,
+        spec: &BackupSpec<'_>,
+    ) -> Result<Self, Failure> {
         let listing = dest.list().await?;
         let (mut bases, is_first) = find_bases(dest, &listing, spec).await?;
-        let builds_on: BTreeSet<Id> = bases.values().map(|(_, id, _)| *id).collect();
+        let builds_on: BTreeSet<BackupId> = bases.values().map(|(_, id, _)| *id).collect();
         let drawn = format!("{:016x}", rand::random::<u64>());
         let running = RunningMarker { builds_on, drawn };
         let marker = serde_json::to_vec(&running);
         let marker = Bytes::from(marker.map_err(|error| Failure::other(error.to_string()))?);
-        let id = claim_id(dest, Id::from_ms(spec.now_ms), &marker).await?;
+        let id = claim_id(dest, BackupId::from_ms(spec.now_ms), &marker).await?;
         for base in running.builds_on {
             // A prune may have deleted the base before the running marker was written.
             if dest.find(&paths::manifest(base)).await?.is_none() {
@@ -81,14 +84,14 @@ impl StartedBackup {
 
     /// Writes the backup's in-progress marker (`running.json`) again. Fails if the destination no
     /// longer accepts writes.
-    pub(super) async fn rewrite_marker(&self, dest: &Dest) -> Result<(), Failure> {
+    pub(super) async fn rewrite_marker(&self, dest: &BackupDestination) -> Result<(), Failure> {
         dest.put(&paths::running(self.id), self.marker.clone())
             .await
     }
 
     /// Returns the shards of the earlier backup that the backup of `keyspace` builds on, indexed by
     /// shard number. The list is empty if there is no such backup.
-    pub(super) fn base_shards(&self, keyspace: &str) -> Vec<Option<Shard>> {
+    pub(super) fn base_shards(&self, keyspace: &str) -> Vec<Option<ShardManifest>> {
         let base = self.bases.get(keyspace);
         let shards = base.map_or(&[][..], |(_, _, shards)| shards);
         shards.iter().cloned().map(Some).collect()
@@ -98,11 +101,11 @@ impl StartedBackup {
 /// Returns the earlier backups in the destination that an incremental backup can build on, and
 /// whether the destination has no backups at all.
 async fn find_bases(
-    dest: &Dest,
-    listing: &Listing,
+    dest: &BackupDestination,
+    listing: &FileListing,
     spec: &BackupSpec<'_>,
-) -> Result<(Bases, bool), Failure> {
-    let (mut bases, mut newest_ms) = (Bases::new(), None);
+) -> Result<(BaseBackups, bool), Failure> {
+    let (mut bases, mut newest_ms) = (BaseBackups::new(), None);
     let mut any_unreadable = false;
     for (id, manifest) in index::newest_first(dest, listing).await {
         // A manifest that is damaged or from a later release is an error only if some keyspace has
@@ -135,7 +138,7 @@ async fn find_bases(
 
 /// Returns the error for an incremental backup that may need to build on backup `id`, whose
 /// manifest is unreadable.
-fn unreadable_base_error(dest: &Dest, id: Id, failure: &Failure) -> Failure {
+fn unreadable_base_error(dest: &BackupDestination, id: BackupId, failure: &Failure) -> Failure {
     let (location, reason) = (dest.name(), human::failure_reason(failure));
     Failure::other(format!(
         "cannot create an incremental backup because the earlier backup {id} cannot be read ({reason}); to create a full backup, run \
@@ -148,7 +151,7 @@ fn unreadable_base_error(dest: &Dest, id: Id, failure: &Failure) -> Failure {
 ///
 /// If a data file of a keyspace is missing, the keyspace is added without shards, which forces a
 /// full backup. Older backups are not used instead, because they would be missing even more.
-fn add_bases(bases: &mut Bases, manifest: Manifest, listing: &Listing) {
+fn add_bases(bases: &mut BaseBackups, manifest: Manifest, listing: &FileListing) {
     for keyspace in manifest.keyspaces {
         let cut_ms = keyspace.cut_time_ms;
         let newer = bases.get(&keyspace.name);
@@ -167,7 +170,7 @@ fn add_bases(bases: &mut Bases, manifest: Manifest, listing: &Listing) {
 
 /// Returns whether every data file that the backup of `keyspace` needs is listed in the destination
 /// with the expected length.
-pub(super) fn has_all_objects(keyspace: &Keyspace, listed: &Listing) -> bool {
+pub(super) fn has_all_objects(keyspace: &KeyspaceManifest, listed: &FileListing) -> bool {
     let mut objects = keyspace.objects();
     objects.all(|object| {
         let listed = listed.get(&object.path);
@@ -177,7 +180,11 @@ pub(super) fn has_all_objects(keyspace: &Keyspace, listed: &Listing) -> bool {
 
 /// Claims the first free backup id from `id` onwards, by writing `marker` to the `running.json`
 /// file of that id.
-async fn claim_id(dest: &Dest, mut id: Id, marker: &Bytes) -> Result<Id, Failure> {
+async fn claim_id(
+    dest: &BackupDestination,
+    mut id: BackupId,
+    marker: &Bytes,
+) -> Result<BackupId, Failure> {
     for _ in 0..IDS_MAX {
         let is_free = dest.find(&paths::manifest(id)).await?.is_none();
         if is_free && dest.claim(&paths::running(id), marker.clone()).await? {

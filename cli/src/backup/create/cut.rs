@@ -8,14 +8,14 @@
 
 use futures::{StreamExt as _, stream};
 use indicatif::ProgressBar;
-use meridian_backup::{Id, Shard};
+use meridian_backup::{BackupId, ShardManifest};
 use meridian_client::Client;
 use meridian_client::proto::admin::v1 as wire;
 
 use super::super::SHARD_CONCURRENCY;
-use super::super::dest::Dest;
+use super::super::dest::BackupDestination;
 use super::super::nodes::ZoneNodes;
-use super::shard::{CopyError, ShardCopier};
+use super::shard::{ShardCopier, ShardCopyError};
 use crate::backup::reader::ShardReader;
 use crate::backup::view_reader::ViewReader;
 use crate::exit::Failure;
@@ -25,25 +25,28 @@ use crate::exit::Failure;
 const VIEWS_MAX: u32 = 10;
 
 pub(super) struct CutCopier<'a> {
-    pub(super) dest: &'a Dest,
+    pub(super) dest: &'a BackupDestination,
     pub(super) bar: &'a ProgressBar,
     pub(super) client: &'a Client,
     pub(super) keyspace: &'a wire::Keyspace,
-    pub(super) id: Id,
+    pub(super) id: BackupId,
     /// Whether to read each stored shard back and compare its checksum with that of the data on the
     /// nodes (`--check`).
     pub(super) check: bool,
 }
 
-pub(super) struct Cut {
+pub(super) struct CopiedCut {
     pub(super) time_ms: u64,
-    pub(super) shards: Vec<Shard>,
+    pub(super) shards: Vec<ShardManifest>,
 }
 
 impl CutCopier<'_> {
     /// Takes a point-in-time snapshot of the keyspace and copies it to the backup destination.
     /// `bases` contains an earlier backup of each shard to build on, if there is one.
-    pub(super) async fn run(&self, mut bases: Vec<Option<Shard>>) -> Result<Cut, Failure> {
+    pub(super) async fn run(
+        &self,
+        mut bases: Vec<Option<ShardManifest>>,
+    ) -> Result<CopiedCut, Failure> {
         let shards = usize::try_from(self.keyspace.shards).unwrap_or(usize::MAX);
         bases.resize(shards, None);
         let nodes = ZoneNodes::new(&self.client.admin(), &self.client.zone());
@@ -75,13 +78,13 @@ impl CutCopier<'_> {
             for (base, copied) in bases.iter_mut().zip(copied) {
                 match copied {
                     Ok(shard) => *base = Some(shard),
-                    Err(CopyError::ViewLost) => is_complete = false,
-                    Err(CopyError::Failed(failure)) => return Err(failure),
+                    Err(ShardCopyError::ViewLost) => is_complete = false,
+                    Err(ShardCopyError::Failed(failure)) => return Err(failure),
                 }
             }
             if is_complete {
                 let shards = bases.into_iter().flatten().collect();
-                return Ok(Cut { time_ms, shards });
+                return Ok(CopiedCut { time_ms, shards });
             }
         }
         Err(Failure::other(format!(
@@ -94,8 +97,8 @@ impl CutCopier<'_> {
     async fn copy_shards(
         &self,
         copier: &ShardCopier<'_>,
-        bases: &[Option<Shard>],
-    ) -> Vec<Result<Shard, CopyError>> {
+        bases: &[Option<ShardManifest>],
+    ) -> Vec<Result<ShardManifest, ShardCopyError>> {
         let copied = (0..).zip(bases).map(|(shard, base)| async move {
             let copied = copier.copy(shard, base.as_ref()).await?;
             if self.check {
@@ -115,13 +118,13 @@ impl CutCopier<'_> {
         &self,
         copier: &ShardCopier<'_>,
         number: u32,
-        mut shard: Shard,
-    ) -> Result<Shard, CopyError> {
+        mut shard: ShardManifest,
+    ) -> Result<ShardManifest, ShardCopyError> {
         let expected = copier.reader.digest(number).await?;
         let stored = ShardReader::new(self.dest, &shard).read_stats().await?;
         if expected != stored.digest {
             let keyspace = &self.keyspace.name;
-            return Err(CopyError::Failed(Failure::other(format!(
+            return Err(ShardCopyError::Failed(Failure::other(format!(
                 "the backup of shard {number} of keyspace {keyspace} does not match the cluster: the cluster's data has checksum \
                  {expected}, but the backup has checksum {}",
                 stored.digest

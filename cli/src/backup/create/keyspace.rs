@@ -1,12 +1,12 @@
 //! Backs up one keyspace.
 
 use indicatif::ProgressBar;
-use meridian_backup::{Keyspace, Settings as KeyspaceSettings};
+use meridian_backup::{KeyspaceManifest, Settings as KeyspaceSettings};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Client, NodeAdmin};
 
 use super::super::cluster;
-use super::super::dest::Dest;
+use super::super::dest::BackupDestination;
 use super::super::nodes::{self, ZoneNodes};
 use super::await_zones::{self, UnconfirmedZone};
 use super::base::StartedBackup;
@@ -16,7 +16,7 @@ use crate::exit::Failure;
 
 /// The state shared by the copies of all keyspaces in one backup.
 pub(super) struct BackupContext<'a> {
-    pub(super) dest: &'a Dest,
+    pub(super) dest: &'a BackupDestination,
     pub(super) backup: &'a StartedBackup,
     pub(super) bar: &'a ProgressBar,
     /// A client of the nearest zone. Keyspaces are read from that zone whenever possible.
@@ -32,7 +32,7 @@ impl BackupContext<'_> {
         &self,
         app: &mut App<'_>,
         keyspace: &wire::Keyspace,
-    ) -> Result<Keyspace, Failure> {
+    ) -> Result<KeyspaceManifest, Failure> {
         let name = &keyspace.name;
         self.bar.set_message(name.clone());
         let policy = keyspace.policy.clone().unwrap_or_default();
@@ -50,7 +50,7 @@ impl BackupContext<'_> {
             check: self.check,
         };
         let cut = copier.run(self.backup.base_shards(name)).await?;
-        Ok(Keyspace {
+        Ok(KeyspaceManifest {
             name: name.clone(),
             settings: KeyspaceSettings::from(policy),
             cut_time_ms: cut.time_ms,

@@ -2,24 +2,28 @@
 //! destination, as a sequence of data files.
 
 use indicatif::ProgressBar;
-use meridian_backup::{EncodedObject, EntryStats, Layer, Object, ObjectEncoder};
+use meridian_backup::{BackupLayer, EncodedObject, EntryStats, ObjectEncoder, ObjectRef};
 use meridian_client::proto::admin::v1::BackupEntry;
 
-use super::super::dest::Dest;
+use super::super::dest::BackupDestination;
 use crate::exit::Failure;
 
 pub(super) struct LayerWriter<'a> {
-    dest: &'a Dest,
+    dest: &'a BackupDestination,
     bar: &'a ProgressBar,
     /// The path prefix of the data files that are written. Each file's number is appended to it.
     path_prefix: String,
     encoder: ObjectEncoder,
-    objects: Vec<Object>,
+    objects: Vec<ObjectRef>,
     stats: EntryStats,
 }
 
 impl<'a> LayerWriter<'a> {
-    pub(super) fn new(dest: &'a Dest, bar: &'a ProgressBar, path_prefix: String) -> Self {
+    pub(super) fn new(
+        dest: &'a BackupDestination,
+        bar: &'a ProgressBar,
+        path_prefix: String,
+    ) -> Self {
         Self {
             dest,
             bar,
@@ -44,11 +48,11 @@ impl<'a> LayerWriter<'a> {
 
     /// Stores the last data file. Returns the manifest's description of the layer that was written,
     /// or `None` if it is empty, and the statistics of its entries.
-    pub(super) async fn finish(mut self) -> Result<(Option<Layer>, EntryStats), Failure> {
+    pub(super) async fn finish(mut self) -> Result<(Option<BackupLayer>, EntryStats), Failure> {
         if let Some(last) = std::mem::take(&mut self.encoder).finish()? {
             self.store(last).await?;
         }
-        let layer = Layer {
+        let layer = BackupLayer {
             counts: self.stats.counts,
             objects: self.objects,
         };

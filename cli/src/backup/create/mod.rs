@@ -27,24 +27,24 @@ use meridian_client::{Client, NodeAdmin};
 use self::all_keyspaces::CopiedKeyspaces;
 use self::base::{BackupSpec, StartedBackup};
 use self::keyspace::BackupContext;
-use super::cluster::Cluster;
-use super::dest::Dest;
+use super::cluster::ClusterOverview;
+use super::dest::BackupDestination;
 use super::known_destinations;
 use super::nodes::{self, ZoneNodes};
 use crate::app::App;
 use crate::args::BackupCreateArgs;
-use crate::commands::signals::Signals;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::commands::signals::SignalListener;
+use crate::exit::{CommandResult, CommandStatus, Failure};
 
-pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> CommandResult {
     let started_at = Instant::now();
-    let mut signals = Signals::listen()?;
+    let mut signals = SignalListener::listen()?;
     let client = app.client().await?;
-    let cluster = Cluster::fetch(&client.admin()).await?;
+    let cluster = ClusterOverview::fetch(&client.admin()).await?;
     let keyspaces = cluster.select_keyspaces(&args.keyspaces)?;
     let location = &args.dest.place;
     let last_ms = known_destinations::last_backup_ms(location).filter(|_| !args.anew);
-    let dest = Dest::open_for_write(location, last_ms.is_some()).await?;
+    let dest = BackupDestination::open_for_write(location, last_ms.is_some()).await?;
     let spec = BackupSpec {
         cluster: &cluster.name,
         incremental: if args.full { &[] } else { &keyspaces },
@@ -96,7 +96,11 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> Outcome {
 
 /// Completes a backup: writes its manifest, which makes it valid, and deletes its in-progress
 /// marker (`running.json`).
-async fn commit(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(), Failure> {
+async fn commit(
+    app: &mut App<'_>,
+    dest: &BackupDestination,
+    manifest: &Manifest,
+) -> Result<(), Failure> {
     let bytes = manifest.to_bytes().into();
     if let Err(failure) = dest.put(&paths::manifest(manifest.id), bytes).await {
         let (id, location) = (manifest.id, dest.name());
@@ -157,7 +161,7 @@ async fn send_backup_done(app: &mut App<'_>, client: &Client, manifest: &Manifes
 }
 
 /// Deletes the files of a backup that failed or was interrupted.
-async fn abort(app: &mut App<'_>, dest: &Dest, started: &StartedBackup) {
+async fn abort(app: &mut App<'_>, dest: &BackupDestination, started: &StartedBackup) {
     let dir = format!("{}/", paths::backup_dir(started.id));
     let cleanup = async {
         let listing = dest.list().await?;

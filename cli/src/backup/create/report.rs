@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use meridian_backup::{Counts, Id, Keyspace, Manifest, Object, Shard, paths};
+use meridian_backup::{
+    BackupId, EntryCounts, KeyspaceManifest, Manifest, ObjectRef, ShardManifest, paths,
+};
 use serde_json::{Value, json};
 
 use crate::app::App;
@@ -48,19 +50,19 @@ pub(super) fn print(
 
 /// A summary of one keyspace's backup, as printed by `kv backup create`.
 struct KeyspaceReport<'a> {
-    keyspace: &'a Keyspace,
+    keyspace: &'a KeyspaceManifest,
     /// The number of non-empty shards that build on an earlier backup. `full` counts the other
     /// non-empty shards.
     incremental: usize,
     full: usize,
-    counts: Counts,
+    counts: EntryCounts,
     bytes: u64,
 }
 
 impl<'a> KeyspaceReport<'a> {
-    fn new(id: Id, keyspace: &'a Keyspace) -> Self {
+    fn new(id: BackupId, keyspace: &'a KeyspaceManifest) -> Self {
         let dir = paths::backup_dir(id);
-        let is_own = |object: &&Object| object.path.starts_with(&dir);
+        let is_own = |object: &&ObjectRef| object.path.starts_with(&dir);
         let layers = keyspace.shards.iter().flat_map(|shard| &shard.layers);
         let own = layers.filter(|layer| layer.objects.iter().any(|object| is_own(&object)));
         let own = own.map(|layer| layer.counts);
@@ -68,14 +70,14 @@ impl<'a> KeyspaceReport<'a> {
             .shards
             .iter()
             .filter(|shard| !shard.layers.is_empty());
-        let (full, incremental): (Vec<&Shard>, Vec<&Shard>) =
+        let (full, incremental): (Vec<&ShardManifest>, Vec<&ShardManifest>) =
             non_empty.partition(|shard| shard.objects().all(|object| is_own(&object)));
         let objects = keyspace.objects().filter(is_own);
         Self {
             keyspace,
             incremental: incremental.len(),
             full: full.len(),
-            counts: own.fold(Counts::default(), Counts::combine),
+            counts: own.fold(EntryCounts::default(), EntryCounts::combine),
             bytes: objects.map(|object| object.bytes).sum(),
         }
     }

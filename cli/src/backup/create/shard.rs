@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use meridian_backup::{Id, LAYERS_MAX, LogPosition, Shard, paths};
+use meridian_backup::{BackupId, LAYERS_MAX, LogPosition, ShardManifest, paths};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, reason};
 
-use super::super::dest::Dest;
+use super::super::dest::BackupDestination;
 use super::layer::LayerWriter;
 use crate::backup::view_reader::ViewReader;
 use crate::exit::Failure;
@@ -19,20 +19,20 @@ use crate::exit::Failure;
 const DELETED_BYTES_MAX: usize = 64 << 20;
 
 /// The reason why a shard could not be copied.
-pub(super) enum CopyError {
+pub(super) enum ShardCopyError {
     /// The nodes lost the view (read snapshot) that was being copied, so the caller must open a new
     /// one.
     ViewLost,
     Failed(Failure),
 }
 
-impl From<Failure> for CopyError {
+impl From<Failure> for ShardCopyError {
     fn from(failure: Failure) -> Self {
         Self::Failed(failure)
     }
 }
 
-impl From<Error> for CopyError {
+impl From<Error> for ShardCopyError {
     fn from(error: Error) -> Self {
         if error.reason() == reason::VIEW_LOST {
             return Self::ViewLost;
@@ -43,10 +43,10 @@ impl From<Error> for CopyError {
 
 /// Copies shards from an open view (read snapshot) of a keyspace to a backup destination.
 pub(super) struct ShardCopier<'a> {
-    pub(super) dest: &'a Dest,
+    pub(super) dest: &'a BackupDestination,
     pub(super) bar: &'a ProgressBar,
     pub(super) reader: ViewReader<'a>,
-    pub(super) id: Id,
+    pub(super) id: BackupId,
     /// The number of earlier attempts to copy this keyspace, each of which lost its read snapshot.
     pub(super) attempt: u32,
 }
@@ -54,7 +54,11 @@ pub(super) struct ShardCopier<'a> {
 impl ShardCopier<'_> {
     /// Copies a shard to the backup destination. If there is a `base` (an earlier backup of the
     /// shard), only the changes since then are read, unless the nodes cannot determine them.
-    pub(super) async fn copy(&self, shard: u32, base: Option<&Shard>) -> Result<Shard, CopyError> {
+    pub(super) async fn copy(
+        &self,
+        shard: u32,
+        base: Option<&ShardManifest>,
+    ) -> Result<ShardManifest, ShardCopyError> {
         // An incremental copy adds up to two layers: one of deleted keys and one of changed keys.
         let base = base.filter(|base| base.layers.len() + 2 <= LAYERS_MAX);
         let since = base.and_then(|base| base.place.to_wire());
@@ -77,7 +81,7 @@ impl ShardCopier<'_> {
             from = page.next;
         };
         let (changed, stats) = changed.finish().await?;
-        let mut copied = Shard {
+        let mut copied = ShardManifest {
             place: LogPosition::from(&position),
             digest: Some(stats.digest),
             layers: Vec::new(),
@@ -100,7 +104,7 @@ impl ShardCopier<'_> {
         &self,
         shard: u32,
         since: Option<wire::LogPlace>,
-    ) -> Result<Option<BTreeSet<Bytes>>, CopyError> {
+    ) -> Result<Option<BTreeSet<Bytes>>, ShardCopyError> {
         let (mut deleted, mut bytes) = (BTreeSet::new(), 0);
         let mut from = Bytes::new();
         loop {
@@ -126,7 +130,7 @@ impl ShardCopier<'_> {
         &self,
         shard: u32,
         deleted: Option<BTreeSet<Bytes>>,
-    ) -> Result<Option<meridian_backup::Layer>, Failure> {
+    ) -> Result<Option<meridian_backup::BackupLayer>, Failure> {
         let entries = deleted.into_iter().flatten().map(|key| wire::BackupEntry {
             key,
             ..wire::BackupEntry::default()

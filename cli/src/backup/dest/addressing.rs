@@ -36,7 +36,7 @@ const BOTH_STYLES: &[&str] = &[
 
 /// The URL to which the requests for one bucket are sent.
 #[derive(Debug)]
-pub(super) struct Endpoint {
+pub(super) struct BucketEndpoint {
     pub(super) url: String,
     /// Whether the connection is plain HTTP, without TLS.
     pub(super) is_http: bool,
@@ -44,7 +44,7 @@ pub(super) struct Endpoint {
     pub(super) is_virtual_hosted: bool,
 }
 
-impl Endpoint {
+impl BucketEndpoint {
     /// Determines the URL and addressing style for requests to `bucket` at the S3 service `url`,
     /// which is the value of the environment variable `name`. `setting` is the value of
     /// [`VIRTUAL_HOSTED`], and overrides the inferred style.
@@ -120,7 +120,7 @@ mod tests {
     /// request is sent.
     fn bucket_url(bucket: &str, host: &str, setting: Option<bool>) -> String {
         let url = format!("https://{host}/");
-        let endpoint = Endpoint::resolve(bucket, "AWS_ENDPOINT_URL", &url, setting).unwrap();
+        let endpoint = BucketEndpoint::resolve(bucket, "AWS_ENDPOINT_URL", &url, setting).unwrap();
         let url = endpoint.url.strip_prefix("https://").unwrap();
         if endpoint.is_virtual_hosted {
             url.to_owned()

@@ -11,8 +11,8 @@ use object_store::prefix::PrefixStore;
 use object_store::{ClientOptions, ObjectStore, RetryConfig, StaticCredentialProvider};
 
 use super::RetryPolicy;
-use super::addressing::{Endpoint, VIRTUAL_HOSTED, parse_setting};
-use super::transport::Transport;
+use super::addressing::{BucketEndpoint, VIRTUAL_HOSTED, parse_setting};
+use super::transport::S3Transport;
 use crate::exit::Failure;
 
 /// The region that is used if none is configured, as in other S3 clients.
@@ -30,7 +30,7 @@ const IGNORED_CREDENTIAL_VARS: &[&str] = &[
 
 /// Two S3 clients for the same bucket: one that sends no checksum with uploads, and one that does.
 #[derive(Clone, Debug)]
-pub(super) struct Bucket {
+pub(super) struct BucketClients {
     pub(super) store: Arc<dyn ObjectStore>,
     /// The client that sends a checksum with every put. Some services require a checksum, and
     /// others reject it.
@@ -43,7 +43,7 @@ pub(super) fn open(
     prefix: &str,
     environment: impl Fn(&str) -> Option<String>,
     retry: RetryPolicy,
-) -> Result<Bucket, Failure> {
+) -> Result<BucketClients, Failure> {
     let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
     let credential = credential(bucket, environment)?;
     let region = environment("AWS_REGION").or_else(|| environment("AWS_DEFAULT_REGION"));
@@ -55,7 +55,7 @@ pub(super) fn open(
         .with_bucket_name(bucket)
         .with_region(region.unwrap_or_else(|| DEFAULT_REGION.to_owned()))
         .with_virtual_hosted_style_request(virtual_hosted == Some(true))
-        .with_http_connector(Transport::new(environment)?)
+        .with_http_connector(S3Transport::new(environment)?)
         .with_retry(RetryConfig {
             max_retries: retry.retries,
             retry_timeout: retry.timeout,
@@ -64,7 +64,7 @@ pub(super) fn open(
         // Not every service supports bulk deletes.
         .with_disable_bulk_delete(true);
     if let Some((name, url)) = endpoint(environment) {
-        let endpoint = Endpoint::resolve(bucket, name, &url, virtual_hosted)?;
+        let endpoint = BucketEndpoint::resolve(bucket, name, &url, virtual_hosted)?;
         let options = ClientOptions::new().with_allow_http(endpoint.is_http);
         builder = builder
             .with_client_options(options)
@@ -80,7 +80,7 @@ pub(super) fn open(
         })?;
         Ok::<Arc<dyn ObjectStore>, Failure>(Arc::new(PrefixStore::new(store, prefix)))
     };
-    Ok(Bucket {
+    Ok(BucketClients {
         store: build(builder.clone())?,
         checksum_store: build(builder.with_checksum_algorithm(Checksum::SHA256))?,
     })
@@ -134,7 +134,7 @@ mod tests {
         ("AWS_SECRET_ACCESS_KEY", "secret"),
     ];
 
-    fn open_with_env(vars: &[(&str, &str)]) -> Result<Bucket, Failure> {
+    fn open_with_env(vars: &[(&str, &str)]) -> Result<BucketClients, Failure> {
         let environment = |name: &str| {
             let found = vars.iter().find(|(vars, _)| *vars == name);
             found.map(|(_, value)| (*value).to_owned())
@@ -142,7 +142,7 @@ mod tests {
         open("b", "shop", environment, RetryPolicy::default())
     }
 
-    fn open_with_extra_var(extra: (&str, &str)) -> Result<Bucket, Failure> {
+    fn open_with_extra_var(extra: (&str, &str)) -> Result<BucketClients, Failure> {
         open_with_env(&[&CREDENTIALS[..], &[extra]].concat())
     }
 

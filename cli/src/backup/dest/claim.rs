@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use object_store::{Error, PutMode};
 
-use super::Dest;
+use super::BackupDestination;
 use super::transport::is_conditional_put_unsupported;
 use crate::exit::Failure;
 
@@ -17,7 +17,7 @@ use crate::exit::Failure;
 /// every competing writer that also found the path free is assumed to have written its file.
 const READ_BACK_DELAY: Duration = Duration::from_secs(1);
 
-impl Dest {
+impl BackupDestination {
     /// Writes `bytes` to `path` unless another writer has claimed the path. Returns whether this
     /// claim succeeded.
     ///

@@ -9,12 +9,12 @@ const ACCEPTED_FORMS: &str =
 
 /// Where backups are stored: a local directory, or a prefix in an S3 bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Location {
+pub(super) enum DestinationLocation {
     Directory(PathBuf),
     Bucket { bucket: String, prefix: String },
 }
 
-impl Location {
+impl DestinationLocation {
     pub(super) fn parse(text: &str) -> Result<Self, Failure> {
         if let Some(rest) = text.strip_prefix("s3://") {
             let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -57,35 +57,51 @@ mod tests {
 
     #[test]
     fn directories_and_buckets_are_distinguished() {
-        let bucket = |bucket: &str, prefix: &str| Location::Bucket {
+        let bucket = |bucket: &str, prefix: &str| DestinationLocation::Bucket {
             bucket: bucket.to_owned(),
             prefix: prefix.to_owned(),
         };
         for (text, location) in [
-            ("/var/backups", Location::Directory("/var/backups".into())),
-            ("backups", Location::Directory("backups".into())),
-            ("file:backups", Location::Directory("backups".into())),
+            (
+                "/var/backups",
+                DestinationLocation::Directory("/var/backups".into()),
+            ),
+            ("backups", DestinationLocation::Directory("backups".into())),
+            (
+                "file:backups",
+                DestinationLocation::Directory("backups".into()),
+            ),
             (
                 "file:///var/backups",
-                Location::Directory("/var/backups".into()),
+                DestinationLocation::Directory("/var/backups".into()),
             ),
-            ("./s3:x", Location::Directory("./s3:x".into())),
-            ("file:s3:x", Location::Directory("s3:x".into())),
-            ("/srv/at 12:30", Location::Directory("/srv/at 12:30".into())),
+            ("./s3:x", DestinationLocation::Directory("./s3:x".into())),
+            ("file:s3:x", DestinationLocation::Directory("s3:x".into())),
+            (
+                "/srv/at 12:30",
+                DestinationLocation::Directory("/srv/at 12:30".into()),
+            ),
             ("s3://b", bucket("b", "")),
             ("s3://b/shop/nightly/", bucket("b", "shop/nightly")),
         ] {
-            assert_eq!(Location::parse(text).unwrap(), location, "{text}");
+            assert_eq!(
+                DestinationLocation::parse(text).unwrap(),
+                location,
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn remote_address_is_rejected_unless_written_as_a_relative_path() {
         for text in ["s3:/buck/x", "s3:buck/x", "user@host:/srv/b", "host:b"] {
-            let failure = Location::parse(text).unwrap_err();
+            let failure = DestinationLocation::parse(text).unwrap_err();
             assert_eq!(failure.code(), 2, "{text}");
             assert!(format!("{failure:?}").contains(&format!("./{text}")));
-            assert!(Location::parse(&format!("./{text}")).is_ok(), "{text}");
+            assert!(
+                DestinationLocation::parse(&format!("./{text}")).is_ok(),
+                "{text}"
+            );
         }
     }
 
@@ -99,7 +115,7 @@ mod tests {
             "gs://bucket",
             "http://a/b",
         ] {
-            let failure = Location::parse(text).unwrap_err();
+            let failure = DestinationLocation::parse(text).unwrap_err();
             assert_eq!(failure.code(), 2, "{text}");
             assert!(format!("{failure:?}").contains("s3://BUCKET"), "{text}");
         }

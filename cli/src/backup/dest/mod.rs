@@ -26,7 +26,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use md5::{Digest as _, Md5};
-use meridian_backup::{Id, paths};
+use meridian_backup::{BackupId, paths};
 use object_store::path::Path;
 use object_store::{Error, Extensions, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions};
 use reqwest::header::HeaderValue;
@@ -61,7 +61,7 @@ impl Default for RetryPolicy {
 
 /// An open backup destination, whose files can be listed, read, written and deleted.
 #[derive(Clone, Debug)]
-pub(crate) struct Dest {
+pub(crate) struct BackupDestination {
     store: Arc<dyn ObjectStore>,
     /// A second object store client for the same location, which sends a checksum with every put.
     /// It is used if the service requires checksums.
@@ -81,7 +81,7 @@ pub(super) struct FileInfo {
     pub(super) written_ms: u64,
 }
 
-impl Dest {
+impl BackupDestination {
     /// Returns the destination as the user specified it.
     pub(super) fn name(&self) -> &str {
         &self.name
@@ -194,7 +194,7 @@ impl Dest {
 
     /// Removes the directory of the deleted backup `id`, including temporary files left by killed
     /// writers, which listings do not return. Does nothing in a bucket.
-    pub(super) fn remove_backup_dir(&self, id: Id) {
+    pub(super) fn remove_backup_dir(&self, id: BackupId) {
         if let Some(dir) = &self.dir {
             // Errors are ignored: the directory may not exist, and leftovers only waste disk space.
             drop(std::fs::remove_dir_all(dir.join(paths::backup_dir(id))));

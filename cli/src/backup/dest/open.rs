@@ -8,9 +8,9 @@ use meridian_backup::{FORMAT, paths};
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 
-use super::bucket::{self, Bucket};
-use super::location::Location;
-use super::{Dest, RetryPolicy, errors};
+use super::bucket::{self, BucketClients};
+use super::location::DestinationLocation;
+use super::{BackupDestination, RetryPolicy, errors};
 use crate::backup::known_destinations;
 use crate::exit::Failure;
 
@@ -41,7 +41,7 @@ fn env_var(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-impl Dest {
+impl BackupDestination {
     /// Opens an existing backup destination for reading.
     pub(in crate::backup) async fn open_for_read(text: &str) -> Result<Self, Failure> {
         let dest = Self::from_location(text)?;
@@ -60,7 +60,7 @@ impl Dest {
         text: &str,
         expect_backups: bool,
     ) -> Result<Self, Failure> {
-        if let Location::Directory(dir) = Location::parse(text)? {
+        if let DestinationLocation::Directory(dir) = DestinationLocation::parse(text)? {
             if expect_backups && !dir.is_dir() {
                 return Err(known_destinations::missing_backup_error(text));
             }
@@ -89,9 +89,9 @@ impl Dest {
     }
 
     fn from_location(text: &str) -> Result<Self, Failure> {
-        match Location::parse(text)? {
-            Location::Directory(dir) => Self::from_dir(text, dir),
-            Location::Bucket { bucket, prefix } => {
+        match DestinationLocation::parse(text)? {
+            DestinationLocation::Directory(dir) => Self::from_dir(text, dir),
+            DestinationLocation::Bucket { bucket, prefix } => {
                 Self::from_bucket(text, &bucket, &prefix, env_var, RetryPolicy::default())
             }
         }
@@ -119,7 +119,7 @@ impl Dest {
         environment: impl Fn(&str) -> Option<String>,
         retry: RetryPolicy,
     ) -> Result<Self, Failure> {
-        let Bucket {
+        let BucketClients {
             store,
             checksum_store,
         } = bucket::open(bucket_name, prefix, environment, retry)?;

@@ -21,7 +21,7 @@ const FORMAT_MARKER: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection:
 /// response closes the connection.
 ///
 /// Returns the destination and a counter of the requests received.
-async fn mock_bucket(responses: &'static [&str]) -> (Dest, Arc<AtomicUsize>) {
+async fn mock_bucket(responses: &'static [&str]) -> (BackupDestination, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let requests = Arc::new(AtomicUsize::new(0));
@@ -44,7 +44,7 @@ async fn mock_bucket(responses: &'static [&str]) -> (Dest, Arc<AtomicUsize>) {
         retries: 1,
         timeout: Duration::from_secs(10),
     };
-    let dest = Dest::from_bucket("s3://b/shop", "b", "shop", environment, retry);
+    let dest = BackupDestination::from_bucket("s3://b/shop", "b", "shop", environment, retry);
     (dest.unwrap(), requests)
 }
 
@@ -91,7 +91,7 @@ async fn missing_bucket_is_not_reported_as_having_no_backups() {
 #[test]
 fn object_is_listed_under_its_original_path_for_any_keyspace_name() {
     for keyspace in ["shop", "Shop", "SHOP", "a-B_c", "-", "_9"] {
-        let path = paths::layer(Id::from_ms(1_000), keyspace, 0, 0) + "0";
+        let path = paths::layer(BackupId::from_ms(1_000), keyspace, 0, 0) + "0";
         assert_eq!(Path::from(path.as_str()).to_string(), path);
     }
 }

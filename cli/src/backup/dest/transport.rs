@@ -46,11 +46,11 @@ pub(super) struct ContentMd5(pub(super) HeaderValue);
 
 /// An HTTP client for `object_store` whose timeouts depend on the progress of a transfer.
 #[derive(Clone, Debug)]
-pub(super) struct Transport {
+pub(super) struct S3Transport {
     client: Client,
 }
 
-impl Transport {
+impl S3Transport {
     /// Creates a transport that trusts only the CAs in `AWS_CA_BUNDLE`, if that is set.
     ///
     /// Otherwise it trusts the system's CAs or, if the system has none (as in a minimal container),
@@ -116,14 +116,14 @@ fn client_with_bundled_cas() -> Result<Client, Failure> {
     })
 }
 
-impl HttpConnector for Transport {
+impl HttpConnector for S3Transport {
     fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }
 }
 
 #[async_trait]
-impl HttpService for Transport {
+impl HttpService for S3Transport {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_conditional = request.headers().contains_key(IF_NONE_MATCH);
         if let Some(ContentMd5(checksum)) = request.extensions().get::<ContentMd5>().cloned() {

@@ -53,7 +53,7 @@ pub(in crate::backup) struct FilterStats {
     /// Versions that were skipped because they have expired.
     pub(in crate::backup) expired: u64,
     /// Versions that were skipped because a newer version of their key wins under last-writer-wins.
-    pub(in crate::backup) losers: u64,
+    pub(in crate::backup) lww_losers: u64,
     /// Versions written in zones that the cluster does not have, by zone.
     pub(in crate::backup) unknown_zones: BTreeMap<String, u64>,
 }
@@ -61,7 +61,7 @@ pub(in crate::backup) struct FilterStats {
 impl FilterStats {
     pub(super) fn add(&mut self, other: Self) {
         self.expired += other.expired;
-        self.losers += other.losers;
+        self.lww_losers += other.lww_losers;
         for (zone, versions) in other.unknown_zones {
             *self.unknown_zones.entry(zone).or_default() += versions;
         }
@@ -114,7 +114,7 @@ impl VersionFilter {
         let live = |versions: &[BackupVersion]| versions.iter().filter(|one| !one.deleted).count();
         let before = live(&kept);
         let winners = lww_winners(kept);
-        stats.losers += u64::try_from(before - live(&winners)).unwrap_or(0);
+        stats.lww_losers += u64::try_from(before - live(&winners)).unwrap_or(0);
         winners
     }
 

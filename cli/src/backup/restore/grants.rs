@@ -12,14 +12,14 @@ use crate::app::App;
 use crate::human;
 
 /// The permissions that all roles have been granted on one keyspace.
-pub(super) struct Grants {
+pub(super) struct KeyspaceGrants {
     keyspace: String,
     by_role: Vec<(String, wire::Grant)>,
     /// Whether the cluster has any roles other than the built-in ones.
     has_roles: bool,
 }
 
-impl Grants {
+impl KeyspaceGrants {
     /// Fetches the grants on the keyspace called `keyspace`. There are none if it does not exist.
     pub(super) async fn fetch(target: &TargetCluster, keyspace: &str) -> Result<Self, Error> {
         let call = |node: NodeAdmin| async move { node.user_list(wire::UserListRequest {}).await };

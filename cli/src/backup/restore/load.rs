@@ -6,7 +6,7 @@
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::ProgressBar;
-use meridian_backup::{Digest, EntryStats, Keyspace, Shard};
+use meridian_backup::{ContentDigest, EntryStats, KeyspaceManifest, ShardManifest};
 use meridian_client::proto::admin::v1 as wire;
 
 pub(in crate::backup) use super::filter::TtlPolicy;
@@ -14,7 +14,7 @@ use super::filter::{ConflictMode, FilterStats, VersionFilter};
 use super::plans::RestorePlan;
 use super::sender::{LoadTarget, ZoneSender};
 use super::target_cluster::TargetCluster;
-use crate::backup::dest::Dest;
+use crate::backup::dest::BackupDestination;
 use crate::backup::nodes::ZoneNodes;
 use crate::backup::reader::{ShardReader, digest_mismatch};
 use crate::backup::{SHARD_CONCURRENCY, cluster};
@@ -22,7 +22,7 @@ use crate::exit::Failure;
 
 /// A restored keyspace that has received all its data, but is still hidden from clients.
 pub(in crate::backup) struct LoadedKeyspace<'a> {
-    pub(in crate::backup) from: &'a Keyspace,
+    pub(in crate::backup) from: &'a KeyspaceManifest,
     pub(in crate::backup) name: String,
     pub(in crate::backup) keyspace: u64,
     /// The change to the replication policy that must wait until the restored keyspace is available
@@ -38,11 +38,11 @@ pub(in crate::backup) struct LoadStats {
     /// The counts and the digest of the entries as stored in the backup.
     pub(in crate::backup) source: EntryStats,
     /// The digest of the versions that were written to the cluster.
-    pub(in crate::backup) digest: Digest,
+    pub(in crate::backup) digest: ContentDigest,
     /// The number of keys that are visible to readers. `visible_digest` covers the versions that
     /// reads return.
     pub(in crate::backup) keys: u64,
-    pub(in crate::backup) visible_digest: Digest,
+    pub(in crate::backup) visible_digest: ContentDigest,
     pub(in crate::backup) filtered: FilterStats,
 }
 
@@ -62,7 +62,7 @@ impl LoadStats {
 /// The id of each keyspace is appended to `started` as soon as it is created, so that the caller
 /// can clean up after an error or cancellation.
 pub(in crate::backup) async fn load<'a>(
-    dest: &Dest,
+    dest: &BackupDestination,
     target_cluster: &TargetCluster,
     bar: &ProgressBar,
     plans: &[RestorePlan<'a>],
@@ -78,7 +78,7 @@ pub(in crate::backup) async fn load<'a>(
         let conflicts =
             ConflictMode::from_policies(&plan.policy, &created.policy.clone().unwrap_or_default());
         let (target, filter) = prepare_load(target_cluster, created, ttl_policy, conflicts).await?;
-        let loader = Loader {
+        let loader = KeyspaceLoader {
             dest,
             bar,
             target: &target,
@@ -102,15 +102,18 @@ pub(in crate::backup) async fn load<'a>(
 /// Returns the digest of the versions that a read of `key` returns, for checking a restored
 /// keyspace against its backup. Expiry times are excluded, because that check does not get them
 /// from its reads.
-pub(in crate::backup) fn visible_digest(key: &[u8], versions: &[wire::BackupVersion]) -> Digest {
+pub(in crate::backup) fn visible_digest(
+    key: &[u8],
+    versions: &[wire::BackupVersion],
+) -> ContentDigest {
     if versions.is_empty() {
-        return Digest::default();
+        return ContentDigest::default();
     }
     let without_ttl = versions.iter().map(|version| wire::BackupVersion {
         expires_at_ms: 0,
         ..version.clone()
     });
-    Digest::for_key(key, &without_ttl.collect::<Vec<_>>())
+    ContentDigest::for_key(key, &without_ttl.collect::<Vec<_>>())
 }
 
 /// Prepares to load a newly created keyspace. Returns the zones that must receive the backup's
@@ -146,15 +149,15 @@ async fn prepare_load(
     Ok((target, filter))
 }
 
-struct Loader<'a> {
-    dest: &'a Dest,
+struct KeyspaceLoader<'a> {
+    dest: &'a BackupDestination,
     bar: &'a ProgressBar,
     target: &'a LoadTarget,
     filter: &'a VersionFilter,
 }
 
-impl Loader<'_> {
-    async fn load_keyspace(&self, from: &Keyspace) -> Result<LoadStats, Failure> {
+impl KeyspaceLoader<'_> {
+    async fn load_keyspace(&self, from: &KeyspaceManifest) -> Result<LoadStats, Failure> {
         let shards = (0..).zip(&from.shards);
         let loads = shards.map(|(number, shard)| self.load_shard(from, number, shard));
         let loads = stream::iter(loads).buffer_unordered(SHARD_CONCURRENCY);
@@ -164,9 +167,9 @@ impl Loader<'_> {
 
     async fn load_shard(
         &self,
-        from: &Keyspace,
+        from: &KeyspaceManifest,
         number: u32,
-        shard: &Shard,
+        shard: &ShardManifest,
     ) -> Result<LoadStats, Failure> {
         let mut reader = ShardReader::new(self.dest, shard);
         let mut stats = LoadStats::default();
@@ -179,7 +182,9 @@ impl Loader<'_> {
             if versions.is_empty() {
                 continue;
             }
-            stats.digest = stats.digest.combine(Digest::for_key(&key, &versions));
+            stats.digest = stats
+                .digest
+                .combine(ContentDigest::for_key(&key, &versions));
             let visible = self.filter.visible(&versions);
             stats.keys += u64::from(!visible.is_empty());
             stats.visible_digest = stats.visible_digest.combine(visible_digest(&key, &visible));

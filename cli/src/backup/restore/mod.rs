@@ -20,23 +20,23 @@ mod target_cluster;
 
 use std::time::Instant;
 
-use self::grants::Grants;
+use self::grants::KeyspaceGrants;
 use self::load::LoadedKeyspace;
 pub(super) use self::load::{LoadStats, TtlPolicy, load, visible_digest};
 pub(super) use self::plans::RestorePlan;
 pub(super) use self::policy::{applicable_args, resolve_policy};
 pub(super) use self::target_cluster::TargetCluster;
-use super::dest::Dest;
+use super::dest::BackupDestination;
 use crate::app::App;
 use crate::args::RestoreArgs;
 use crate::commands::keyspaces::await_keyspace;
-use crate::commands::signals::Signals;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::commands::signals::SignalListener;
+use crate::exit::{CommandResult, CommandStatus, Failure};
 
-pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
     let started_at = Instant::now();
-    let mut signals = Signals::listen()?;
-    let dest = Dest::open_for_read(&args.dest.place).await?;
+    let mut signals = SignalListener::listen()?;
+    let dest = BackupDestination::open_for_read(&args.dest.place).await?;
     let manifest = plans::select_backup(app.out, &dest, &args).await?;
     let target = TargetCluster::connect(app).await?;
     let plans = plans::build(&args, &manifest, &target)?;
@@ -120,7 +120,7 @@ async fn publish_keyspace(
     keyspace: &LoadedKeyspace<'_>,
     replaces_empty: bool,
 ) -> Result<bool, Failure> {
-    let grants = Grants::fetch(target, &keyspace.name).await?;
+    let grants = KeyspaceGrants::fetch(target, &keyspace.name).await?;
     if target.cluster.keyspace(&keyspace.name).is_some() {
         // Check again, because a client may have written to the keyspace during the restore.
         plans::check_name_available(app, &target.cluster, &keyspace.name, replaces_empty).await?;

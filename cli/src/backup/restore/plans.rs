@@ -1,22 +1,22 @@
 //! Plans a restore: selects the backup, the keyspaces to restore, and their names and policies.
 
-use meridian_backup::{Keyspace, Manifest};
+use meridian_backup::{KeyspaceManifest, Manifest};
 use meridian_client::ScanQuery;
 use meridian_client::proto::admin::v1 as wire;
 
-use super::super::cluster::{self, Cluster};
-use super::super::dest::Dest;
+use super::super::cluster::{self, ClusterOverview};
+use super::super::dest::BackupDestination;
 use super::policy;
 use super::target_cluster::TargetCluster;
 use crate::app::App;
 use crate::args::RestoreArgs;
 use crate::backup::index;
 use crate::exit::Failure;
-use crate::out::Out;
+use crate::out::OutputStreams;
 
 /// The plan for restoring one keyspace: its source in the backup, its new name and its policy.
 pub(in crate::backup) struct RestorePlan<'a> {
-    pub(in crate::backup) from: &'a Keyspace,
+    pub(in crate::backup) from: &'a KeyspaceManifest,
     pub(in crate::backup) name: String,
     pub(in crate::backup) policy: wire::Policy,
     /// The zones that were left out of the restored keyspace's replication policy because they are
@@ -27,8 +27,8 @@ pub(in crate::backup) struct RestorePlan<'a> {
 /// Returns the manifest of the backup to restore: the one named by `--at`, or else the newest that
 /// contains the requested keyspaces.
 pub(super) async fn select_backup(
-    out: &mut Out,
-    dest: &Dest,
+    out: &mut OutputStreams,
+    dest: &BackupDestination,
     args: &RestoreArgs,
 ) -> Result<Manifest, Failure> {
     let keyspace = args.keyspace.as_deref();
@@ -104,7 +104,7 @@ pub(super) fn build<'a>(
     manifest: &'a Manifest,
     target: &TargetCluster,
 ) -> Result<Vec<RestorePlan<'a>>, Failure> {
-    let plan = |from: &'a Keyspace, name: &str| {
+    let plan = |from: &'a KeyspaceManifest, name: &str| {
         let original: wire::Policy = from.settings.clone().into();
         let overrides = if args.all {
             policy::applicable_args(&args.policy, &original.mode)
@@ -135,7 +135,7 @@ pub(super) fn build<'a>(
 fn single_keyspace<'a>(
     args: &RestoreArgs,
     manifest: &'a Manifest,
-) -> Result<&'a Keyspace, Failure> {
+) -> Result<&'a KeyspaceManifest, Failure> {
     if let Some(found) = args
         .keyspace
         .as_ref()
@@ -165,7 +165,7 @@ fn single_keyspace<'a>(
 /// `default` in a new cluster.
 pub(super) async fn check_name_available(
     app: &mut App<'_>,
-    cluster: &Cluster,
+    cluster: &ClusterOverview,
     name: &str,
     may_replace_empty: bool,
 ) -> Result<(), Failure> {

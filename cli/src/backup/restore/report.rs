@@ -27,7 +27,7 @@ pub(super) fn print(
                 "cut_at": json::time(from.cut_time_ms),
                 "keys": loaded.stats.keys,
                 "expired": loaded.stats.filtered.expired,
-                "lost": loaded.stats.filtered.losers,
+                "lost": loaded.stats.filtered.lww_losers,
                 "leased": loaded.stats.source.counts.leased,
                 "strangers": loaded.stats.filtered.unknown_zones,
                 "seconds": elapsed.as_secs_f64(),
@@ -89,11 +89,11 @@ fn difference_hints(restored: &LoadedKeyspace<'_>) -> Vec<String> {
             filtered.expired
         ));
     }
-    if filtered.losers > 0 {
+    if filtered.lww_losers > 0 {
         hints.push(format!(
             "keyspace {name}: skipped {} older conflicting values and restored only the newest value of each key; restoring all \
              conflicting values is possible only after the cluster has finished its upgrade to the new release",
-            filtered.losers
+            filtered.lww_losers
         ));
     }
     let leased = restored.stats.source.counts.leased;

@@ -8,7 +8,7 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, NodeAdmin};
 
 use super::split;
-use super::stream::VersionStream;
+use super::stream::VersionSendBuffer;
 use crate::backup::nodes::ZoneNodes;
 use crate::exit::Failure;
 use crate::human;
@@ -45,7 +45,7 @@ pub(super) struct ZoneSender<'a> {
     nodes: &'a ZoneNodes,
     shard: u32,
     /// The unacknowledged versions, by the zone in which they were originally written.
-    streams: BTreeMap<String, VersionStream>,
+    streams: BTreeMap<String, VersionSendBuffer>,
     op_floor_ms: u64,
 }
 
@@ -78,7 +78,7 @@ impl<'a> ZoneSender<'a> {
 
     /// Returns whether any of the send buffers has enough unsent versions to fill a batch.
     pub(super) fn has_full_batch(&self) -> bool {
-        self.streams.values().any(VersionStream::has_full_batch)
+        self.streams.values().any(VersionSendBuffer::has_full_batch)
     }
 
     /// Sends a batch from each send buffer that can fill one, and waits for acknowledgments if a
@@ -116,11 +116,11 @@ impl<'a> ZoneSender<'a> {
     async fn drain_to(
         &mut self,
         zone: &str,
-        stream: &mut VersionStream,
+        stream: &mut VersionSendBuffer,
         bytes_max: usize,
     ) -> Result<(), Failure> {
         let (mut progress_at, mut sent_at) = (Instant::now(), Instant::now());
-        let is_drained = |this: &Self, stream: &VersionStream| {
+        let is_drained = |this: &Self, stream: &VersionSendBuffer| {
             let has_floor = this.op_floor_ms >= this.target.op_floor_ms;
             stream.bytes() <= bytes_max && (has_floor || bytes_max > 0)
         };
@@ -147,7 +147,7 @@ impl<'a> ZoneSender<'a> {
     async fn send_batch(
         &mut self,
         zone: &str,
-        stream: &mut VersionStream,
+        stream: &mut VersionSendBuffer,
     ) -> Result<(bool, bool), Error> {
         let (first, versions) = stream.next_batch();
         let is_poll = versions.is_empty();

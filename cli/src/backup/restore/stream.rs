@@ -16,7 +16,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// A queue of the versions that a restore must send to one shard, numbered in sequence. Each stays
 /// queued until the shard acknowledges it.
 #[derive(Debug)]
-pub(super) struct VersionStream {
+pub(super) struct VersionSendBuffer {
     versions: VecDeque<RestoreVersion>,
     /// The sequence number of the first version in the queue.
     first_seq: u64,
@@ -26,7 +26,7 @@ pub(super) struct VersionStream {
     bytes_sent: usize,
 }
 
-impl Default for VersionStream {
+impl Default for VersionSendBuffer {
     fn default() -> Self {
         Self {
             versions: VecDeque::new(),
@@ -51,7 +51,7 @@ fn estimated_size(version: &RestoreVersion) -> usize {
     VERSION_OVERHEAD_BYTES + version.key.len() + name + value
 }
 
-impl VersionStream {
+impl VersionSendBuffer {
     pub(super) fn push(&mut self, version: RestoreVersion) {
         self.bytes += estimated_size(&version);
         self.versions.push_back(version);
@@ -116,8 +116,8 @@ mod tests {
     use super::*;
 
     /// Returns a stream with this many versions of 300 KiB each. Four of them fill a batch.
-    fn stream_with(versions: usize) -> VersionStream {
-        let mut stream = VersionStream::default();
+    fn stream_with(versions: usize) -> VersionSendBuffer {
+        let mut stream = VersionSendBuffer::default();
         for _ in 0..versions {
             stream.push(RestoreVersion {
                 key: "k".into(),
@@ -130,7 +130,7 @@ mod tests {
         stream
     }
 
-    fn next_batch_range(stream: &mut VersionStream) -> (u64, usize) {
+    fn next_batch_range(stream: &mut VersionSendBuffer) -> (u64, usize) {
         let (first, batch) = stream.next_batch();
         (first, batch.len())
     }
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn acknowledgment_of_unknown_versions_is_ignored() {
-        let mut stream = VersionStream::default();
+        let mut stream = VersionSendBuffer::default();
         assert!(!stream.acknowledge(7));
         assert_eq!(next_batch_range(&mut stream), (1, 0));
     }

@@ -12,7 +12,7 @@ use super::load::LoadedKeyspace;
 use super::plans::RestorePlan;
 use super::policy;
 use crate::app::App;
-use crate::backup::cluster::Cluster;
+use crate::backup::cluster::ClusterOverview;
 use crate::backup::nodes::{self, ZoneNodes};
 use crate::exit::Failure;
 
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The cluster into which keyspaces are restored.
 pub(in crate::backup) struct TargetCluster {
     pub(in crate::backup) client: Client,
-    pub(in crate::backup) cluster: Cluster,
+    pub(in crate::backup) cluster: ClusterOverview,
     nodes: ZoneNodes,
     /// The zones in which no node responds.
     unreachable_zones: Vec<String>,
@@ -34,7 +34,7 @@ pub(in crate::backup) struct TargetCluster {
 impl TargetCluster {
     pub(in crate::backup) async fn connect(app: &mut App<'_>) -> Result<Self, Failure> {
         let client = app.client().await?;
-        let cluster = Cluster::fetch(&client.admin()).await?;
+        let cluster = ClusterOverview::fetch(&client.admin()).await?;
         Ok(Self {
             unreachable_zones: nodes::unreachable_zones(&client.admin(), &cluster.zones).await,
             nodes: ZoneNodes::new(&client.admin(), &client.zone()),

@@ -11,7 +11,7 @@ use meridian_client::{Admin, Error, NodeAdmin};
 
 use crate::app::App;
 use crate::commands::control::topology::fetch_topology;
-use crate::commands::zone_query::{self, POLL_INTERVAL, ZoneReport};
+use crate::commands::zone_query::{self, POLL_INTERVAL, ZoneQueryResult};
 use crate::exit::Failure;
 
 /// A zone with at least this many nodes keeps three replicas of each shard. A smaller zone keeps
@@ -21,7 +21,7 @@ pub(super) const NODES_FOR_THREE_REPLICAS: usize = 3;
 /// A keyspace and a zone that accepts its writes but stores only one replica of each of its shards,
 /// so that one lost disk can lose unreplicated writes.
 #[derive(Debug, PartialEq, Eq)]
-struct SingleReplica {
+struct SingleReplicaKeyspace {
     zone: String,
     keyspace: String,
     is_mirrored: bool,
@@ -62,11 +62,11 @@ pub(in crate::commands) async fn wait(
 /// Returns the keyspaces that are still not replicated.
 async fn poll_until_replicated<'a>(
     admin: &Admin,
-    keyspaces: &'a [SingleReplica],
+    keyspaces: &'a [SingleReplicaKeyspace],
     started: Instant,
     wait: Duration,
-) -> Result<Vec<&'a SingleReplica>, Error> {
-    let mut pending: Vec<&SingleReplica> = keyspaces.iter().collect();
+) -> Result<Vec<&'a SingleReplicaKeyspace>, Error> {
+    let mut pending: Vec<&SingleReplicaKeyspace> = keyspaces.iter().collect();
     while !pending.is_empty() {
         let mut still_pending = Vec::new();
         for item in pending {
@@ -85,7 +85,7 @@ async fn poll_until_replicated<'a>(
 
 async fn is_replicated(
     admin: &Admin,
-    item: &SingleReplica,
+    item: &SingleReplicaKeyspace,
     started: Instant,
 ) -> Result<bool, Error> {
     let elapsed_ms = |started: Instant| u64::try_from(started.elapsed().as_millis()).unwrap_or(0);
@@ -109,7 +109,11 @@ async fn is_replicated(
 
 /// Returns whether at least one zone has received every write that zone `from` accepted more than
 /// `since_ms` ago.
-fn has_reached_any_zone(reports: &[ZoneReport<wire::LagRow>], from: &str, since_ms: u64) -> bool {
+fn has_reached_any_zone(
+    reports: &[ZoneQueryResult<wire::LagRow>],
+    from: &str,
+    since_ms: u64,
+) -> bool {
     let rows = reports.iter().flat_map(|reports| &reports.rows).flatten();
     let mut rows = rows.filter(|row| row.from == from && row.untold_shards == 0);
     rows.any(|row| row.entries == 0 || row.lag_ms < since_ms)
@@ -117,7 +121,7 @@ fn has_reached_any_zone(reports: &[ZoneReport<wire::LagRow>], from: &str, since_
 
 async fn fetch_mirrors(
     admin: &Admin,
-    item: &SingleReplica,
+    item: &SingleReplicaKeyspace,
     now: bool,
 ) -> Result<wire::MirrorResponse, Error> {
     let request = wire::MirrorRequest {
@@ -133,7 +137,7 @@ async fn fetch_mirrors(
 
 /// Returns the keyspaces that have one replica per shard in a zone that accepts their writes, and
 /// that are also replicated to another zone.
-fn single_replica_keyspaces(topology: &wire::TopologyResponse) -> Vec<SingleReplica> {
+fn single_replica_keyspaces(topology: &wire::TopologyResponse) -> Vec<SingleReplicaKeyspace> {
     let has_one_replica = |zone: &str| {
         let nodes = topology.nodes.iter();
         let active = nodes.filter(|node| node.zone == zone && !node.draining);
@@ -151,7 +155,7 @@ fn single_replica_keyspaces(topology: &wire::TopologyResponse) -> Vec<SingleRepl
             .chain(all_zones.filter(|_| policy.zones.is_empty()));
         let zones = zones.filter(accepts_writes);
         let zones = zones.filter(|zone| policy.zones.len() > 1 && has_one_replica(zone));
-        found.extend(zones.map(|zone| SingleReplica {
+        found.extend(zones.map(|zone| SingleReplicaKeyspace {
             zone: zone.clone(),
             keyspace: keyspace.name.clone(),
             is_mirrored,
@@ -160,14 +164,14 @@ fn single_replica_keyspaces(topology: &wire::TopologyResponse) -> Vec<SingleRepl
     found
 }
 
-fn describe_keyspaces(keyspaces: &[&SingleReplica]) -> String {
+fn describe_keyspaces(keyspaces: &[&SingleReplicaKeyspace]) -> String {
     let names = keyspaces
         .iter()
         .map(|item| format!("keyspace {} in zone {}", item.keyspace, item.zone));
     names.collect::<Vec<_>>().join(", ")
 }
 
-fn timeout_error(pending: &[&SingleReplica], wait: Duration) -> Failure {
+fn timeout_error(pending: &[&SingleReplicaKeyspace], wait: Duration) -> Failure {
     Failure::Other(format!(
         "timed out after {wait:?}: recent writes have not reached another zone and are still stored on a single disk. This \
          affects {}. Check replication with `kv lag`, or with `kv mirror status KEYSPACE` if the keyspace uses --mode \
@@ -178,7 +182,7 @@ fn timeout_error(pending: &[&SingleReplica], wait: Duration) -> Failure {
 
 /// Returns a note that replacing a disk can still lose new writes in the zones that keep one
 /// replica per shard, or `None` if there are no such zones.
-fn new_writes_note(keyspaces: &[SingleReplica]) -> Option<String> {
+fn new_writes_note(keyspaces: &[SingleReplicaKeyspace]) -> Option<String> {
     let mut zones: Vec<&str> = keyspaces.iter().map(|item| item.zone.as_str()).collect();
     zones.sort_unstable();
     zones.dedup();
@@ -247,7 +251,7 @@ mod tests {
             ..wire::LagRow::default()
         };
         let sent = |rows: Vec<wire::LagRow>| {
-            has_reached_any_zone(&[ZoneReport::for_test("a", "k", Some(rows))], "a", 500)
+            has_reached_any_zone(&[ZoneQueryResult::for_test("a", "k", Some(rows))], "a", 500)
         };
         assert!(sent(vec![row("b", 9, 70_000, 0), row("c", 4, 20, 0)]));
         assert!(sent(vec![row("b", 0, 0, 0)]));

@@ -4,9 +4,9 @@ use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
 
 use crate::app::App;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 
-pub(crate) async fn run(app: &mut App<'_>) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>) -> CommandResult {
     let admin = app.client().await?.admin();
     let response = admin
         .any_node(|node| async move { node.console_open(wire::ConsoleOpenRequest {}).await })

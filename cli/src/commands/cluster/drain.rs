@@ -13,9 +13,9 @@ use super::node::print_node_result;
 use crate::app::App;
 use crate::args::DrainArgs;
 use crate::commands::control::topology::fetch_topology;
-use crate::commands::control::{self, Resend};
+use crate::commands::control::{self, ResendPolicy};
 use crate::commands::status::replica_health::{self, ReplicaHealth};
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -35,7 +35,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// What a drain or `kv node settle` is still waiting for: the number of replicas or nodes that are
 /// not ready, and a description of each problem.
-type Remaining = (u32, Vec<String>);
+type RemainingWork = (u32, Vec<String>);
 
 pub(super) async fn request_drain(
     app: &mut App<'_>,
@@ -47,7 +47,7 @@ pub(super) async fn request_drain(
         name: name.to_owned(),
         undo,
     };
-    let response = control::change(admin, Resend::Safe, |node| {
+    let response = control::change(admin, ResendPolicy::Safe, |node| {
         let request = request.clone();
         async move { node.node_drain(request).await }
     });
@@ -56,7 +56,11 @@ pub(super) async fn request_drain(
     Ok(())
 }
 
-pub(in crate::commands) async fn run(app: &mut App<'_>, admin: &Admin, args: DrainArgs) -> Outcome {
+pub(in crate::commands) async fn run(
+    app: &mut App<'_>,
+    admin: &Admin,
+    args: DrainArgs,
+) -> CommandResult {
     let name = args.name;
     if args.for_restart {
         return Box::pin(prepare_restart(app, admin, &name, args.wait)).await;
@@ -109,14 +113,19 @@ pub(super) async fn settle(
         let remaining = topology.moving.saturating_add(health.problem_count());
         let mut reasons = health.problem_lines();
         reasons.extend(health.fragility_warning());
-        (remaining.saturating_add(health.fragile()), reasons)
+        (remaining.saturating_add(health.fragile_shards()), reasons)
     };
     wait_for(app, admin, wait, remaining).await
 }
 
 /// Prepares a node for a restart. Waits until the other replicas of its shards have all their data,
 /// then has the node transfer the leadership of every Raft group that another node can lead.
-async fn prepare_restart(app: &mut App<'_>, admin: &Admin, name: &str, wait: Duration) -> Outcome {
+async fn prepare_restart(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    wait: Duration,
+) -> CommandResult {
     let node = admin.nodes().into_iter().find(|node| node.node == name);
     let node = node.ok_or_else(|| {
         Failure::usage(format!(
@@ -161,12 +170,12 @@ async fn wait_for(
     app: &mut App<'_>,
     admin: &Admin,
     wait: Duration,
-    check: impl Fn(&wire::TopologyResponse, &ReplicaHealth) -> Remaining,
+    check: impl Fn(&wire::TopologyResponse, &ReplicaHealth) -> RemainingWork,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + wait;
     let bar = progress_bar(app);
     let (mut total, mut settled) = (0, 0);
-    let mut previous: (Remaining, Instant, bool) = ((0, Vec::new()), Instant::now(), false);
+    let mut previous: (RemainingWork, Instant, bool) = ((0, Vec::new()), Instant::now(), false);
     loop {
         let copies = replica_health::fetch(admin).await?;
         let current = check(&fetch_topology(admin).await?, &copies);
@@ -199,7 +208,7 @@ async fn wait_for(
     }
 }
 
-fn timeout_error((left, reasons): &Remaining, wait: Duration) -> Failure {
+fn timeout_error((left, reasons): &RemainingWork, wait: Duration) -> Failure {
     Failure::Other(format!(
         "timed out after {wait:?}: some shard replicas or nodes are not ready yet ({left} in total): {}",
         describe_reasons(reasons)

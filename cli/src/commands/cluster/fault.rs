@@ -10,12 +10,12 @@ use meridian_client::{Admin, Effect, Error, ErrorKind, NodeAdmin};
 
 use crate::app::App;
 use crate::args::{FaultArgs, FaultCommand, ZonePairArgs};
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, json};
 
-type NodeResults = Vec<(NodeAdmin, Result<(), Error>)>;
+type FaultUpdateResults = Vec<(NodeAdmin, Result<(), Error>)>;
 
-pub(crate) async fn run(app: &mut App<'_>, command: FaultCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: FaultCommand) -> CommandResult {
     let admin = app.client().await?.admin();
     let results = match command {
         FaultCommand::Block { pair, options } => {
@@ -77,7 +77,12 @@ pub(crate) async fn run(app: &mut App<'_>, command: FaultCommand) -> Outcome {
 }
 
 /// Removes the faults between zones `a` and `b`, or all faults if no zone is given.
-async fn heal(app: &mut App<'_>, admin: &Admin, a: Option<String>, b: Option<String>) -> Outcome {
+async fn heal(
+    app: &mut App<'_>,
+    admin: &Admin,
+    a: Option<String>,
+    b: Option<String>,
+) -> CommandResult {
     if let (Some(a), Some(b)) = (&a, &b) {
         let (a, b) = (a.clone(), b.clone());
         validate_zones(admin, &ZonePairArgs { a, b })?;
@@ -101,7 +106,7 @@ fn ttl_ms(args: FaultArgs) -> u64 {
         .map_or(0, |duration| json::millis(duration).max(1))
 }
 
-async fn broadcast<T, F>(admin: &Admin, call: impl Fn(NodeAdmin) -> F) -> NodeResults
+async fn broadcast<T, F>(admin: &Admin, call: impl Fn(NodeAdmin) -> F) -> FaultUpdateResults
 where
     F: Future<Output = Result<T, Error>>,
 {
@@ -133,7 +138,7 @@ fn validate_zones(admin: &Admin, pair: &ZonePairArgs) -> Result<(), Failure> {
 ///
 /// Nodes that are down are only listed. They do not need the update, because faults do not survive
 /// a restart.
-fn report(app: &mut App<'_>, results: &NodeResults) -> Outcome {
+fn report(app: &mut App<'_>, results: &FaultUpdateResults) -> CommandResult {
     let mut updated = 0_u32;
     for (node, result) in results {
         match result {
@@ -162,7 +167,7 @@ fn is_down(error: &Error) -> bool {
     error.kind() == ErrorKind::Unavailable && error.effect() == Effect::None
 }
 
-async fn list(app: &mut App<'_>, admin: &Admin) -> Outcome {
+async fn list(app: &mut App<'_>, admin: &Admin) -> CommandResult {
     let results = admin
         .each_node(|node| async move { node.fault_list(wire::FaultListRequest {}).await })
         .await;

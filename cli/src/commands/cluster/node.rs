@@ -9,12 +9,12 @@ use crate::app::App;
 use crate::args::{NodeCommand, ZoneCommand};
 use crate::commands::confirm;
 use crate::commands::control::topology::fetch_topology;
-use crate::commands::control::{self, Resend};
+use crate::commands::control::{self, ResendPolicy};
 use crate::commands::status::replica_health;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human;
 
-pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> CommandResult {
     let admin = control::connect(app).await?;
     match command {
         NodeCommand::List => list(app, &admin).await,
@@ -74,8 +74,8 @@ pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> Outcome {
     }
 }
 
-async fn add(app: &mut App<'_>, admin: &Admin, request: wire::NodeAddRequest) -> Outcome {
-    let response = control::change(admin, Resend::Safe, |node| {
+async fn add(app: &mut App<'_>, admin: &Admin, request: wire::NodeAddRequest) -> CommandResult {
+    let response = control::change(admin, ResendPolicy::Safe, |node| {
         let request = request.clone();
         async move { node.node_add(request).await }
     });
@@ -92,8 +92,8 @@ async fn change_address(
     app: &mut App<'_>,
     admin: &Admin,
     request: wire::NodeMoveRequest,
-) -> Outcome {
-    let response = control::change(admin, Resend::Safe, |node| {
+) -> CommandResult {
+    let response = control::change(admin, ResendPolicy::Safe, |node| {
         let request = request.clone();
         async move { node.node_move(request).await }
     });
@@ -107,9 +107,9 @@ async fn change_address(
     )
 }
 
-async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> Outcome {
+async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> CommandResult {
     let request = wire::NodeRemoveRequest { name };
-    let response = control::change(admin, Resend::Safe, |node| {
+    let response = control::change(admin, ResendPolicy::Safe, |node| {
         let request = request.clone();
         async move { node.node_remove(request).await }
     });
@@ -132,13 +132,13 @@ async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> Outcome {
     print_node_result(app, name, &line)
 }
 
-pub(crate) async fn run_zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
+pub(crate) async fn run_zone(app: &mut App<'_>, command: ZoneCommand) -> CommandResult {
     let admin = app.client().await?.admin();
     let (name, line) = match command {
         ZoneCommand::Retire(args) => return Box::pin(retire::run(app, &admin, args)).await,
         ZoneCommand::Add { name, witness } => {
             let request = wire::ZoneAddRequest { name: name.clone() };
-            let response = control::change(&admin, Resend::Safe, |node| {
+            let response = control::change(&admin, ResendPolicy::Safe, |node| {
                 let request = request.clone();
                 async move {
                     if witness {
@@ -159,7 +159,7 @@ pub(crate) async fn run_zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome
                 confirm::prompt(app, &format!("This removes zone {name} from the cluster")).await?;
             }
             let request = wire::ZoneRemoveRequest { name: name.clone() };
-            let response = control::change(&admin, Resend::Safe, |node| {
+            let response = control::change(&admin, ResendPolicy::Safe, |node| {
                 let request = request.clone();
                 async move { node.zone_remove(request).await }
             });
@@ -179,7 +179,7 @@ pub(crate) async fn run_zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome
     Ok(CommandStatus::Success)
 }
 
-pub(super) fn print_node_result(app: &mut App<'_>, node: &str, line: &str) -> Outcome {
+pub(super) fn print_node_result(app: &mut App<'_>, node: &str, line: &str) -> CommandResult {
     if app.out.json {
         app.out.object(&json!({"node": node}))?;
     } else {
@@ -196,7 +196,7 @@ fn membership_state(node: &wire::Node) -> &'static str {
     }
 }
 
-async fn list(app: &mut App<'_>, admin: &Admin) -> Outcome {
+async fn list(app: &mut App<'_>, admin: &Admin) -> CommandResult {
     let topology = fetch_topology(admin).await?;
     let health = replica_health::fetch(admin).await?;
     if app.out.json {

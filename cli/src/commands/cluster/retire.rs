@@ -13,15 +13,15 @@ use crate::app::App;
 use crate::args::RetireArgs;
 use crate::commands::confirm;
 use crate::commands::control::topology::fetch_topology_with;
-use crate::commands::control::{self, CatalogPoller, Resend};
+use crate::commands::control::{self, CatalogPoller, ResendPolicy};
 use crate::commands::zone_query::POLL_INTERVAL;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 
 pub(in crate::commands) async fn run(
     app: &mut App<'_>,
     admin: &Admin,
     args: RetireArgs,
-) -> Outcome {
+) -> CommandResult {
     let RetireArgs {
         name,
         force,
@@ -40,7 +40,7 @@ pub(in crate::commands) async fn run(
         name: name.clone(),
         force,
     };
-    let response = control::change(admin, Resend::Safe, |node| {
+    let response = control::change(admin, ResendPolicy::Safe, |node| {
         let request = request.clone();
         async move { node.zone_retire(request).await }
     });
@@ -108,7 +108,7 @@ pub(in crate::commands) fn progress_line(zone: &wire::Zone) -> Option<String> {
     ))
 }
 
-async fn report(app: &mut App<'_>, admin: &Admin, name: &str, state: &str) -> Outcome {
+async fn report(app: &mut App<'_>, admin: &Admin, name: &str, state: &str) -> CommandResult {
     let lagging = control::await_propagation(app, admin).await;
     if app.out.json {
         let mut result = json!({"zone": name, "state": state});

@@ -6,10 +6,10 @@ use serde_json::json;
 use crate::app::App;
 use crate::args::UpgradeCommand;
 use crate::commands::confirm;
-use crate::commands::control::{self, Resend};
-use crate::exit::{CommandStatus, Outcome};
+use crate::commands::control::{self, ResendPolicy};
+use crate::exit::{CommandResult, CommandStatus};
 
-pub(crate) async fn run(app: &mut App<'_>, command: UpgradeCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: UpgradeCommand) -> CommandResult {
     match command {
         UpgradeCommand::Finish(confirm_args) => {
             if confirm::should_prompt(app, confirm_args) {
@@ -22,10 +22,10 @@ pub(crate) async fn run(app: &mut App<'_>, command: UpgradeCommand) -> Outcome {
     }
 }
 
-async fn finish(app: &mut App<'_>) -> Outcome {
+async fn finish(app: &mut App<'_>) -> CommandResult {
     let admin = app.client().await?.admin();
     let finish = wire::UpgradeFinishRequest {};
-    let finished = control::change(&admin, Resend::Safe, |node| async move {
+    let finished = control::change(&admin, ResendPolicy::Safe, |node| async move {
         node.upgrade_finish(finish).await
     });
     let finished = finished.await?;

@@ -14,8 +14,8 @@ use serde_json::Value;
 
 use crate::app::App;
 use crate::exit::Failure;
-use crate::settings::Settings;
-use survey::Survey;
+use crate::settings::ConnectionSettings;
+use survey::CatalogSurvey;
 use topology::fetch_topology_with;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,7 +35,7 @@ const RELAY_WAIT: Duration = Duration::from_millis(500);
 /// Whether a request to change the cluster metadata may be sent again after an attempt with an
 /// unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Resend {
+pub(super) enum ResendPolicy {
     /// The request may be resent, because it is idempotent.
     Safe,
     /// The request must not be resent, because a second attempt would be rejected if the first one
@@ -60,7 +60,7 @@ fn is_transient(error: &Error) -> bool {
 /// removed nodes and miss added ones.
 pub(super) async fn connect(app: &mut App<'_>) -> Result<Admin, Failure> {
     let admin = app.client().await?.admin();
-    let survey = Survey::take(&admin).await;
+    let survey = CatalogSurvey::take(&admin).await;
     let behind: Vec<&str> = survey.behind(survey.revision().unwrap_or(0)).collect();
     if behind.is_empty() {
         return Ok(admin);
@@ -76,7 +76,7 @@ pub(super) async fn connect(app: &mut App<'_>) -> Result<Admin, Failure> {
     let current = known
         .iter()
         .filter(|node| is_member(node) && !behind.contains(&node.node.as_str()));
-    let settings = Settings {
+    let settings = ConnectionSettings {
         endpoints: current
             .map(|node| format!("{}={}", node.node, node.addr))
             .collect(),
@@ -91,13 +91,13 @@ pub(super) async fn read<T, F>(admin: &Admin, call: impl Fn(NodeAdmin) -> F) -> 
 where
     F: Future<Output = Result<T, Error>>,
 {
-    read_with_survey(&Survey::take(admin).await, admin, call).await
+    read_with_survey(&CatalogSurvey::take(admin).await, admin, call).await
 }
 
 /// Sends a read request to the node that has the newest cluster metadata according to `survey`.
 /// After a transient failure, tries the node with the next newest metadata.
 pub(super) async fn read_with_survey<T, F>(
-    survey: &Survey,
+    survey: &CatalogSurvey,
     admin: &Admin,
     call: impl Fn(NodeAdmin) -> F,
 ) -> Result<T, Error>
@@ -121,14 +121,14 @@ where
 /// Tracks the failed attempts to send one change to the cluster metadata, to decide whether to
 /// resend it and which error to report.
 #[derive(Debug)]
-struct Attempts {
-    resend: Resend,
+struct FailedAttempts {
+    resend: ResendPolicy,
     /// The error of the first attempt with an unknown outcome, that is, one that may have taken
     /// effect.
-    uncertain: Option<Error>,
+    unknown_outcome_error: Option<Error>,
 }
 
-impl Attempts {
+impl FailedAttempts {
     /// Records a failure. Returns the error to report if no later attempt succeeds, and whether
     /// another attempt is allowed.
     fn record(&mut self, error: Error) -> (Error, bool) {
@@ -136,12 +136,15 @@ impl Attempts {
             if !is_transient(&error) {
                 return (error, false);
             }
-            return (self.uncertain.clone().unwrap_or(error), true);
+            return (self.unknown_outcome_error.clone().unwrap_or(error), true);
         }
         // Resend only once, because each attempt may take the full timeout. One resend is enough to
         // get past a node that was partitioned just before the survey.
-        let may_resend = self.resend == Resend::Safe && self.uncertain.is_none();
-        (self.uncertain.get_or_insert(error).clone(), may_resend)
+        let may_resend = self.resend == ResendPolicy::Safe && self.unknown_outcome_error.is_none();
+        (
+            self.unknown_outcome_error.get_or_insert(error).clone(),
+            may_resend,
+        )
     }
 }
 
@@ -149,21 +152,21 @@ impl Attempts {
 /// (the Raft group that stores the metadata). After a transient failure, tries the next such node.
 pub(super) async fn change<T, F>(
     admin: &Admin,
-    resend: Resend,
+    resend: ResendPolicy,
     call: impl Fn(NodeAdmin) -> F,
 ) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Error>>,
 {
     let started = Instant::now();
-    let mut survey = Survey::take(admin).await;
+    let mut survey = CatalogSurvey::take(admin).await;
     let first = survey.first_choice();
     let Some(mut node) = first.and_then(|name| find_node(admin, name)) else {
         return Ok(Box::pin(admin.any_node(call)).await?);
     };
-    let mut attempts = Attempts {
+    let mut attempts = FailedAttempts {
         resend,
-        uncertain: None,
+        unknown_outcome_error: None,
     };
     let mut tried = Vec::new();
     loop {
@@ -198,9 +201,9 @@ where
 
 /// Polls the status of all nodes until the Raft group that stores the cluster metadata has a
 /// quorum, or `deadline` has passed. Returns the result of the last poll.
-async fn await_quorum(admin: &Admin, deadline: Instant) -> Survey {
+async fn await_quorum(admin: &Admin, deadline: Instant) -> CatalogSurvey {
     loop {
-        let survey = Survey::take(admin).await;
+        let survey = CatalogSurvey::take(admin).await;
         if survey.missing_quorum().is_none() || Instant::now() >= deadline {
             return survey;
         }
@@ -225,8 +228,8 @@ impl CatalogPoller {
     /// Queries the status of all nodes once, and prints a note when the cluster metadata's Raft
     /// group is first found to have lost its quorum. Returns `None` if all responding nodes have
     /// older metadata than an earlier poll found.
-    pub(super) async fn poll(&mut self, app: &mut App<'_>, admin: &Admin) -> Option<Survey> {
-        let survey = Survey::take(admin).await;
+    pub(super) async fn poll(&mut self, app: &mut App<'_>, admin: &Admin) -> Option<CatalogSurvey> {
+        let survey = CatalogSurvey::take(admin).await;
         let missing = survey.missing_quorum();
         let since = self.quorum_lost_at.unwrap_or_else(Instant::now);
         self.quorum_lost_at = missing.as_ref().map(|_| since);
@@ -285,7 +288,7 @@ impl LaggingNodes {
 /// any of them. Reports and returns the nodes that do not catch up in time.
 pub(super) async fn await_propagation(app: &mut App<'_>, admin: &Admin) -> LaggingNodes {
     let started = Instant::now();
-    let mut survey = Survey::take(admin).await;
+    let mut survey = CatalogSurvey::take(admin).await;
     let Some(revision) = survey.revision() else {
         return LaggingNodes::default();
     };
@@ -316,7 +319,7 @@ pub(super) async fn await_propagation(app: &mut App<'_>, admin: &Admin) -> Laggi
             return lagging;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        survey = Survey::take(admin).await;
+        survey = CatalogSurvey::take(admin).await;
     }
 }
 
@@ -337,10 +340,10 @@ mod tests {
 
     /// Records an error for each of `reasons` in order. Returns, for each, the reason that would be
     /// reported and whether the change may be resent.
-    fn decisions(resend: Resend, reasons: &[&str]) -> Vec<(String, bool)> {
-        let mut attempts = Attempts {
+    fn decisions(resend: ResendPolicy, reasons: &[&str]) -> Vec<(String, bool)> {
+        let mut attempts = FailedAttempts {
             resend,
-            uncertain: None,
+            unknown_outcome_error: None,
         };
         let decide = |reason: &&str| {
             let (error, may_continue) = attempts.record(match *reason {
@@ -357,18 +360,18 @@ mod tests {
     fn idempotent_change_is_resent_once_and_reports_its_unknown_outcome() {
         let reasons = ["DEADLINE_EXCEEDED", "NO_QUORUM", "DEADLINE_EXCEEDED"];
         let expected = [true, true, false].map(|again| (reasons[0].to_owned(), again));
-        assert_eq!(decisions(Resend::Safe, &reasons), expected);
+        assert_eq!(decisions(ResendPolicy::Safe, &reasons), expected);
     }
 
     #[test]
     fn non_idempotent_change_is_resent_only_after_an_error_without_effect() {
-        let outcomes = decisions(Resend::Never, &["NO_QUORUM", "DEADLINE_EXCEEDED"]);
+        let outcomes = decisions(ResendPolicy::Never, &["NO_QUORUM", "DEADLINE_EXCEEDED"]);
         assert_eq!((outcomes[0].1, outcomes[1].1), (true, false));
     }
 
     #[test]
     fn rejected_change_is_not_resent() {
-        let outcomes = decisions(Resend::Safe, &["INVALID_ARGUMENT"]);
+        let outcomes = decisions(ResendPolicy::Safe, &["INVALID_ARGUMENT"]);
         assert_eq!(outcomes, [("INVALID_ARGUMENT".to_owned(), false)]);
     }
 }

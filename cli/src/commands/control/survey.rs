@@ -20,7 +20,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// The part of a node's status that concerns the catalog (the cluster metadata) and the Raft group
 /// that stores it.
 #[derive(Clone, Debug, Default)]
-pub(in crate::commands) struct NodeState {
+pub(in crate::commands) struct NodeCatalogState {
     /// The revision of the node's copy of the cluster metadata, or `None` if the node's release
     /// does not report it.
     revision: Option<u64>,
@@ -33,7 +33,7 @@ pub(in crate::commands) struct NodeState {
     feature_level: u32,
 }
 
-impl NodeState {
+impl NodeCatalogState {
     fn from_status(status: &wire::StatusResponse) -> Self {
         let leader = Some(status.control_leader.clone()).filter(|name| !name.is_empty());
         let mut unreachable = status.peers.iter().filter(|peer| peer.silent_ms > 0);
@@ -49,11 +49,11 @@ impl NodeState {
 /// The result of asking every known node about its copy of the catalog (the cluster metadata): each
 /// node's name, with its state if it responded. Nodes in the client's zone come first.
 #[derive(Clone, Debug, Default)]
-pub(in crate::commands) struct Survey {
-    nodes: Vec<(String, Option<NodeState>)>,
+pub(in crate::commands) struct CatalogSurvey {
+    nodes: Vec<(String, Option<NodeCatalogState>)>,
 }
 
-impl Survey {
+impl CatalogSurvey {
     /// Requests the status of all nodes concurrently.
     pub(in crate::commands) async fn take(admin: &Admin) -> Self {
         let nodes = admin.nodes();
@@ -85,7 +85,7 @@ impl Survey {
             // A node that fails is listed as unresponsive. If all fail, the caller's own request
             // reports the reason.
             if let Some((_, state)) = survey.nodes.get_mut(index) {
-                *state = status.as_ref().ok().map(NodeState::from_status);
+                *state = status.as_ref().ok().map(NodeCatalogState::from_status);
             }
             let is_decided = home_pending == 0 && survey.has_quorum();
             deadline =
@@ -93,7 +93,7 @@ impl Survey {
         }
     }
 
-    fn responses(&self) -> impl Iterator<Item = (&str, &NodeState)> {
+    fn responses(&self) -> impl Iterator<Item = (&str, &NodeCatalogState)> {
         let nodes = self.nodes.iter();
         nodes.filter_map(|(name, state)| Some((name.as_str(), state.as_ref()?)))
     }
@@ -101,7 +101,7 @@ impl Survey {
     /// Returns whether a node can reach the leader of the Raft group that stores the cluster
     /// metadata. A Raft learner keeps reporting a leader that has stepped down, so the leader's own
     /// state is checked too.
-    fn is_connected(&self, state: &NodeState) -> bool {
+    fn is_connected(&self, state: &NodeCatalogState) -> bool {
         let Some(leader) = state.leader.as_deref() else {
             return false;
         };
@@ -164,7 +164,8 @@ impl Survey {
 
     /// Returns the responding nodes whose cluster metadata is older than `revision`.
     pub(in crate::commands) fn behind(&self, revision: u64) -> impl Iterator<Item = &str> {
-        let is_behind = move |state: &NodeState| state.revision.is_some_and(|own| own < revision);
+        let is_behind =
+            move |state: &NodeCatalogState| state.revision.is_some_and(|own| own < revision);
         let behind = self.responses().filter(move |(_, state)| is_behind(state));
         behind.map(|(name, _)| name)
     }
@@ -202,13 +203,13 @@ mod tests {
 
     /// Builds the state of a node that has `revision` of the cluster metadata, follows `leader` and
     /// has lost contact with the peers in `unreachable`.
-    fn state(revision: u64, leader: &str, unreachable: &[&str]) -> NodeState {
+    fn state(revision: u64, leader: &str, unreachable: &[&str]) -> NodeCatalogState {
         let peer = |name: &&str| wire::PeerStatus {
             node: (*name).to_owned(),
             silent_ms: 4_000,
             ..wire::PeerStatus::default()
         };
-        NodeState::from_status(&wire::StatusResponse {
+        NodeCatalogState::from_status(&wire::StatusResponse {
             control_leader: leader.to_owned(),
             peers: unreachable.iter().map(peer).collect(),
             copies: Some(wire::Copies {
@@ -220,9 +221,9 @@ mod tests {
     }
 
     /// Builds a survey whose nodes are named `n1`, `n2` and so on.
-    fn survey<const N: usize>(states: [Option<NodeState>; N]) -> Survey {
+    fn survey<const N: usize>(states: [Option<NodeCatalogState>; N]) -> CatalogSurvey {
         let names = (1..).map(|number| format!("n{number}"));
-        Survey {
+        CatalogSurvey {
             nodes: names.zip(states).collect(),
         }
     }
@@ -263,7 +264,7 @@ mod tests {
             (unresponsive.first_choice(), unresponsive.missing_quorum()),
             (None, None)
         );
-        let old = survey([Some(NodeState::default()), Some(state(9, "n2", &[]))]);
+        let old = survey([Some(NodeCatalogState::default()), Some(state(9, "n2", &[]))]);
         assert_eq!(old.behind(9).count(), 0);
     }
 }

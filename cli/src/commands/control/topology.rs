@@ -4,14 +4,14 @@
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error, NodeAdmin};
 
-use super::survey::Survey;
+use super::survey::CatalogSurvey;
 
 pub(crate) async fn fetch_topology(admin: &Admin) -> Result<wire::TopologyResponse, Error> {
-    fetch_topology_with(&Survey::take(admin).await, admin).await
+    fetch_topology_with(&CatalogSurvey::take(admin).await, admin).await
 }
 
 pub(in crate::commands) async fn fetch_topology_with(
-    survey: &Survey,
+    survey: &CatalogSurvey,
     admin: &Admin,
 ) -> Result<wire::TopologyResponse, Error> {
     let call = |node: NodeAdmin| async move { node.topology(wire::TopologyRequest {}).await };

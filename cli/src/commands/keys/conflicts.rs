@@ -5,13 +5,13 @@ use std::time::Duration;
 use meridian_client::{DEFAULT_KEYSPACE, ScanQuery, Versions};
 use serde_json::json;
 
-use crate::app::{App, Session};
+use crate::app::{App, CommandSession};
 use crate::args::ConflictsArgs;
-use crate::exit::{CommandStatus, Outcome};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::{human, json};
 
-pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> Outcome {
-    let session = Session::from_settings(&app.settings)?;
+pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> CommandResult {
+    let session = CommandSession::from_settings(&app.settings)?;
     let read = app.read_options(args.range.level, &session)?;
     let query = ScanQuery {
         keys_only: true,

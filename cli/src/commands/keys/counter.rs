@@ -3,13 +3,13 @@
 use meridian_client::WriteOptions;
 use serde_json::Value;
 
-use crate::app::{App, Session};
+use crate::app::{App, CommandSession};
 use crate::args::CounterCommand;
-use crate::exit::{CommandStatus, Outcome};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::json;
 
-pub(crate) async fn run(app: &mut App<'_>, command: CounterCommand) -> Outcome {
-    let session = Session::from_settings(&app.settings)?;
+pub(crate) async fn run(app: &mut App<'_>, command: CounterCommand) -> CommandResult {
+    let session = CommandSession::from_settings(&app.settings)?;
     match command {
         CounterCommand::Add {
             key,
@@ -43,7 +43,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: CounterCommand) -> Outcome {
     }
 }
 
-fn show(app: &mut App<'_>, number: i64, as_json: &Value) -> Outcome {
+fn show(app: &mut App<'_>, number: i64, as_json: &Value) -> CommandResult {
     if app.out.json {
         app.out.object(as_json)?;
     } else {

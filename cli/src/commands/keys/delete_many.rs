@@ -7,23 +7,23 @@ use meridian_client::{
 };
 use serde_json::json;
 
-use crate::app::{App, Session, optional_bytes};
+use crate::app::{App, CommandSession, optional_bytes};
 use crate::args::DeleteArgs;
 use crate::commands::confirm;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human;
-use crate::out::Out;
+use crate::out::OutputStreams;
 
 const PAGE_KEYS: u32 = 1000;
 const IN_FLIGHT: usize = 256;
 
-pub(in crate::commands) async fn run(app: &mut App<'_>, args: &DeleteArgs) -> Outcome {
+pub(in crate::commands) async fn run(app: &mut App<'_>, args: &DeleteArgs) -> CommandResult {
     if !args.yes && !confirm::is_interactive() {
         return Err(Failure::usage(
             "deleting multiple keys needs confirmation, and there is no terminal to prompt on: add --yes",
         ));
     }
-    let session = Session::from_settings(&app.settings)?;
+    let session = CommandSession::from_settings(&app.settings)?;
     let read = app.read_options(None, &session)?;
     let client = app.client().await?;
     let prefix = optional_bytes(args.prefix.as_ref());
@@ -62,7 +62,7 @@ struct DeleteStats {
 impl DeleteStats {
     async fn delete_all(
         &mut self,
-        out: &mut Out,
+        out: &mut OutputStreams,
         client: &Client,
         mut scan: Scan,
         level: WriteLevel,
@@ -88,7 +88,7 @@ impl DeleteStats {
     ///
     /// If the scan for keys failed before any delete was attempted, returns that error, since
     /// nothing was changed. A later scan error makes the command a partial failure.
-    fn report(&self, out: &mut Out, scan_result: Result<(), Error>) -> Outcome {
+    fn report(&self, out: &mut OutputStreams, scan_result: Result<(), Error>) -> CommandResult {
         let (deleted, failed) = (self.deleted, self.failed);
         let is_complete = scan_result.is_ok();
         if let Err(error) = scan_result {

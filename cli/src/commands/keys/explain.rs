@@ -5,10 +5,10 @@ use meridian_client::{Entry, ReadLevel, ReadOptions};
 
 use crate::app::App;
 use crate::args::KeyArgs;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, json};
 
-pub(crate) async fn run(app: &mut App<'_>, key: KeyArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, key: KeyArgs) -> CommandResult {
     let entry = read_all_versions(app, &key).await?;
     if app.out.json {
         app.out.object(&json::versions(&entry))?;

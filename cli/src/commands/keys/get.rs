@@ -8,15 +8,15 @@ use std::io;
 
 use meridian_client::Entry;
 
-use crate::app::{App, Session};
+use crate::app::{App, CommandSession};
 use crate::args::GetArgs;
-use crate::exit::{CommandStatus, Outcome};
-use crate::out::Out;
+use crate::exit::{CommandResult, CommandStatus};
+use crate::out::OutputStreams;
 use crate::{human, json};
 
-pub(crate) async fn run(app: &mut App<'_>, args: GetArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: GetArgs) -> CommandResult {
     let key = args.key.bytes()?;
-    let session = Session::from_settings(&app.settings)?;
+    let session = CommandSession::from_settings(&app.settings)?;
     let mut options = app.read_options(args.level, &session)?;
     options.on_behind = args.on_behind.unwrap_or_default();
     let entry = app.client().await?.entry(key, &options).await?;
@@ -33,7 +33,12 @@ pub(crate) async fn run(app: &mut App<'_>, args: GetArgs) -> Outcome {
     })
 }
 
-fn show(out: &mut Out, entry: &Entry, raw: bool, keyspace: Option<&str>) -> io::Result<()> {
+fn show(
+    out: &mut OutputStreams,
+    entry: &Entry,
+    raw: bool,
+    keyspace: Option<&str>,
+) -> io::Result<()> {
     let Some(value) = entry.value() else {
         return explain_no_value(out, entry, raw, keyspace);
     };
@@ -49,7 +54,7 @@ fn show(out: &mut Out, entry: &Entry, raw: bool, keyspace: Option<&str>) -> io::
 
 /// Explains why the key has no single value: it is absent or in conflict.
 fn explain_no_value(
-    out: &mut Out,
+    out: &mut OutputStreams,
     entry: &Entry,
     raw: bool,
     keyspace: Option<&str>,

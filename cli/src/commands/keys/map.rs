@@ -5,12 +5,12 @@ use std::os::unix::ffi::OsStrExt as _;
 
 use meridian_client::{Fields, FieldsChanged, Intent, Map, ReadLevel, WriteOptions};
 
-use crate::app::{App, Session};
+use crate::app::{App, CommandSession};
 use crate::args::{KeyArgs, MapCommand, MapWriteArgs};
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, json};
 
-pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> CommandResult {
     match command {
         MapCommand::Put {
             key,
@@ -83,7 +83,7 @@ async fn write_fields(
     intent: Intent,
     write: MapWriteArgs,
 ) -> Result<FieldsChanged, Failure> {
-    let session = Session::from_settings(&app.settings)?;
+    let session = CommandSession::from_settings(&app.settings)?;
     let options = WriteOptions {
         intent,
         level: write.write_level.unwrap_or_default(),
@@ -101,7 +101,7 @@ async fn write_fields(
     Ok(changed)
 }
 
-fn print_write_result(app: &mut App<'_>, changed: &FieldsChanged, line: &str) -> Outcome {
+fn print_write_result(app: &mut App<'_>, changed: &FieldsChanged, line: &str) -> CommandResult {
     if app.out.json {
         let mut as_json = json::written(&changed.written);
         if let Some(object) = as_json.as_object_mut() {
@@ -120,8 +120,8 @@ async fn get(
     field: Option<OsString>,
     lost: bool,
     level: Option<ReadLevel>,
-) -> Outcome {
-    let session = Session::from_settings(&app.settings)?;
+) -> CommandResult {
+    let session = CommandSession::from_settings(&app.settings)?;
     let options = app.read_options(level, &session)?;
     let entry = app.client().await?.entry(key.bytes()?, &options).await?;
     session.save_token(&entry.session)?;

@@ -7,19 +7,19 @@ use meridian_client::{Intent, WriteOptions, Written};
 use tokio::io::AsyncReadExt as _;
 
 use super::delete_many;
-use crate::app::{App, Session, arg_bytes, parse_key};
+use crate::app::{App, CommandSession, arg_bytes, parse_key};
 use crate::args::{DeleteArgs, PutArgs, WriteArgs};
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, json};
 
 /// Maximum number of bytes to read from standard input or a file. Nodes accept no larger message.
 /// Below this limit, the node itself reports a value that is too large.
 const VALUE_BYTES_MAX: u64 = 15 << 20;
 
-pub(crate) async fn put(app: &mut App<'_>, args: PutArgs) -> Outcome {
+pub(crate) async fn put(app: &mut App<'_>, args: PutArgs) -> CommandResult {
     let key = args.key.bytes()?;
     let value = read_value(&args).await?;
-    let session = Session::from_settings(&app.settings)?;
+    let session = CommandSession::from_settings(&app.settings)?;
     let mut options = write_options(&args.write, &session);
     options.ttl = args.ttl;
     options.lease = args.lease;
@@ -27,18 +27,18 @@ pub(crate) async fn put(app: &mut App<'_>, args: PutArgs) -> Outcome {
     print_receipt(app, &written, &session)
 }
 
-pub(crate) async fn delete(app: &mut App<'_>, args: DeleteArgs) -> Outcome {
+pub(crate) async fn delete(app: &mut App<'_>, args: DeleteArgs) -> CommandResult {
     let Some(key) = &args.key else {
         return delete_many::run(app, &args).await;
     };
     let key = parse_key(key, args.key_base64)?;
-    let session = Session::from_settings(&app.settings)?;
+    let session = CommandSession::from_settings(&app.settings)?;
     let options = write_options(&args.write, &session);
     let written = app.client().await?.delete(key, &options).await?;
     print_receipt(app, &written, &session)
 }
 
-fn write_options(args: &WriteArgs, session: &Session) -> WriteOptions {
+fn write_options(args: &WriteArgs, session: &CommandSession) -> WriteOptions {
     let intent = match (&args.context, &args.if_context, &args.if_value) {
         (Some(context), _, _) => Intent::Context(context.clone()),
         (None, Some(context), _) => Intent::IfContext(context.clone()),
@@ -57,7 +57,7 @@ fn write_options(args: &WriteArgs, session: &Session) -> WriteOptions {
     }
 }
 
-fn print_receipt(app: &mut App<'_>, written: &Written, session: &Session) -> Outcome {
+fn print_receipt(app: &mut App<'_>, written: &Written, session: &CommandSession) -> CommandResult {
     session.save_token(&written.session)?;
     if app.out.json {
         app.out.object(&json::written(written))?;

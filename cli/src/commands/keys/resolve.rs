@@ -17,10 +17,10 @@ use meridian_client::{
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::app::{App, Session, parse_key};
+use crate::app::{App, CommandSession, parse_key};
 use crate::args::ResolveArgs;
 use crate::commands::process_tree;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, json};
 
 /// Maximum number of failed keys that `kv resolve --all` prints. Further failures are only counted.
@@ -28,20 +28,20 @@ const FAILURES_PRINTED_MAX: u64 = 20;
 
 /// How to turn a key's siblings into one value.
 #[derive(Clone, Debug)]
-enum Strategy {
+enum ResolveStrategy {
     /// Merge the siblings with a shell command.
     Merge { command: String, timeout: Duration },
     /// Keep the sibling with this dot (the unique id of the write that created it).
     Choose { dot: String },
 }
 
-pub(crate) async fn run(app: &mut App<'_>, args: ResolveArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: ResolveArgs) -> CommandResult {
     let strategy = match (&args.with, &args.choose) {
-        (Some(command), None) => Strategy::Merge {
+        (Some(command), None) => ResolveStrategy::Merge {
             command: command.clone(),
             timeout: args.command_timeout,
         },
-        (None, Some(dot)) => Strategy::Choose { dot: dot.clone() },
+        (None, Some(dot)) => ResolveStrategy::Choose { dot: dot.clone() },
         _ => {
             return Err(Failure::usage(
                 "specify either --with COMMAND or --choose DOT",
@@ -57,8 +57,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: ResolveArgs) -> Outcome {
     }
 }
 
-async fn resolve_one(app: &mut App<'_>, key: Bytes, strategy: &Strategy) -> Outcome {
-    let session = Session::from_settings(&app.settings)?;
+async fn resolve_one(app: &mut App<'_>, key: Bytes, strategy: &ResolveStrategy) -> CommandResult {
+    let session = CommandSession::from_settings(&app.settings)?;
     let options = app.read_options(None, &session)?;
     let client = app.client().await?;
     let versions = client.every_version(key, &options).await?;
@@ -77,7 +77,7 @@ async fn resolve_one(app: &mut App<'_>, key: Bytes, strategy: &Strategy) -> Outc
     Ok(CommandStatus::Success)
 }
 
-async fn resolve_all(app: &mut App<'_>, strategy: &Strategy, jobs: usize) -> Outcome {
+async fn resolve_all(app: &mut App<'_>, strategy: &ResolveStrategy, jobs: usize) -> CommandResult {
     let client = app.client().await?;
     let query = ScanQuery {
         conflicts_only: true,
@@ -138,18 +138,18 @@ fn show(app: &mut App<'_>, written: &Written) -> io::Result<()> {
 async fn resolve(
     client: &Client,
     versions: &Entry,
-    strategy: &Strategy,
+    strategy: &ResolveStrategy,
 ) -> Result<Written, Failure> {
     let mut options = WriteOptions::replacing(Context::clone(&versions.context));
     let key = versions.key.clone();
     match strategy {
-        Strategy::Merge { command, timeout } => {
+        ResolveStrategy::Merge { command, timeout } => {
             let input = json::merge_input(versions).to_string();
             let merged = run_merge_command(command, input.as_bytes(), *timeout).await?;
             options.ttl = longest_ttl(versions);
             Ok(client.put(key, merged, &options).await?)
         }
-        Strategy::Choose { dot } => {
+        ResolveStrategy::Choose { dot } => {
             let index = find_sibling(versions.siblings.iter(), dot)?;
             let Some(chosen) = versions
                 .siblings

@@ -4,15 +4,15 @@ use std::os::unix::ffi::OsStrExt as _;
 
 use meridian_client::{ScanQuery, Versions};
 
-use crate::app::{App, Session};
+use crate::app::{App, CommandSession};
 use crate::args::ScanArgs;
-use crate::exit::{CommandStatus, Outcome};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::{human, json};
 
 const PAGE_KEYS: u32 = 1000;
 
-pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> Outcome {
-    let session = Session::from_settings(&app.settings)?;
+pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
+    let session = CommandSession::from_settings(&app.settings)?;
     let read = app.read_options(args.range.level, &session)?;
     let mut remaining = args.limit.unwrap_or(u64::MAX);
     if remaining == 0 {

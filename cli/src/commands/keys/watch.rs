@@ -11,9 +11,9 @@ use tokio::time::sleep;
 use crate::app::{App, arg_bytes, parse_key};
 use crate::args::WatchArgs;
 use crate::commands::broken_pipe;
-use crate::commands::signals::Signals;
-use crate::exit::{CommandStatus, Failure, Outcome};
-use crate::out::Out;
+use crate::commands::signals::SignalListener;
+use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::out::OutputStreams;
 use crate::{human, json};
 
 /// Delay between attempts to reconnect to an unavailable zone.
@@ -22,8 +22,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Prints changes until the `--limit` is reached, a termination signal arrives, or standard output
 /// is closed. In every case, finishes by printing the revision (the position in the stream of
 /// changes) from which the watch can resume.
-pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> Outcome {
-    let mut signals = Signals::listen()?;
+pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> CommandResult {
+    let mut signals = SignalListener::listen()?;
     let query = build_query(&args)?;
     let revision = query.from.clone();
     if revision.is_empty() && args.from.is_some() {
@@ -51,7 +51,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> Outcome {
 
 /// Prints the revision (the position in the stream of changes) from which a later `kv watch --from`
 /// can resume.
-fn print_resume_point(out: &mut Out, revision: &Revision) {
+fn print_resume_point(out: &mut OutputStreams, revision: &Revision) {
     if out.json {
         out.note(&json!({"revision": revision.to_string()}).to_string());
     } else if revision.is_empty() {
@@ -76,7 +76,11 @@ struct WatchPrinter {
 }
 
 impl WatchPrinter {
-    async fn follow(&mut self, out: &mut Out, signals: &mut Signals) -> Outcome {
+    async fn follow(
+        &mut self,
+        out: &mut OutputStreams,
+        signals: &mut SignalListener,
+    ) -> CommandResult {
         while self.remaining > 0 {
             let batch = tokio::select! {
                 batch = next_batch(&mut self.watch, self.is_interrupted) => batch,
@@ -100,7 +104,7 @@ impl WatchPrinter {
         Ok(CommandStatus::Success)
     }
 
-    fn print_batch(&mut self, out: &mut Out, batch: &WatchBatch) -> std::io::Result<()> {
+    fn print_batch(&mut self, out: &mut OutputStreams, batch: &WatchBatch) -> std::io::Result<()> {
         self.is_interrupted = false;
         let mut lines = String::new();
         if !std::mem::replace(&mut self.has_started, true) && out.json {
@@ -148,7 +152,7 @@ fn build_query(args: &WatchArgs) -> Result<WatchQuery, Failure> {
     })
 }
 
-fn format_event(event: &WatchEvent, out: &Out) -> String {
+fn format_event(event: &WatchEvent, out: &OutputStreams) -> String {
     if out.json {
         json::event(event).to_string()
     } else {

@@ -10,9 +10,9 @@ use meridian_client::{Admin, Error};
 use super::alter_warnings;
 use crate::app::App;
 use crate::args::AlterArgs;
-use crate::commands::control::survey::Survey;
-use crate::commands::control::{self, CatalogPoller, LaggingNodes, Resend};
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::commands::control::survey::CatalogSurvey;
+use crate::commands::control::{self, CatalogPoller, LaggingNodes, ResendPolicy};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::json;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -22,7 +22,7 @@ pub(in crate::commands) async fn run(
     app: &mut App<'_>,
     admin: &Admin,
     alter: AlterArgs,
-) -> Outcome {
+) -> CommandResult {
     let request = wire::KeyspaceAlterRequest {
         name: alter.name.clone(),
         policy: Some(alter.policy.to_wire()),
@@ -31,7 +31,7 @@ pub(in crate::commands) async fn run(
         ..wire::KeyspaceAlterRequest::default()
     };
     let wait = (!alter.no_wait && !alter.cancel).then_some(alter.wait);
-    let survey = Survey::take(admin).await;
+    let survey = CatalogSurvey::take(admin).await;
     let before = fetch_keyspace(&survey, admin, &alter.name).await?;
     let before = before.policy.unwrap_or_default();
     let accepted = Box::pin(submit(admin, request)).await?;
@@ -46,7 +46,7 @@ pub(in crate::commands) async fn run(
     }
     let is_moving = altering.is_some() && !alter.cancel;
     if let Some(line) =
-        alter_warnings::handover_warning(survey.feature_level()).filter(|_| is_moving)
+        alter_warnings::lease_loss_warning(survey.feature_level()).filter(|_| is_moving)
     {
         app.out.hint(&format!("warning: {line}"));
         warnings.push(line);
@@ -77,14 +77,14 @@ pub(in crate::commands) fn show(
 }
 
 pub(super) async fn fetch_policy(admin: &Admin, name: &str) -> Result<wire::Policy, Failure> {
-    let keyspace = fetch_keyspace(&Survey::take(admin).await, admin, name).await?;
+    let keyspace = fetch_keyspace(&CatalogSurvey::take(admin).await, admin, name).await?;
     Ok(keyspace.policy.unwrap_or_default())
 }
 
 /// Fetches a keyspace's settings and state from the node that has the newest cluster metadata
 /// according to `survey`.
 pub(super) async fn fetch_keyspace(
-    survey: &Survey,
+    survey: &CatalogSurvey,
     admin: &Admin,
     name: &str,
 ) -> Result<wire::Keyspace, Error> {
@@ -102,9 +102,9 @@ pub(super) async fn submit(
     request: wire::KeyspaceAlterRequest,
 ) -> Result<wire::Keyspace, Failure> {
     let resend = if request.cancel || request.give_up_return {
-        Resend::Never
+        ResendPolicy::Never
     } else {
-        Resend::Safe
+        ResendPolicy::Safe
     };
     let response = control::change(admin, resend, |node| {
         let request = request.clone();
@@ -116,7 +116,7 @@ pub(super) async fn submit(
     }
     // A follower may respond before it has applied a change that moves no groups, so read the
     // keyspace again. The change is committed even if this read fails.
-    let newest = fetch_keyspace(&Survey::take(admin).await, admin, &request.name).await;
+    let newest = fetch_keyspace(&CatalogSurvey::take(admin).await, admin, &request.name).await;
     Ok(newest.unwrap_or(keyspace))
 }
 

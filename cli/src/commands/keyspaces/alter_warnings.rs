@@ -37,17 +37,17 @@ pub(super) fn weakened_guarantees(before: &Policy, after: &Policy) -> Vec<String
 
 /// The lowest feature level (cluster version) at which a policy change that moves a keyspace to new
 /// Raft groups also transfers its leases and the ids that deduplicate retried transactions.
-const HANDOVER_LEVEL: u32 = 11;
+const LEASE_TRANSFER_FEATURE_LEVEL: u32 = 11;
 
 /// Returns a warning that moving a keyspace to new Raft groups discards its record of held locks
 /// and committed transactions, if the cluster's feature level (cluster version) is too low to
 /// transfer that record.
-pub(super) fn handover_warning(level: Option<u32>) -> Option<String> {
-    let level = level.filter(|level| *level < HANDOVER_LEVEL)?;
+pub(super) fn lease_loss_warning(level: Option<u32>) -> Option<String> {
+    let level = level.filter(|level| *level < LEASE_TRANSFER_FEATURE_LEVEL)?;
     Some(format!(
         "this change discards the keyspace's record of held locks and committed transactions. As a result, a held lock can \
          be granted a second time, and a retried transaction can commit twice. Keeping the record requires feature level \
-         (cluster version) {HANDOVER_LEVEL}, but the cluster is still at feature level {level}. To keep the record, first \
+         (cluster version) {LEASE_TRANSFER_FEATURE_LEVEL}, but the cluster is still at feature level {level}. To keep the record, first \
          upgrade all nodes and run `kv upgrade finish`"
     ))
 }
@@ -100,10 +100,12 @@ mod tests {
     }
 
     #[test]
-    fn move_gets_a_warning_only_below_the_handover_level() {
-        assert!(handover_warning(Some(10)).is_some_and(|line| line.contains("kv upgrade finish")));
-        assert_eq!(handover_warning(Some(11)), None);
-        assert_eq!(handover_warning(None), None);
+    fn move_gets_a_warning_only_if_the_feature_level_cannot_transfer_leases() {
+        assert!(
+            lease_loss_warning(Some(10)).is_some_and(|line| line.contains("kv upgrade finish"))
+        );
+        assert_eq!(lease_loss_warning(Some(11)), None);
+        assert_eq!(lease_loss_warning(None), None);
     }
 
     #[test]

@@ -5,10 +5,10 @@ use meridian_client::proto::admin::v1 as wire;
 
 use crate::app::App;
 use crate::args::MirrorCommand;
-use crate::exit::{CommandStatus, Outcome};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::{human, json};
 
-pub(crate) async fn run(app: &mut App<'_>, command: MirrorCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: MirrorCommand) -> CommandResult {
     let (keyspace, now) = match command {
         MirrorCommand::Status { keyspace } => (keyspace, false),
         MirrorCommand::Now { keyspace } => (keyspace, true),

@@ -16,16 +16,16 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, ErrorKind};
 
 use super::confirm;
-use super::control::survey::Survey;
-use super::control::{self, Resend};
+use super::control::survey::CatalogSurvey;
+use super::control::{self, ResendPolicy};
 use crate::app::App;
 use crate::args::{AlterArgs, ConfirmArgs, KeyspaceCommand, PolicyArgs};
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, json};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> CommandResult {
     let admin = app.client().await?.admin();
     let keyspaces = match command {
         KeyspaceCommand::Create {
@@ -39,7 +39,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
                 shards,
                 policy: Some(policy.to_wire()),
             };
-            let created = control::change(&admin, Resend::Never, |node| {
+            let created = control::change(&admin, ResendPolicy::Never, |node| {
                 let request = request.clone();
                 async move { node.keyspace_create(request).await }
             });
@@ -49,7 +49,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
         }
         KeyspaceCommand::Alter(args) => return Box::pin(alter::run(app, &admin, args)).await,
         KeyspaceCommand::Show { name } => {
-            let survey = Survey::take(&admin).await;
+            let survey = CatalogSurvey::take(&admin).await;
             vec![alter::fetch_keyspace(&survey, &admin, &name).await?]
         }
         KeyspaceCommand::List => {
@@ -74,7 +74,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
                 confirm::prompt(app, &warning).await?;
             }
             let request = wire::KeyspaceDeleteRequest { name };
-            let deleted = control::change(&admin, Resend::Never, |node| {
+            let deleted = control::change(&admin, ResendPolicy::Never, |node| {
                 let request = request.clone();
                 async move { node.keyspace_delete(request).await }
             });
@@ -97,7 +97,7 @@ async fn unlock(
     name: String,
     zone: Option<String>,
     confirm_args: ConfirmArgs,
-) -> Outcome {
+) -> CommandResult {
     if confirm::should_prompt(app, confirm_args) {
         let warning = format!(
             "This lets keyspace {name} grant locks again. If a client still holds a lock from before the disks were lost, two clients \
@@ -109,7 +109,7 @@ async fn unlock(
         name,
         zone: zone.unwrap_or_default(),
     };
-    let unlocked = control::change(admin, Resend::Safe, |node| {
+    let unlocked = control::change(admin, ResendPolicy::Safe, |node| {
         let request = request.clone();
         async move { node.keyspace_unlock(request).await }
     });
@@ -198,7 +198,7 @@ pub(crate) async fn failover(
     name: String,
     to: String,
     wait: Duration,
-) -> Outcome {
+) -> CommandResult {
     let admin = app.client().await?.admin();
     let policy = PolicyArgs {
         home: Some(to),

@@ -11,14 +11,14 @@ use meridian_client::proto::admin::v1 as wire;
 use super::alter;
 use crate::app::App;
 use crate::args::{DivergenceArgs, PromoteArgs};
-use crate::commands::control::survey::Survey;
+use crate::commands::control::survey::CatalogSurvey;
 use crate::commands::{confirm, control};
-use crate::exit::{CommandStatus, Outcome};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::{human, json};
 
 /// Makes a mirror (a zone with a read-only copy) the home zone of a `snapshot` keyspace. Then
 /// prints the keyspace and a summary of the writes that the mirror was missing.
-pub(in crate::commands) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> Outcome {
+pub(in crate::commands) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> CommandResult {
     let admin = app.client().await?.admin();
     if let Some(zone) = args
         .zone
@@ -53,7 +53,10 @@ pub(in crate::commands) async fn promote(app: &mut App<'_>, args: PromoteArgs) -
 
 /// Runs `kv divergence`: reports the writes that a mirror was missing when it became the home zone,
 /// and lists those that have since been recovered from the old home zone.
-pub(in crate::commands) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outcome {
+pub(in crate::commands) async fn divergence(
+    app: &mut App<'_>,
+    args: DivergenceArgs,
+) -> CommandResult {
     let admin = app.client().await?.admin();
     if args.give_up {
         if confirm::should_prompt(app, args.confirm) {
@@ -72,7 +75,7 @@ pub(in crate::commands) async fn divergence(app: &mut App<'_>, args: DivergenceA
         Box::pin(alter::submit(&admin, request)).await?;
         control::await_propagation(app, &admin).await;
     }
-    let survey = Survey::take(&admin).await;
+    let survey = CatalogSurvey::take(&admin).await;
     let keyspace = alter::fetch_keyspace(&survey, &admin, &args.keyspace).await?;
     let Some(divergence) = keyspace.divergence else {
         app.out.hint(
@@ -107,11 +110,11 @@ pub(in crate::commands) async fn divergence(app: &mut App<'_>, args: DivergenceA
 async fn list_recovered(
     app: &mut App<'_>,
     admin: &Admin,
-    survey: &Survey,
+    survey: &CatalogSurvey,
     keyspace: &str,
     shard: u32,
     limit: u64,
-) -> Outcome {
+) -> CommandResult {
     let mut request = wire::ReturnedRequest {
         keyspace: keyspace.to_owned(),
         shard,

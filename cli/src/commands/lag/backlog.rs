@@ -17,20 +17,20 @@ use meridian_client::proto::admin::v1 as wire;
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
 /// Identifies a replication stream by its sending zone, receiving zone and keyspace.
-type Stream = (String, String, String);
+type ReplicationStreamId = (String, String, String);
 
 /// Tracks which replication streams have delivered all writes that were acknowledged before
 /// `kv lag --wait` started.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct CatchUpTracker {
     /// The replication streams that have delivered all writes that were acknowledged before
     /// `kv lag --wait` started.
-    complete: BTreeSet<Stream>,
+    complete: BTreeSet<ReplicationStreamId>,
     /// The number of unreplicated entries that each stream had at the previous poll.
-    entries: BTreeMap<Stream, u64>,
+    entries: BTreeMap<ReplicationStreamId, u64>,
 }
 
-impl Backlog {
+impl CatchUpTracker {
     /// Records the lag that one replication stream reported, and marks the stream complete if it
     /// has caught up. `waited` is the time from the start of `kv lag --wait` until the lag was
     /// requested.
@@ -54,7 +54,7 @@ impl Backlog {
     }
 }
 
-fn stream_key(row: &wire::LagRow) -> Stream {
+fn stream_key(row: &wire::LagRow) -> ReplicationStreamId {
     (row.from.clone(), row.to.clone(), row.keyspace.clone())
 }
 
@@ -74,7 +74,7 @@ mod tests {
     /// Feeds three lag reports, one second apart, to a tracker. Returns for each whether
     /// `kv lag --wait` would end after it.
     fn completion(rows: [wire::LagRow; 3]) -> [bool; 3] {
-        let (mut backlog, mut waited) = (Backlog::default(), Duration::ZERO);
+        let (mut backlog, mut waited) = (CatchUpTracker::default(), Duration::ZERO);
         rows.map(|row| {
             backlog.observe(&row, waited);
             waited += Duration::from_secs(1);

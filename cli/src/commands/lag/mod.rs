@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, NodeAdmin};
 
-use super::zone_query::{self, POLL_INTERVAL, ZoneQueryError, ZoneReport};
+use super::zone_query::{self, POLL_INTERVAL, ZoneQueryError, ZoneQueryResult};
 use crate::app::App;
-use crate::args::WaitArgs;
-use crate::exit::{Failure, Outcome};
+use crate::args::ReplicationWaitArgs;
+use crate::exit::{CommandResult, Failure};
 use crate::{human, json};
-use backlog::Backlog;
+use backlog::CatchUpTracker;
 
-pub(crate) async fn run(app: &mut App<'_>, args: WaitArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: ReplicationWaitArgs) -> CommandResult {
     let admin = app.client().await?.admin();
     let keyspace = app.settings.keyspace.clone().unwrap_or_default();
     let started = Instant::now();
     let deadline = started + args.wait.unwrap_or_default();
-    let mut backlog = Backlog::default();
+    let mut backlog = CatchUpTracker::default();
     loop {
         let waited = started.elapsed();
         let reports = query_lag(&admin, &keyspace).await;
@@ -67,7 +67,7 @@ fn timeout_message(wait: Duration, pending: &[&wire::LagRow]) -> String {
     )
 }
 
-async fn query_lag(admin: &Admin, keyspace: &str) -> Vec<ZoneReport<wire::LagRow>> {
+async fn query_lag(admin: &Admin, keyspace: &str) -> Vec<ZoneQueryResult<wire::LagRow>> {
     let call = |node: NodeAdmin, keyspace: String| async move {
         let response = node.lag(wire::LagRequest { keyspace }).await?;
         Ok(response.rows)
@@ -77,7 +77,7 @@ async fn query_lag(admin: &Admin, keyspace: &str) -> Vec<ZoneReport<wire::LagRow
 
 /// Returns one row per pair of zones and keyspace. The leaders of a `sync` keyspace are queried
 /// through every zone, which produces duplicates; the row with the highest lag is kept.
-fn merge_rows(reports: &[ZoneReport<wire::LagRow>]) -> Vec<wire::LagRow> {
+fn merge_rows(reports: &[ZoneQueryResult<wire::LagRow>]) -> Vec<wire::LagRow> {
     let rows = reports.iter().flat_map(|reports| &reports.rows).flatten();
     let mut merged: Vec<wire::LagRow> = Vec::new();
     for row in rows {
@@ -95,7 +95,7 @@ fn merge_rows(reports: &[ZoneReport<wire::LagRow>]) -> Vec<wire::LagRow> {
 
 /// Returns the failed queries that leave some lag unknown. For a `sync` keyspace, a response from
 /// any one zone is enough.
-fn query_errors(reports: &[ZoneReport<wire::LagRow>]) -> Vec<ZoneQueryError<'_>> {
+fn query_errors(reports: &[ZoneQueryResult<wire::LagRow>]) -> Vec<ZoneQueryError<'_>> {
     let is_covered = |keyspace: &str| {
         let matching = reports
             .iter()
@@ -107,7 +107,7 @@ fn query_errors(reports: &[ZoneReport<wire::LagRow>]) -> Vec<ZoneQueryError<'_>>
     let uncovered = reports
         .iter()
         .filter(|reports| !is_covered(&reports.keyspace));
-    uncovered.filter_map(ZoneReport::error).collect()
+    uncovered.filter_map(ZoneQueryResult::error).collect()
 }
 
 /// Formats the lag, the number of unreplicated entries and their bytes as table cells. If the
@@ -177,13 +177,13 @@ mod tests {
     #[test]
     fn zone_pair_has_one_row_per_keyspace() {
         let reports = [
-            ZoneReport::for_test(
+            ZoneQueryResult::for_test(
                 "a",
                 "k",
                 Some(vec![row("global", "k", 1), row("a", "l", 5)]),
             ),
-            ZoneReport::for_test("b", "k", Some(vec![row("global", "k", 3)])),
-            ZoneReport::for_test("c", "k", Some(vec![row("global", "k", 2)])),
+            ZoneQueryResult::for_test("b", "k", Some(vec![row("global", "k", 3)])),
+            ZoneQueryResult::for_test("c", "k", Some(vec![row("global", "k", 2)])),
         ];
         assert_eq!(
             merge_rows(&reports),
@@ -196,7 +196,7 @@ mod tests {
         let reports = |spans_zones| {
             let all = [("a", Some(Vec::new())), ("b", None)];
             all.map(|(zone, rows)| {
-                let mut reports = ZoneReport::for_test(zone, "k", rows);
+                let mut reports = ZoneQueryResult::for_test(zone, "k", rows);
                 reports.spans_zones = spans_zones;
                 reports
             })

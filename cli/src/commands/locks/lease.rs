@@ -8,11 +8,11 @@ use std::time::Duration;
 use meridian_client::{LeaseOptions, LeaseRef, LeaseShown};
 
 use crate::app::{App, arg_bytes};
-use crate::args::{AcquireArgs, LeaseCommand};
-use crate::exit::{CommandStatus, Outcome};
+use crate::args::{LeaseAcquireArgs, LeaseCommand};
+use crate::exit::{CommandResult, CommandStatus};
 use crate::{human, json};
 
-pub(crate) async fn run(app: &mut App<'_>, command: LeaseCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: LeaseCommand) -> CommandResult {
     let client = app.client().await?;
     match command {
         LeaseCommand::Acquire(args) => {
@@ -34,7 +34,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: LeaseCommand) -> Outcome {
     }
 }
 
-fn show(app: &mut App<'_>, info: Option<LeaseShown>) -> Outcome {
+fn show(app: &mut App<'_>, info: Option<LeaseShown>) -> CommandResult {
     let Some(info) = info else {
         app.out.hint("no client holds this lease");
         return Ok(CommandStatus::NotFound);
@@ -43,7 +43,7 @@ fn show(app: &mut App<'_>, info: Option<LeaseShown>) -> Outcome {
 }
 
 /// Builds the options for acquiring a lease from the command-line arguments.
-pub(super) fn lease_options(args: &AcquireArgs) -> LeaseOptions {
+pub(super) fn lease_options(args: &LeaseAcquireArgs) -> LeaseOptions {
     LeaseOptions {
         ttl: args.ttl,
         wait: args.wait,
@@ -56,7 +56,7 @@ fn print(
     lease: &LeaseRef,
     ttl: Duration,
     acquired_at_ms: Option<u64>,
-) -> Outcome {
+) -> CommandResult {
     if app.out.json {
         app.out.object(&json::lease(lease, ttl, acquired_at_ms))?;
     } else {

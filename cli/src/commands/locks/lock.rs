@@ -22,8 +22,8 @@ use super::lease::lease_options;
 use crate::app::{App, arg_bytes};
 use crate::args::LockArgs;
 use crate::commands::process_tree::ProcessTree;
-use crate::commands::signals::Signals;
-use crate::exit::{self, CommandStatus, Failure, Outcome, SIGNALLED};
+use crate::commands::signals::SignalListener;
+use crate::exit::{self, CommandResult, CommandStatus, Failure, SIGNALLED};
 use crate::human;
 
 /// The exit codes that shells use for a command that was not found (127) or cannot be executed
@@ -31,9 +31,9 @@ use crate::human;
 const EXIT_NOT_FOUND: u8 = 127;
 const EXIT_NOT_EXECUTABLE: u8 = 126;
 
-pub(crate) async fn run(app: &mut App<'_>, args: LockArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: LockArgs) -> CommandResult {
     let name = arg_bytes(&args.acquire.name);
-    let mut signals = Signals::listen()?;
+    let mut signals = SignalListener::listen()?;
     let acquired = match acquire_or_cancel(app, &args, &mut signals).await {
         Ok(acquired) => acquired,
         Err(signal) => return Err(Failure::signalled(signal)),
@@ -73,7 +73,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: LockArgs) -> Outcome {
 async fn acquire_or_cancel(
     app: &mut App<'_>,
     args: &LockArgs,
-    signals: &mut Signals,
+    signals: &mut SignalListener,
 ) -> Result<Result<Lease, Failure>, Signal> {
     let op_id = OpId::fresh(0);
     let signal = tokio::select! {
@@ -179,7 +179,7 @@ fn spawn_error(program: &OsStr, error: &std::io::Error) -> (u8, String) {
 async fn supervise(
     tree: &mut ProcessTree,
     lease: &Lease,
-    signals: &mut Signals,
+    signals: &mut SignalListener,
 ) -> Result<Option<ExitStatus>, Failure> {
     loop {
         let signal = tokio::select! {
@@ -203,7 +203,7 @@ async fn release(app: &mut App<'_>, lease: Lease) {
     }
 }
 
-fn exit_outcome(status: ExitStatus) -> Outcome {
+fn exit_outcome(status: ExitStatus) -> CommandResult {
     if status.success() {
         return Ok(CommandStatus::Success);
     }

@@ -22,18 +22,18 @@ use serde_json::{Value, json};
 use super::cluster::{retire, upgrade};
 use super::control;
 use crate::app::App;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, json};
-use partitions::Connectivity;
+use partitions::NodeConnectivity;
 use problems::{
     breaches_json, clock_skew_json, clock_skew_lines, degraded_json, disk_loss_json,
     keyspace_warnings, lock_waits_json, rejection_lines, rejections_json, unconnected_peers,
 };
 use replica_health::ReplicaHealth;
 
-type NodeResponse = (NodeAdmin, Result<wire::StatusResponse, Error>);
+type NodeStatusResult = (NodeAdmin, Result<wire::StatusResponse, Error>);
 
-pub(crate) async fn run(app: &mut App<'_>) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>) -> CommandResult {
     let status = |node: NodeAdmin| async move { node.status(wire::StatusRequest {}).await };
     let topology = |node: NodeAdmin| async move { node.topology(wire::TopologyRequest {}).await };
     let mut admin = app.client().await?.admin();
@@ -61,7 +61,7 @@ fn revisions_differ<'a>(statuses: impl Iterator<Item = &'a wire::StatusResponse>
     revisions.any(|revision| Some(revision) != first)
 }
 
-fn status_json(topology: &wire::TopologyResponse, nodes: &[NodeResponse]) -> Value {
+fn status_json(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) -> Value {
     let replicas = check_replicas(nodes);
     let zones: Vec<_> = topology
         .zones
@@ -85,7 +85,7 @@ fn status_json(topology: &wire::TopologyResponse, nodes: &[NodeResponse]) -> Val
     })
 }
 
-fn health_summary(topology: &wire::TopologyResponse, nodes: &[NodeResponse]) -> HealthSummary {
+fn health_summary(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) -> HealthSummary {
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let responses = nodes.iter().flat_map(|(_, response)| response);
     HealthSummary::new(
@@ -95,7 +95,7 @@ fn health_summary(topology: &wire::TopologyResponse, nodes: &[NodeResponse]) -> 
     )
 }
 
-fn check_replicas(nodes: &[NodeResponse]) -> ReplicaHealth {
+fn check_replicas(nodes: &[NodeStatusResult]) -> ReplicaHealth {
     let responses = nodes.iter();
     ReplicaHealth::from_responses(
         responses.map(|(node, response)| (node.node.as_str(), response.as_ref().ok())),
@@ -104,12 +104,12 @@ fn check_replicas(nodes: &[NodeResponse]) -> ReplicaHealth {
 
 /// Returns the cluster's feature level (the cluster-wide version that enables new features), which
 /// is the highest level that any node reports.
-fn feature_level(nodes: &[NodeResponse]) -> Option<u32> {
+fn feature_level(nodes: &[NodeStatusResult]) -> Option<u32> {
     let responses = nodes.iter().flat_map(|(_, response)| response);
     responses.map(|status| status.level).max()
 }
 
-fn node_json((node, response): &NodeResponse, replicas: &ReplicaHealth) -> Value {
+fn node_json((node, response): &NodeStatusResult, replicas: &ReplicaHealth) -> Value {
     let missing = replicas.missing_on(&node.node);
     let mut object =
         json!({"node": node.node, "addr": node.addr, "up": response.is_ok(), "missing": missing});
@@ -163,7 +163,7 @@ fn group_counts(status: &wire::StatusResponse) -> (u32, u32, u32) {
     sums
 }
 
-fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeResponse]) -> String {
+fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) -> String {
     let contacts = connectivity(nodes);
     let rows: Vec<_> = nodes.iter().map(|node| node_row(node, &contacts)).collect();
     let header = [
@@ -234,8 +234,8 @@ fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeResponse]) -> Str
     text
 }
 
-fn connectivity(nodes: &[NodeResponse]) -> Vec<Connectivity<'_>> {
-    let contacts = nodes.iter().map(|(node, response)| Connectivity {
+fn connectivity(nodes: &[NodeStatusResult]) -> Vec<NodeConnectivity<'_>> {
+    let contacts = nodes.iter().map(|(node, response)| NodeConnectivity {
         zone: &node.zone,
         node: &node.node,
         status: response.as_ref().ok(),
@@ -246,7 +246,7 @@ fn connectivity(nodes: &[NodeResponse]) -> Vec<Connectivity<'_>> {
 /// Table cell for a value that the node did not report.
 const UNKNOWN: &str = "unknown";
 
-fn node_row((node, response): &NodeResponse, contacts: &[Connectivity<'_>]) -> [String; 7] {
+fn node_row((node, response): &NodeStatusResult, contacts: &[NodeConnectivity<'_>]) -> [String; 7] {
     let identity = [node.zone.clone(), node.node.clone(), node.addr.clone()];
     let rest = match response {
         Ok(status) => {
@@ -294,7 +294,7 @@ fn bytes_as_f64(bytes: u64) -> f64 {
 
 /// Checks that the node process at the first endpoint is alive, regardless of the state of the
 /// cluster.
-pub(crate) async fn liveness(app: &mut App<'_>) -> Outcome {
+pub(crate) async fn liveness(app: &mut App<'_>) -> CommandResult {
     let settings = &app.settings;
     let endpoint = settings.endpoints.first().map_or("", String::as_str);
     let addr = endpoint.split_once('=').map_or(endpoint, |(_, addr)| addr);
@@ -311,7 +311,7 @@ pub(crate) async fn liveness(app: &mut App<'_>) -> Outcome {
 
 /// Checks that every node serves its clients. A partitioned zone may still serve them; the
 /// partition is then reported in an additional note.
-pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
+pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
     let check = |node: NodeAdmin| async move {
         let health = node.health().await?;
         Ok((health, node.status(wire::StatusRequest {}).await.ok()))
@@ -354,7 +354,7 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
     {
         app.out.hint(&line);
     }
-    let contacts = results.iter().map(|(node, response)| Connectivity {
+    let contacts = results.iter().map(|(node, response)| NodeConnectivity {
         zone: &node.zone,
         node: &node.node,
         status: status_of(response),
@@ -390,7 +390,8 @@ const SERVING: &str = "serving";
 /// The explanation that `kv health` prints for a node that is serving although its store is
 /// damaged. The exit code stays 0, because operators check it before a restart, and a repair may
 /// require a restart.
-const DAMAGED: &str = "the node has damaged values on disk, and its log lists the affected keys";
+const DAMAGED_STORE_REASON: &str =
+    "the node has damaged values on disk, and its log lists the affected keys";
 
 /// Returns a node's health and, if the node is not serving, the reason.
 ///
@@ -409,7 +410,7 @@ fn classify_health(
         let is_damaged = status
             .as_ref()
             .is_some_and(|status| status.damaged_records > 0);
-        return (SERVING, if is_damaged { DAMAGED } else { "" });
+        return (SERVING, if is_damaged { DAMAGED_STORE_REASON } else { "" });
     }
     let reason = status.as_ref().map_or("", |status| &status.reason);
     ("not serving", reason)

@@ -28,16 +28,16 @@ const ZONE_LOST_MS: u64 = 10_000;
 
 /// A node and, if it responded, its status, which shows the peers that it can reach.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::commands) struct Connectivity<'a> {
+pub(in crate::commands) struct NodeConnectivity<'a> {
     pub(in crate::commands) zone: &'a str,
     pub(in crate::commands) node: &'a str,
     pub(in crate::commands) status: Option<&'a wire::StatusResponse>,
 }
 
-impl Connectivity<'_> {
+impl NodeConnectivity<'_> {
     /// Returns the milliseconds since this node last received a message from `other`. Returns
     /// `None` if `other` is reachable or this node has not reported on it.
-    fn ms_since_contact(&self, other: &Connectivity<'_>) -> Option<u64> {
+    fn ms_since_contact(&self, other: &NodeConnectivity<'_>) -> Option<u64> {
         let mut peers = self.status?.peers.iter();
         let peer = peers.find(|peer| peer.node == other.node)?;
         (peer.silent_ms > 0).then_some(peer.silent_ms)
@@ -45,7 +45,7 @@ impl Connectivity<'_> {
 
     /// Returns whether `other` has an established connection to this node and messages are arriving
     /// on it.
-    fn is_in_contact(&self, other: &Connectivity<'_>) -> bool {
+    fn is_in_contact(&self, other: &NodeConnectivity<'_>) -> bool {
         let mut peers = self.status.iter().flat_map(|status| &status.peers);
         let peer = peers.find(|peer| peer.node == other.node);
         peer.is_some_and(|peer| peer.connected && peer.level.is_some() && peer.silent_ms == 0)
@@ -66,13 +66,13 @@ struct LostContact<'a> {
 
 /// Returns the lines of the report: lost contact between zones and between nodes, replication
 /// backlogs, and advice for zones that may be lost.
-pub(super) fn report_lines(nodes: &[Connectivity<'_>]) -> Vec<String> {
+pub(super) fn report_lines(nodes: &[NodeConnectivity<'_>]) -> Vec<String> {
     // A node that did not respond, and that no peer reports as unreachable, has not joined yet.
-    let has_joined = |node: &&Connectivity<'_>| {
-        let lost_contact = |other: &Connectivity<'_>| other.ms_since_contact(node).is_some();
+    let has_joined = |node: &&NodeConnectivity<'_>| {
+        let lost_contact = |other: &NodeConnectivity<'_>| other.ms_since_contact(node).is_some();
         node.status.is_some() || nodes.iter().any(lost_contact)
     };
-    let nodes: Vec<Connectivity<'_>> = nodes.iter().filter(has_joined).copied().collect();
+    let nodes: Vec<NodeConnectivity<'_>> = nodes.iter().filter(has_joined).copied().collect();
     let zone_links = broken_zone_links(&nodes);
     let is_broken =
         |from: &str, to: &str| zone_links.iter().any(|link| (link.0, link.1) == (from, to));
@@ -95,7 +95,7 @@ pub(super) fn report_lines(nodes: &[Connectivity<'_>]) -> Vec<String> {
 /// Returns the zones in which no node responded, and with which every responding zone has been out
 /// of contact for at least `ZONE_LOST_MS`.
 fn lost_zones<'a>(
-    nodes: &[Connectivity<'a>],
+    nodes: &[NodeConnectivity<'a>],
     zone_links: &[BrokenLink<'a>],
 ) -> impl Iterator<Item = &'a str> {
     let responds = |zone: &str| {
@@ -126,14 +126,14 @@ fn lost_zone_advice(zone: &str, is_leaderless: bool) -> String {
     )
 }
 
-fn zone_pairs<'a>(nodes: &[Connectivity<'a>]) -> Vec<(&'a str, &'a str)> {
+fn zone_pairs<'a>(nodes: &[NodeConnectivity<'a>]) -> Vec<(&'a str, &'a str)> {
     let zones: BTreeSet<&str> = nodes.iter().map(|node| node.zone).collect();
     let with_others = |from| zones.iter().map(move |to| (from, *to));
     let pairs = zones.iter().copied().flat_map(with_others);
     pairs.filter(|(from, to)| from != to).collect()
 }
 
-fn broken_zone_links<'a>(nodes: &[Connectivity<'a>]) -> Vec<BrokenLink<'a>> {
+fn broken_zone_links<'a>(nodes: &[NodeConnectivity<'a>]) -> Vec<BrokenLink<'a>> {
     let pairs = zone_pairs(nodes).into_iter();
     pairs
         .filter_map(|(from, to)| Some((from, to, partition_ms(nodes, from, to)?)))
@@ -142,7 +142,7 @@ fn broken_zone_links<'a>(nodes: &[Connectivity<'a>]) -> Vec<BrokenLink<'a>> {
 
 /// Returns the milliseconds for which no responding node in zone `from` has received a message from
 /// any node in zone `to`, or `None` if the zones are not known to be partitioned.
-fn partition_ms(nodes: &[Connectivity<'_>], from: &str, to: &str) -> Option<u64> {
+fn partition_ms(nodes: &[NodeConnectivity<'_>], from: &str, to: &str) -> Option<u64> {
     let observers = nodes.iter().filter(|node| node.zone == from);
     let mut min_ms = None;
     for observer in observers.filter(|node| node.status.is_some()) {
@@ -155,7 +155,7 @@ fn partition_ms(nodes: &[Connectivity<'_>], from: &str, to: &str) -> Option<u64>
 }
 
 fn broken_node_links<'a>(
-    nodes: &[Connectivity<'a>],
+    nodes: &[NodeConnectivity<'a>],
     is_broken: impl Fn(&str, &str) -> bool,
 ) -> Vec<BrokenLink<'a>> {
     let mut links = Vec::new();
@@ -218,7 +218,7 @@ impl LostContact<'_> {
 /// Returns a line for each replication backlog between two zones that are partitioned or whose lag
 /// exceeds `LONG_LAG_MS`, and a line for each backlog of unknown size.
 fn backlog_lines(
-    nodes: &[Connectivity<'_>],
+    nodes: &[NodeConnectivity<'_>],
     are_partitioned: impl Fn(&str, &str) -> bool,
 ) -> Vec<String> {
     let mut lines = Vec::new();
@@ -280,9 +280,12 @@ pub(super) fn is_partitioned(status: &wire::StatusResponse) -> bool {
 
 /// Returns the name of a node that is in contact with `node`. Used for a node that did not respond
 /// to `kv`.
-pub(super) fn node_in_contact_with<'a>(nodes: &[Connectivity<'a>], node: &str) -> Option<&'a str> {
+pub(super) fn node_in_contact_with<'a>(
+    nodes: &[NodeConnectivity<'a>],
+    node: &str,
+) -> Option<&'a str> {
     let target = nodes.iter().find(|other| other.node == node)?;
-    let has_contact = |other: &&Connectivity<'_>| other.is_in_contact(target);
+    let has_contact = |other: &&NodeConnectivity<'_>| other.is_in_contact(target);
     nodes.iter().find(has_contact).map(|other| other.node)
 }
 
@@ -329,7 +332,7 @@ mod tests {
         let nodes = NODES
             .iter()
             .zip(statuses)
-            .map(|((zone, node), status)| Connectivity {
+            .map(|((zone, node), status)| NodeConnectivity {
                 zone,
                 node,
                 status: status.as_ref(),
@@ -441,7 +444,7 @@ mod tests {
     #[test]
     fn node_unreachable_from_the_client_may_be_reachable_from_a_peer() {
         let healthy = status("a", &["n4"], &[]);
-        let nodes = NODES.map(|(zone, node)| Connectivity {
+        let nodes = NODES.map(|(zone, node)| NodeConnectivity {
             zone,
             node,
             status: (node == "n1").then_some(&healthy),

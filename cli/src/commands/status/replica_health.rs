@@ -22,9 +22,9 @@ pub(in crate::commands) struct ReplicaHealth {
     unreachable: BTreeSet<String>,
     leaderless: u32,
     /// Number of shards that would not survive the loss of one more disk.
-    fragile: u32,
+    fragile_shards: u32,
     /// Nodes that responded without a replica report, as nodes of an earlier release do.
-    unreported: Vec<String>,
+    nodes_without_report: Vec<String>,
 }
 
 /// Maximum number of times to query the nodes. One query that finds every replica complete is
@@ -73,7 +73,7 @@ impl ReplicaHealth {
             unreachable.extend(response.into_iter().flat_map(unreachable_nodes));
             match response.map(|status| &status.copies) {
                 None => health.unresponsive.push(name),
-                Some(None) => health.unreported.push(name),
+                Some(None) => health.nodes_without_report.push(name),
                 Some(Some(copies)) if copies.revision == 0 => health.not_joined.push(name),
                 Some(Some(copies)) => reports.push((node, copies)),
             }
@@ -97,10 +97,10 @@ impl ReplicaHealth {
             let count = self.missing.entry((zone, node, missing.keyspace.clone()));
             *count.or_default() += missing.copies;
         }
-        self.fragile = reports.iter().map(|(_, copies)| copies.fragile).sum();
+        self.fragile_shards = reports.iter().map(|(_, copies)| copies.fragile).sum();
         // The number of leaderless groups is known only if every node has reported how many groups
         // it leads.
-        if self.unreported.is_empty() && self.unresponsive.is_empty() {
+        if self.nodes_without_report.is_empty() && self.unresponsive.is_empty() {
             let led: u32 = reports.iter().map(|(_, copies)| copies.led).sum();
             self.leaderless = newest.wanted.saturating_sub(led);
         }
@@ -124,14 +124,14 @@ impl ReplicaHealth {
 
     /// Returns the number of shards that have all their replicas but would not survive the loss of
     /// one more disk. No disk may be replaced while there are any.
-    pub(in crate::commands) const fn fragile(&self) -> u32 {
-        self.fragile
+    pub(in crate::commands) const fn fragile_shards(&self) -> u32 {
+        self.fragile_shards
     }
 
     /// Returns a warning, with the remedy, about the shards that would not survive the loss of one
     /// more disk, or `None` if there are none.
     pub(in crate::commands) fn fragility_warning(&self) -> Option<String> {
-        let count = self.fragile;
+        let count = self.fragile_shards;
         (count > 0).then(|| {
             format!(
                 "do not replace any disk yet. Some shards ({count} in total) would be permanently unavailable after one \
@@ -218,7 +218,7 @@ impl ReplicaHealth {
 
     /// Returns a note that lists the nodes whose replicas could not be checked, if there are any.
     pub(in crate::commands) fn unreported_note(&self) -> Option<String> {
-        let nodes = self.unreported.join(", ");
+        let nodes = self.nodes_without_report.join(", ");
         (!nodes.is_empty()).then(|| {
             format!(
                 "cannot verify that these nodes have all their shard data, because they did not report the state of their \
@@ -340,7 +340,7 @@ mod tests {
             Some(status(7, 0, &[])),
         ]);
         assert!(copies.is_complete() && copies.problem_lines().is_empty());
-        assert_eq!(copies.fragile(), 3);
+        assert_eq!(copies.fragile_shards(), 3);
         let warning = copies.fragility_warning().unwrap();
         assert!(warning.contains("kv upgrade finish"), "{warning}");
     }

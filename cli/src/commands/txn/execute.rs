@@ -5,10 +5,10 @@ use bytes::Bytes;
 use meridian_client::{Client, Entry, Error, KeyRange, ScanQuery, Txn, View};
 
 use super::output;
-use super::script::{End, Script, Step, parse};
+use super::script::{ScriptEnd, ScriptStep, TransactionScript, parse};
 use crate::app::App;
 use crate::args::TxnArgs;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 
 /// The result of one step of a script.
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ pub(super) enum StepResult {
     Write,
 }
 
-pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcome {
+pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> CommandResult {
     let script = parse(text).map_err(Failure::Usage)?;
     if args.op_id.is_some() {
         return Err(Failure::usage(
@@ -33,8 +33,8 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcom
         return run_read_only(app, &client, &script).await;
     }
     match script.end {
-        Some(End::Commit) => run_and_commit(app, &client, args, &script.steps).await,
-        Some(End::Abort) => run_and_abort(app, &client, args, &script.steps).await,
+        Some(ScriptEnd::Commit) => run_and_commit(app, &client, args, &script.steps).await,
+        Some(ScriptEnd::Abort) => run_and_abort(app, &client, args, &script.steps).await,
         None => Err(Failure::usage(
             "the transaction script must end with `commit` or `abort`: nothing was written",
         )),
@@ -47,8 +47,8 @@ async fn run_and_commit(
     app: &mut App<'_>,
     client: &Client,
     args: &TxnArgs,
-    steps: &[Step],
-) -> Outcome {
+    steps: &[ScriptStep],
+) -> CommandResult {
     let body = |txn: Txn| async move { execute_steps(&txn, steps).await };
     let committed = Box::pin(client.txn(&args.options(), body)).await?;
     for result in &committed.value {
@@ -62,8 +62,8 @@ async fn run_and_abort(
     app: &mut App<'_>,
     client: &Client,
     args: &TxnArgs,
-    steps: &[Step],
-) -> Outcome {
+    steps: &[ScriptStep],
+) -> CommandResult {
     let txn = client.begin(&args.options());
     let result = execute_steps(&txn, steps).await?;
     txn.abort();
@@ -74,7 +74,7 @@ async fn run_and_abort(
     Ok(CommandStatus::Success)
 }
 
-async fn execute_steps(txn: &Txn, steps: &[Step]) -> Result<Vec<StepResult>, Error> {
+async fn execute_steps(txn: &Txn, steps: &[ScriptStep]) -> Result<Vec<StepResult>, Error> {
     let mut results = Vec::with_capacity(steps.len());
     for step in steps {
         results.push(execute_step(txn, step.clone()).await?);
@@ -83,23 +83,27 @@ async fn execute_steps(txn: &Txn, steps: &[Step]) -> Result<Vec<StepResult>, Err
 }
 
 /// Executes one step in a transaction.
-pub(super) async fn execute_step(txn: &Txn, step: Step) -> Result<StepResult, Error> {
+pub(super) async fn execute_step(txn: &Txn, step: ScriptStep) -> Result<StepResult, Error> {
     match step {
-        Step::Get(key) => txn
+        ScriptStep::Get(key) => txn
             .entry(key)
             .await
             .map(|found| StepResult::Key(Box::new(found))),
-        Step::Scan(prefix) => txn
+        ScriptStep::Scan(prefix) => txn
             .entries(&KeyRange::prefix(prefix))
             .await
             .map(StepResult::Keys),
-        Step::Put(key, value) => txn.put(key, value).map(|()| StepResult::Write),
-        Step::Delete(key) => txn.delete(key).map(|()| StepResult::Write),
+        ScriptStep::Put(key, value) => txn.put(key, value).map(|()| StepResult::Write),
+        ScriptStep::Delete(key) => txn.delete(key).map(|()| StepResult::Write),
     }
 }
 
-async fn run_read_only(app: &mut App<'_>, client: &Client, script: &Script) -> Outcome {
-    if script.steps.iter().any(Step::is_write) {
+async fn run_read_only(
+    app: &mut App<'_>,
+    client: &Client,
+    script: &TransactionScript,
+) -> CommandResult {
+    if script.steps.iter().any(ScriptStep::is_write) {
         return Err(read_only_error());
     }
     let view = client.view().await?;
@@ -117,11 +121,11 @@ pub(super) fn read_only_error() -> Failure {
 
 /// Executes one read of a script against a view (a read-only snapshot of the keyspace). Callers
 /// reject writes beforehand.
-pub(super) async fn read_step(view: &View, step: Step) -> Result<StepResult, Failure> {
+pub(super) async fn read_step(view: &View, step: ScriptStep) -> Result<StepResult, Failure> {
     match step {
-        Step::Get(key) => Ok(StepResult::Key(Box::new(view.entry(key).await?))),
-        Step::Scan(prefix) => Ok(StepResult::Keys(scan(view, prefix).await?)),
-        Step::Put(..) | Step::Delete(_) => Err(read_only_error()),
+        ScriptStep::Get(key) => Ok(StepResult::Key(Box::new(view.entry(key).await?))),
+        ScriptStep::Scan(prefix) => Ok(StepResult::Keys(scan(view, prefix).await?)),
+        ScriptStep::Put(..) | ScriptStep::Delete(_) => Err(read_only_error()),
     }
 }
 

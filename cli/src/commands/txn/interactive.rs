@@ -5,22 +5,22 @@ use meridian_client::{Client, Error, Txn, View};
 
 use super::execute::{StepResult, close_view, execute_step, read_only_error, read_step};
 use super::output;
-use super::script::{COMMAND_SUMMARY, Line, Step, parse_line};
+use super::script::{COMMAND_SUMMARY, ScriptLine, ScriptStep, parse_line};
 use crate::app::App;
 use crate::args::TxnArgs;
-use crate::exit::{CommandStatus, Failure, Outcome};
-use crate::shell::Source;
+use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::shell::LineSource;
 
 const PROMPT: &str = "txn> ";
 
 /// The transaction in which interactively entered operations run: a read-write transaction, or a
 /// read-only snapshot (a view).
-enum Target {
+enum OpenTransaction {
     Txn(Txn),
     View(View),
 }
 
-impl Target {
+impl OpenTransaction {
     async fn open(client: &Client, args: &TxnArgs) -> Result<Self, Error> {
         if args.read_only {
             Ok(Self::View(client.view().await?))
@@ -29,7 +29,7 @@ impl Target {
         }
     }
 
-    async fn step(&self, step: Step) -> Result<StepResult, Failure> {
+    async fn step(&self, step: ScriptStep) -> Result<StepResult, Failure> {
         match self {
             Self::Txn(txn) => Ok(execute_step(txn, step).await?),
             Self::View(_) if step.is_write() => Err(read_only_error()),
@@ -37,7 +37,7 @@ impl Target {
         }
     }
 
-    async fn commit(self, app: &mut App<'_>) -> Outcome {
+    async fn commit(self, app: &mut App<'_>) -> CommandResult {
         match self {
             Self::Txn(txn) => {
                 let committed = Box::pin(txn.commit()).await?;
@@ -48,7 +48,7 @@ impl Target {
         Ok(CommandStatus::Success)
     }
 
-    async fn abort(self, app: &mut App<'_>) -> Outcome {
+    async fn abort(self, app: &mut App<'_>) -> CommandResult {
         match self {
             Self::Txn(txn) => {
                 txn.abort();
@@ -60,22 +60,22 @@ impl Target {
     }
 }
 
-pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs) -> Outcome {
-    let mut source = Source::open(None)?;
+pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs) -> CommandResult {
+    let mut source = LineSource::open(None)?;
     let is_terminal = source.is_terminal();
     if is_terminal {
         app.out.hint(COMMAND_SUMMARY);
     }
-    let target = Target::open(&app.client().await?, args).await?;
+    let target = OpenTransaction::open(&app.client().await?, args).await?;
     loop {
         let Some(line) = source.next(PROMPT).await? else {
             return handle_end_of_input(app, target, is_terminal).await;
         };
         let step = match parse_line(&line) {
-            Ok(Line::Blank) => continue,
-            Ok(Line::Commit) => return target.commit(app).await,
-            Ok(Line::Abort) => return target.abort(app).await,
-            Ok(Line::Step(step)) => step,
+            Ok(ScriptLine::Blank) => continue,
+            Ok(ScriptLine::Commit) => return target.commit(app).await,
+            Ok(ScriptLine::Abort) => return target.abort(app).await,
+            Ok(ScriptLine::Step(step)) => step,
             Err(problem) => {
                 handle_step_error(app, Failure::Usage(problem), is_terminal)?;
                 continue;
@@ -112,8 +112,12 @@ fn handle_step_error(
 
 /// Aborts the transaction when the input ends without `commit` or `abort`. This is an error for a
 /// read-write transaction from a program, because the program may have been interrupted.
-async fn handle_end_of_input(app: &mut App<'_>, target: Target, is_terminal: bool) -> Outcome {
-    let is_read_only = matches!(target, Target::View(_));
+async fn handle_end_of_input(
+    app: &mut App<'_>,
+    target: OpenTransaction,
+    is_terminal: bool,
+) -> CommandResult {
+    let is_read_only = matches!(target, OpenTransaction::View(_));
     let aborted = target.abort(app).await;
     if is_terminal || is_read_only {
         return aborted;

@@ -19,12 +19,12 @@ use tokio::io::AsyncReadExt as _;
 
 use crate::app::App;
 use crate::args::TxnArgs;
-use crate::exit::{Failure, Outcome};
+use crate::exit::{CommandResult, Failure};
 
 /// Maximum size of the input text. It is far above the size of any transaction that a node accepts.
 const TEXT_BYTES_MAX: u64 = 16 << 20;
 
-pub(crate) async fn run(app: &mut App<'_>, args: TxnArgs) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, args: TxnArgs) -> CommandResult {
     let from_stdin = args
         .file
         .as_ref()

@@ -10,9 +10,9 @@ use serde::Deserialize;
 use super::output;
 use crate::app::App;
 use crate::args::TxnArgs;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 
-pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcome {
+pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> CommandResult {
     if args.read_only {
         return Err(Failure::usage(
             "--read-only applies only to line-by-line transaction scripts, not to a JSON transaction",

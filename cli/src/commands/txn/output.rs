@@ -6,11 +6,11 @@ use meridian_client::{ActionOutcome, Committed, Entry, TransactionOutcome};
 use serde_json::{Value, json};
 
 use super::execute::StepResult;
-use crate::out::Out;
+use crate::out::OutputStreams;
 use crate::{human, json};
 
 /// Prints the result of one operation of a transaction script.
-pub(super) fn print_step(out: &mut Out, result: &StepResult) -> io::Result<()> {
+pub(super) fn print_step(out: &mut OutputStreams, result: &StepResult) -> io::Result<()> {
     match result {
         StepResult::Key(versions) if out.json => out.object(&json::versions(versions)),
         StepResult::Key(entry) => print_entry(out, entry),
@@ -31,14 +31,17 @@ pub(super) fn print_step(out: &mut Out, result: &StepResult) -> io::Result<()> {
 
 /// Prints the result of a `get`. A key that is absent or in conflict is printed too, so that the
 /// output has one result per read, in order.
-fn print_entry(out: &mut Out, entry: &Entry) -> io::Result<()> {
+fn print_entry(out: &mut OutputStreams, entry: &Entry) -> io::Result<()> {
     match entry.value() {
         Some(value) => out.result(&human::text(value), &human::origin(entry)),
         None => out.line(&human::versions(entry)),
     }
 }
 
-pub(super) fn print_committed<T>(out: &mut Out, committed: &Committed<T>) -> io::Result<()> {
+pub(super) fn print_committed<T>(
+    out: &mut OutputStreams,
+    committed: &Committed<T>,
+) -> io::Result<()> {
     let attempts = committed.attempts;
     let Some(outcome) = &committed.outcome else {
         if out.json {
@@ -59,7 +62,7 @@ pub(super) fn print_committed<T>(out: &mut Out, committed: &Committed<T>) -> io:
     out.line(&format!("{}{attempt_note}", success_line(outcome)))
 }
 
-pub(super) fn print_aborted(out: &mut Out) -> io::Result<()> {
+pub(super) fn print_aborted(out: &mut OutputStreams) -> io::Result<()> {
     if out.json {
         out.object(&json!({"committed": false}))
     } else {
@@ -69,7 +72,10 @@ pub(super) fn print_aborted(out: &mut Out) -> io::Result<()> {
 
 /// Prints the outcome of a transaction that was given as JSON and sent as a single request: whether
 /// its `then` or `else` branch ran, and the result of each operation.
-pub(super) fn print_outcome(out: &mut Out, outcome: &TransactionOutcome) -> io::Result<()> {
+pub(super) fn print_outcome(
+    out: &mut OutputStreams,
+    outcome: &TransactionOutcome,
+) -> io::Result<()> {
     if out.json {
         let mut object = outcome_json(outcome);
         set_field(&mut object, "succeeded", outcome.succeeded.into());
@@ -127,7 +133,7 @@ fn success_line(outcome: &TransactionOutcome) -> String {
     format!("ok{degraded}   durable in {zones}   {shards}")
 }
 
-fn print_action(out: &mut Out, result: &ActionOutcome) -> io::Result<()> {
+fn print_action(out: &mut OutputStreams, result: &ActionOutcome) -> io::Result<()> {
     match result {
         ActionOutcome::Got(versions) => print_entry(out, &versions.clone().into()),
         ActionOutcome::Written { key, receipt } if receipt.dot.is_empty() => {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 /// A read or write operation in a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ScriptStep {
     Get(Bytes),
     /// Reads all keys with this prefix.
     Scan(Bytes),
@@ -14,33 +14,33 @@ pub(super) enum Step {
 
 /// A parsed line of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Line {
+pub(super) enum ScriptLine {
     /// A comment or an empty line.
     Blank,
-    Step(Step),
+    Step(ScriptStep),
     Commit,
     Abort,
 }
 
 /// The command that ends a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum ScriptEnd {
     Commit,
     Abort,
 }
 
 /// A completely parsed script.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Script {
-    pub(super) steps: Vec<Step>,
+pub(super) struct TransactionScript {
+    pub(super) steps: Vec<ScriptStep>,
     /// The final command, or `None` if the script has neither `commit` nor `abort`.
-    pub(super) end: Option<End>,
+    pub(super) end: Option<ScriptEnd>,
 }
 
 pub(super) const COMMAND_SUMMARY: &str =
     "get KEY, scan [PREFIX], put KEY VALUE, delete KEY, commit, abort";
 
-impl Step {
+impl ScriptStep {
     pub(super) const fn is_write(&self) -> bool {
         match self {
             Self::Put(..) | Self::Delete(_) => true,
@@ -49,19 +49,19 @@ impl Step {
     }
 }
 
-pub(super) fn parse_line(line: &str) -> Result<Line, String> {
+pub(super) fn parse_line(line: &str) -> Result<ScriptLine, String> {
     let words = shlex::split(line).ok_or("the line has an unclosed quotation mark")?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     let line = match words.as_slice() {
-        [] => Line::Blank,
-        ["get", key] => Line::Step(Step::Get(bytes(key))),
-        ["scan"] => Line::Step(Step::Scan(Bytes::new())),
-        ["scan", prefix] => Line::Step(Step::Scan(bytes(prefix))),
-        ["put", key, value] => Line::Step(Step::Put(bytes(key), bytes(value))),
-        ["delete", key] => Line::Step(Step::Delete(bytes(key))),
-        ["commit"] => Line::Commit,
-        ["abort"] => Line::Abort,
+        [] => ScriptLine::Blank,
+        ["get", key] => ScriptLine::Step(ScriptStep::Get(bytes(key))),
+        ["scan"] => ScriptLine::Step(ScriptStep::Scan(Bytes::new())),
+        ["scan", prefix] => ScriptLine::Step(ScriptStep::Scan(bytes(prefix))),
+        ["put", key, value] => ScriptLine::Step(ScriptStep::Put(bytes(key), bytes(value))),
+        ["delete", key] => ScriptLine::Step(ScriptStep::Delete(bytes(key))),
+        ["commit"] => ScriptLine::Commit,
+        ["abort"] => ScriptLine::Abort,
         _ => {
             return Err(format!(
                 "invalid transaction command: expected one of {COMMAND_SUMMARY}"
@@ -72,8 +72,8 @@ pub(super) fn parse_line(line: &str) -> Result<Line, String> {
 }
 
 /// Parses a complete script. No command may follow `commit` or `abort`.
-pub(super) fn parse(text: &str) -> Result<Script, String> {
-    let mut script = Script {
+pub(super) fn parse(text: &str) -> Result<TransactionScript, String> {
+    let mut script = TransactionScript {
         steps: Vec::new(),
         end: None,
     };
@@ -82,13 +82,13 @@ pub(super) fn parse(text: &str) -> Result<Script, String> {
         let line = parse_line(line).map_err(|problem| line_error(&problem))?;
         let ended = script.end.is_some();
         match line {
-            Line::Blank => {}
-            Line::Step(_) | Line::Commit | Line::Abort if ended => {
+            ScriptLine::Blank => {}
+            ScriptLine::Step(_) | ScriptLine::Commit | ScriptLine::Abort if ended => {
                 return Err(line_error("no command may follow `commit` or `abort`"));
             }
-            Line::Step(step) => script.steps.push(step),
-            Line::Commit => script.end = Some(End::Commit),
-            Line::Abort => script.end = Some(End::Abort),
+            ScriptLine::Step(step) => script.steps.push(step),
+            ScriptLine::Commit => script.end = Some(ScriptEnd::Commit),
+            ScriptLine::Abort => script.end = Some(ScriptEnd::Abort),
         }
     }
     Ok(script)
@@ -106,15 +106,15 @@ mod tests {
     fn script_with_comments_and_quotes_parses() {
         let script = parse("# move\nget a\n\nput b 'two words'\nscan\nscan p\ndelete c\ncommit\n#");
         let steps = vec![
-            Step::Get(key("a")),
-            Step::Put(key("b"), key("two words")),
-            Step::Scan(key("")),
-            Step::Scan(key("p")),
-            Step::Delete(key("c")),
+            ScriptStep::Get(key("a")),
+            ScriptStep::Put(key("b"), key("two words")),
+            ScriptStep::Scan(key("")),
+            ScriptStep::Scan(key("p")),
+            ScriptStep::Delete(key("c")),
         ];
-        let end = Some(End::Commit);
-        assert_eq!(script, Ok(Script { steps, end }));
-        assert_eq!(parse("get a\nabort").unwrap().end, Some(End::Abort));
+        let end = Some(ScriptEnd::Commit);
+        assert_eq!(script, Ok(TransactionScript { steps, end }));
+        assert_eq!(parse("get a\nabort").unwrap().end, Some(ScriptEnd::Abort));
         assert_eq!(parse("").unwrap().end, None);
     }
 

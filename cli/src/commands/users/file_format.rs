@@ -18,19 +18,19 @@ const FORMAT_VERSION: u32 = 1;
 pub(super) struct UsersFile {
     format: u32,
     cluster: String,
-    pub(super) roles: Vec<Role>,
-    pub(super) users: Vec<User>,
+    pub(super) roles: Vec<ExportedRole>,
+    pub(super) users: Vec<ExportedUser>,
 }
 
 /// A role and the permissions granted to it, as stored in a file of `kv user export`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Role {
+pub(super) struct ExportedRole {
     pub(super) name: String,
-    grants: Vec<Grant>,
+    grants: Vec<ExportedGrant>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Grant {
+struct ExportedGrant {
     rights: Vec<String>,
     /// The keyspace that the grant applies to, or `None` for the entire cluster.
     keyspace: Option<String>,
@@ -39,7 +39,7 @@ struct Grant {
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct User {
+pub(super) struct ExportedUser {
     pub(super) name: String,
     pub(super) roles: Vec<String>,
     life: u32,
@@ -49,11 +49,11 @@ pub(super) struct User {
 
 impl From<wire::UserExportResponse> for UsersFile {
     fn from(export: wire::UserExportResponse) -> Self {
-        let roles = export.roles.into_iter().map(|role| Role {
-            grants: role.grants.into_iter().map(Grant::from).collect(),
+        let roles = export.roles.into_iter().map(|role| ExportedRole {
+            grants: role.grants.into_iter().map(ExportedGrant::from).collect(),
             name: role.name,
         });
-        let users = export.users.into_iter().map(|user| User {
+        let users = export.users.into_iter().map(|user| ExportedUser {
             name: user.name,
             roles: user.roles,
             life: user.life,
@@ -69,7 +69,7 @@ impl From<wire::UserExportResponse> for UsersFile {
     }
 }
 
-impl From<wire::Grant> for Grant {
+impl From<wire::Grant> for ExportedGrant {
     fn from(grant: wire::Grant) -> Self {
         let on = grant.on.unwrap_or_default();
         Self {
@@ -80,8 +80,8 @@ impl From<wire::Grant> for Grant {
     }
 }
 
-impl From<&User> for wire::KeptUser {
-    fn from(user: &User) -> Self {
+impl From<&ExportedUser> for wire::KeptUser {
+    fn from(user: &ExportedUser) -> Self {
         Self {
             name: user.name.clone(),
             roles: user.roles.clone(),
@@ -92,7 +92,7 @@ impl From<&User> for wire::KeptUser {
     }
 }
 
-impl User {
+impl ExportedUser {
     /// Returns whether this user can be imported over `existing`, the cluster's user of the same
     /// name. That is the case if `existing` is deleted, equals this user, or is a partial result of
     /// an interrupted import of this user.
@@ -106,7 +106,7 @@ impl User {
     }
 }
 
-impl Role {
+impl ExportedRole {
     /// Returns whether this role has every permission of `existing`, the cluster's role of the same
     /// name.
     pub(super) fn has_all_grants_of(&self, existing: &Self) -> bool {
@@ -163,7 +163,7 @@ impl UsersFile {
     /// Parses an export file. Checks the format number before any other field.
     pub(super) fn from_text(text: &str) -> Result<Self, Failure> {
         #[derive(Deserialize)]
-        struct Header {
+        struct FormatVersionHeader {
             format: u32,
         }
         let invalid = |error: serde_json::Error| {
@@ -171,7 +171,7 @@ impl UsersFile {
                 "the input is not a valid file from kv user export: {error}"
             ))
         };
-        let header: Header = serde_json::from_str(text).map_err(invalid)?;
+        let header: FormatVersionHeader = serde_json::from_str(text).map_err(invalid)?;
         if header.format != FORMAT_VERSION {
             let format = header.format;
             return Err(Failure::other(format!(

@@ -10,9 +10,9 @@ use meridian_client::{Admin, Error, NodeAdmin};
 use serde_json::json;
 
 use super::change;
-use super::file_format::{Role, UsersFile};
+use super::file_format::{ExportedRole, UsersFile};
 use crate::app::App;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human;
 
 async fn fetch_export(admin: &Admin) -> Result<UsersFile, Error> {
@@ -21,7 +21,7 @@ async fn fetch_export(admin: &Admin) -> Result<UsersFile, Error> {
 }
 
 /// Exports all users and roles to a file that only its owner can read, or to standard output.
-pub(super) async fn export(app: &mut App<'_>, admin: &Admin, file: Option<&Path>) -> Outcome {
+pub(super) async fn export(app: &mut App<'_>, admin: &Admin, file: Option<&Path>) -> CommandResult {
     let exported = fetch_export(admin).await?;
     let text = exported.to_text()?;
     let Some(file) = file else {
@@ -74,7 +74,7 @@ fn read_export(file: &Path) -> Result<UsersFile, Failure> {
 
 /// Imports the users, roles and grants that the cluster does not have yet. Running an interrupted
 /// import again completes it.
-pub(super) async fn import(app: &mut App<'_>, admin: &Admin, file: &Path) -> Outcome {
+pub(super) async fn import(app: &mut App<'_>, admin: &Admin, file: &Path) -> CommandResult {
     let exported = read_export(file)?;
     reject_conflicts(&exported, &fetch_export(admin).await?)?;
     reject_unknown_keyspaces(admin, &exported).await?;
@@ -150,7 +150,7 @@ async fn reject_unknown_keyspaces(admin: &Admin, exported: &UsersFile) -> Result
         .into_iter()
         .map(|keyspace| keyspace.name)
         .collect();
-    let named = exported.roles.iter().flat_map(Role::keyspaces);
+    let named = exported.roles.iter().flat_map(ExportedRole::keyspaces);
     let unknown: BTreeSet<&str> = named.filter(|name| !known.contains(*name)).collect();
     if unknown.is_empty() {
         return Ok(());

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::confirm;
 use crate::app::{App, arg_bytes};
 use crate::args::UserCommand;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, password};
 use output::{describe_grants, grant_json, print_change};
 
@@ -21,11 +21,15 @@ use output::{describe_grants, grant_json, print_change};
 /// response lists the nodes that have not confirmed the change.
 macro_rules! change {
     ($admin:expr, $call:ident, $request:ident) => {{
-        use $crate::commands::control::{Resend, change};
-        let response = change($admin, Resend::Never, |node: meridian_client::NodeAdmin| {
-            let request = $request.clone();
-            async move { node.$call(request).await }
-        });
+        use $crate::commands::control::{ResendPolicy, change};
+        let response = change(
+            $admin,
+            ResendPolicy::Never,
+            |node: meridian_client::NodeAdmin| {
+                let request = $request.clone();
+                async move { node.$call(request).await }
+            },
+        );
         response.await?
     }};
 }
@@ -33,14 +37,14 @@ use change;
 
 /// The message that is printed after a user or role change if the new state cannot be shown,
 /// because the node that `kv` queried has not applied the change yet.
-const CHANGED: &str = "was updated";
+const GENERIC_CHANGE_MESSAGE: &str = "was updated";
 
 async fn fetch_users(admin: &Admin) -> Result<wire::UserListResponse, Error> {
     let call = |node: NodeAdmin| async move { node.user_list(wire::UserListRequest {}).await };
     admin.any_node(call).await
 }
 
-pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> CommandResult {
     let admin = app.client().await?.admin();
     match command {
         UserCommand::List => list_users(app, &admin).await,
@@ -109,7 +113,12 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
     }
 }
 
-async fn create(app: &mut App<'_>, admin: &Admin, name: String, roles: Vec<String>) -> Outcome {
+async fn create(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: String,
+    roles: Vec<String>,
+) -> CommandResult {
     let line = if roles.is_empty() {
         "was created without roles and has no permissions yet".to_owned()
     } else {
@@ -129,13 +138,13 @@ async fn change_roles(
     name: String,
     add: Vec<String>,
     remove: Vec<String>,
-) -> Outcome {
+) -> CommandResult {
     let user = name.clone();
     let request = wire::UserRolesRequest { user, add, remove };
     let response = change!(admin, user_roles, request);
     let listed = fetch_users(admin).await?;
     let line = if listed.revision < response.revision {
-        CHANGED.to_owned()
+        GENERIC_CHANGE_MESSAGE.to_owned()
     } else {
         describe_roles(&listed, &name)
     };
@@ -155,7 +164,7 @@ fn print_user_change(
     name: &str,
     line: &str,
     response: &wire::AccessResponse,
-) -> Outcome {
+) -> CommandResult {
     print_change(app, "user", name, line, response)
 }
 
@@ -176,7 +185,7 @@ fn print_revocation_hint(app: &mut App<'_>, name: &str, response: &wire::AccessR
     }
 }
 
-pub(crate) async fn whoami(app: &mut App<'_>) -> Outcome {
+pub(crate) async fn whoami(app: &mut App<'_>) -> CommandResult {
     let admin = app.client().await?.admin();
     let call = |node: NodeAdmin| async move { node.whoami(wire::WhoamiRequest {}).await };
     let response = admin.any_node(call).await?;
@@ -204,7 +213,7 @@ pub(crate) async fn whoami(app: &mut App<'_>) -> Outcome {
     Ok(CommandStatus::Success)
 }
 
-async fn list_users(app: &mut App<'_>, admin: &Admin) -> Outcome {
+async fn list_users(app: &mut App<'_>, admin: &Admin) -> CommandResult {
     let listed = fetch_users(admin).await?;
     if app.out.json {
         for user in &listed.users {
@@ -244,7 +253,7 @@ async fn check_permission(
     app: &mut App<'_>,
     admin: &Admin,
     request: wire::CheckRequest,
-) -> Outcome {
+) -> CommandResult {
     let call = |node: NodeAdmin| {
         let request = request.clone();
         async move { node.user_check(request).await }

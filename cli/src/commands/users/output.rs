@@ -4,7 +4,7 @@ use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Map, Value, json};
 
 use crate::app::App;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human, json};
 
 /// Prints the result of a user or role change. Returns an "incomplete" failure if some nodes have
@@ -15,7 +15,7 @@ pub(super) fn print_change(
     name: &str,
     line: &str,
     response: &wire::AccessResponse,
-) -> Outcome {
+) -> CommandResult {
     if app.out.json {
         let (revision, behind) = (response.revision, &response.behind);
         app.out

@@ -5,14 +5,14 @@ use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
 
 use super::output::{describe_grants, grant_json, print_change};
-use super::{CHANGED, change, fetch_users};
+use super::{GENERIC_CHANGE_MESSAGE, change, fetch_users};
 use crate::app::{App, optional_bytes};
-use crate::args::{GrantArgs, RoleCommand, ScopeArgs};
+use crate::args::{GrantArgs, GrantScopeArgs, RoleCommand};
 use crate::commands::confirm;
-use crate::exit::{CommandStatus, Failure, Outcome};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::human;
 
-pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> Outcome {
+pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> CommandResult {
     let admin = app.client().await?.admin();
     let (role, response) = match command {
         RoleCommand::List => return list_roles(app, &admin).await,
@@ -55,7 +55,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> Outcome {
     };
     let listed = fetch_users(&admin).await?;
     let line = if listed.revision < response.revision {
-        CHANGED.to_owned()
+        GENERIC_CHANGE_MESSAGE.to_owned()
     } else {
         describe_role(&listed, &role)
     };
@@ -78,7 +78,7 @@ fn parse_grant(app: &App<'_>, args: GrantArgs) -> Result<(String, Option<wire::G
         rights,
         scope: on,
     } = args;
-    let ScopeArgs { all, prefix } = on;
+    let GrantScopeArgs { all, prefix } = on;
     let keyspace = app.settings.keyspace.clone().filter(|_| !all);
     if keyspace.is_none() && !all {
         let message = "specify the scope of the permissions: -k KEYSPACE for one keyspace, -k KEYSPACE --prefix PREFIX for some of its \
@@ -93,7 +93,7 @@ fn parse_grant(app: &App<'_>, args: GrantArgs) -> Result<(String, Option<wire::G
     Ok((role, Some(wire::Grant { rights, on })))
 }
 
-async fn list_roles(app: &mut App<'_>, admin: &Admin) -> Outcome {
+async fn list_roles(app: &mut App<'_>, admin: &Admin) -> CommandResult {
     let listed = fetch_users(admin).await?;
     if app.out.json {
         for role in &listed.roles {

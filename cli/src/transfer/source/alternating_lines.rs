@@ -4,14 +4,14 @@
 use std::io;
 
 use super::decode::TextReader;
-use super::entry::{Entry, ParseError, Sink};
-use super::lines::Lines;
+use super::entry::{EntrySink, ParsedEntry, RecordParseError};
+use super::lines::LineReader;
 use crate::transfer::records::Record;
 
 const ODD_LINE_COUNT: &str = "the last key has no value: the file is read as alternating key and value lines (`--format turns`), but it has an \
     odd number of lines. If values contain line breaks, export the data again with `etcdctl get -w json`";
 
-pub(super) fn read(mut lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
+pub(super) fn read(mut lines: LineReader<TextReader>, sink: &mut EntrySink<'_>) -> io::Result<()> {
     loop {
         let (mut key, mut value) = (Vec::new(), Vec::new());
         if lines.read(&mut key)?.is_none() {
@@ -25,8 +25,8 @@ pub(super) fn read(mut lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Res
         };
         let record = record
             .map(Some)
-            .map_err(|message| ParseError::File(message.into()));
-        if sink(Entry { number, record }).is_break() {
+            .map_err(|message| RecordParseError::File(message.into()));
+        if sink(ParsedEntry { number, record }).is_break() {
             return Ok(());
         }
     }

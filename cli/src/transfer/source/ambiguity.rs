@@ -6,7 +6,7 @@ use std::fmt;
 pub(super) type CliOption = Vec<String>;
 
 /// A set of command-line options with which a rejected import file might parse.
-pub(super) type Suggestion = Vec<CliOption>;
+pub(super) type OptionSuggestion = Vec<CliOption>;
 
 /// Describes why the input cannot be parsed, and suggests options that may fix that.
 ///
@@ -15,7 +15,7 @@ pub(super) type Suggestion = Vec<CliOption>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transfer) struct Ambiguity {
     pub(in crate::transfer) message: String,
-    pub(super) suggestions: Vec<Suggestion>,
+    pub(super) suggestions: Vec<OptionSuggestion>,
 }
 
 impl Ambiguity {

@@ -7,7 +7,7 @@
 use std::io::{self, BufRead};
 
 use super::entry::RECORD_BYTES_MAX;
-use super::lines::Lines;
+use super::lines::LineReader;
 
 /// The syntax of a delimited file: its delimiter and whether it uses quoting.
 ///
@@ -54,12 +54,12 @@ impl Row {
 }
 
 pub(super) struct RowReader<R> {
-    lines: Lines<R>,
+    lines: LineReader<R>,
     syntax: Writing,
 }
 
 impl<R: BufRead> RowReader<R> {
-    pub(super) const fn new(lines: Lines<R>, syntax: Writing) -> Self {
+    pub(super) const fn new(lines: LineReader<R>, syntax: Writing) -> Self {
         Self { lines, syntax }
     }
 
@@ -78,7 +78,7 @@ impl<R: BufRead> RowReader<R> {
                 if let Err(message) = parser.feed(&line) {
                     return Ok(Some(Err((self.lines.number(), message.to_owned()))));
                 }
-                if parser.state != State::Quoted {
+                if parser.state != CsvParserState::Quoted {
                     break;
                 }
                 if parser.text.len() > RECORD_BYTES_MAX {
@@ -106,7 +106,7 @@ const TEXT_AFTER_QUOTE: &str = "unexpected text after a closing quote; write a q
     treat quotes as ordinary characters";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum CsvParserState {
     /// At the start of a field, with at most spaces read so far.
     FieldStart,
     Unquoted,
@@ -119,7 +119,7 @@ enum State {
 
 struct RowParser {
     syntax: Writing,
-    state: State,
+    state: CsvParserState,
     text: Vec<u8>,
     is_padded: bool,
     fields: Vec<Field>,
@@ -130,7 +130,7 @@ impl RowParser {
     const fn new(syntax: Writing) -> Self {
         Self {
             syntax,
-            state: State::FieldStart,
+            state: CsvParserState::FieldStart,
             text: Vec::new(),
             is_padded: false,
             fields: Vec::new(),
@@ -143,42 +143,51 @@ impl RowParser {
     }
 
     fn feed_byte(&mut self, byte: u8) -> Result<(), &'static str> {
-        if byte == self.syntax.delimiter && self.state != State::Quoted {
+        if byte == self.syntax.delimiter && self.state != CsvParserState::Quoted {
             self.end_field();
             return Ok(());
         }
         self.state = match (self.state, byte) {
-            (State::Quoted, b'"') => State::AfterQuote,
-            (State::FieldStart, b'"') if self.syntax.quotes => {
+            (CsvParserState::Quoted, b'"') => CsvParserState::AfterQuote,
+            (CsvParserState::FieldStart, b'"') if self.syntax.quotes => {
                 self.is_padded = !self.text.is_empty();
                 self.text.clear();
-                State::Quoted
+                CsvParserState::Quoted
             }
-            (State::AfterQuote, b'"') => {
+            (CsvParserState::AfterQuote, b'"') => {
                 self.has_doubled_quote = true;
                 self.text.push(byte);
-                State::Quoted
+                CsvParserState::Quoted
             }
-            (State::AfterQuote | State::Closed, b' ') => State::Closed,
-            (State::AfterQuote | State::Closed, _) => return Err(TEXT_AFTER_QUOTE),
+            (CsvParserState::AfterQuote | CsvParserState::Closed, b' ') => CsvParserState::Closed,
+            (CsvParserState::AfterQuote | CsvParserState::Closed, _) => {
+                return Err(TEXT_AFTER_QUOTE);
+            }
             (state, _) => {
                 self.text.push(byte);
-                let starts_field = state == State::FieldStart && byte != b' ';
-                if starts_field { State::Unquoted } else { state }
+                let starts_field = state == CsvParserState::FieldStart && byte != b' ';
+                if starts_field {
+                    CsvParserState::Unquoted
+                } else {
+                    state
+                }
             }
         };
         Ok(())
     }
 
     fn end_field(&mut self) {
-        let is_quoted = matches!(self.state, State::AfterQuote | State::Closed);
+        let is_quoted = matches!(
+            self.state,
+            CsvParserState::AfterQuote | CsvParserState::Closed
+        );
         self.fields.push(Field {
             is_padded: std::mem::take(&mut self.is_padded)
                 || (!is_quoted && self.text.starts_with(b" ")),
             text: std::mem::take(&mut self.text),
             is_quoted,
         });
-        self.state = State::FieldStart;
+        self.state = CsvParserState::FieldStart;
     }
 
     fn into_row(mut self, line: u64) -> Row {
@@ -203,7 +212,7 @@ mod tests {
             delimiter: b',',
             quotes,
         };
-        let mut rows = RowReader::new(Lines::new(text.as_bytes()), syntax);
+        let mut rows = RowReader::new(LineReader::new(text.as_bytes()), syntax);
         let mut found = Vec::new();
         while let Some(row) = rows.read().unwrap() {
             found.push(match row {

@@ -5,11 +5,11 @@ use std::io;
 
 use super::alternating_lines;
 use super::decode::TextReader;
-use super::entry::Sink;
+use super::entry::EntrySink;
 use super::export_tsv;
 use super::field_mapping::Rules;
 use super::json::{self, Json};
-use super::lines::Lines;
+use super::lines::LineReader;
 use super::options::{SourceError, SourceOptions};
 use super::rewindable::RewindableInput;
 use super::table::{self, Table};
@@ -104,7 +104,11 @@ impl DetectedFormat {
         }
     }
 
-    pub(super) fn read(&self, text: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
+    pub(super) fn read(
+        &self,
+        text: LineReader<TextReader>,
+        sink: &mut EntrySink<'_>,
+    ) -> io::Result<()> {
         match self {
             Self::Json(json) => json.read(text, sink),
             Self::Table(table) => table.read(text, sink),

@@ -6,7 +6,7 @@ use crate::args::Base64Fields;
 /// The program that wrote a record of an import file, which determines what the record's fields
 /// mean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(super) enum ExporterDialect {
     /// The record was written by `kv export`, or by an unrecognized program.
     Plain,
     /// The record is a map value written by `kv export`, which has `fields` instead of `value`.
@@ -28,7 +28,7 @@ pub(super) enum Dialect {
 /// The variant names are part of the `Debug` form of `DetectedFormat`, which is stored in resume
 /// files that must keep working across releases. Do not rename them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum FieldRole {
     Key,
     KeyBase64,
     Value,
@@ -53,42 +53,42 @@ pub(super) enum Role {
 
 /// The meanings of the fields that `kv export` writes, and of other unambiguous field names. The
 /// names are in lower case, without `_`.
-const COMMON_FIELDS: [(&str, Role); 23] = [
-    ("key", Role::Key),
-    ("keybase64", Role::KeyBase64),
-    ("value", Role::Value),
-    ("valuebase64", Role::ValueBase64),
-    ("base64", Role::IsBase64),
-    ("sibling", Role::Sibling),
-    ("siblings", Role::Siblings),
-    ("expiresat", Role::ExpiresAt),
-    ("expiresatms", Role::ExpiresAtMs),
-    ("expires", Role::ExpiresAt),
-    ("expireat", Role::ExpiresAt),
-    ("expiration", Role::ExpiresAt),
-    ("expiry", Role::ExpiresAt),
-    ("ttl", Role::Ttl),
-    ("pttl", Role::TtlMs),
-    ("ttlms", Role::TtlMs),
-    ("deleted", Role::Deleted),
-    ("isdeleted", Role::Deleted),
-    ("deletedat", Role::Deleted),
-    ("tombstone", Role::Deleted),
-    ("istombstone", Role::Deleted),
-    ("removed", Role::Deleted),
-    ("expired", Role::Deleted),
+const COMMON_FIELDS: [(&str, FieldRole); 23] = [
+    ("key", FieldRole::Key),
+    ("keybase64", FieldRole::KeyBase64),
+    ("value", FieldRole::Value),
+    ("valuebase64", FieldRole::ValueBase64),
+    ("base64", FieldRole::IsBase64),
+    ("sibling", FieldRole::Sibling),
+    ("siblings", FieldRole::Siblings),
+    ("expiresat", FieldRole::ExpiresAt),
+    ("expiresatms", FieldRole::ExpiresAtMs),
+    ("expires", FieldRole::ExpiresAt),
+    ("expireat", FieldRole::ExpiresAt),
+    ("expiration", FieldRole::ExpiresAt),
+    ("expiry", FieldRole::ExpiresAt),
+    ("ttl", FieldRole::Ttl),
+    ("pttl", FieldRole::TtlMs),
+    ("ttlms", FieldRole::TtlMs),
+    ("deleted", FieldRole::Deleted),
+    ("isdeleted", FieldRole::Deleted),
+    ("deletedat", FieldRole::Deleted),
+    ("tombstone", FieldRole::Deleted),
+    ("istombstone", FieldRole::Deleted),
+    ("removed", FieldRole::Deleted),
+    ("expired", FieldRole::Deleted),
 ];
 
 /// Returns the meaning that a field with this name has whichever program wrote the file. Ignores
 /// case, `_`, `-` and spaces.
-pub(super) fn common_role(name: &str) -> Option<Role> {
+pub(super) fn common_role(name: &str) -> Option<FieldRole> {
     let mut normalized = name.trim().to_ascii_lowercase();
     normalized.retain(|ch| !"_- ".contains(ch));
     let known = COMMON_FIELDS.iter().find(|(name, _)| *name == normalized);
     known.map(|(_, role)| *role)
 }
 
-impl Dialect {
+impl ExporterDialect {
     /// Detects which program wrote a record from the names of its fields.
     pub(super) fn detect<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
         let has = |expected: &str| names.clone().any(|name| name == expected);
@@ -114,9 +114,12 @@ impl Dialect {
         let has = |expected: [&str; 2]| names.clone().any(|name| expected.contains(&name));
         let is_map = has(["key", "key_base64"]) && has(["fields", "fields_base64"]);
         if is_map
-            && !names
-                .clone()
-                .any(|name| matches!(common_role(name), Some(Role::Value | Role::ValueBase64)))
+            && !names.clone().any(|name| {
+                matches!(
+                    common_role(name),
+                    Some(FieldRole::Value | FieldRole::ValueBase64)
+                )
+            })
         {
             return Self::Map;
         }
@@ -125,28 +128,28 @@ impl Dialect {
 
     /// Returns the meaning of a field that only this exporting program writes, or `None` if `name`
     /// is not such a field.
-    pub(super) fn specific_role(self, name: &str) -> Option<Role> {
+    pub(super) fn specific_role(self, name: &str) -> Option<FieldRole> {
         Some(match (self, name) {
-            (Self::Etcd, "create_revision" | "mod_revision" | "version") => Role::Nothing,
+            (Self::Etcd, "create_revision" | "mod_revision" | "version") => FieldRole::Nothing,
             // Top-level fields of an etcd response. `more` indicates that the response is
             // incomplete.
-            (Self::Etcd, "header" | "count") => Role::Nothing,
-            (Self::Etcd, "lease" | "more") => Role::Zero,
-            (Self::Consul, "flags" | "Flags") => Role::Zero,
+            (Self::Etcd, "header" | "count") => FieldRole::Nothing,
+            (Self::Etcd, "lease" | "more") => FieldRole::Zero,
+            (Self::Consul, "flags" | "Flags") => FieldRole::Zero,
             (
                 Self::Consul,
                 "LockIndex" | "CreateIndex" | "ModifyIndex" | "Session" | "namespace" | "partition"
                 | "Namespace" | "Partition",
-            ) => Role::Nothing,
-            (Self::Map, "fields") => Role::Value,
-            (Self::Map, "fields_base64") => Role::ValueBase64,
-            (Self::Redis, "type") => Role::Type,
+            ) => FieldRole::Nothing,
+            (Self::Map, "fields") => FieldRole::Value,
+            (Self::Map, "fields_base64") => FieldRole::ValueBase64,
+            (Self::Redis, "type") => FieldRole::Type,
             (
                 Self::Redis,
                 "db" | "size" | "event" | "time" | "mem" | "memoryUsage" | "encoding",
-            ) => Role::Nothing,
+            ) => FieldRole::Nothing,
             (Self::Watch, "dot" | "zone" | "written_at" | "transaction" | "revision") => {
-                Role::Nothing
+                FieldRole::Nothing
             }
             _ => return None,
         })
@@ -176,28 +179,34 @@ pub(super) static REDIS_OTHER_TYPES: [&str; 7] =
 mod tests {
     use super::*;
 
-    fn detect(names: &[&str]) -> Dialect {
-        Dialect::detect(names.iter().copied())
+    fn detect(names: &[&str]) -> ExporterDialect {
+        ExporterDialect::detect(names.iter().copied())
     }
 
     #[test]
     fn dialect_is_detected_from_its_specific_fields() {
         let etcd = ["key", "create_revision", "mod_revision", "version", "value"];
-        assert_eq!(detect(&etcd), Dialect::Etcd);
-        assert_eq!(detect(&["key", "flags", "value"]), Dialect::Consul);
+        assert_eq!(detect(&etcd), ExporterDialect::Etcd);
+        assert_eq!(detect(&["key", "flags", "value"]), ExporterDialect::Consul);
         assert_eq!(
             detect(&["Key", "Flags", "Value", "CreateIndex"]),
-            Dialect::Consul
+            ExporterDialect::Consul
         );
-        assert_eq!(detect(&["key", "type", "value", "ttl"]), Dialect::Redis);
-        assert_eq!(detect(&["key", "value"]), Dialect::Plain);
-        assert_eq!(detect(&["key", "value", "flags", "note"]), Dialect::Plain);
+        assert_eq!(
+            detect(&["key", "type", "value", "ttl"]),
+            ExporterDialect::Redis
+        );
+        assert_eq!(detect(&["key", "value"]), ExporterDialect::Plain);
+        assert_eq!(
+            detect(&["key", "value", "flags", "note"]),
+            ExporterDialect::Plain
+        );
     }
 
     #[test]
     fn field_names_match_regardless_of_case_and_separators() {
         for name in ["expires_at", "expiresAt", "Expires At", "EXPIRES-AT"] {
-            assert_eq!(common_role(name), Some(Role::ExpiresAt), "{name}");
+            assert_eq!(common_role(name), Some(FieldRole::ExpiresAt), "{name}");
         }
         assert_eq!(common_role("keys"), None);
     }

@@ -12,25 +12,25 @@ pub(super) const RECORD_BYTES_MAX: usize = 8 << 20;
 
 /// One record of an import file, or the error from parsing it.
 #[derive(Debug)]
-pub(in crate::transfer) struct Entry {
+pub(in crate::transfer) struct ParsedEntry {
     /// The number of the line on which the record starts or, in a JSON document, the record's
     /// ordinal number. It increases with each entry.
     pub(in crate::transfer) number: u64,
     /// The parsed record, or `Ok(None)` if the import options skip it, as `--nulls skip` does for a
     /// null value.
-    pub(in crate::transfer) record: Result<Option<Record>, ParseError>,
+    pub(in crate::transfer) record: Result<Option<Record>, RecordParseError>,
 }
 
 /// The reason why a record cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::transfer) enum ParseError {
+pub(in crate::transfer) enum RecordParseError {
     /// This record is malformed, but the surrounding records are unaffected.
     Record(String),
     /// The file does not have the detected format, or its meaning is ambiguous.
     File(Ambiguity),
 }
 
-impl ParseError {
+impl RecordParseError {
     pub(in crate::transfer) fn message(&self) -> &str {
         let (Self::Record(text) | Self::File(Ambiguity { message: text, .. })) = self;
         text
@@ -39,4 +39,4 @@ impl ParseError {
 
 /// A callback to which a parser passes each parsed record or parse error. Parsing stops when it
 /// returns `Break`.
-pub(super) type Sink<'a> = dyn FnMut(Entry) -> ControlFlow<()> + 'a;
+pub(super) type EntrySink<'a> = dyn FnMut(ParsedEntry) -> ControlFlow<()> + 'a;

@@ -10,16 +10,16 @@ use std::io;
 
 use super::byte_stats::END_OF_EXPORT;
 use super::decode::TextReader;
-use super::entry::{Entry, ParseError, Sink};
+use super::entry::{EntrySink, ParsedEntry, RecordParseError};
 use super::escapes::unescape;
 use super::header_row::HeaderDetector;
-use super::lines::Lines;
+use super::lines::LineReader;
 use super::magic_bytes::describe_unsupported_text;
 use crate::transfer::records::Record;
 
 /// Parses a TSV file from `kv export` that ends with its end marker (`END_OF_EXPORT`), and passes
 /// the records to `sink`.
-pub(super) fn read(mut lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
+pub(super) fn read(mut lines: LineReader<TextReader>, sink: &mut EntrySink<'_>) -> io::Result<()> {
     let mut line = Vec::new();
     while lines.read(&mut line)?.is_some() {
         // In concatenated exports, the end marker of one file precedes the first line of the next.
@@ -27,9 +27,9 @@ pub(super) fn read(mut lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Res
         if !row.is_empty() {
             let record = parse_record(row)
                 .map(Some)
-                .map_err(|message| ParseError::File(message.into()));
+                .map_err(|message| RecordParseError::File(message.into()));
             let number = lines.number();
-            if sink(Entry { number, record }).is_break() {
+            if sink(ParsedEntry { number, record }).is_break() {
                 break;
             }
         }

@@ -1,7 +1,7 @@
 //! Maps the fields of a record to roles according to the command-line options: which fields are the
 //! key and the value, and which are ignored.
 
-use super::dialect::{Dialect, Role, common_role};
+use super::dialect::{ExporterDialect, FieldRole, common_role};
 use crate::args::{Base64Fields, Nulls, ParseArgs, TtlUnit};
 
 /// The command-line options that control how the fields of a record are interpreted.
@@ -76,29 +76,33 @@ impl Rules {
 
     /// Returns what the field `name` means in a record (its key, value, expiry time and so on), or
     /// `None` if the field is unknown.
-    pub(super) fn role(&self, name: &str, dialect: Dialect) -> Option<Role> {
+    pub(super) fn role(&self, name: &str, dialect: ExporterDialect) -> Option<FieldRole> {
         let is_selected = |selected: &Option<String>| {
             let selected = selected.as_deref();
             selected.is_some_and(|selected| selected.eq_ignore_ascii_case(name.trim()))
         };
         if is_selected(&self.key) {
-            return Some(Role::Key);
+            return Some(FieldRole::Key);
         }
         if is_selected(&self.value) {
-            return Some(Role::Value);
+            return Some(FieldRole::Value);
         }
         let is_match = |given: &String| given.eq_ignore_ascii_case(name.trim());
         if self.drop_marked.iter().any(is_match) {
-            return Some(Role::Deleted);
+            return Some(FieldRole::Deleted);
         }
         let role = dialect.specific_role(name).or_else(|| common_role(name));
-        if self.ignore.iter().any(is_match) && role != Some(Role::Deleted) {
-            return Some(Role::Nothing);
+        if self.ignore.iter().any(is_match) && role != Some(FieldRole::Deleted) {
+            return Some(FieldRole::Nothing);
         }
         match role {
-            Some(Role::Key | Role::KeyBase64) if self.key.is_some() => Some(Role::Nothing),
-            Some(Role::Value | Role::ValueBase64) if self.value.is_some() => Some(Role::Nothing),
-            None if self.has_selection() => Some(Role::Nothing),
+            Some(FieldRole::Key | FieldRole::KeyBase64) if self.key.is_some() => {
+                Some(FieldRole::Nothing)
+            }
+            Some(FieldRole::Value | FieldRole::ValueBase64) if self.value.is_some() => {
+                Some(FieldRole::Nothing)
+            }
+            None if self.has_selection() => Some(FieldRole::Nothing),
             role => role,
         }
     }
@@ -110,7 +114,7 @@ impl Rules {
     /// as with `--ignore deleted`, has the same effect for all deletion fields.
     pub(super) fn skips_marked(&self, marker: &str) -> bool {
         let is_match = |given: &String| given.eq_ignore_ascii_case(marker.trim());
-        let is_marker = |name: &String| common_role(name) == Some(Role::Deleted);
+        let is_marker = |name: &String| common_role(name) == Some(FieldRole::Deleted);
         self.drop_marked.iter().any(is_match) || self.ignore.iter().any(is_marker)
     }
 }

@@ -23,7 +23,7 @@ const READ_AHEAD_CHUNKS: usize = 16;
 /// A producer that writes at full speed does not pause this long.
 const PIPE_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) enum Input {
+pub(super) enum RawInput {
     File(PathBuf),
     /// A pipe or a device. `buffered` holds the bytes received so far, and `rest` reads the
     /// remainder, or is `None` if the entire stream is buffered.
@@ -33,7 +33,7 @@ pub(super) enum Input {
     },
 }
 
-impl Input {
+impl RawInput {
     /// Opens a file, or buffers a stream. When the stream pauses, `can_start` is called with the
     /// bytes received so far, and returns whether the import can start with them.
     pub(super) fn open(path: &Path, can_start: impl Fn(&[u8]) -> bool) -> io::Result<Self> {
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn fully_buffered_stream_can_be_read_repeatedly() {
         let stream = ChunkReader::spawn(Box::new(b"a\t1\n".as_slice()));
-        let input = Input::buffer_stream(stream, |_| false).unwrap();
+        let input = RawInput::buffer_stream(stream, |_| false).unwrap();
         assert_eq!(read_to_vec(input.peek().unwrap()), b"a\t1\n");
         assert_eq!(read_to_vec(input.peek().unwrap()), b"a\t1\n");
         assert_eq!(read_to_vec(input.read_all().unwrap()), b"a\t1\n");
@@ -197,7 +197,7 @@ mod tests {
     fn long_stream_is_peeked_up_to_the_buffer_limit_and_read_in_full() {
         let size = BUFFER_BYTES_MAX + 3 * CHUNK_BYTES;
         let stream = ChunkReader::spawn(Box::new(io::repeat(b'x').take(size as u64)));
-        let input = Input::buffer_stream(stream, |_| false).unwrap();
+        let input = RawInput::buffer_stream(stream, |_| false).unwrap();
         let mut peeked = Vec::new();
         let end = input.peek().unwrap().read_to_end(&mut peeked).unwrap_err();
         assert!(is_end_of_buffer(&end) && peeked.len() >= BUFFER_BYTES_MAX);
@@ -213,7 +213,7 @@ mod tests {
             }
         }
         assert!(
-            Input::buffer_stream(ChunkReader::spawn(Box::new(FailingReader)), |_| true).is_err()
+            RawInput::buffer_stream(ChunkReader::spawn(Box::new(FailingReader)), |_| true).is_err()
         );
     }
 }

@@ -5,13 +5,13 @@ use std::io::{self, BufRead};
 use super::entry::RECORD_BYTES_MAX;
 
 /// A line reader that tracks the line number.
-pub(super) struct Lines<R> {
+pub(super) struct LineReader<R> {
     text: R,
     number: u64,
     last_line: Option<u64>,
 }
 
-impl<R: BufRead> Lines<R> {
+impl<R: BufRead> LineReader<R> {
     pub(super) const fn new(text: R) -> Self {
         Self {
             text,
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn lf_cr_and_crlf_each_end_one_line() {
         let text = b"a\nb\rc\r\n\r\nd".as_slice();
-        let mut lines = Lines::new(text);
+        let mut lines = LineReader::new(text);
         let mut found = Vec::new();
         let mut line = Vec::new();
         while let Some(terminator) = lines.read(&mut line).unwrap() {
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn oversized_line_is_rejected_before_it_exhausts_memory() {
         let endless = vec![b'x'; RECORD_BYTES_MAX + 1];
-        let read = Lines::new(endless.as_slice()).read(&mut Vec::new());
+        let read = LineReader::new(endless.as_slice()).read(&mut Vec::new());
         assert!(read.unwrap_err().to_string().contains("line 1"));
     }
 }

@@ -5,7 +5,7 @@ use super::byte_stats::ByteStats;
 
 /// A file signature: the offset of the magic bytes, the magic bytes, and a description of the file
 /// type with advice for the user.
-type Signature = (usize, &'static [u8], &'static str);
+type FileSignature = (usize, &'static [u8], &'static str);
 
 const SQL_DUMP: &str = "an SQL dump; export the table as CSV or JSON instead (for SQLite: `sqlite3 -csv -header :memory: '.read FILE' \
     'select * from TABLE' >table.csv`)";
@@ -35,7 +35,7 @@ const ZIP_FORMATS: [(&[u8], &str); 5] = [
     ),
 ];
 
-const BINARY_FORMATS: [Signature; 23] = [
+const BINARY_FORMATS: [FileSignature; 23] = [
     (
         0,
         b"\xd0\xcf\x11\xe0",
@@ -132,7 +132,7 @@ pub(super) fn describe_unsupported(stats: &ByteStats) -> Option<String> {
     if !stats.has_nul && stats.non_utf8_line.is_none() {
         return None;
     }
-    let has_prefix = |(at, magic, _): &&Signature| {
+    let has_prefix = |(at, magic, _): &&FileSignature| {
         let slice = prefix.get(*at..);
         slice.is_some_and(|slice| slice.starts_with(magic))
     };

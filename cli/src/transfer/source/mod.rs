@@ -58,36 +58,36 @@ use crate::exit::Failure;
 
 pub(super) use byte_stats::END_OF_EXPORT;
 pub(super) use detect_format::DetectedFormat;
-pub(super) use entry::{Entry, ParseError};
+pub(super) use entry::{ParsedEntry, RecordParseError};
 pub(super) use export_tsv::AmbiguityDetector;
-use input::Input;
+use input::RawInput;
 use options::SourceError;
 pub(super) use options::SourceOptions;
 use rewindable::RewindableInput;
-pub(super) use suggest::Proposal;
-pub(super) use validate::Findings;
+pub(super) use suggest::OptionProposal;
+pub(super) use validate::ValidationSummary;
 
 /// Maximum number of records that are parsed ahead of the import. Each may be as large as the
 /// largest value.
 const READ_AHEAD_RECORDS: usize = 64;
 
 /// An import file whose format has been detected and whose records have been validated.
-pub(super) struct Source {
+pub(super) struct ImportSource {
     pub(super) format: DetectedFormat,
-    pub(super) findings: Findings,
+    pub(super) findings: ValidationSummary,
     input: RewindableInput,
 }
 
 /// An import file that could not be parsed, with the error and the information that is needed to
 /// propose other parse options.
-pub(super) struct RejectedSource {
+pub(super) struct RejectedImportSource {
     pub(super) failure: Failure,
     /// The file's content, and the alternative parse options to try on it. `None` if there is no
     /// content to retry with, for example because the file could not be opened.
-    suggestions: Option<(Arc<Input>, Vec<ambiguity::Suggestion>)>,
+    suggestions: Option<(Arc<RawInput>, Vec<ambiguity::OptionSuggestion>)>,
 }
 
-impl RejectedSource {
+impl RejectedImportSource {
     fn without_suggestions(failure: Failure) -> Self {
         Self {
             failure,
@@ -98,7 +98,7 @@ impl RejectedSource {
     pub(super) async fn with_proposals(
         self,
         resolve_options: impl suggest::OptionResolver + Send + 'static,
-    ) -> (Failure, Vec<Proposal>) {
+    ) -> (Failure, Vec<OptionProposal>) {
         let Some((input, suggestions)) = self.suggestions else {
             return (self.failure, Vec::new());
         };
@@ -109,32 +109,35 @@ impl RejectedSource {
     }
 }
 
-impl Source {
+impl ImportSource {
     /// Opens the file, detects its format, and parses all of it once to validate it.
-    pub(super) async fn open(path: &Path, options: SourceOptions) -> Result<Self, RejectedSource> {
+    pub(super) async fn open(
+        path: &Path,
+        options: SourceOptions,
+    ) -> Result<Self, RejectedImportSource> {
         let file = path.to_owned();
         let task = tokio::task::spawn_blocking(move || {
             let input = rewindable::open_input(&file, &options);
             let input = input.map_err(|rejection| {
-                RejectedSource::without_suggestions(rejection.to_failure(&file))
+                RejectedImportSource::without_suggestions(rejection.to_failure(&file))
             })?;
-            Self::analyze(Arc::clone(&input), &options).map_err(|rejection| RejectedSource {
+            Self::analyze(Arc::clone(&input), &options).map_err(|rejection| RejectedImportSource {
                 failure: rejection.to_failure(&file),
                 suggestions: Some((input, rejection.into_suggestions())),
             })
         });
         match task.await {
             Ok(result) => result,
-            Err(error) => Err(RejectedSource::without_suggestions(Failure::other(
+            Err(error) => Err(RejectedImportSource::without_suggestions(Failure::other(
                 error.to_string(),
             ))),
         }
     }
 
-    fn analyze(input: Arc<Input>, options: &SourceOptions) -> Result<Self, SourceError> {
+    fn analyze(input: Arc<RawInput>, options: &SourceOptions) -> Result<Self, SourceError> {
         let mut rewindable = RewindableInput::open(input, options)?;
         let format = DetectedFormat::detect(&mut rewindable, options)?;
-        let findings = Findings::collect(&rewindable, &format, options)?;
+        let findings = ValidationSummary::collect(&rewindable, &format, options)?;
         Ok(Self {
             format,
             findings,
@@ -151,7 +154,7 @@ impl Source {
 
     /// Starts a thread that parses the import file, and returns the receiver of its entries, each a
     /// record or a parse error.
-    pub(super) fn entries(self) -> Result<Entries, Failure> {
+    pub(super) fn entries(self) -> Result<EntryReceiver, Failure> {
         let (sender, entries) = mpsc::channel(READ_AHEAD_RECORDS);
         let read = Arc::<AtomicU64>::default();
         let (format, count) = (self.format, Arc::clone(&read));
@@ -167,21 +170,21 @@ impl Source {
                 drop(sender.blocking_send(Err(error)));
             }
         });
-        Ok(Entries { entries, read })
+        Ok(EntryReceiver { entries, read })
     }
 }
 
 /// Receives the entries of an import file, each a record or a parse error, from the thread that
 /// parses it.
-pub(super) struct Entries {
-    entries: mpsc::Receiver<io::Result<Entry>>,
+pub(super) struct EntryReceiver {
+    entries: mpsc::Receiver<io::Result<ParsedEntry>>,
     read: Arc<AtomicU64>,
 }
 
-impl Entries {
+impl EntryReceiver {
     /// Returns the next entry, or `None` at the end of the input. Cancel-safe: dropping the future
     /// loses no entry.
-    pub(super) async fn next(&mut self) -> io::Result<Option<Entry>> {
+    pub(super) async fn next(&mut self) -> io::Result<Option<ParsedEntry>> {
         self.entries.recv().await.transpose()
     }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use super::ambiguity::{Ambiguity, Suggestion};
+use super::ambiguity::{Ambiguity, OptionSuggestion};
 use crate::args::{ImportArgs, ImportFormat, ParseArgs};
 use crate::exit::Failure;
 use crate::transfer::import_format_for;
@@ -60,7 +60,7 @@ impl SourceError {
         }
     }
 
-    pub(super) fn into_suggestions(self) -> Vec<Suggestion> {
+    pub(super) fn into_suggestions(self) -> Vec<OptionSuggestion> {
         match self {
             Self::Io(_) => Vec::new(),
             Self::Ambiguous(ambiguity) | Self::Malformed(ambiguity) => ambiguity.suggestions,

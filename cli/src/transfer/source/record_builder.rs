@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::ambiguity::Ambiguity;
 use super::content::{FieldContent, minify_json};
-use super::dialect::{Dialect, REDIS_OTHER_TYPES, REDIS_STRING_TYPES, Role};
+use super::dialect::{ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES};
 use super::field_mapping::Rules;
 use super::{expiry, map};
 use crate::args::{Base64Fields, Nulls, TtlUnit};
@@ -21,18 +21,18 @@ use crate::transfer::records::Record;
 /// Collects the fields of one record and converts them into a `Record`.
 pub(super) struct RecordBuilder<'a> {
     rules: &'a Rules,
-    dialect: Dialect,
+    dialect: ExporterDialect,
     key: Option<(FieldContent<'a>, bool)>,
     value: Option<(FieldContent<'a>, bool)>,
     redis_type: Option<Cow<'a, str>>,
     is_base64: bool,
     sibling: (u32, u32),
-    expiry: Option<(Role, String, FieldContent<'a>)>,
+    expiry: Option<(FieldRole, String, FieldContent<'a>)>,
     deletion_marker: Option<String>,
 }
 
 impl<'a> RecordBuilder<'a> {
-    pub(super) const fn new(rules: &'a Rules, dialect: Dialect) -> Self {
+    pub(super) const fn new(rules: &'a Rules, dialect: ExporterDialect) -> Self {
         Self {
             rules,
             dialect,
@@ -58,47 +58,47 @@ impl<'a> RecordBuilder<'a> {
     /// the expiry time or other metadata.
     pub(super) fn add(
         &mut self,
-        role: Role,
+        role: FieldRole,
         name: &str,
         content: FieldContent<'a>,
     ) -> Result<(), Ambiguity> {
         match role {
-            Role::Key => set_once(&mut self.key, name, (content, false)),
-            Role::KeyBase64 => set_once(&mut self.key, name, (content, true)),
-            Role::Value => set_once(&mut self.value, name, (content, false)),
-            Role::ValueBase64 => set_once(&mut self.value, name, (content, true)),
-            Role::IsBase64 => {
+            FieldRole::Key => set_once(&mut self.key, name, (content, false)),
+            FieldRole::KeyBase64 => set_once(&mut self.key, name, (content, true)),
+            FieldRole::Value => set_once(&mut self.value, name, (content, false)),
+            FieldRole::ValueBase64 => set_once(&mut self.value, name, (content, true)),
+            FieldRole::IsBase64 => {
                 self.is_base64 = !content.is_falsy();
                 Ok(())
             }
-            Role::ExpiresAt | Role::ExpiresAtMs | Role::Ttl | Role::TtlMs => {
+            FieldRole::ExpiresAt | FieldRole::ExpiresAtMs | FieldRole::Ttl | FieldRole::TtlMs => {
                 if content.is_null() {
                     return Ok(());
                 }
                 set_once(&mut self.expiry, name, (role, name.to_owned(), content))
             }
-            Role::Siblings if matches!(content, FieldContent::Nested(_)) => Err(
+            FieldRole::Siblings if matches!(content, FieldContent::Nested(_)) => Err(
                 "the record is output of `kv get` or `kv scan`, which cannot be imported; create the file with `kv export`"
                     .into(),
             ),
-            Role::Sibling => parse_number(name, &content).map(|number| self.sibling.0 = number),
-            Role::Siblings => parse_number(name, &content).map(|number| self.sibling.1 = number),
-            Role::Deleted => {
+            FieldRole::Sibling => parse_number(name, &content).map(|number| self.sibling.0 = number),
+            FieldRole::Siblings => parse_number(name, &content).map(|number| self.sibling.1 = number),
+            FieldRole::Deleted => {
                 if !content.is_falsy() {
                     self.deletion_marker = Some(name.to_owned());
                 }
                 Ok(())
             }
-            Role::Type => {
+            FieldRole::Type => {
                 self.redis_type = Some(parse_redis_type(name, &content)?.into());
                 Ok(())
             }
-            Role::Zero if content.is_falsy() => Ok(()),
-            Role::Zero => Err(Ambiguity::new(format!(
+            FieldRole::Zero if content.is_falsy() => Ok(()),
+            FieldRole::Zero => Err(Ambiguity::new(format!(
                 "field {name} contains etcd or Consul metadata that Meridian cannot import (only the value 0 is accepted); use \
                  --ignore {name} to import the records without this field"
             )).or(&["--ignore", name])),
-            Role::Nothing => Ok(()),
+            FieldRole::Nothing => Ok(()),
         }
     }
 
@@ -149,7 +149,7 @@ impl<'a> RecordBuilder<'a> {
     /// record is a map from `kv export` or a Redis hash, and `--json-values` was not given.
     fn is_map(&self) -> bool {
         let is_declared =
-            self.dialect == Dialect::Map || self.redis_type.as_deref() == Some("hash");
+            self.dialect == ExporterDialect::Map || self.redis_type.as_deref() == Some("hash");
         is_declared && !self.rules.json_values
     }
 
@@ -168,11 +168,11 @@ impl<'a> RecordBuilder<'a> {
             return Ok(None);
         };
         let redis_unit = self.redis_type.is_some().then_some(TtlUnit::S);
-        if *role == Role::ExpiresAtMs {
+        if *role == FieldRole::ExpiresAtMs {
             expiry::parse_unix_ms(name, content)
-        } else if *role == Role::ExpiresAt || self.rules.ttl_unit == Some(TtlUnit::Moment) {
+        } else if *role == FieldRole::ExpiresAt || self.rules.ttl_unit == Some(TtlUnit::Moment) {
             expiry::parse_timestamp(name, content, self.rules.time_zone_ms)
-        } else if *role == Role::TtlMs {
+        } else if *role == FieldRole::TtlMs {
             expiry::parse_ttl(name, content, Some(TtlUnit::Ms))
         } else {
             expiry::parse_ttl(name, content, self.rules.ttl_unit.or(redis_unit))
@@ -237,7 +237,7 @@ impl<'a> RecordBuilder<'a> {
         })?;
         // Consul exports have few distinguishing fields, so the detection may be wrong. A short
         // plain word can happen to be valid base64, but it then decodes to invalid UTF-8.
-        let is_certain = self.rules.base64.is_some() || self.dialect != Dialect::Consul;
+        let is_certain = self.rules.base64.is_some() || self.dialect != ExporterDialect::Consul;
         if !is_certain && std::str::from_utf8(&decoded).is_err() {
             let message = format!(
                 "cannot determine whether the {name} is base64 or plain text; use `--base64 value` to decode it, or `--base64 \
@@ -306,9 +306,9 @@ mod tests {
     #[test]
     fn two_fields_with_the_same_role_are_rejected() {
         let rules = Rules::default();
-        let mut builder = RecordBuilder::new(&rules, Dialect::Plain);
-        builder.add(Role::Key, "key", "a".into()).unwrap();
-        let duplicate = builder.add(Role::KeyBase64, "key_base64", "YQ==".into());
+        let mut builder = RecordBuilder::new(&rules, ExporterDialect::Plain);
+        builder.add(FieldRole::Key, "key", "a".into()).unwrap();
+        let duplicate = builder.add(FieldRole::KeyBase64, "key_base64", "YQ==".into());
         assert!(duplicate.unwrap_err().message.contains("key_base64"));
     }
 }

@@ -10,15 +10,15 @@ use super::byte_stats::ByteStats;
 use super::decode::{TextReader, decode_text, decompress};
 use super::encoding::TextEncoding;
 use super::field_mapping::Rules;
-use super::input::{ByteReader, Input, is_end_of_buffer};
-use super::lines::Lines;
+use super::input::{ByteReader, RawInput, is_end_of_buffer};
+use super::lines::LineReader;
 use super::options::{SourceError, SourceOptions};
 use super::{json, magic_bytes};
 
 const SAMPLE_BYTES: u64 = 64 << 10;
 
 pub(super) struct RewindableInput {
-    input: Arc<Input>,
+    input: Arc<RawInput>,
     stats: ByteStats,
     encoding: TextEncoding,
     /// The number of leading lines to skip.
@@ -32,18 +32,21 @@ pub(super) struct RewindableInput {
 /// A stream is normally buffered until it ends. If it pauses, the import starts early provided that
 /// a full line has arrived, and that either `--format` was given or the first line is a JSON
 /// record.
-pub(super) fn open_input(path: &Path, options: &SourceOptions) -> Result<Arc<Input>, SourceError> {
+pub(super) fn open_input(
+    path: &Path,
+    options: &SourceOptions,
+) -> Result<Arc<RawInput>, SourceError> {
     let rules = Rules::from_args(&options.reading);
     let has_format = options.reading.format.is_some();
     let can_start = |buffered: &[u8]| {
         let has_line = buffered.contains(&b'\n');
         has_line && (has_format || json::starts_with_record(buffered, &rules))
     };
-    Ok(Arc::new(Input::open(path, can_start)?))
+    Ok(Arc::new(RawInput::open(path, can_start)?))
 }
 
 impl RewindableInput {
-    pub(super) fn open(input: Arc<Input>, options: &SourceOptions) -> Result<Self, SourceError> {
+    pub(super) fn open(input: Arc<RawInput>, options: &SourceOptions) -> Result<Self, SourceError> {
         let stats = ByteStats::scan(decompress(input.peek()?)?)?;
         if !stats.has_export_marker
             && options.reading.encoding.is_none()
@@ -116,19 +119,19 @@ impl RewindableInput {
     }
 
     /// Returns a line reader over the text that is available so far, without consuming the input.
-    pub(super) fn peek_lines(&self) -> io::Result<Lines<TextReader>> {
+    pub(super) fn peek_lines(&self) -> io::Result<LineReader<TextReader>> {
         self.decode_lines(self.input.peek()?)
     }
 
     /// Consumes the input, and returns a line reader over the entire text. The reader adds the
     /// number of raw bytes that it reads to `read`.
-    pub(super) fn into_lines(self, read: Arc<AtomicU64>) -> io::Result<Lines<TextReader>> {
+    pub(super) fn into_lines(self, read: Arc<AtomicU64>) -> io::Result<LineReader<TextReader>> {
         let bytes = self.input.read_all()?;
         self.decode_lines(Box::new(CountingReader { bytes, read }))
     }
 
-    fn decode_lines(&self, bytes: ByteReader) -> io::Result<Lines<TextReader>> {
-        let mut lines = Lines::new(decode_text(decompress(bytes)?, self.encoding)?);
+    fn decode_lines(&self, bytes: ByteReader) -> io::Result<LineReader<TextReader>> {
+        let mut lines = LineReader::new(decode_text(decompress(bytes)?, self.encoding)?);
         lines.skip(self.skip)?;
         lines.end_at(self.until);
         Ok(lines)

@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Source;
-use super::ambiguity::Suggestion;
-use super::input::Input;
+use super::ImportSource;
+use super::ambiguity::OptionSuggestion;
+use super::input::RawInput;
 use super::options::SourceOptions;
 
 /// Maximum number of alternative option sets that are proposed for a rejected file. More would be
@@ -28,10 +28,10 @@ const SEARCH_BYTES_MAX: u64 = 256 << 20;
 
 /// A set of options with which a rejected file can be imported, and the result of parsing the file
 /// with them.
-pub(in crate::transfer) struct Proposal {
+pub(in crate::transfer) struct OptionProposal {
     /// The command-line arguments that the user must add to import the file in this way.
     pub(in crate::transfer) options: Vec<String>,
-    pub(in crate::transfer) source: Source,
+    pub(in crate::transfer) source: ImportSource,
 }
 
 /// A function that returns the `SourceOptions` for the user's command line extended with the given
@@ -44,21 +44,23 @@ pub(in crate::transfer) trait OptionResolver:
 impl<F: Fn(&[String]) -> Option<SourceOptions>> OptionResolver for F {}
 
 pub(super) fn find_proposals(
-    input: &Arc<Input>,
-    suggestions: Vec<Suggestion>,
+    input: &Arc<RawInput>,
+    suggestions: Vec<OptionSuggestion>,
     resolve: &impl OptionResolver,
-) -> Vec<Proposal> {
+) -> Vec<OptionProposal> {
     let attempts = (SEARCH_BYTES_MAX / input.available_bytes().max(1))
         .clamp(*ATTEMPTS.start(), *ATTEMPTS.end());
     let mut queue = SearchQueue::default();
     queue.add(0, &[], suggestions, resolve);
-    let mut found: Vec<Proposal> = Vec::new();
+    let mut found: Vec<OptionProposal> = Vec::new();
     for _ in 0..attempts {
         let Some(((rank, _), (options, resolved))) = queue.by_rank.pop_first() else {
             break;
         };
-        match Source::analyze(Arc::clone(input), &resolved) {
-            Ok(source) if is_distinct(&source, &found) => found.push(Proposal { options, source }),
+        match ImportSource::analyze(Arc::clone(input), &resolved) {
+            Ok(source) if is_distinct(&source, &found) => {
+                found.push(OptionProposal { options, source })
+            }
             Ok(_) => {}
             Err(error) => queue.add(rank, &options, error.into_suggestions(), resolve),
         }
@@ -69,8 +71,8 @@ pub(super) fn find_proposals(
     found
 }
 
-fn is_distinct(source: &Source, found: &[Proposal]) -> bool {
-    let is_same = |other: &Proposal| other.source.findings.digest == source.findings.digest;
+fn is_distinct(source: &ImportSource, found: &[OptionProposal]) -> bool {
+    let is_same = |other: &OptionProposal| other.source.findings.digest == source.findings.digest;
     source.findings.records > 0 && !found.iter().any(is_same)
 }
 
@@ -91,7 +93,7 @@ impl SearchQueue {
         &mut self,
         rank: usize,
         base_args: &[String],
-        suggestions: Vec<Suggestion>,
+        suggestions: Vec<OptionSuggestion>,
         resolve: &impl OptionResolver,
     ) {
         let applied = suggestions
@@ -110,7 +112,7 @@ impl SearchQueue {
 /// already set. Returns `None` if all of them are already set.
 fn apply_suggestion(
     base_args: &[String],
-    suggestion: Suggestion,
+    suggestion: OptionSuggestion,
     resolve: &impl OptionResolver,
 ) -> Option<(Vec<String>, SourceOptions)> {
     let (mut options, mut resolved) = (base_args.to_vec(), None);

@@ -7,7 +7,7 @@ use super::*;
 use crate::args::ImportArgs;
 
 #[derive(Parser)]
-struct Import {
+struct ImportCommand {
     #[command(flatten)]
     args: ImportArgs,
 }
@@ -15,11 +15,11 @@ struct Import {
 fn parse_options(options: &[String]) -> Option<SourceOptions> {
     let args = [&["import".to_owned(), "f".to_owned()], options].concat();
     Some(SourceOptions::from_args(
-        &Import::try_parse_from(args).ok()?.args,
+        &ImportCommand::try_parse_from(args).ok()?.args,
     ))
 }
 
-fn format_records(source: &Source) -> String {
+fn format_records(source: &ImportSource) -> String {
     let pair = |record: &crate::transfer::records::Record| {
         let [key, value] = [&record.key, &record.value].map(|it| String::from_utf8_lossy(it));
         let expiry_marker = if record.expires_at_ms.is_some() {
@@ -43,13 +43,13 @@ async fn preview_or_propose(content: &[u8], given: &str) -> Result<String, Vec<S
     std::fs::write(file.path(), content).unwrap();
     let given = shlex::split(given).unwrap();
     let resolve = move |more: &[String]| parse_options(&[&given, more].concat());
-    let rejected = match Source::open(file.path(), resolve(&[]).unwrap()).await {
+    let rejected = match ImportSource::open(file.path(), resolve(&[]).unwrap()).await {
         Ok(source) => return Ok(format_records(&source)),
         Err(rejected) => rejected,
     };
     let mut proposals = Vec::new();
-    for Proposal { options, source } in rejected.with_proposals(resolve.clone()).await.1 {
-        let reopened = Source::open(file.path(), resolve(&options).unwrap()).await;
+    for OptionProposal { options, source } in rejected.with_proposals(resolve.clone()).await.1 {
+        let reopened = ImportSource::open(file.path(), resolve(&options).unwrap()).await;
         assert_eq!(
             reopened.ok().as_ref().map(format_records),
             Some(format_records(&source))

@@ -6,7 +6,7 @@ use crate::args::{ImportFormat, InputEncoding, TtlUnit};
 async fn read(content: &[u8], options: SourceOptions) -> Result<Vec<String>, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), content).unwrap();
-    let result = Source::open(file.path(), options).await;
+    let result = ImportSource::open(file.path(), options).await;
     let source = result.map_err(|rejected| crate::human::failure(&rejected.failure).unwrap())?;
     let mut entries = source.entries().unwrap();
     let mut found = Vec::new();
@@ -32,13 +32,13 @@ fn parse_options(options: &str) -> SourceOptions {
     use crate::args::ImportArgs;
 
     #[derive(Parser)]
-    struct Import {
+    struct ImportCommand {
         #[command(flatten)]
         args: ImportArgs,
     }
     let words = shlex::split(options).unwrap();
     let words = ["import", "f"].map(str::to_owned).into_iter().chain(words);
-    let args = Import::parse_from(words).args;
+    let args = ImportCommand::parse_from(words).args;
     SourceOptions {
         reading: args.parsing,
         extension_format: None,

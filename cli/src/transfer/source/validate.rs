@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use super::ambiguity::Ambiguity;
 use super::detect_format::DetectedFormat;
 use super::duplicates::DuplicateDetector;
-use super::entry::{Entry, ParseError};
+use super::entry::{ParsedEntry, RecordParseError};
 use super::input::is_end_of_buffer;
 use super::options::{SourceError, SourceOptions};
 use super::rewindable::RewindableInput;
@@ -19,7 +19,7 @@ const PREVIEW_RECORDS_MAX: usize = 10;
 /// The result of the validation pass: statistics and a sample of the records that an import would
 /// store.
 #[derive(Clone, Debug, Default)]
-pub(in crate::transfer) struct Findings {
+pub(in crate::transfer) struct ValidationSummary {
     /// Whether the entire input was validated. False if only the beginning of a stream was
     /// available.
     pub(in crate::transfer) is_complete: bool,
@@ -41,7 +41,7 @@ pub(in crate::transfer) struct Findings {
     has_value: bool,
 }
 
-impl Findings {
+impl ValidationSummary {
     pub(super) fn collect(
         input: &RewindableInput,
         format: &DetectedFormat,
@@ -61,11 +61,11 @@ impl Findings {
             };
             let position = format!("{position} {number}");
             match parse_error {
-                ParseError::File(ambiguity) if !options.allows_failures => {
+                RecordParseError::File(ambiguity) if !options.allows_failures => {
                     fatal = Some(ambiguity.at(position));
                     return ControlFlow::Break(());
                 }
-                ParseError::File(_) | ParseError::Record(_) => {
+                RecordParseError::File(_) | RecordParseError::Record(_) => {
                     first_error
                         .get_or_insert_with(|| Ambiguity::new(parse_error.message()).at(position));
                 }
@@ -99,7 +99,11 @@ impl Findings {
         format.is_etcd() && self.records > 0 && !self.has_value && !is_explicit
     }
 
-    fn add(&mut self, entry: Entry, seen: &mut DuplicateDetector) -> Option<ParseError> {
+    fn add(
+        &mut self,
+        entry: ParsedEntry,
+        seen: &mut DuplicateDetector,
+    ) -> Option<RecordParseError> {
         match entry.record {
             Ok(Some(record)) => {
                 self.records += 1;

@@ -143,13 +143,13 @@ async fn shards_of_a_lost_view_serve_only_as_bases_for_the_next_attempt() {
     for pair in ["a 1", "b 1", "c 1", "d 1"] {
         fixture.kv(0, &format!("put {pair}")).await;
     }
-    fixture.node.state.lock().unwrap().backups.views_lost = 1;
+    fixture.node.state.lock().unwrap().backups.reads_to_fail = 1;
     fixture.kv(0, "backup create b").await;
     let entries_sent = fixture.node.state.lock().unwrap().backups.entries_sent;
     assert_eq!(entries_sent, 4, "the shard that had come is not read again");
     fixture.kv(0, "restore b --as new").await;
     assert_eq!(fixture.restored("new").len(), 4);
-    fixture.node.state.lock().unwrap().backups.views_lost = usize::MAX;
+    fixture.node.state.lock().unwrap().backups.reads_to_fail = usize::MAX;
     let rejected = fixture.kv(1, "backup create b --full").await;
     assert!(
         stderr_text(&rejected).contains("the nodes lost the snapshot"),
@@ -165,7 +165,7 @@ async fn versions_lost_in_transit_are_resent() {
     let fixture = Fixture::new().await;
     fixture.kv(0, "put a 1").await;
     fixture.kv(0, "backup create b").await;
-    fixture.node.state.lock().unwrap().backups.writes_lost = 1;
+    fixture.node.state.lock().unwrap().backups.writes_to_drop = 1;
     fixture.kv(0, "restore b --as new").await;
     assert_eq!(fixture.restored("new"), ["a=1"]);
 }

@@ -11,7 +11,7 @@ impl Fixture {
         fixture.kv(0, "put a 1").await;
         fixture.kv(0, "backup create b").await;
         fixture.kv(0, "put a 2").await;
-        fixture.node.state.lock().unwrap().backups.deleted = Some("prices");
+        fixture.node.state.lock().unwrap().backups.deleted_keyspace = Some("prices");
         let output = fixture.kv(1, "backup create b --json").await;
         assert!(stderr_text(&output).contains("keyspace prices could not be backed up"));
         let report = json(&output);
@@ -41,7 +41,7 @@ async fn other_keyspaces_are_backed_up_and_the_missing_one_is_always_reported() 
 async fn restore_all_uses_the_newest_complete_backup() {
     let fixture = Fixture::with_partial_backup().await;
     let newest = json(&fixture.kv(1, "backup create b --json").await);
-    fixture.node.state.lock().unwrap().backups.deleted = None;
+    fixture.node.state.lock().unwrap().backups.deleted_keyspace = None;
     fixture.kv(0, "backup prune b --keep 1").await;
     fixture.kv(0, "delete a").await;
     let line = format!("restore b --all --at {}", newest["id"].as_str().unwrap());
@@ -58,7 +58,7 @@ async fn restore_all_uses_the_newest_complete_backup() {
 #[tokio::test]
 async fn no_backup_is_created_if_no_keyspace_can_be_read() {
     let fixture = Fixture::new().await;
-    fixture.node.state.lock().unwrap().backups.deleted = Some("prices");
+    fixture.node.state.lock().unwrap().backups.deleted_keyspace = Some("prices");
     fixture.kv(1, "backup create b -k prices").await;
     assert!(fixture.files("manifest.json").is_empty());
 }

@@ -11,7 +11,7 @@ use meridian_client::proto::kv::v1 as kv;
 use meridian_client::proto::routing::shard_of;
 use tonic::{Request, Response, Status};
 
-use super::{MockNode, NodeState, Unary, error_status};
+use super::{MockNode, MockNodeState, UnaryResult, error_status};
 
 pub(crate) const SHARDS: u32 = 2;
 
@@ -22,14 +22,14 @@ pub(crate) struct BackupState {
     pub(crate) changes: Vec<Vec<u8>>,
     /// The number of upcoming backup reads that fail with `VIEW_LOST`, as if the node had lost the
     /// snapshot being backed up. Reads of shard 0 are not affected.
-    pub(crate) views_lost: usize,
+    pub(crate) reads_to_fail: usize,
     /// The number of upcoming `RestoreWrite` requests whose data the mock discards, as if it were
     /// lost in transit.
-    pub(crate) writes_lost: usize,
+    pub(crate) writes_to_drop: usize,
     /// The number of keys that the mock has sent in response to backup reads.
     pub(crate) entries_sent: usize,
     /// A keyspace that appears in the topology, but is deleted before it can be read.
-    pub(crate) deleted: Option<&'static str>,
+    pub(crate) deleted_keyspace: Option<&'static str>,
     /// Whether the node simulates an earlier release, which cannot enable last-writer-wins during a
     /// restore.
     pub(crate) is_old_release: bool,
@@ -37,16 +37,16 @@ pub(crate) struct BackupState {
     pub(crate) altered: Vec<(String, String)>,
     pending: BTreeMap<u64, PendingRestore>,
     /// The contents of the restored keyspaces, by name.
-    pub(crate) restored: BTreeMap<String, Versions>,
+    pub(crate) restored: BTreeMap<String, VersionsByKey>,
     pub(crate) aborted: usize,
 }
 
-type Versions = BTreeMap<Vec<u8>, Vec<admin::BackupVersion>>;
+type VersionsByKey = BTreeMap<Vec<u8>, Vec<admin::BackupVersion>>;
 
 #[derive(Default)]
 struct PendingRestore {
     name: String,
-    versions: Versions,
+    versions: VersionsByKey,
     /// The sequence number of the last version that the restore has received, for each shard and
     /// each zone in which versions were originally written.
     received: BTreeMap<(u32, String), u64>,
@@ -62,7 +62,7 @@ fn to_backup_version(sibling: &kv::Sibling) -> admin::BackupVersion {
     }
 }
 
-impl NodeState {
+impl MockNodeState {
     pub(super) fn keyspaces(&self) -> Vec<admin::Keyspace> {
         let names = self.backups.restored.keys().map(String::as_str);
         let keyspace = |name: &str| admin::Keyspace {
@@ -77,7 +77,7 @@ impl NodeState {
             ..admin::Keyspace::default()
         };
         std::iter::once("default")
-            .chain(self.backups.deleted)
+            .chain(self.backups.deleted_keyspace)
             .chain(names)
             .map(keyspace)
             .collect()
@@ -87,7 +87,7 @@ impl NodeState {
         &mut self,
         params: &admin::ChangedRequest,
     ) -> Result<admin::ChangedResponse, Status> {
-        if self.backups.deleted == Some(&params.keyspace) {
+        if self.backups.deleted_keyspace == Some(&params.keyspace) {
             return Err(error_status(tonic::Code::NotFound, "KEYSPACE_NOT_FOUND"));
         }
         let index = u64::try_from(self.backups.changes.len()).unwrap();
@@ -99,8 +99,8 @@ impl NodeState {
         if params.want() != admin::Want::Entries {
             return Ok(page);
         }
-        if params.shard > 0 && self.backups.views_lost > 0 {
-            self.backups.views_lost -= 1;
+        if params.shard > 0 && self.backups.reads_to_fail > 0 {
+            self.backups.reads_to_fail -= 1;
             return Err(error_status(tonic::Code::FailedPrecondition, "VIEW_LOST"));
         }
         let keys: BTreeSet<Vec<u8>> = match params.since {
@@ -139,8 +139,8 @@ impl NodeState {
             .entry((write.shard, write.zone.clone()))
             .or_default();
         let before = *received;
-        if self.backups.writes_lost > 0 && !write.versions.is_empty() {
-            self.backups.writes_lost -= 1;
+        if self.backups.writes_to_drop > 0 && !write.versions.is_empty() {
+            self.backups.writes_to_drop -= 1;
             return Ok(before);
         }
         for (number, sent) in (write.first..).zip(write.versions) {
@@ -171,7 +171,7 @@ impl Backups for MockNode {
     async fn changed(
         &self,
         request: Request<admin::ChangedRequest>,
-    ) -> Unary<admin::ChangedResponse> {
+    ) -> UnaryResult<admin::ChangedResponse> {
         let mut state = self.state.lock().unwrap();
         state.changed_page(&request.into_inner()).map(Response::new)
     }
@@ -179,21 +179,21 @@ impl Backups for MockNode {
     async fn backup_begin(
         &self,
         _: Request<admin::BackupBeginRequest>,
-    ) -> Unary<admin::BackupBeginResponse> {
+    ) -> UnaryResult<admin::BackupBeginResponse> {
         Ok(Response::new(admin::BackupBeginResponse {}))
     }
 
     async fn backup_done(
         &self,
         _: Request<admin::BackupDoneRequest>,
-    ) -> Unary<admin::BackupDoneResponse> {
+    ) -> UnaryResult<admin::BackupDoneResponse> {
         Ok(Response::new(admin::BackupDoneResponse {}))
     }
 
     async fn restore_begin(
         &self,
         request: Request<admin::RestoreBeginRequest>,
-    ) -> Unary<admin::RestoreBeginResponse> {
+    ) -> UnaryResult<admin::RestoreBeginResponse> {
         let params = request.into_inner();
         let mut state = self.state.lock().unwrap();
         let keyspace = u64::try_from(state.backups.pending.len()).unwrap() + 9;
@@ -216,7 +216,7 @@ impl Backups for MockNode {
     async fn restore_write(
         &self,
         request: Request<admin::RestoreWriteRequest>,
-    ) -> Unary<admin::RestoreWriteResponse> {
+    ) -> UnaryResult<admin::RestoreWriteResponse> {
         let write = request.into_inner();
         let op_floor_ms = write.op_floor_ms;
         let received = self.state.lock().unwrap().apply_restore_write(write)?;
@@ -229,7 +229,7 @@ impl Backups for MockNode {
     async fn restore_end(
         &self,
         request: Request<admin::RestoreEndRequest>,
-    ) -> Unary<admin::RestoreEndResponse> {
+    ) -> UnaryResult<admin::RestoreEndResponse> {
         self.state
             .lock()
             .unwrap()

@@ -30,7 +30,7 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 /// The data and the injected faults of the mock node.
 #[derive(Default)]
-pub(crate) struct NodeState {
+pub(crate) struct MockNodeState {
     pub(crate) keys: BTreeMap<Vec<u8>, Vec<kv::Sibling>>,
     /// A key for which every put fails with `NO_QUORUM`.
     pub(crate) failing_key: Vec<u8>,
@@ -59,7 +59,7 @@ pub(crate) struct MockNode {
     addr: String,
     /// Additional environment variables for `kv`.
     pub(crate) env_vars: Vec<(&'static str, String)>,
-    pub(crate) state: Arc<Mutex<NodeState>>,
+    pub(crate) state: Arc<Mutex<MockNodeState>>,
 }
 
 impl MockNode {
@@ -179,7 +179,7 @@ impl MockNode {
     }
 }
 
-impl NodeState {
+impl MockNodeState {
     fn get(&self, get: &kv::Get) -> kv::GetResponse {
         let siblings = self.keys.get(get.key.as_ref()).cloned().unwrap_or_default();
         kv::GetResponse {
@@ -293,8 +293,8 @@ fn error_status(code: tonic::Code, reason: &str) -> Status {
     Status::with_error_details(code, "refused", details)
 }
 
-type Unary<T> = Result<Response<T>, Status>;
-type UnaryFuture<'a, T> = Pin<Box<dyn Future<Output = Unary<T>> + Send + 'a>>;
+type UnaryResult<T> = Result<Response<T>, Status>;
+type UnaryFuture<'a, T> = Pin<Box<dyn Future<Output = UnaryResult<T>> + Send + 'a>>;
 
 /// Generates RPC methods that fail as unimplemented.
 ///
@@ -323,13 +323,16 @@ impl Kv for MockNode {
     async fn operate(
         &self,
         request: Request<Streaming<kv::OperateRequest>>,
-    ) -> Unary<Self::OperateStream> {
+    ) -> UnaryResult<Self::OperateStream> {
         let (responses, receiver) = mpsc::channel(64);
         tokio::spawn(self.clone().serve_stream(request.into_inner(), responses));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
-    async fn view_open(&self, _: Request<kv::ViewOpenRequest>) -> Unary<kv::ViewOpenResponse> {
+    async fn view_open(
+        &self,
+        _: Request<kv::ViewOpenRequest>,
+    ) -> UnaryResult<kv::ViewOpenResponse> {
         self.state.lock().unwrap().views_open += 1;
         Ok(Response::new(kv::ViewOpenResponse {
             view: b"view".to_vec().into(),
@@ -337,12 +340,15 @@ impl Kv for MockNode {
         }))
     }
 
-    async fn view_close(&self, _: Request<kv::ViewCloseRequest>) -> Unary<kv::ViewCloseResponse> {
+    async fn view_close(
+        &self,
+        _: Request<kv::ViewCloseRequest>,
+    ) -> UnaryResult<kv::ViewCloseResponse> {
         self.state.lock().unwrap().views_open -= 1;
         Ok(Response::new(kv::ViewCloseResponse {}))
     }
 
-    async fn hello(&self, _: Request<kv::HelloRequest>) -> Unary<kv::HelloResponse> {
+    async fn hello(&self, _: Request<kv::HelloRequest>) -> UnaryResult<kv::HelloResponse> {
         Ok(Response::new(kv::HelloResponse {
             stamp_ms: now_ms(),
             ..kv::HelloResponse::default()
@@ -352,7 +358,7 @@ impl Kv for MockNode {
     async fn lease_acquire(
         &self,
         request: Request<kv::LeaseAcquireRequest>,
-    ) -> Unary<kv::LeaseResponse> {
+    ) -> UnaryResult<kv::LeaseResponse> {
         let params = request.into_inner();
         let mut state = self.state.lock().unwrap();
         if state.lease.is_some() {
@@ -374,7 +380,7 @@ impl Kv for MockNode {
     async fn lease_renew(
         &self,
         request: Request<kv::LeaseRenewRequest>,
-    ) -> Unary<kv::LeaseResponse> {
+    ) -> UnaryResult<kv::LeaseResponse> {
         let lease = request.into_inner().lease;
         let state = self.state.lock().unwrap();
         if state.lease != lease {
@@ -390,7 +396,7 @@ impl Kv for MockNode {
     async fn lease_end(
         &self,
         request: Request<kv::LeaseEndRequest>,
-    ) -> Unary<kv::LeaseEndResponse> {
+    ) -> UnaryResult<kv::LeaseEndResponse> {
         let lease = request.into_inner().lease;
         let mut state = self.state.lock().unwrap();
         if state.lease != lease {
@@ -400,7 +406,10 @@ impl Kv for MockNode {
         Ok(Response::new(kv::LeaseEndResponse::default()))
     }
 
-    async fn lease_get(&self, _: Request<kv::LeaseGetRequest>) -> Unary<kv::LeaseGetResponse> {
+    async fn lease_get(
+        &self,
+        _: Request<kv::LeaseGetRequest>,
+    ) -> UnaryResult<kv::LeaseGetResponse> {
         let state = self.state.lock().unwrap();
         Ok(Response::new(kv::LeaseGetResponse {
             lease: state.lease.clone(),
@@ -409,7 +418,7 @@ impl Kv for MockNode {
         }))
     }
 
-    async fn watch(&self, request: Request<kv::WatchRequest>) -> Unary<Self::WatchStream> {
+    async fn watch(&self, request: Request<kv::WatchRequest>) -> UnaryResult<Self::WatchStream> {
         let state = self.state.lock().unwrap();
         let changes = state.changes_after(&request.into_inner().from);
         Ok(Response::new(changes))
@@ -431,7 +440,10 @@ impl Kv for MockNode {
 
 #[tonic::async_trait]
 impl Admin for MockNode {
-    async fn topology(&self, _: Request<admin::TopologyRequest>) -> Unary<admin::TopologyResponse> {
+    async fn topology(
+        &self,
+        _: Request<admin::TopologyRequest>,
+    ) -> UnaryResult<admin::TopologyResponse> {
         Ok(Response::new(admin::TopologyResponse {
             zones: vec![admin::Zone {
                 name: "a".to_owned(),
@@ -453,7 +465,7 @@ impl Admin for MockNode {
     async fn keyspace_create(
         &self,
         request: Request<admin::KeyspaceCreateRequest>,
-    ) -> Unary<admin::KeyspaceCreateResponse> {
+    ) -> UnaryResult<admin::KeyspaceCreateResponse> {
         let params = request.into_inner();
         let mut state = self.state.lock().unwrap();
         state.keyspace = admin::Keyspace {
@@ -469,7 +481,7 @@ impl Admin for MockNode {
     async fn keyspace_show(
         &self,
         _: Request<admin::KeyspaceShowRequest>,
-    ) -> Unary<admin::KeyspaceShowResponse> {
+    ) -> UnaryResult<admin::KeyspaceShowResponse> {
         let keyspace = Some(self.state.lock().unwrap().keyspace.clone());
         Ok(Response::new(admin::KeyspaceShowResponse { keyspace }))
     }
@@ -477,7 +489,7 @@ impl Admin for MockNode {
     async fn keyspace_list(
         &self,
         _: Request<admin::KeyspaceListRequest>,
-    ) -> Unary<admin::KeyspaceListResponse> {
+    ) -> UnaryResult<admin::KeyspaceListResponse> {
         let keyspaces = vec![self.state.lock().unwrap().keyspace.clone()];
         Ok(Response::new(admin::KeyspaceListResponse { keyspaces }))
     }
@@ -485,7 +497,7 @@ impl Admin for MockNode {
     async fn keyspace_alter(
         &self,
         request: Request<admin::KeyspaceAlterRequest>,
-    ) -> Unary<admin::KeyspaceAlterResponse> {
+    ) -> UnaryResult<admin::KeyspaceAlterResponse> {
         let params = request.into_inner();
         let policy = params.policy.unwrap_or_default();
         let mut state = self.state.lock().unwrap();
@@ -496,7 +508,7 @@ impl Admin for MockNode {
     async fn keyspace_delete(
         &self,
         _: Request<admin::KeyspaceDeleteRequest>,
-    ) -> Unary<admin::KeyspaceDeleteResponse> {
+    ) -> UnaryResult<admin::KeyspaceDeleteResponse> {
         let mut state = self.state.lock().unwrap();
         state.keyspace = admin::Keyspace::default();
         state.keys.clear();

@@ -6,7 +6,7 @@
 use meridian_client::proto::kv::v1 as kv;
 use tonic::codegen::Bytes;
 
-use super::NodeState;
+use super::MockNodeState;
 
 type Siblings = [kv::Sibling];
 
@@ -17,7 +17,7 @@ pub(super) fn stamp_of(siblings: &Siblings) -> Bytes {
         .into()
 }
 
-impl NodeState {
+impl MockNodeState {
     pub(super) fn range_stamp(&self, from: &[u8], to: &[u8]) -> kv::RangeStamp {
         let keys = self.keys.range(from.to_vec()..);
         let keys = keys.filter(|(key, _)| to.is_empty() || key.as_slice() < to);

@@ -7,9 +7,9 @@ use futures::{StreamExt as _, stream};
 use meridian_client::proto::kv::v1 as kv;
 use meridian_client::proto::kv::v1::kv_server::Kv;
 
-use super::{MockNode, NodeState};
+use super::{MockNode, MockNodeState};
 
-impl NodeState {
+impl MockNodeState {
     /// Returns a watch stream that yields all changes after the position `from` in one message, and
     /// then stays open without further messages.
     pub(super) fn changes_after(&self, from: &[u8]) -> <MockNode as Kv>::WatchStream {

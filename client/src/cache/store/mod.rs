@@ -36,7 +36,7 @@ pub struct CacheStats {
 }
 
 pub(super) struct CacheStore {
-    slots: LruCache<Bytes, Slot>,
+    slots: LruCache<Bytes, CacheSlot>,
     bytes_max: usize,
     max_age: Duration,
     /// The time up to which the cache is known to be current: it has processed the invalidations
@@ -45,7 +45,7 @@ pub(super) struct CacheStore {
     stats: CacheStats,
 }
 
-struct Slot {
+struct CacheSlot {
     /// A unique id of this cache slot. It lets a response detect that its key was invalidated, and
     /// the slot recreated, while the read was in flight.
     id: u64,
@@ -58,7 +58,7 @@ struct Slot {
 /// Identifies the cache slot that a read reserved before it was sent. The response is cached only
 /// if no invalidation has removed that slot in the meantime.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reservation {
+pub(super) struct SlotReservation {
     slot_id: u64,
     sent_at: Instant,
 }
@@ -106,14 +106,18 @@ impl CacheStore {
 
     /// Counts a cache miss, and reserves a cache slot for the response of the read that follows.
     /// `key` is `None` if the key must not be cached.
-    pub(super) fn reserve(&mut self, key: Option<&Bytes>, sent_at: Instant) -> Option<Reservation> {
+    pub(super) fn reserve(
+        &mut self,
+        key: Option<&Bytes>,
+        sent_at: Instant,
+    ) -> Option<SlotReservation> {
         self.stats.misses += 1;
         let key = key?;
         if !self.slots.contains(key) {
             let (id, bytes) = (self.stats.misses, key.len() + SLOT_BYTES);
             self.put_slot(
                 key.clone(),
-                Slot {
+                CacheSlot {
                     id,
                     bytes,
                     read: None,
@@ -121,15 +125,15 @@ impl CacheStore {
             );
         }
         let id = self.slots.get(key)?.id;
-        Some(Reservation {
+        Some(SlotReservation {
             slot_id: id,
             sent_at,
         })
     }
 
-    pub(super) fn fill(&mut self, reservation: Reservation, entry: Entry, bytes: usize) {
+    pub(super) fn fill(&mut self, reservation: SlotReservation, entry: Entry, bytes: usize) {
         let (key, id) = (entry.key.clone(), reservation.slot_id);
-        let is_newer = |slot: &Slot| {
+        let is_newer = |slot: &CacheSlot| {
             slot.read
                 .as_ref()
                 .is_none_or(|(_, previous_sent_at)| *previous_sent_at <= reservation.sent_at)
@@ -140,7 +144,7 @@ impl CacheStore {
                 bytes + key.len() + SLOT_BYTES,
                 Some((entry.into(), reservation.sent_at)),
             );
-            self.put_slot(key, Slot { id, bytes, read });
+            self.put_slot(key, CacheSlot { id, bytes, read });
         }
     }
 
@@ -167,7 +171,7 @@ impl CacheStore {
         }
     }
 
-    fn put_slot(&mut self, key: Bytes, slot: Slot) {
+    fn put_slot(&mut self, key: Bytes, slot: CacheSlot) {
         self.evict(std::slice::from_ref(&key));
         if slot.bytes > self.bytes_max {
             return;

@@ -10,7 +10,13 @@ fn synced_store(bytes_max: usize) -> (CacheStore, Instant) {
     (store, start)
 }
 
-fn respond(store: &mut CacheStore, reservation: Reservation, key: &str, value: &str, ttl_ms: u64) {
+fn respond(
+    store: &mut CacheStore,
+    reservation: SlotReservation,
+    key: &str,
+    value: &str,
+    ttl_ms: u64,
+) {
     let sibling = wire::Sibling {
         value: value.to_owned().into(),
         expires_at_ms: ttl_ms,
@@ -25,7 +31,7 @@ fn respond(store: &mut CacheStore, reservation: Reservation, key: &str, value: &
     store.fill(reservation, entry, bytes);
 }
 
-fn reserve(store: &mut CacheStore, key: &str, now: Instant) -> Reservation {
+fn reserve(store: &mut CacheStore, key: &str, now: Instant) -> SlotReservation {
     store.reserve(Some(&key.to_owned().into()), now).unwrap()
 }
 

@@ -11,7 +11,7 @@ use meridian_client::proto::kv::v1 as kv;
 use meridian_client::{Client, Effect, Error, Intent, ReadOptions, ScanQuery, WriteOptions};
 use tokio::net::TcpListener;
 
-use crate::support::{MockNode, Reaction, cluster, error, transient_rejections};
+use crate::support::{MockNode, ScriptedReaction, cluster, error, transient_rejections};
 
 async fn connect_with_timeout(node: &MockNode, timeout: Duration) -> Client {
     Client::builder()
@@ -90,7 +90,7 @@ async fn oversized_operation_is_rejected_without_being_sent() {
 #[tokio::test]
 async fn rejected_write_is_retried_with_the_same_op_id() {
     let [a1, a2, _b1] = cluster(&[]).await;
-    let rejection = || Reaction::Fail(error("NOT_LEADER", kv::Effect::None, true));
+    let rejection = || ScriptedReaction::Fail(error("NOT_LEADER", kv::Effect::None, true));
     a1.enqueue([rejection(), rejection()]);
     a2.enqueue([rejection(), rejection()]);
     let client = Client::builder()
@@ -141,7 +141,7 @@ async fn persistent_rejection_is_returned_at_the_deadline() {
 #[tokio::test]
 async fn write_on_a_broken_stream_is_retried_on_another_node_with_the_same_op_id() {
     let [a1, a2, _b1] = cluster(&[]).await;
-    a1.enqueue([Reaction::Disconnect]);
+    a1.enqueue([ScriptedReaction::Disconnect]);
     put(&connect(&a1).await).await.unwrap();
     assert_eq!(op_ids(&a1).len(), 1);
     assert_eq!(op_ids(&a1), op_ids(&a2));
@@ -150,7 +150,7 @@ async fn write_on_a_broken_stream_is_retried_on_another_node_with_the_same_op_id
 #[tokio::test]
 async fn unresponsive_node_leaves_time_to_retry_on_another_node() {
     let [a1, a2, _b1] = cluster(&[]).await;
-    a1.enqueue([Reaction::Ignore]);
+    a1.enqueue([ScriptedReaction::Ignore]);
     let client = connect_with_timeout(&a1, Duration::from_secs(2)).await;
     put(&client).await.unwrap();
     assert_eq!(op_ids(&a1), op_ids(&a2));
@@ -176,7 +176,7 @@ async fn conditional_write_fails_without_effect_when_its_zone_is_down() {
 #[tokio::test]
 async fn interrupted_conditional_write_reports_an_unknown_outcome_and_its_op_id() {
     let [a1, _a2, _b1] = cluster(&["a2"]).await;
-    a1.enqueue(std::iter::repeat_n(Reaction::Disconnect, 64));
+    a1.enqueue(std::iter::repeat_n(ScriptedReaction::Disconnect, 64));
     let client = connect_with_timeout(&a1, Duration::from_secs(1)).await;
     let error = put_if_absent(&client).await.unwrap_err();
     assert_eq!(error.effect(), Effect::Unknown);
@@ -187,7 +187,7 @@ async fn interrupted_conditional_write_reports_an_unknown_outcome_and_its_op_id(
 #[tokio::test]
 async fn non_retryable_error_is_returned_immediately() {
     let [a1, a2, _b1] = cluster(&[]).await;
-    a1.enqueue([Reaction::Fail(error(
+    a1.enqueue([ScriptedReaction::Fail(error(
         "VERSION_MISMATCH",
         kv::Effect::None,
         false,
@@ -200,7 +200,7 @@ async fn non_retryable_error_is_returned_immediately() {
 #[tokio::test]
 async fn applied_write_that_missed_its_write_level_is_not_retried() {
     let [a1, _a2, _b1] = cluster(&[]).await;
-    a1.enqueue([Reaction::Fail(error(
+    a1.enqueue([ScriptedReaction::Fail(error(
         "LEVEL_NOT_REACHED",
         kv::Effect::Applied,
         true,
@@ -213,7 +213,7 @@ async fn applied_write_that_missed_its_write_level_is_not_retried() {
 #[tokio::test]
 async fn read_without_a_response_reports_no_effect() {
     let [a1, _a2, _b1] = cluster(&["a2", "b1"]).await;
-    a1.enqueue(std::iter::repeat_n(Reaction::Ignore, 64));
+    a1.enqueue(std::iter::repeat_n(ScriptedReaction::Ignore, 64));
     let client = connect_with_timeout(&a1, Duration::from_millis(600)).await;
     let error = client.get("k", &ReadOptions::default()).await.unwrap_err();
     assert_eq!(error.effect(), Effect::None);
@@ -222,7 +222,7 @@ async fn read_without_a_response_reports_no_effect() {
 #[tokio::test]
 async fn next_request_is_sent_to_the_node_that_served_the_last_one() {
     let [a1, a2, _b1] = cluster(&[]).await;
-    a1.enqueue([Reaction::ServedBy("a2")]);
+    a1.enqueue([ScriptedReaction::ServedBy("a2")]);
     let client = connect(&a1).await;
     put(&client).await.unwrap();
     put(&client).await.unwrap();

@@ -5,7 +5,7 @@ use meridian_client::proto::kv::v1 as kv;
 use meridian_client::{Client, Effect};
 
 use super::connect;
-use crate::support::{MockNode, Reaction, cluster, error};
+use crate::support::{MockNode, ScriptedReaction, cluster, error};
 
 fn received_puts(node: &MockNode) -> Vec<kv::Put> {
     let put = |received: kv::Operation| {
@@ -17,15 +17,15 @@ fn received_puts(node: &MockNode) -> Vec<kv::Put> {
     node.received().into_iter().filter_map(put).collect()
 }
 
-fn version_mismatch() -> Reaction {
-    Reaction::Fail(error("VERSION_MISMATCH", kv::Effect::None, false))
+fn version_mismatch() -> ScriptedReaction {
+    ScriptedReaction::Fail(error("VERSION_MISMATCH", kv::Effect::None, false))
 }
 
 /// Scripts `node` to serve one read, and then to close the stream on each following write without
 /// responding.
 fn disconnect_on_writes(node: &MockNode) {
-    let disconnects = std::iter::repeat_n(Reaction::Disconnect, 64);
-    node.enqueue([Reaction::Serve].into_iter().chain(disconnects));
+    let disconnects = std::iter::repeat_n(ScriptedReaction::Disconnect, 64);
+    node.enqueue([ScriptedReaction::Serve].into_iter().chain(disconnects));
 }
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn update_fails_over_to_another_zone_when_its_zone_is_down() {
 #[tokio::test]
 async fn update_restarts_after_a_version_mismatch_in_the_failover_zone() {
     let [_a1, _a2, b1] = cluster(&["a1", "a2"]).await;
-    b1.enqueue([Reaction::Serve, version_mismatch()]);
+    b1.enqueue([ScriptedReaction::Serve, version_mismatch()]);
     let mut rounds = 0;
     let keyspace = connect(&b1).await.open("default");
     let updated = keyspace.update("k", |_| {

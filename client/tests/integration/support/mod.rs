@@ -21,7 +21,7 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 /// The scripted reaction of a mock node to one operation.
 #[derive(Clone, Debug)]
-pub(crate) enum Reaction {
+pub(crate) enum ScriptedReaction {
     /// Responds with success.
     Serve,
     /// Responds with success, and reports that the named node served the operation.
@@ -48,12 +48,12 @@ pub(crate) fn error(reason: &str, effect: kv::Effect, retryable: bool) -> kv::Er
 
 /// Returns `count` retryable rejections that have no effect. Each requests a short delay before the
 /// retry.
-pub(crate) fn transient_rejections(reason: &str, count: usize) -> Vec<Reaction> {
+pub(crate) fn transient_rejections(reason: &str, count: usize) -> Vec<ScriptedReaction> {
     let rejection = kv::Error {
         retry_after_ms: 1,
         ..error(reason, kv::Effect::None, true)
     };
-    vec![Reaction::Fail(rejection); count]
+    vec![ScriptedReaction::Fail(rejection); count]
 }
 
 /// Converts `error` to the gRPC status with which a unary call reports it.
@@ -73,9 +73,9 @@ struct StreamClosed;
 
 /// The scripted behavior of a mock node, and the record of the requests that it received.
 #[derive(Default)]
-pub(crate) struct Script {
+pub(crate) struct NodeScript {
     /// The reactions to the next operations. When the queue is empty, every operation is served.
-    pub(crate) reactions: VecDeque<Reaction>,
+    pub(crate) reactions: VecDeque<ScriptedReaction>,
     /// The operations received so far.
     pub(crate) received: Vec<kv::Operation>,
     /// Number of received messages that contained operations.
@@ -86,17 +86,17 @@ pub(crate) struct Script {
     /// The delay before the node responds to a topology request.
     pub(crate) topology_delay: Duration,
     /// If set, operations are served from this store instead of with canned responses.
-    pub(crate) store: Option<Arc<Mutex<dyn Backend>>>,
+    pub(crate) store: Option<Arc<Mutex<dyn StoreBackend>>>,
 }
 
 /// The stateful store behind a mock node.
-pub(crate) trait Backend: Send {
+pub(crate) trait StoreBackend: Send {
     fn serve(&mut self, operation: &kv::Operation) -> kv::outcome::Outcome;
     fn open_view(&mut self) -> Bytes;
     fn close_view(&mut self, token: &Bytes);
 }
 
-impl Script {
+impl NodeScript {
     fn serve_from_store(&self, operation: &kv::Operation) -> Option<kv::outcome::Outcome> {
         let store = Arc::clone(self.store.as_ref()?);
         let outcome = store.lock().unwrap().serve(operation);
@@ -109,12 +109,12 @@ pub(crate) struct MockNode {
     pub(crate) zone: &'static str,
     pub(crate) name: &'static str,
     pub(crate) addr: SocketAddr,
-    pub(crate) script: Arc<Mutex<Script>>,
+    pub(crate) script: Arc<Mutex<NodeScript>>,
     pub(crate) topology: Arc<Mutex<admin::TopologyResponse>>,
 }
 
 impl MockNode {
-    pub(crate) fn enqueue(&self, reactions: impl IntoIterator<Item = Reaction>) {
+    pub(crate) fn enqueue(&self, reactions: impl IntoIterator<Item = ScriptedReaction>) {
         self.script.lock().unwrap().reactions.extend(reactions);
     }
 
@@ -142,15 +142,20 @@ impl MockNode {
     /// send, if any.
     fn react(&self, operation: kv::Operation) -> Result<Option<kv::Outcome>, StreamClosed> {
         let mut script = self.script.lock().unwrap();
-        let reaction = script.reactions.pop_front().unwrap_or(Reaction::Serve);
+        let reaction = script
+            .reactions
+            .pop_front()
+            .unwrap_or(ScriptedReaction::Serve);
         let id = operation.id;
         let outcome = match reaction {
-            Reaction::Serve if script.store.is_some() => script.serve_from_store(&operation),
-            Reaction::Serve => Some(serve(&operation, None)),
-            Reaction::ServedBy(node) => Some(serve(&operation, Some(node))),
-            Reaction::Fail(error) => Some(kv::outcome::Outcome::Error(error)),
-            Reaction::Ignore => None,
-            Reaction::Disconnect => {
+            ScriptedReaction::Serve if script.store.is_some() => {
+                script.serve_from_store(&operation)
+            }
+            ScriptedReaction::Serve => Some(serve(&operation, None)),
+            ScriptedReaction::ServedBy(node) => Some(serve(&operation, Some(node))),
+            ScriptedReaction::Fail(error) => Some(kv::outcome::Outcome::Error(error)),
+            ScriptedReaction::Ignore => None,
+            ScriptedReaction::Disconnect => {
                 script.received.push(operation);
                 return Err(StreamClosed);
             }
@@ -248,9 +253,9 @@ fn not_scripted() -> Status {
     Status::unimplemented("not scripted")
 }
 
-type Unary<T> = Result<Response<T>, Status>;
+type UnaryRpcResult<T> = Result<Response<T>, Status>;
 
-type UnaryFuture<'a, T> = Pin<Box<dyn Future<Output = Unary<T>> + Send + 'a>>;
+type UnaryFuture<'a, T> = Pin<Box<dyn Future<Output = UnaryRpcResult<T>> + Send + 'a>>;
 
 /// Implements RPC methods that fail with `UNIMPLEMENTED`.
 ///
@@ -279,13 +284,13 @@ impl Kv for MockNode {
     async fn operate(
         &self,
         request: Request<Streaming<kv::OperateRequest>>,
-    ) -> Unary<Self::OperateStream> {
+    ) -> UnaryRpcResult<Self::OperateStream> {
         let (sender, receiver) = mpsc::channel(64);
         tokio::spawn(self.clone().serve_stream(request.into_inner(), sender));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
-    async fn watch(&self, request: Request<kv::WatchRequest>) -> Unary<Self::WatchStream> {
+    async fn watch(&self, request: Request<kv::WatchRequest>) -> UnaryRpcResult<Self::WatchStream> {
         let from = request.into_inner().from;
         let responses = self.script.lock().unwrap().watches.get(&from).cloned();
         let responses = responses.unwrap_or_default();
@@ -296,9 +301,12 @@ impl Kv for MockNode {
         Ok(Response::new(Box::pin(responses)))
     }
 
-    async fn view_open(&self, _: Request<kv::ViewOpenRequest>) -> Unary<kv::ViewOpenResponse> {
+    async fn view_open(
+        &self,
+        _: Request<kv::ViewOpenRequest>,
+    ) -> UnaryRpcResult<kv::ViewOpenResponse> {
         let mut script = self.script.lock().unwrap();
-        if let Some(Reaction::Fail(error)) = script.reactions.pop_front() {
+        if let Some(ScriptedReaction::Fail(error)) = script.reactions.pop_front() {
             return Err(to_status(error));
         }
         let store = script.store.as_mut().ok_or_else(not_scripted)?;
@@ -312,7 +320,7 @@ impl Kv for MockNode {
     async fn view_close(
         &self,
         request: Request<kv::ViewCloseRequest>,
-    ) -> Unary<kv::ViewCloseResponse> {
+    ) -> UnaryRpcResult<kv::ViewCloseResponse> {
         let script = self.script.lock().unwrap();
         let store = script.store.as_ref().ok_or_else(not_scripted)?;
         store.lock().unwrap().close_view(&request.get_ref().view);
@@ -340,7 +348,10 @@ impl Kv for MockNode {
 
 #[tonic::async_trait]
 impl Admin for MockNode {
-    async fn topology(&self, _: Request<admin::TopologyRequest>) -> Unary<admin::TopologyResponse> {
+    async fn topology(
+        &self,
+        _: Request<admin::TopologyRequest>,
+    ) -> UnaryRpcResult<admin::TopologyResponse> {
         let delay = self.script.lock().unwrap().topology_delay;
         tokio::time::sleep(delay).await;
         let mut topology = self.topology.lock().unwrap().clone();
@@ -349,7 +360,7 @@ impl Admin for MockNode {
         Ok(Response::new(topology))
     }
 
-    async fn lag(&self, _: Request<admin::LagRequest>) -> Unary<admin::LagResponse> {
+    async fn lag(&self, _: Request<admin::LagRequest>) -> UnaryRpcResult<admin::LagResponse> {
         Ok(Response::new(admin::LagResponse {
             rows: vec![admin::LagRow {
                 from: self.zone.to_owned(),

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kv::outcome::Outcome;
 use meridian_client::proto::kv::v1 as kv;
 
-use crate::support::{Backend, error};
+use crate::support::{StoreBackend, error};
 
 #[derive(Clone, Debug)]
 struct StoredValue {
@@ -17,17 +17,17 @@ struct StoredValue {
     stamp: u64,
 }
 
-type Keys = BTreeMap<Bytes, StoredValue>;
+type KeyMap = BTreeMap<Bytes, StoredValue>;
 
 /// A hook that can modify the store before an operation is served, to simulate a concurrent writer.
 pub(crate) type OperationHook = Box<dyn FnMut(&kv::Operation, &mut MockStore) + Send>;
 
 #[derive(Default)]
 pub(crate) struct MockStore {
-    keys: Keys,
+    keys: KeyMap,
     change_count: u64,
     /// A copy of the keys for each open read-only snapshot (view), by the token that identifies it.
-    views: BTreeMap<Bytes, Keys>,
+    views: BTreeMap<Bytes, KeyMap>,
     pub(crate) views_opened: usize,
     pub(crate) views_closed: usize,
     /// The hook that runs before each operation is served.
@@ -84,7 +84,7 @@ impl MockStore {
 
     /// Returns the keys in the read-only snapshot whose token is `view`, or the current keys if
     /// `view` is empty. Returns `None` if that snapshot is not open.
-    fn keys_in_view(&self, view: &Bytes) -> Option<&Keys> {
+    fn keys_in_view(&self, view: &Bytes) -> Option<&KeyMap> {
         if view.is_empty() {
             Some(&self.keys)
         } else {
@@ -220,7 +220,7 @@ impl MockStore {
     }
 }
 
-impl Backend for MockStore {
+impl StoreBackend for MockStore {
     fn serve(&mut self, operation: &kv::Operation) -> Outcome {
         if let Some(mut hook) = self.hook.take() {
             hook(operation, self);
@@ -259,7 +259,7 @@ fn key_stamp(stored: Option<&StoredValue>) -> Bytes {
     )
 }
 
-fn range_stamp(keys: &Keys, from: &Bytes, to: &Bytes) -> Bytes {
+fn range_stamp(keys: &KeyMap, from: &Bytes, to: &Bytes) -> Bytes {
     let in_range = keys.range(from.clone()..);
     let in_range = in_range.filter(|(key, _)| to.is_empty() || *key < to);
     let stamps: Vec<_> = in_range.map(|(key, stored)| (key, stored.stamp)).collect();

@@ -14,21 +14,23 @@ use meridian_client::{
 use mock_store::MockStore;
 
 use crate::support;
-use crate::support::{Backend as _, MockNode, Reaction, cluster, error, transient_rejections};
+use crate::support::{
+    MockNode, ScriptedReaction, StoreBackend as _, cluster, error, transient_rejections,
+};
 
-struct Fixture {
+struct TransactionFixture {
     nodes: [MockNode; 3],
     client: Client,
     store: Arc<Mutex<MockStore>>,
 }
 
-impl Fixture {
+impl TransactionFixture {
     /// Starts mock nodes that all serve one store with two keys, and connects a client to them.
     async fn new() -> Self {
         let nodes = cluster(&[]).await;
         let store = Arc::new(Mutex::new(MockStore::default()));
         for node in &nodes {
-            let backend: Arc<Mutex<dyn support::Backend>> = store.clone();
+            let backend: Arc<Mutex<dyn support::StoreBackend>> = store.clone();
             node.script.lock().unwrap().store = Some(backend);
         }
         store.lock().unwrap().put("a", "1");
@@ -116,7 +118,7 @@ fn keys(entries: &[Versions]) -> Vec<&str> {
 
 #[tokio::test]
 async fn writes_are_buffered_and_committed_atomically_with_read_validation() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let txn = fixture.client.begin(&options());
     assert_eq!(text(&txn.get("a").await.unwrap()), "1");
     txn.put("a", "10").unwrap();
@@ -138,7 +140,7 @@ async fn writes_are_buffered_and_committed_atomically_with_read_validation() {
 
 #[tokio::test]
 async fn dropped_or_aborted_transaction_writes_nothing() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     for end in [drop, meridian_client::Txn::abort] {
         let txn = fixture.client.begin(&options());
         txn.put("a", "lost").unwrap();
@@ -152,7 +154,7 @@ async fn dropped_or_aborted_transaction_writes_nothing() {
 
 #[tokio::test]
 async fn ended_transaction_rejects_all_operations() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let txn = fixture.client.begin(&options());
     txn.clone().abort();
     assert_eq!(txn.put("a", "x").unwrap_err().reason(), "INVALID_ARGUMENT");
@@ -162,7 +164,7 @@ async fn ended_transaction_rejects_all_operations() {
 
 #[tokio::test]
 async fn each_read_after_the_first_validates_the_earlier_reads_once() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let txn = fixture.client.begin(&options());
     txn.get("a").await.unwrap();
     txn.get("b").await.unwrap();
@@ -173,7 +175,7 @@ async fn each_read_after_the_first_validates_the_earlier_reads_once() {
 
 #[tokio::test]
 async fn read_that_is_inconsistent_with_earlier_reads_conflicts_immediately() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let txn = fixture.client.begin(&options());
     txn.get("a").await.unwrap();
     fixture.store.lock().unwrap().put("a", "changed");
@@ -187,7 +189,7 @@ async fn read_that_is_inconsistent_with_earlier_reads_conflicts_immediately() {
 
 #[tokio::test]
 async fn change_between_a_read_and_its_validation_is_a_conflict() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     fixture.before_each_operation(|operation, store| {
         if operation_name(operation) == "validate" {
             store.put("a", "changed");
@@ -200,7 +202,7 @@ async fn change_between_a_read_and_its_validation_is_a_conflict() {
 
 #[tokio::test]
 async fn phantom_key_in_a_scanned_range_is_a_conflict() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let txn = fixture.client.begin(&options());
     let entries = txn.scan(&KeyRange::between("a", "z")).await.unwrap();
     assert_eq!(keys(&entries), ["a", "b"]);
@@ -212,7 +214,7 @@ async fn phantom_key_in_a_scanned_range_is_a_conflict() {
 
 #[tokio::test]
 async fn scan_reads_all_pages_includes_own_writes_and_is_validated_once() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     {
         let mut store = fixture.store.lock().unwrap();
         store.page_size = 2;
@@ -240,7 +242,7 @@ async fn scan_reads_all_pages_includes_own_writes_and_is_validated_once() {
 
 #[tokio::test]
 async fn mutually_inconsistent_scan_pages_are_a_conflict() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     fixture.store.lock().unwrap().page_size = 1;
     fixture.before_each_operation(|operation, store| {
         // Between the two page requests, a key appears in the range of the first page, as if it had
@@ -257,7 +259,7 @@ async fn mutually_inconsistent_scan_pages_are_a_conflict() {
 
 #[tokio::test]
 async fn concurrent_reads_are_validated_against_each_other() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let txn = fixture.client.begin(&options());
     let (a, b) = futures::join!(txn.get("a"), txn.get("b"));
     assert_eq!((text(&a.unwrap()), text(&b.unwrap())), ("1", "2"));
@@ -270,7 +272,7 @@ async fn concurrent_reads_are_validated_against_each_other() {
 
 #[tokio::test]
 async fn closure_is_retried_after_conflicts_until_it_commits() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let mut remaining = 3;
     fixture.before_each_operation(move |operation, store| {
         if operation_name(operation) == "transact" && remaining > 0 {
@@ -301,7 +303,7 @@ async fn closure_is_retried_after_conflicts_until_it_commits() {
 
 #[tokio::test]
 async fn persistent_conflict_fails_after_the_maximum_number_of_attempts() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let mut count = 0;
     fixture.before_each_operation(move |operation, store| {
         if operation_name(operation) == "transact" {
@@ -328,7 +330,7 @@ async fn increment(txn: meridian_client::Txn) -> Result<(), Error> {
 
 #[tokio::test]
 async fn error_from_the_closure_aborts_the_transaction_without_effect() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let body = |txn: meridian_client::Txn| async move {
         txn.put("a", "unwanted")?;
         Err::<(), _>(Error::abort("not wanted"))
@@ -343,7 +345,7 @@ async fn error_from_the_closure_aborts_the_transaction_without_effect() {
 
 #[tokio::test]
 async fn conflict_ignored_by_the_closure_still_causes_a_retry() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let mut remaining = 1;
     fixture.before_each_operation(move |operation, store| {
         if operation_name(operation) == "validate" && remaining > 0 {
@@ -365,10 +367,10 @@ async fn conflict_ignored_by_the_closure_still_causes_a_retry() {
 
 #[tokio::test]
 async fn commit_without_a_response_is_resent_with_the_same_op_id() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let txn = fixture.client.begin(&options());
     txn.put("a", "9").unwrap();
-    fixture.nodes[0].enqueue([Reaction::Disconnect]);
+    fixture.nodes[0].enqueue([ScriptedReaction::Disconnect]);
     txn.commit().await.unwrap();
     let [first, is_second_page] = fixture.received_transactions().try_into().unwrap();
     assert!(first.op_id.is_some() && first.op_id == is_second_page.op_id);
@@ -376,8 +378,8 @@ async fn commit_without_a_response_is_resent_with_the_same_op_id() {
 
 #[tokio::test]
 async fn commit_is_sent_to_the_node_that_served_the_previous_commit() {
-    let fixture = Fixture::new().await;
-    fixture.nodes[0].enqueue([Reaction::ServedBy("a2")]);
+    let fixture = TransactionFixture::new().await;
+    fixture.nodes[0].enqueue([ScriptedReaction::ServedBy("a2")]);
     for _ in 0..2 {
         let txn = fixture.client.begin(&options());
         txn.put("a", "9").unwrap();
@@ -389,10 +391,10 @@ async fn commit_is_sent_to_the_node_that_served_the_previous_commit() {
 
 #[tokio::test]
 async fn commit_validates_the_reads_after_a_read_is_cancelled() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let txn = fixture.client.begin(&options());
     txn.get("a").await.unwrap();
-    fixture.nodes[0].enqueue([Reaction::Serve, Reaction::Ignore]);
+    fixture.nodes[0].enqueue([ScriptedReaction::Serve, ScriptedReaction::Ignore]);
     let reader = txn.clone();
     let read = tokio::spawn(async move { reader.get("b").await.map(drop) });
     // Cancel the read while the validation of the earlier read is still in flight.
@@ -407,10 +409,10 @@ async fn commit_validates_the_reads_after_a_read_is_cancelled() {
 
 #[tokio::test]
 async fn transaction_is_not_restarted_when_its_commit_outcome_is_unknown() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     for node in &fixture.nodes {
         node.enqueue(std::iter::repeat_n(
-            Reaction::Fail(error("OUTCOME_UNKNOWN", kv::Effect::Unknown, false)),
+            ScriptedReaction::Fail(error("OUTCOME_UNKNOWN", kv::Effect::Unknown, false)),
             64,
         ));
     }
@@ -424,7 +426,7 @@ async fn transaction_is_not_restarted_when_its_commit_outcome_is_unknown() {
 /// Checks that every attempt of the commit had the same op id (idempotency key), so that at most
 /// one took effect.
 #[track_caller]
-fn assert_resent_under_one_op_id(fixture: &Fixture) {
+fn assert_resent_under_one_op_id(fixture: &TransactionFixture) {
     let attempts = fixture.received_transactions();
     assert!(attempts.len() > 2, "{attempts:?}");
     let first = &attempts.first().unwrap().op_id;
@@ -434,9 +436,9 @@ fn assert_resent_under_one_op_id(fixture: &Fixture) {
 
 #[tokio::test]
 async fn conflict_after_an_unacknowledged_commit_is_resolved_under_the_same_op_id() {
-    let fixture = Fixture::new().await;
-    let conflict = || Reaction::Fail(error("CONFLICT", kv::Effect::None, false));
-    fixture.nodes[0].enqueue([Reaction::Disconnect, conflict()]);
+    let fixture = TransactionFixture::new().await;
+    let conflict = || ScriptedReaction::Fail(error("CONFLICT", kv::Effect::None, false));
+    fixture.nodes[0].enqueue([ScriptedReaction::Disconnect, conflict()]);
     fixture.nodes[1].enqueue([conflict()]);
     let body = |txn: meridian_client::Txn| async move { txn.put("a", "9") };
     let committed = fixture.client.txn(&options(), body).await.unwrap();
@@ -447,10 +449,10 @@ async fn conflict_after_an_unacknowledged_commit_is_resolved_under_the_same_op_i
 
 #[tokio::test]
 async fn persistent_conflict_after_an_unacknowledged_commit_is_an_unknown_outcome() {
-    let fixture = Fixture::new().await;
-    fixture.nodes[0].enqueue([Reaction::Disconnect]);
+    let fixture = TransactionFixture::new().await;
+    fixture.nodes[0].enqueue([ScriptedReaction::Disconnect]);
     for node in &fixture.nodes {
-        let conflict = Reaction::Fail(error("CONFLICT", kv::Effect::None, false));
+        let conflict = ScriptedReaction::Fail(error("CONFLICT", kv::Effect::None, false));
         node.enqueue(std::iter::repeat_n(conflict, 4096));
     }
     let body = |txn: meridian_client::Txn| async move { txn.put("a", "9") };
@@ -462,7 +464,7 @@ async fn persistent_conflict_after_an_unacknowledged_commit_is_an_unknown_outcom
 
 #[tokio::test]
 async fn limits_are_enforced_before_anything_is_sent() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let reason = |rejection: Error| {
         assert_eq!(rejection.effect(), Effect::None);
         rejection.reason().to_owned()
@@ -502,7 +504,7 @@ async fn limits_are_enforced_before_anything_is_sent() {
 
 #[tokio::test]
 async fn one_shot_transaction_runs_the_branch_that_its_comparisons_select() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let transaction = || {
         Transaction::new()
             .when(Compare::value("a", "1"))
@@ -527,7 +529,7 @@ async fn one_shot_transaction_runs_the_branch_that_its_comparisons_select() {
 
 #[tokio::test]
 async fn one_shot_transaction_without_otherwise_fails_when_a_comparison_is_false() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let transaction = Transaction::new()
         .when(Compare::exists("nowhere"))
         .then(Action::delete("a"));
@@ -543,7 +545,7 @@ async fn one_shot_transaction_without_otherwise_fails_when_a_comparison_is_false
 
 #[tokio::test]
 async fn view_reads_at_one_point_in_time_and_can_be_closed() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let view = fixture.client.view().await.unwrap();
     fixture.store.lock().unwrap().put("a", "later");
     assert_eq!(text(&view.get("a").await.unwrap()), "1");
@@ -559,7 +561,7 @@ async fn view_reads_at_one_point_in_time_and_can_be_closed() {
 
 #[tokio::test]
 async fn dropped_view_is_closed_in_the_background() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     drop(fixture.client.view().await.unwrap());
     // A background task closes the view. Wait for that task without a deadline.
     while fixture.store.lock().unwrap().views_closed == 0 {
@@ -569,9 +571,13 @@ async fn dropped_view_is_closed_in_the_background() {
 
 #[tokio::test]
 async fn view_is_opened_on_another_node_when_one_node_fails_to_open_it() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     for node in &fixture.nodes[..2] {
-        node.enqueue([Reaction::Fail(error("NO_QUORUM", kv::Effect::None, true))]);
+        node.enqueue([ScriptedReaction::Fail(error(
+            "NO_QUORUM",
+            kv::Effect::None,
+            true,
+        ))]);
     }
     let view = fixture.client.view().await.unwrap();
     assert_eq!(fixture.store.lock().unwrap().views_opened, 1);
@@ -580,7 +586,7 @@ async fn view_is_opened_on_another_node_when_one_node_fails_to_open_it() {
 
 #[tokio::test]
 async fn view_is_opened_after_transient_rejections() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     for node in &fixture.nodes {
         node.enqueue(transient_rejections("KEYSPACE_MOVING", 20));
     }
@@ -589,7 +595,7 @@ async fn view_is_opened_after_transient_rejections() {
 
 #[tokio::test]
 async fn read_from_a_lost_view_fails_without_a_retry() {
-    let fixture = Fixture::new().await;
+    let fixture = TransactionFixture::new().await;
     let view = fixture.client.view().await.unwrap();
     let token = Bytes::from_static(b"view 1");
     fixture.store.lock().unwrap().close_view(&token);

@@ -40,7 +40,7 @@ pub struct CounterWrite {
 /// although an expiry that was set in another zone has passed. It replaces them with one sibling
 /// that carries that expiry.
 #[derive(Clone, Debug)]
-pub struct OverdueCounter {
+pub struct OverdueCounterMerge {
     /// The merged counter state of the siblings that should have expired.
     pub content: Content,
     /// A causal context that covers exactly the siblings that should have expired.
@@ -277,7 +277,7 @@ impl SiblingSet {
     /// Merges the counter siblings with the write ids `dots` into one write that carries the expiry
     /// time that applies to them, taking all siblings into account. Returns `None` if that time is
     /// unknown.
-    pub fn merge_overdue(&self, dots: &[Dot]) -> Option<OverdueCounter> {
+    pub fn merge_overdue(&self, dots: &[Dot]) -> Option<OverdueCounterMerge> {
         let counters = self.siblings().iter();
         let counters = counters.filter(|sibling| dots.contains(&sibling.dot));
         let written_at = counters.clone().map(|sibling| sibling.written_at).max()?;
@@ -295,7 +295,7 @@ impl SiblingSet {
             started_ms: began_ms,
             expiries,
         };
-        Some(OverdueCounter {
+        Some(OverdueCounterMerge {
             content: Content::Counter(Box::new(state)),
             replaced,
             written_at,

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint};
+use crate::codec::{CanonicalReader, DecodeError, put_incarnation, put_len, put_varint};
 use crate::counter::read_next_actor;
 use crate::version::NEVER_MS;
 use crate::{Dot, Incarnation};
@@ -135,7 +135,7 @@ impl CounterLifetime {
         }
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(crate) fn read(reader: &mut CanonicalReader<'_>) -> Result<Self, DecodeError> {
         let started_ms = reader.varint()?;
         let mut expiries = ExpiryByActor::persisted_at(reader.varint()?);
         for _ in 0..reader.item_count(ACTOR_EXPIRY_BYTES_MIN)? {

@@ -24,7 +24,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
+use crate::codec::{
+    CanonicalReader, DecodeError, put_incarnation, put_len, put_varint, serde_by_bytes,
+};
 use crate::counter::lifetime::CounterLifetime;
 use crate::{Content, Dot, Hlc, Incarnation, Sibling};
 
@@ -363,13 +365,13 @@ impl CounterState {
 
     /// Decodes the output of [`CounterState::encode`], and rejects any other input.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = CanonicalReader::new(bytes);
         let state = Self::read(&mut reader)?;
         reader.finish()?;
         Ok(state)
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(crate) fn read(reader: &mut CanonicalReader<'_>) -> Result<Self, DecodeError> {
         let kind = reader.byte()?;
         let mut state = Self {
             base: read_base(kind & !HAS_LIFETIME, reader)?,
@@ -425,7 +427,7 @@ const ACTOR_TOTAL_BYTES_MIN: usize = 11;
 const RESET_POINT_BYTES_MIN: usize = 10;
 
 pub(crate) fn read_next_actor(
-    reader: &mut Reader<'_>,
+    reader: &mut CanonicalReader<'_>,
     last: Option<Incarnation>,
 ) -> Result<Incarnation, DecodeError> {
     let next = reader.incarnation()?;
@@ -436,7 +438,7 @@ pub(crate) fn read_next_actor(
 }
 
 /// Reads the first and the last sequence number of a range.
-fn read_seq_range(reader: &mut Reader<'_>) -> Result<(u64, u64), DecodeError> {
+fn read_seq_range(reader: &mut CanonicalReader<'_>) -> Result<(u64, u64), DecodeError> {
     let first_seq = reader.varint()?;
     let last_seq = first_seq.checked_add(reader.varint()?);
     Ok((
@@ -445,7 +447,7 @@ fn read_seq_range(reader: &mut Reader<'_>) -> Result<(u64, u64), DecodeError> {
     ))
 }
 
-fn read_base(kind: u8, reader: &mut Reader<'_>) -> Result<Option<BaseValue>, DecodeError> {
+fn read_base(kind: u8, reader: &mut CanonicalReader<'_>) -> Result<Option<BaseValue>, DecodeError> {
     if kind == NO_BASE {
         return Ok(None);
     }
@@ -470,7 +472,7 @@ fn put_signed(out: &mut Vec<u8>, number: i64) {
     put_varint(out, ((number << 1) ^ (number >> 63)).cast_unsigned());
 }
 
-fn read_signed(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
+fn read_signed(reader: &mut CanonicalReader<'_>) -> Result<i64, DecodeError> {
     let zigzag = reader.varint()?;
     Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Field, Map};
-use crate::version::{SiblingDedup, Version};
+use super::{FieldVersion, Map};
+use crate::version::{GroupedVersion, SiblingDedup};
 use crate::{CausalContext, Content, Dot, Sibling, SiblingSet, SubkeyKind, VersionVector};
 
 impl SiblingSet {
@@ -54,14 +54,14 @@ impl SiblingSet {
 
     /// For the record that stores one map field, returns the newest live version, unless that
     /// version started before `cutoff_ms` and has therefore expired with the map.
-    pub fn field_version(&self, cutoff_ms: u64) -> Option<Version<'_>> {
+    pub fn field_version(&self, cutoff_ms: u64) -> Option<GroupedVersion<'_>> {
         let live = self.versions_by(SiblingDedup::Value).into_iter();
-        let lww_order = |version: &Version<'_>| {
+        let lww_order = |version: &GroupedVersion<'_>| {
             version
                 .newest()
                 .map(|sibling| (sibling.written_at, sibling.dot))
         };
-        let newest = live.filter(Version::is_live).max_by_key(lww_order)?;
+        let newest = live.filter(GroupedVersion::is_live).max_by_key(lww_order)?;
         (start_time_ms(&newest) >= cutoff_ms).then_some(newest)
     }
 
@@ -135,7 +135,7 @@ impl SiblingSet {
     /// incremented it last.
     pub(crate) fn merge_maps(&mut self, other: &Self) {
         let sides = [(&*self, other), (other, &*self)];
-        let mut versions: Vec<Field> = sides
+        let mut versions: Vec<FieldVersion> = sides
             .iter()
             .flat_map(|(a, b)| a.surviving_fields(b))
             .collect();
@@ -162,8 +162,8 @@ impl SiblingSet {
 
     /// Returns the field versions of this set that survive a merge with `other`: those that `other`
     /// also has, or has not seen.
-    fn surviving_fields(&self, other: &Self) -> Vec<Field> {
-        let versions = |set: &Self| -> Vec<Field> {
+    fn surviving_fields(&self, other: &Self) -> Vec<FieldVersion> {
+        let versions = |set: &Self| -> Vec<FieldVersion> {
             let versions = set.map().into_iter().flat_map(Map::versions);
             versions.cloned().collect()
         };
@@ -204,7 +204,7 @@ impl Sibling {
 ///
 /// Without this rule for counters, a zone that has not received the expiry would keep the counter
 /// alive by incrementing it, and a rate limit would never reset.
-fn start_time_ms(version: &Version<'_>) -> u64 {
+fn start_time_ms(version: &GroupedVersion<'_>) -> u64 {
     let live = version
         .siblings()
         .iter()
@@ -221,7 +221,7 @@ fn start_time_ms(version: &Version<'_>) -> u64 {
 /// be added in key order.
 #[derive(Debug, Default)]
 pub struct MapBuilder {
-    versions: Vec<Field>,
+    versions: Vec<FieldVersion>,
     seen: VersionVector,
     cutoff_ms: u64,
     expires_at_ms: Option<u64>,
@@ -261,9 +261,9 @@ impl MapBuilder {
     }
 }
 
-fn to_field(name: &Bytes, version: &Version<'_>) -> Option<Field> {
+fn to_field(name: &Bytes, version: &GroupedVersion<'_>) -> Option<FieldVersion> {
     let newest = version.newest().filter(|_| version.is_live())?;
-    Some(Field {
+    Some(FieldVersion {
         name: name.clone(),
         written_at: newest.written_at,
         dot: newest.dot,

@@ -7,9 +7,9 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 
-use super::Field;
+use super::FieldVersion;
 
-pub(super) fn to_json(fields: &[Field]) -> Bytes {
+pub(super) fn to_json(fields: &[FieldVersion]) -> Bytes {
     let mut text = String::from("{");
     for (index, field) in fields.iter().enumerate() {
         if index > 0 {
@@ -64,7 +64,7 @@ mod tests {
     use crate::{Dot, Hlc, Incarnation};
 
     fn format_fields(fields: &[(&'static [u8], &'static [u8])]) -> Bytes {
-        let field = |(name, value): &(&'static [u8], &'static [u8])| Field {
+        let field = |(name, value): &(&'static [u8], &'static [u8])| FieldVersion {
             name: Bytes::from_static(name),
             written_at: Hlc(1),
             dot: Dot::new(Incarnation::from_raw(1), 1),

@@ -23,7 +23,9 @@ use bytes::Bytes;
 pub use assemble::MapBuilder;
 pub use change::{FieldChange, MapChange};
 
-use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
+use crate::codec::{
+    CanonicalReader, DecodeError, put_incarnation, put_len, put_varint, serde_by_bytes,
+};
 use crate::{CausalContext, Dot, Hlc, VersionVector};
 
 /// Minimum encoded size of a field: name, value, writer id, sequence number, timestamp and counter
@@ -32,7 +34,7 @@ const FIELD_BYTES_MIN: usize = 19;
 
 /// One version of one map field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Field {
+pub struct FieldVersion {
     /// The field's name.
     pub name: Bytes,
     /// The timestamp of the version's latest write.
@@ -54,8 +56,8 @@ pub struct Field {
 ///   field in `fields`.
 #[derive(Clone, Debug)]
 pub struct Map {
-    fields: Vec<Field>,
-    losers: Vec<Field>,
+    fields: Vec<FieldVersion>,
+    losers: Vec<FieldVersion>,
     /// The latest write of each writer to any of the map's fields or its expiry, including deletes.
     /// Map equality ignores this field, because zones drop tombstones at different times.
     seen: VersionVector,
@@ -64,9 +66,9 @@ pub struct Map {
 
 impl Map {
     /// Builds a map from all live versions of all fields. Returns `None` if there are none.
-    fn from_versions(mut versions: Vec<Field>, seen: VersionVector) -> Option<Self> {
+    fn from_versions(mut versions: Vec<FieldVersion>, seen: VersionVector) -> Option<Self> {
         versions.sort_unstable();
-        let (mut fields, mut losers) = (Vec::<Field>::new(), Vec::new());
+        let (mut fields, mut losers) = (Vec::<FieldVersion>::new(), Vec::new());
         for version in versions {
             losers.extend(fields.pop_if(|older| older.name == version.name));
             fields.push(version);
@@ -97,13 +99,13 @@ impl Map {
     }
 
     /// Returns the newest version of each field, sorted by name.
-    pub fn fields(&self) -> &[Field] {
+    pub fn fields(&self) -> &[FieldVersion] {
         &self.fields
     }
 
     /// Returns the field versions that last-writer-wins hides: those that are concurrent with the
     /// visible version, but older.
-    pub fn losers(&self) -> &[Field] {
+    pub fn losers(&self) -> &[FieldVersion] {
         &self.losers
     }
 
@@ -120,22 +122,23 @@ impl Map {
 
     /// Returns the approximate size of the fields on the wire, excluding the JSON text.
     pub(crate) fn size_bytes(&self) -> usize {
-        let bytes = |field: &Field| field.name.len() + field.value.len() + 2 * FIELD_BYTES_MIN;
+        let bytes =
+            |field: &FieldVersion| field.name.len() + field.value.len() + 2 * FIELD_BYTES_MIN;
         self.versions().map(bytes).sum()
     }
 
     /// Returns all field versions: first the visible ones, then those hidden by a newer concurrent
     /// write.
-    pub fn versions(&self) -> impl Iterator<Item = &Field> {
+    pub fn versions(&self) -> impl Iterator<Item = &FieldVersion> {
         self.fields.iter().chain(&self.losers)
     }
 
-    fn newest(&self) -> Option<&Field> {
-        let lww_order = |field: &&Field| (field.written_at, field.dot);
+    fn newest(&self) -> Option<&FieldVersion> {
+        let lww_order = |field: &&FieldVersion| (field.written_at, field.dot);
         self.fields.iter().max_by_key(lww_order)
     }
 
-    fn comparison_key(&self) -> (&[Field], &[Field]) {
+    fn comparison_key(&self) -> (&[FieldVersion], &[FieldVersion]) {
         (&self.fields, &self.losers)
     }
 
@@ -145,11 +148,11 @@ impl Map {
         self.versions().for_each(|field| field.encode(out));
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(crate) fn read(reader: &mut CanonicalReader<'_>) -> Result<Self, DecodeError> {
         let seen = CausalContext::read(reader)?;
         let count = reader.item_count(FIELD_BYTES_MIN)?;
-        let versions = (0..count).map(|_| Field::read(reader));
-        let versions: Vec<Field> = versions.collect::<Result<_, _>>()?;
+        let versions = (0..count).map(|_| FieldVersion::read(reader));
+        let versions: Vec<FieldVersion> = versions.collect::<Result<_, _>>()?;
         let map = Self::from_versions(versions.clone(), seen.vector().clone());
         let map = Some(map.unwrap_or_else(|| Self::empty(seen.vector().clone())));
         let map = map.filter(|map| seen.dots().is_empty() && map.versions().eq(&versions));
@@ -157,13 +160,13 @@ impl Map {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = CanonicalReader::new(bytes);
         let map = Self::read(&mut reader)?;
         reader.finish().map(|()| map)
     }
 }
 
-impl Field {
+impl FieldVersion {
     fn encode(&self, out: &mut Vec<u8>) {
         for bytes in [&self.name, &self.value] {
             put_len(out, bytes.len());
@@ -175,7 +178,7 @@ impl Field {
         out.push(self.is_counter.into());
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn read(reader: &mut CanonicalReader<'_>) -> Result<Self, DecodeError> {
         let (name, value) = (reader.value()?, reader.value()?);
         let (incarnation, counter) = (reader.incarnation()?, reader.varint()?);
         let (written_at, kind) = (Hlc(u64::from_be_bytes(reader.array()?)), reader.byte()?);

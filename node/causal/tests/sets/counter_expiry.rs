@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, CounterWrite, Dot, Hlc, Incarnation, NEVER_MS, Replace, Sibling,
+    CausalContext, Content, CounterWrite, Dot, Hlc, Incarnation, NEVER_MS, ReplaceMode, Sibling,
     SiblingDedup, SiblingSet, VersionVector, ZoneId,
 };
 use proptest::prelude::*;
@@ -17,7 +17,7 @@ use proptest::prelude::*;
 const FIRST_EXPIRY_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug)]
-enum Action {
+enum ExpiryAction {
     Wait(u64),
     /// Adds 1. The TTL applies only if this increment creates the counter.
     Add(usize, Option<u64>),
@@ -39,15 +39,15 @@ enum Action {
 }
 
 #[derive(Clone)]
-struct Zone {
+struct SimulatedZone {
     incarnation: Incarnation,
     received: VersionVector,
     set: SiblingSet,
     seen: BTreeSet<Dot>,
 }
 
-struct World {
-    zones: Vec<Zone>,
+struct ExpirySimulation {
+    zones: Vec<SimulatedZone>,
     effects: BTreeMap<Dot, (Sibling, CausalContext)>,
     /// For each write, the ids (dots) of the writes that it had seen.
     seen: BTreeMap<Dot, BTreeSet<Dot>>,
@@ -62,9 +62,9 @@ struct World {
     now_ms: u64,
 }
 
-impl World {
+impl ExpirySimulation {
     fn new(window_ms: u64) -> Self {
-        let zone = |id| Zone {
+        let zone = |id| SimulatedZone {
             incarnation: Incarnation::new(ZoneId(id), 1),
             received: VersionVector::new(),
             set: SiblingSet::new(),
@@ -90,7 +90,7 @@ impl World {
             return None;
         }
         let dot = Dot::new(local.incarnation, local.received.get(local.incarnation) + 1);
-        let all = Replace::All;
+        let all = ReplaceMode::All;
         let replaced =
             local
                 .set
@@ -199,40 +199,45 @@ impl World {
         local.seen.extend(&theirs.seen);
     }
 
-    fn step(&mut self, action: Action) {
+    fn step(&mut self, action: ExpiryAction) {
         match action {
-            Action::Wait(ms) => self.now_ms += ms,
-            Action::Add(zone, ttl_ms) => drop(self.write(zone, &Content::Add(1), ttl_ms)),
-            Action::SetTtl(zone, ttl_ms) => drop(self.write(zone, &Content::SetExpiry, ttl_ms)),
-            Action::CountRequest(zone) => {
+            ExpiryAction::Wait(ms) => self.now_ms += ms,
+            ExpiryAction::Add(zone, ttl_ms) => drop(self.write(zone, &Content::Add(1), ttl_ms)),
+            ExpiryAction::SetTtl(zone, ttl_ms) => {
+                drop(self.write(zone, &Content::SetExpiry, ttl_ms))
+            }
+            ExpiryAction::CountRequest(zone) => {
                 self.tick(zone);
                 self.write(zone, &Content::Add(1), None);
                 if read_integer(&self.zones[zone].set) == Some(1) {
                     self.pending_windows.push(zone);
                 }
             }
-            Action::StartWindow if !self.pending_windows.is_empty() => {
+            ExpiryAction::StartWindow if !self.pending_windows.is_empty() => {
                 let zone = self.pending_windows.remove(0);
                 self.tick(zone);
                 self.write(zone, &Content::SetExpiry, Some(self.window_ms));
             }
             // A delete before the TTL is set would cancel the first increment, and could leave
             // other increments for which no client sets a TTL.
-            Action::Delete(zone) if self.pending_windows.is_empty() => {
+            ExpiryAction::Delete(zone) if self.pending_windows.is_empty() => {
                 self.tick(zone);
                 self.write(zone, &Content::Tombstone, None);
             }
-            Action::Reset(zone) if self.pending_windows.is_empty() => {
+            ExpiryAction::Reset(zone) if self.pending_windows.is_empty() => {
                 self.tick(zone);
                 self.write(zone, &Content::Value(Bytes::from_static(b"0")), None);
             }
-            Action::Put(zone) => {
+            ExpiryAction::Put(zone) => {
                 self.write(zone, &Content::Value(Bytes::from_static(b"1000")), None);
             }
-            Action::Deliver(from, to, origin) => drop(self.deliver(from, to, origin)),
-            Action::Join(from, to) if from != to => self.join(from, to),
-            Action::Tick(zone) => self.tick(zone),
-            Action::StartWindow | Action::Delete(_) | Action::Reset(_) | Action::Join(..) => {}
+            ExpiryAction::Deliver(from, to, origin) => drop(self.deliver(from, to, origin)),
+            ExpiryAction::Join(from, to) if from != to => self.join(from, to),
+            ExpiryAction::Tick(zone) => self.tick(zone),
+            ExpiryAction::StartWindow
+            | ExpiryAction::Delete(_)
+            | ExpiryAction::Reset(_)
+            | ExpiryAction::Join(..) => {}
         }
     }
 
@@ -270,7 +275,7 @@ fn zones() -> impl Strategy<Value = (usize, usize, usize)> {
 }
 
 /// Generates increments and TTL changes that all happen before the first expiry is due.
-fn early_actions() -> impl Strategy<Value = Vec<Action>> {
+fn early_actions() -> impl Strategy<Value = Vec<ExpiryAction>> {
     let ttl = || {
         prop_oneof![
             Just(None),
@@ -278,49 +283,49 @@ fn early_actions() -> impl Strategy<Value = Vec<Action>> {
         ]
     };
     let action = prop_oneof![
-        2 => (1..9_u64).prop_map(Action::Wait),
-        4 => (0..3_usize, ttl()).prop_map(|(zone, ttl)| Action::Add(zone, ttl)),
-        3 => (0..3_usize, ttl()).prop_map(|(zone, ttl)| Action::SetTtl(zone, ttl)),
-        4 => zones().prop_map(|(from, to, origin)| Action::Deliver(from, to, origin)),
-        1 => (0..3_usize, 0..3_usize).prop_map(|(from, to)| Action::Join(from, to)),
+        2 => (1..9_u64).prop_map(ExpiryAction::Wait),
+        4 => (0..3_usize, ttl()).prop_map(|(zone, ttl)| ExpiryAction::Add(zone, ttl)),
+        3 => (0..3_usize, ttl()).prop_map(|(zone, ttl)| ExpiryAction::SetTtl(zone, ttl)),
+        4 => zones().prop_map(|(from, to, origin)| ExpiryAction::Deliver(from, to, origin)),
+        1 => (0..3_usize, 0..3_usize).prop_map(|(from, to)| ExpiryAction::Join(from, to)),
     ];
     prop::collection::vec(action, 1..16)
 }
 
 /// Generates the replication and clock steps that happen while the expiry times pass.
-fn late_actions() -> impl Strategy<Value = Vec<Action>> {
+fn late_actions() -> impl Strategy<Value = Vec<ExpiryAction>> {
     let action = prop_oneof![
-        2 => (100..900_u64).prop_map(Action::Wait),
-        3 => (0..3_usize).prop_map(Action::Tick),
-        5 => zones().prop_map(|(from, to, origin)| Action::Deliver(from, to, origin)),
-        1 => (0..3_usize, 0..3_usize).prop_map(|(from, to)| Action::Join(from, to)),
+        2 => (100..900_u64).prop_map(ExpiryAction::Wait),
+        3 => (0..3_usize).prop_map(ExpiryAction::Tick),
+        5 => zones().prop_map(|(from, to, origin)| ExpiryAction::Deliver(from, to, origin)),
+        1 => (0..3_usize, 0..3_usize).prop_map(|(from, to)| ExpiryAction::Join(from, to)),
     ];
     prop::collection::vec(action, 0..16)
 }
 
 /// Generates increments, some with a TTL that applies if they create the counter.
-fn increment_actions() -> impl Strategy<Value = Vec<Action>> {
+fn increment_actions() -> impl Strategy<Value = Vec<ExpiryAction>> {
     let ttl = prop_oneof![Just(None), (1..9_u64).prop_map(Some)];
     let action = prop_oneof![
-        2 => (1..4_u64).prop_map(Action::Wait),
-        5 => (0..3_usize, ttl).prop_map(|(zone, ttl)| Action::Add(zone, ttl)),
-        5 => zones().prop_map(|(from, to, origin)| Action::Deliver(from, to, origin)),
-        1 => (0..3_usize, 0..3_usize).prop_map(|(from, to)| Action::Join(from, to)),
-        2 => (0..3_usize).prop_map(Action::Tick),
+        2 => (1..4_u64).prop_map(ExpiryAction::Wait),
+        5 => (0..3_usize, ttl).prop_map(|(zone, ttl)| ExpiryAction::Add(zone, ttl)),
+        5 => zones().prop_map(|(from, to, origin)| ExpiryAction::Deliver(from, to, origin)),
+        1 => (0..3_usize, 0..3_usize).prop_map(|(from, to)| ExpiryAction::Join(from, to)),
+        2 => (0..3_usize).prop_map(ExpiryAction::Tick),
     ];
     prop::collection::vec(action, 0..16)
 }
 
-fn limiter_actions() -> impl Strategy<Value = Vec<Action>> {
+fn limiter_actions() -> impl Strategy<Value = Vec<ExpiryAction>> {
     let action = prop_oneof![
-        4 => (1..4_u64).prop_map(Action::Wait),
-        6 => (0..3_usize).prop_map(Action::CountRequest),
-        4 => Just(Action::StartWindow),
-        1 => (0..3_usize).prop_map(Action::Delete),
-        1 => (0..3_usize).prop_map(Action::Reset),
-        6 => zones().prop_map(|(from, to, origin)| Action::Deliver(from, to, origin)),
-        1 => (0..3_usize, 0..3_usize).prop_map(|(from, to)| Action::Join(from, to)),
-        2 => (0..3_usize).prop_map(Action::Tick),
+        4 => (1..4_u64).prop_map(ExpiryAction::Wait),
+        6 => (0..3_usize).prop_map(ExpiryAction::CountRequest),
+        4 => Just(ExpiryAction::StartWindow),
+        1 => (0..3_usize).prop_map(ExpiryAction::Delete),
+        1 => (0..3_usize).prop_map(ExpiryAction::Reset),
+        6 => zones().prop_map(|(from, to, origin)| ExpiryAction::Deliver(from, to, origin)),
+        1 => (0..3_usize, 0..3_usize).prop_map(|(from, to)| ExpiryAction::Join(from, to)),
+        2 => (0..3_usize).prop_map(ExpiryAction::Tick),
     ];
     prop::collection::vec(action, 1..32)
 }
@@ -331,7 +336,7 @@ proptest! {
     fn counter_keeps_all_increments_until_its_effective_expiry(
         early in early_actions(), late in late_actions(),
     ) {
-        let mut world = World::new(0);
+        let mut world = ExpirySimulation::new(0);
         for act in &early {
             world.step(*act);
         }
@@ -354,12 +359,12 @@ proptest! {
 
     #[test]
     fn rate_limit_counter_always_resets_eventually(acts in limiter_actions(), window_ms in 2..6_u64) {
-        let mut world = World::new(window_ms);
+        let mut world = ExpirySimulation::new(window_ms);
         for act in &acts {
             world.step(*act);
         }
         while !world.pending_windows.is_empty() {
-            world.step(Action::StartWindow);
+            world.step(ExpiryAction::StartWindow);
         }
         world.settle();
         world.now_ms += 100;
@@ -373,7 +378,7 @@ proptest! {
     fn new_counter_is_unaffected_by_earlier_expiries(
         before in limiter_actions(), zone in 0..3_usize, after in late_actions(),
     ) {
-        let mut world = World::new(3);
+        let mut world = ExpirySimulation::new(3);
         for act in &before {
             world.step(*act);
         }
@@ -397,11 +402,11 @@ proptest! {
     fn integer_put_without_ttl_outlives_counters_created_in_other_zones(
         before in increment_actions(), zone in 0..3_usize, after in increment_actions(),
     ) {
-        let mut world = World::new(0);
+        let mut world = ExpirySimulation::new(0);
         for act in before {
             world.step(act);
         }
-        world.step(Action::Put(zone));
+        world.step(ExpiryAction::Put(zone));
         for act in after {
             world.step(act);
         }
@@ -416,14 +421,14 @@ proptest! {
     fn ttl_set_on_a_persistent_integer_applies_to_concurrent_increments(
         before in increment_actions(), put in 0..3_usize, giver in 0..3_usize, after in increment_actions(),
     ) {
-        let mut world = World::new(0);
-        world.step(Action::Put(put));
+        let mut world = ExpirySimulation::new(0);
+        world.step(ExpiryAction::Put(put));
         world.settle();
         for act in before {
             world.step(act);
         }
-        world.step(Action::SetTtl(giver, Some(3)));
-        for act in after.into_iter().filter(|act| !matches!(act, Action::Wait(_))) {
+        world.step(ExpiryAction::SetTtl(giver, Some(3)));
+        for act in after.into_iter().filter(|act| !matches!(act, ExpiryAction::Wait(_))) {
             world.step(act);
         }
         world.now_ms += 100;
@@ -435,7 +440,7 @@ proptest! {
 
     #[test]
     fn counter_has_the_same_value_in_the_lww_view(acts in limiter_actions()) {
-        let mut world = World::new(3);
+        let mut world = ExpirySimulation::new(3);
         for act in acts {
             world.step(act);
             for zone in world.zones.iter().filter(|zone| zone.set.versions().len() == 1) {

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, Renaming, Replace, Sibling, SiblingDedup,
-    SiblingSet, VersionVector, ZoneId,
+    ActorRenaming, CausalContext, Content, Dot, Hlc, Incarnation, ReplaceMode, Sibling,
+    SiblingDedup, SiblingSet, VersionVector, ZoneId,
 };
 use proptest::prelude::*;
 
 #[derive(Clone, Copy, Debug)]
-enum Action {
+enum CounterAction {
     Add(usize, i64),
     Set(usize, i64),
     Delete(usize),
@@ -27,14 +27,14 @@ enum Action {
 }
 
 #[derive(Clone)]
-struct Effect {
+struct ReplicatedWrite {
     sibling: Sibling,
     replaced: CausalContext,
 }
 
 /// The reference model's record of an increment, or of a write that set or deleted the counter.
 #[derive(Clone)]
-struct Write {
+struct ModelWrite {
     /// The amount of an increment, or the value that the counter was set to.
     by: i64,
     is_increment: bool,
@@ -43,30 +43,30 @@ struct Write {
 }
 
 #[derive(Clone)]
-struct Zone {
+struct SimulatedZone {
     incarnation: Incarnation,
     received: VersionVector,
     set: SiblingSet,
     seen: BTreeSet<Dot>,
 }
 
-struct World {
-    zones: Vec<Zone>,
-    copies: Vec<Zone>,
-    effects: BTreeMap<Dot, Effect>,
-    writes: BTreeMap<Dot, Write>,
+struct CounterSimulation {
+    zones: Vec<SimulatedZone>,
+    copies: Vec<SimulatedZone>,
+    effects: BTreeMap<Dot, ReplicatedWrite>,
+    writes: BTreeMap<Dot, ModelWrite>,
     now: u64,
 }
 
-impl World {
+impl CounterSimulation {
     fn new() -> Self {
-        let zone = |id| Zone {
+        let zone = |id| SimulatedZone {
             incarnation: Incarnation::new(ZoneId(id), 1),
             received: VersionVector::new(),
             set: SiblingSet::new(),
             seen: BTreeSet::new(),
         };
-        let zones: Vec<Zone> = (1..=3).map(zone).collect();
+        let zones: Vec<SimulatedZone> = (1..=3).map(zone).collect();
         Self {
             copies: zones.clone(),
             zones,
@@ -82,7 +82,7 @@ impl World {
         let dot = Dot::new(local.incarnation, local.received.get(local.incarnation) + 1);
         let replaced = local.set.replaced_context(
             local.incarnation.zone(),
-            &Replace::All,
+            &ReplaceMode::All,
             SiblingDedup::Content,
         );
         let Ok(content) = local.set.resolve_write(requested, &replaced, dot) else {
@@ -111,14 +111,15 @@ impl World {
         let (is_increment, at) = (!is_reset, Hlc(self.now));
         self.writes.insert(
             dot,
-            Write {
+            ModelWrite {
                 by,
                 is_increment,
                 at,
                 seen,
             },
         );
-        self.effects.insert(dot, Effect { sibling, replaced });
+        self.effects
+            .insert(dot, ReplicatedWrite { sibling, replaced });
     }
 
     fn deliver(&mut self, from: usize, to: usize, actor: usize) -> bool {
@@ -175,7 +176,7 @@ impl World {
         let above = self.copies[zone].received.get(self.zones[zone].incarnation);
         let own = self.zones[zone].incarnation;
         let to = Incarnation::new(own.zone(), own.nonce() + 1);
-        let renaming = Renaming {
+        let renaming = ActorRenaming {
             from: own,
             above,
             to,
@@ -210,19 +211,21 @@ impl World {
         self.copies[zone] = local.clone();
     }
 
-    fn step(&mut self, action: Action) {
+    fn step(&mut self, action: CounterAction) {
         match action {
-            Action::Add(zone, by) => self.write(zone, &Content::Add(by), by),
-            Action::Set(zone, to) => {
+            CounterAction::Add(zone, by) => self.write(zone, &Content::Add(by), by),
+            CounterAction::Set(zone, to) => {
                 let value = Bytes::from(to.to_string());
                 self.write(zone, &Content::Value(value), to);
             }
-            Action::Delete(zone) => self.write(zone, &Content::Tombstone, 0),
-            Action::SetExpiry(zone) => self.write(zone, &Content::SetExpiry, 0),
-            Action::Deliver(from, to, actor) if from != to => drop(self.deliver(from, to, actor)),
-            Action::Join(from, to) if from != to => self.join(from, to),
-            Action::Rollback(zone) => self.roll_back(zone),
-            Action::Deliver(..) | Action::Join(..) => {}
+            CounterAction::Delete(zone) => self.write(zone, &Content::Tombstone, 0),
+            CounterAction::SetExpiry(zone) => self.write(zone, &Content::SetExpiry, 0),
+            CounterAction::Deliver(from, to, actor) if from != to => {
+                drop(self.deliver(from, to, actor))
+            }
+            CounterAction::Join(from, to) if from != to => self.join(from, to),
+            CounterAction::Rollback(zone) => self.roll_back(zone),
+            CounterAction::Deliver(..) | CounterAction::Join(..) => {}
         }
     }
 
@@ -266,16 +269,16 @@ fn counter_value(set: &SiblingSet) -> i64 {
         .unwrap()
 }
 
-fn any_actions() -> impl Strategy<Value = Vec<Action>> {
+fn any_actions() -> impl Strategy<Value = Vec<CounterAction>> {
     let zone = 0..3_usize;
     let action = prop_oneof![
-        6 => (zone.clone(), prop_oneof![Just(1), Just(2), Just(5), Just(-3)]).prop_map(|(zone, by)| Action::Add(zone, by)),
-        1 => (zone.clone(), 10..12_i64).prop_map(|(zone, to)| Action::Set(zone, to)),
-        1 => zone.clone().prop_map(Action::Delete),
-        1 => zone.clone().prop_map(Action::SetExpiry),
-        7 => (zone.clone(), zone.clone(), 0..9_usize).prop_map(|(from, to, actor)| Action::Deliver(from, to, actor)),
-        1 => (zone.clone(), zone.clone()).prop_map(|(from, to)| Action::Join(from, to)),
-        1 => zone.prop_map(Action::Rollback),
+        6 => (zone.clone(), prop_oneof![Just(1), Just(2), Just(5), Just(-3)]).prop_map(|(zone, by)| CounterAction::Add(zone, by)),
+        1 => (zone.clone(), 10..12_i64).prop_map(|(zone, to)| CounterAction::Set(zone, to)),
+        1 => zone.clone().prop_map(CounterAction::Delete),
+        1 => zone.clone().prop_map(CounterAction::SetExpiry),
+        7 => (zone.clone(), zone.clone(), 0..9_usize).prop_map(|(from, to, actor)| CounterAction::Deliver(from, to, actor)),
+        1 => (zone.clone(), zone.clone()).prop_map(|(from, to)| CounterAction::Join(from, to)),
+        1 => zone.prop_map(CounterAction::Rollback),
     ];
     prop::collection::vec(action, 1..28)
 }
@@ -284,7 +287,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(3_000))]
     #[test]
     fn increments_of_all_zones_are_summed_and_reset_cancels_only_those_it_saw(acts in any_actions()) {
-        let mut world = World::new();
+        let mut world = CounterSimulation::new();
         for act in &acts {
             world.step(*act);
         }

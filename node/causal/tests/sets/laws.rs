@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sibling, SiblingDedup,
+    CausalContext, Content, Dot, Hlc, Incarnation, OpId, ReplaceMode, Sibling, SiblingDedup,
     SiblingSet, TransactionTag, VersionVector, ZoneId, put_context,
 };
 use proptest::prelude::*;
@@ -133,7 +133,7 @@ proptest! {
         before in any_set(), given in any_context(), zone in 1..4u16,
     ) {
         let written = dot(zone, 50);
-        let replace = Replace::Exactly(given.clone());
+        let replace = ReplaceMode::Exactly(given.clone());
         let replaced = before.replaced_context(ZoneId(zone), &replace, SiblingDedup::Content);
         let mut after = before.clone();
         after.apply(sibling(written), &replaced, &VersionVector::new());

@@ -8,29 +8,32 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use crate::world::{Action, KEYS, Mode, Shipment, World, Write};
+use crate::world::{
+    KEYS, ReplicationSimulation, SimulatedReplaceMode, SimulatedWrite, SimulationAction,
+    WriteDelivery,
+};
 
 const ZONES: usize = 3;
 const CLIENTS: usize = 3;
 
-fn any_mode() -> impl Strategy<Value = Mode> {
-    prop_oneof![3 => Just(Mode::Newest), 1 => Just(Mode::All), 1 => Just(Mode::EmptyContext), 4 => Just(Mode::ClientContext)]
+fn any_mode() -> impl Strategy<Value = SimulatedReplaceMode> {
+    prop_oneof![3 => Just(SimulatedReplaceMode::Newest), 1 => Just(SimulatedReplaceMode::All), 1 => Just(SimulatedReplaceMode::EmptyContext), 4 => Just(SimulatedReplaceMode::ClientContext)]
 }
 
-fn any_action() -> impl Strategy<Value = Action> {
+fn any_action() -> impl Strategy<Value = SimulationAction> {
     let zone = || 0..ZONES;
     prop_oneof![
         8 => (zone(), 0..KEYS, 0..CLIENTS, any_mode(), prop::bool::weighted(0.2))
-            .prop_map(|(zone, key, client, mode, delete)| Action::Write(Write { zone, key, client, mode }, delete)),
+            .prop_map(|(zone, key, client, mode, delete)| SimulationAction::Write(SimulatedWrite { zone, key, client, mode }, delete)),
         1 => (zone(), zone(), 0..KEYS)
-            .prop_map(|(a, b, key)| Action::WriteInTwoZones { zones: [a, b], key }),
-        3 => (zone(), 0..KEYS, 0..CLIENTS).prop_map(|(zone, key, client)| Action::Read { zone, key, client }),
+            .prop_map(|(a, b, key)| SimulationAction::WriteInTwoZones { zones: [a, b], key }),
+        3 => (zone(), 0..KEYS, 0..CLIENTS).prop_map(|(zone, key, client)| SimulationAction::Read { zone, key, client }),
         8 => (zone(), zone(), 0..8usize, 0..3u64, 1..5usize)
-            .prop_map(|(from, to, incarnation, again, count)| Action::Deliver(Shipment { from, to, incarnation, resend: again, count })),
-        1 => zone().prop_map(|zone| Action::Reincarnate { zone }),
-        1 => (zone(), zone()).prop_map(|(from, to)| Action::BeginAntiEntropy { from, to }),
-        2 => zone().prop_map(|zone| Action::RepairOneKey { zone }),
-        1 => zone().prop_map(|zone| Action::AbandonAntiEntropy { zone }),
+            .prop_map(|(from, to, incarnation, again, count)| SimulationAction::Deliver(WriteDelivery { from, to, incarnation, resend: again, count })),
+        1 => zone().prop_map(|zone| SimulationAction::Reincarnate { zone }),
+        1 => (zone(), zone()).prop_map(|(from, to)| SimulationAction::BeginAntiEntropy { from, to }),
+        2 => zone().prop_map(|zone| SimulationAction::RepairOneKey { zone }),
+        1 => zone().prop_map(|zone| SimulationAction::AbandonAntiEntropy { zone }),
     ]
 }
 
@@ -39,11 +42,11 @@ proptest! {
     fn fully_replicated_zones_converge_without_losing_writes(
         actions in prop::collection::vec(any_action(), 1..80), absent_is_received: bool,
     ) {
-        let mut world = World::new(3, absent_is_received);
+        let mut world = ReplicationSimulation::new(3, absent_is_received);
         world.run(&actions);
         world.settle();
         for zone in 0..ZONES {
-            prop_assert_eq!(world.stored(zone), world.stored(0), "zone {}", zone);
+            prop_assert_eq!(world.encoded_sets(zone), world.encoded_sets(0), "zone {}", zone);
         }
         for (key, set) in world.sets(0) {
             let dots: BTreeSet<_> = set.siblings().iter().map(|sibling| sibling.dot).collect();
@@ -55,12 +58,12 @@ proptest! {
     fn anti_entropy_gives_the_same_state_as_ordered_delivery(
         actions in prop::collection::vec(any_action(), 1..60), from in 0..ZONES, to in 0..ZONES,
     ) {
-        let mut ordered = World::new(3, false);
-        let ships = |action: &Action| !matches!(action, Action::BeginAntiEntropy { .. });
+        let mut ordered = ReplicationSimulation::new(3, false);
+        let ships = |action: &SimulationAction| !matches!(action, SimulationAction::BeginAntiEntropy { .. });
         ordered.run(&actions.into_iter().filter(ships).collect::<Vec<_>>());
         let mut compared = ordered.clone();
         ordered.deliver_all(from, to);
         compared.run_anti_entropy(from, to);
-        prop_assert_eq!(ordered.stored(to), compared.stored(to));
+        prop_assert_eq!(ordered.encoded_sets(to), compared.encoded_sets(to));
     }
 }

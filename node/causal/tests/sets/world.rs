@@ -11,43 +11,43 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, OpId, Replace, Sibling, SiblingDedup,
+    CausalContext, Content, Dot, Hlc, Incarnation, OpId, ReplaceMode, Sibling, SiblingDedup,
     SiblingSet, VersionVector, ZoneId, put_context,
 };
 
 pub(crate) type Key = u8;
-type Dots = BTreeSet<Dot>;
+type DotSet = BTreeSet<Dot>;
 
 pub(crate) const KEYS: Key = 2;
 
 /// One replicated write, with the writes of the key that its author had seen.
 #[derive(Clone)]
-struct Effect {
+struct ReplicatedWrite {
     key: Key,
     sibling: Sibling,
     replaced: CausalContext,
-    observed: Observed,
+    observed: ObservedWrites,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Observed {
-    seen: Dots,
-    returned: Dots,
+struct ObservedWrites {
+    seen: DotSet,
+    returned: DotSet,
 }
 
 #[derive(Clone)]
-struct Zone {
+struct SimulatedZone {
     incarnation: Incarnation,
     received: VersionVector,
     sets: BTreeMap<Key, SiblingSet>,
     /// The writes of each key that this zone has learned through anti-entropy. They exceed
     /// `received` after an unfinished anti-entropy round.
     known: BTreeMap<Key, VersionVector>,
-    anti_entropy: Option<AntiEntropy>,
+    anti_entropy: Option<SimulatedAntiEntropy>,
 }
 
 #[derive(Clone)]
-struct AntiEntropy {
+struct SimulatedAntiEntropy {
     view: BTreeMap<Key, SiblingSet>,
     view_known: BTreeMap<Key, VersionVector>,
     seen: VersionVector,
@@ -56,7 +56,7 @@ struct AntiEntropy {
 
 /// The way in which a simulated write specifies the siblings to replace.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Mode {
+pub(crate) enum SimulatedReplaceMode {
     Newest,
     All,
     EmptyContext,
@@ -66,11 +66,11 @@ pub(crate) enum Mode {
 /// The parameters of a simulated write: its zone, key and client, and how it selects the siblings
 /// to replace.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Write {
+pub(crate) struct SimulatedWrite {
     pub(crate) zone: usize,
     pub(crate) key: Key,
     pub(crate) client: usize,
-    pub(crate) mode: Mode,
+    pub(crate) mode: SimulatedReplaceMode,
 }
 
 pub(crate) type IsDelete = bool;
@@ -78,7 +78,7 @@ pub(crate) type IsDelete = bool;
 /// A delivery of up to `count` writes of one writer from one zone to another. It starts by
 /// repeating the last `resend` writes that the receiver already has.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shipment {
+pub(crate) struct WriteDelivery {
     pub(crate) from: usize,
     pub(crate) to: usize,
     pub(crate) incarnation: usize,
@@ -87,8 +87,8 @@ pub(crate) struct Shipment {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Action {
-    Write(Write, IsDelete),
+pub(crate) enum SimulationAction {
+    Write(SimulatedWrite, IsDelete),
     WriteInTwoZones {
         zones: [usize; 2],
         key: Key,
@@ -98,7 +98,7 @@ pub(crate) enum Action {
         key: Key,
         client: usize,
     },
-    Deliver(Shipment),
+    Deliver(WriteDelivery),
     Reincarnate {
         zone: usize,
     },
@@ -115,23 +115,23 @@ pub(crate) enum Action {
 }
 
 #[derive(Clone)]
-pub(crate) struct World {
-    zones: Vec<Zone>,
+pub(crate) struct ReplicationSimulation {
+    zones: Vec<SimulatedZone>,
     incarnations: Vec<Incarnation>,
-    effects: BTreeMap<Incarnation, Vec<Effect>>,
-    client_contexts: BTreeMap<(usize, Key), (CausalContext, Observed)>,
+    effects: BTreeMap<Incarnation, Vec<ReplicatedWrite>>,
+    client_contexts: BTreeMap<(usize, Key), (CausalContext, ObservedWrites)>,
     /// Whether an absent key counts as having seen all received writes, as it does when tombstones
     /// are dropped.
     absent_is_received: bool,
     now: u64,
 }
 
-impl World {
+impl ReplicationSimulation {
     pub(crate) fn new(zones: u16, absent_is_received: bool) -> Self {
         let incarnations: Vec<_> = (1..=zones)
             .map(|zone| Incarnation::new(ZoneId(zone), 1))
             .collect();
-        let zone = |incarnation: &Incarnation| Zone {
+        let zone = |incarnation: &Incarnation| SimulatedZone {
             incarnation: *incarnation,
             received: VersionVector::new(),
             sets: BTreeMap::new(),
@@ -150,17 +150,17 @@ impl World {
         }
     }
 
-    pub(crate) fn run(&mut self, actions: &[Action]) {
+    pub(crate) fn run(&mut self, actions: &[SimulationAction]) {
         for action in actions {
             self.step(*action);
             self.check_every_set();
         }
     }
 
-    fn step(&mut self, action: Action) {
+    fn step(&mut self, action: SimulationAction) {
         self.now += 1;
         match action {
-            Action::Write(write, is_delete) => {
+            SimulationAction::Write(write, is_delete) => {
                 let value = Bytes::from(format!("value {}", self.now));
                 let content = if is_delete {
                     Content::Tombstone
@@ -169,41 +169,41 @@ impl World {
                 };
                 self.write(write, content, None);
             }
-            Action::WriteInTwoZones { zones, key } => {
+            SimulationAction::WriteInTwoZones { zones, key } => {
                 let op_id = OpId {
                     stamp_ms: 0,
                     id: u128::from(self.now),
                 };
                 let content = Content::Value(Bytes::from(format!("retried {}", self.now)));
                 for zone in zones {
-                    let write = Write {
+                    let write = SimulatedWrite {
                         zone,
                         key,
                         client: 0,
-                        mode: Mode::Newest,
+                        mode: SimulatedReplaceMode::Newest,
                     };
                     self.write(write, content.clone(), Some(op_id));
                 }
             }
-            Action::Read { zone, key, client } => {
-                let observed = Observed {
+            SimulationAction::Read { zone, key, client } => {
+                let observed = ObservedWrites {
                     seen: self.everything_known(zone, key),
-                    returned: self.live(zone, key),
+                    returned: self.expected_siblings(zone, key),
                 };
                 let context = self.set(zone, key).read_context();
                 self.client_contexts
                     .insert((client, key), (context, observed));
             }
-            Action::Deliver(shipment) => self.deliver(shipment),
-            Action::Reincarnate { zone } => {
+            SimulationAction::Deliver(shipment) => self.deliver(shipment),
+            SimulationAction::Reincarnate { zone } => {
                 let old = self.zones[zone].incarnation;
                 let fresh = Incarnation::new(old.zone(), old.nonce() + 1);
                 self.zones[zone].incarnation = fresh;
                 self.incarnations.push(fresh);
             }
-            Action::BeginAntiEntropy { from, to } => self.begin_anti_entropy(from, to),
-            Action::RepairOneKey { zone } => self.repair_one_key(zone),
-            Action::AbandonAntiEntropy { zone } => self.zones[zone].anti_entropy = None,
+            SimulationAction::BeginAntiEntropy { from, to } => self.begin_anti_entropy(from, to),
+            SimulationAction::RepairOneKey { zone } => self.repair_one_key(zone),
+            SimulationAction::AbandonAntiEntropy { zone } => self.zones[zone].anti_entropy = None,
         }
     }
 
@@ -227,7 +227,7 @@ impl World {
         known
     }
 
-    fn known_effects(&self, zone: usize, key: Key) -> impl Iterator<Item = &Effect> {
+    fn known_effects(&self, zone: usize, key: Key) -> impl Iterator<Item = &ReplicatedWrite> {
         let known = self.known(zone, key);
         let all = self
             .effects
@@ -238,8 +238,8 @@ impl World {
     }
 
     /// Returns the siblings that `key` should have in `zone`, according to the model.
-    fn live(&self, zone: usize, key: Key) -> Dots {
-        let mut live: Dots = self
+    fn expected_siblings(&self, zone: usize, key: Key) -> DotSet {
+        let mut live: DotSet = self
             .known_effects(zone, key)
             .map(|effect| effect.sibling.dot)
             .collect();
@@ -249,7 +249,7 @@ impl World {
         live
     }
 
-    fn everything_known(&self, zone: usize, key: Key) -> Dots {
+    fn everything_known(&self, zone: usize, key: Key) -> DotSet {
         let effects = self.known_effects(zone, key);
         effects
             .flat_map(|effect| {
@@ -265,8 +265,8 @@ impl World {
 
     /// Computes the writes that a write without a causal context replaces (protocol rule 2), by
     /// brute force over the writes that the model considers current.
-    fn replaced_when_blind(&self, zone: usize, key: Key) -> Observed {
-        let live = self.live(zone, key);
+    fn replaced_when_blind(&self, zone: usize, key: Key) -> ObservedWrites {
+        let live = self.expected_siblings(zone, key);
         let siblings: Vec<&Sibling> = self
             .known_effects(zone, key)
             .map(|effect| &effect.sibling)
@@ -283,7 +283,7 @@ impl World {
                 .iter()
                 .all(|sibling| sibling.content == Content::Tombstone)
         {
-            return Observed {
+            return ObservedWrites {
                 seen: self.everything_known(zone, key),
                 returned: live,
             };
@@ -299,15 +299,15 @@ impl World {
             .iter()
             .filter(|sibling| Some(content_of(sibling)) == newest)
             .map(|sibling| sibling.dot);
-        let dots: Dots = dots.collect();
-        Observed {
+        let dots: DotSet = dots.collect();
+        ObservedWrites {
             seen: dots.clone(),
             returned: dots,
         }
     }
 
-    fn write(&mut self, write: Write, content: Content, op_id: Option<OpId>) {
-        let Write {
+    fn write(&mut self, write: SimulatedWrite, content: Content, op_id: Option<OpId>) {
+        let SimulatedWrite {
             zone,
             key,
             client,
@@ -320,16 +320,21 @@ impl World {
             .cloned()
             .unwrap_or_default();
         let (replace, mut observed) = match mode {
-            Mode::Newest => (Replace::Newest, self.replaced_when_blind(zone, key)),
-            Mode::All => {
-                let observed = Observed {
-                    seen: self.everything_known(zone, key),
-                    returned: self.live(zone, key),
-                };
-                (Replace::All, observed)
+            SimulatedReplaceMode::Newest => {
+                (ReplaceMode::Newest, self.replaced_when_blind(zone, key))
             }
-            Mode::EmptyContext => (Replace::Exactly(CausalContext::new()), Observed::default()),
-            Mode::ClientContext => (Replace::Exactly(previous.0), previous.1),
+            SimulatedReplaceMode::All => {
+                let observed = ObservedWrites {
+                    seen: self.everything_known(zone, key),
+                    returned: self.expected_siblings(zone, key),
+                };
+                (ReplaceMode::All, observed)
+            }
+            SimulatedReplaceMode::EmptyContext => (
+                ReplaceMode::Exactly(CausalContext::new()),
+                ObservedWrites::default(),
+            ),
+            SimulatedReplaceMode::ClientContext => (ReplaceMode::Exactly(previous.0), previous.1),
         };
         let incarnation = self.zones[zone].incarnation;
         let replaced = set.replaced_context(incarnation.zone(), &replace, SiblingDedup::Content);
@@ -343,7 +348,7 @@ impl World {
             op_id,
             transaction: None,
         };
-        let effect = Effect {
+        let effect = ReplicatedWrite {
             key,
             sibling: sibling.clone(),
             replaced: replaced.clone(),
@@ -357,7 +362,10 @@ impl World {
         self.zones[zone].sets.insert(key, set);
         observed.returned.insert(dot);
         observed.seen.insert(dot);
-        if observed.seen.is_superset(&self.live(zone, key)) {
+        if observed
+            .seen
+            .is_superset(&self.expected_siblings(zone, key))
+        {
             observed.seen = self.everything_known(zone, key);
         }
         self.client_contexts
@@ -367,8 +375,8 @@ impl World {
     /// Delivers the writes that `shipment` specifies, as far as the sending zone has them. Delivers
     /// nothing while the receiver is in an anti-entropy round with a zone that has more of that
     /// writer's writes than it does.
-    fn deliver(&mut self, shipment: Shipment) {
-        let Shipment {
+    fn deliver(&mut self, shipment: WriteDelivery) {
+        let WriteDelivery {
             from,
             to,
             incarnation,
@@ -408,7 +416,7 @@ impl World {
         let source = &self.zones[from];
         let view_known = (0..KEYS).map(|key| (key, self.known(from, key))).collect();
         let (view, seen) = (source.sets.clone(), source.received.clone());
-        self.zones[to].anti_entropy = Some(AntiEntropy {
+        self.zones[to].anti_entropy = Some(SimulatedAntiEntropy {
             view,
             view_known,
             seen,
@@ -443,10 +451,10 @@ impl World {
     fn check_every_set(&self) {
         for (zone, state) in self.zones.iter().enumerate() {
             for (key, set) in &state.sets {
-                let dots: Dots = set.siblings().iter().map(|sibling| sibling.dot).collect();
+                let dots: DotSet = set.siblings().iter().map(|sibling| sibling.dot).collect();
                 assert_eq!(
                     dots,
-                    self.live(zone, *key),
+                    self.expected_siblings(zone, *key),
                     "zone {zone}, key {key}: {set:?}"
                 );
             }
@@ -469,7 +477,7 @@ impl World {
 
     pub(crate) fn deliver_all(&mut self, from: usize, to: usize) {
         for incarnation in 0..self.incarnations.len() {
-            self.deliver(Shipment {
+            self.deliver(WriteDelivery {
                 from,
                 to,
                 incarnation,
@@ -497,7 +505,7 @@ impl World {
     }
 
     /// Returns the encoded sets stored in `zone`.
-    pub(crate) fn stored(&self, zone: usize) -> BTreeMap<Key, Vec<u8>> {
+    pub(crate) fn encoded_sets(&self, zone: usize) -> BTreeMap<Key, Vec<u8>> {
         let encoded = |set: SiblingSet| {
             let mut bytes = Vec::new();
             set.encode(&mut bytes);
@@ -511,14 +519,14 @@ impl World {
 
     /// Returns the writes of `key`, from all zones, that must survive: all except those that a
     /// client had read or made itself, and then replaced.
-    pub(crate) fn expected_survivors(&self, key: Key) -> Dots {
+    pub(crate) fn expected_survivors(&self, key: Key) -> DotSet {
         let of_key = || {
             self.effects
                 .values()
                 .flatten()
                 .filter(move |effect| effect.key == key)
         };
-        let returned: Dots = of_key()
+        let returned: DotSet = of_key()
             .flat_map(|effect| effect.observed.returned.iter().copied())
             .collect();
         of_key()

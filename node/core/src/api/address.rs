@@ -122,7 +122,7 @@ mod tests {
         };
         let snapshot = PeerMessage::RaftSnapshot {
             group,
-            body: crate::api::message::RaftSnapshot::Lost { snapshot: 1 },
+            body: crate::api::message::RaftSnapshotMessage::Lost { snapshot: 1 },
         };
         assert_eq!(incoming(snapshot, &Catalog::default(), 2).0, 1);
     }

@@ -22,13 +22,13 @@ pub struct HandoverRequest {
     /// How the requesting group takes over the leases of `source`.
     pub transfer: LeaseTransfer,
     /// Where the page starts.
-    pub from: HandoverPosition,
+    pub from: HandoverPageCursor,
 }
 
 /// A pagination cursor into the op ids and leases that a Raft group of an altered keyspace hands
 /// over to its replacement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HandoverPosition {
+pub struct HandoverPageCursor {
     /// The incarnation of the old group, which identifies the log that `operations` refers to. A
     /// group that was restored from an old disk reuses log indexes, so a request with another
     /// incarnation starts from the beginning.
@@ -38,13 +38,13 @@ pub struct HandoverPosition {
     pub operations: Bytes,
     /// The cursor into the lease records. `None` unless the old groups are being sealed, which
     /// stops their writes.
-    pub leases: Option<LeasePosition>,
+    pub leases: Option<LeaseRecordCursor>,
 }
 
 /// A pagination cursor into the lease records of a Raft group that a keyspace alter has sealed
 /// (closed to writes).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LeasePosition {
+pub enum LeaseRecordCursor {
     /// The next page starts at the lease with this storage key. The keys that are attached to
     /// leases follow after all leases.
     Leases(Bytes),
@@ -55,7 +55,7 @@ pub enum LeasePosition {
     End,
 }
 
-impl LeasePosition {
+impl LeaseRecordCursor {
     /// The cursor before the first lease record.
     pub const START: Self = Self::Leases(Bytes::new());
 }
@@ -65,7 +65,7 @@ impl LeasePosition {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoverPage {
     /// Where the next page starts.
-    pub next: HandoverPosition,
+    pub next: HandoverPageCursor,
     /// Whether the sending group has more op id (idempotency key) records beyond `next`.
     pub has_backlog: bool,
     /// The timestamp below which the sending group no longer retains op ids
@@ -73,10 +73,10 @@ pub struct HandoverPage {
     pub op_floor_ms: u64,
     /// The timestamp below which the sending group may have lost op ids, through a disk loss or a
     /// rollback (`ShardMeta::ops_lost_before_ms`).
-    pub forgot_before_ms: u64,
+    pub ops_lost_before_ms: u64,
     /// The timestamp below which a counter increment that is unknown to the sending group may have
     /// taken effect in a former home zone (`ShardMeta::increment_floor_ms`).
-    pub add_floor_ms: u64,
+    pub increment_floor_ms: u64,
     /// An upper bound of the lease fencing tokens that the sending group has issued.
     pub last_token: u64,
     /// Transaction op ids, 16 bytes each, with their encoded records.
@@ -101,7 +101,7 @@ pub struct AttachedKey {
 /// The log operation by which a new Raft group of an altered keyspace stores one page of op ids and
 /// leases from a group that it replaces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AdoptOp {
+pub struct AdoptHandoverOp {
     /// The request that returned the page. The operation has no effect unless the request starts at
     /// the cursor that the adopting group has stored.
     pub request: HandoverRequest,
@@ -136,7 +136,7 @@ impl HandoverPage {
     }
 }
 
-impl AdoptOp {
+impl AdoptHandoverOp {
     /// Returns an upper bound of the encoded size.
     pub(crate) fn encoded_bytes(&self) -> usize {
         let sources = self.sources.len() * RECORD_OVERHEAD_BYTES;
@@ -144,11 +144,13 @@ impl AdoptOp {
     }
 }
 
-impl HandoverPosition {
+impl HandoverPageCursor {
     fn variable_bytes(&self) -> usize {
         let key_bytes = match &self.leases {
-            Some(LeasePosition::Leases(key) | LeasePosition::AttachedKeys(key)) => key.len(),
-            Some(LeasePosition::End) | None => 0,
+            Some(LeaseRecordCursor::Leases(key) | LeaseRecordCursor::AttachedKeys(key)) => {
+                key.len()
+            }
+            Some(LeaseRecordCursor::End) | None => 0,
         };
         self.operations.len() + key_bytes
     }

@@ -12,17 +12,17 @@ use serde::{Deserialize, Serialize};
 use crate::api::handover::{HandoverPage, HandoverRequest};
 use crate::api::levels::ZoneKeyState;
 use crate::api::mirror::{
-    Cut, MirrorPage, MirrorPointer, ReceiveOrder, ShardMirrorReport, ZoneReport,
+    Cut, MirrorPage, MirrorReceiveOrder, MirrorZoneReport, ServedGeneration, ShardMirrorReport,
 };
 use crate::api::request::{Read, Request, Response};
-use crate::api::transaction::{TransactionId, TransactionPart, TxnDecision, Vote};
+use crate::api::transaction::{PrepareVote, TransactionId, TransactionPart, TxnDecision};
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 
 /// A request from one core to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum InternalRequest {
     /// Prepares a shard's part of a transaction.
-    Prepare(Prepare),
+    Prepare(PrepareRequest),
     /// Sends the outcome of a transaction to a shard that prepared a part of it.
     Resolve {
         /// The keyspace.
@@ -70,7 +70,7 @@ pub enum InternalRequest {
     },
     /// Queries the leader of a shard in one zone for the writes that it has received, in order to
     /// measure staleness. The leader first confirms its leadership.
-    Measure {
+    MeasureStaleness {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
@@ -111,7 +111,7 @@ pub enum InternalRequest {
         /// The requesting zone.
         zone: ZoneId,
         /// The snapshots that the mirror zone currently serves and is receiving.
-        report: ZoneReport,
+        report: MirrorZoneReport,
     },
     /// Fetches a page of a snapshot for a mirror, from the node that retains the shard's state for
     /// that snapshot.
@@ -125,7 +125,7 @@ pub enum InternalRequest {
         shard: ShardId,
         /// The snapshot to copy and the generation number to store it under, if there is one to
         /// copy.
-        order: Option<ReceiveOrder>,
+        order: Option<MirrorReceiveOrder>,
         /// The number of the generation (snapshot copy) that the mirror zone serves.
         served_generation: u64,
     },
@@ -167,7 +167,7 @@ pub struct MirrorFetch {
 /// A two-phase commit request to prepare one shard's part of a transaction that another shard (the
 /// anchor shard) decides.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Prepare {
+pub struct PrepareRequest {
     /// The keyspace.
     pub keyspace: KeyspaceId,
     /// The shard.
@@ -190,7 +190,7 @@ pub struct Prepare {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum InternalResponse {
     /// The shard has prepared its part of the transaction, and returns its vote.
-    Voted(Vote),
+    Voted(PrepareVote),
     /// The shard has applied the outcome of the transaction.
     Resolved,
     /// The outcome of the transaction, or `None` while it is undecided.
@@ -204,7 +204,7 @@ pub enum InternalResponse {
     ViewConfirmed,
     /// The replication progress of a shard's leader after it confirmed its leadership, from which
     /// staleness is computed.
-    Measured {
+    StalenessMeasured {
         /// The index of the last log entry that the leader has applied.
         index: u64,
         /// The writes that the leader has received.
@@ -229,7 +229,7 @@ pub enum InternalResponse {
     MirrorProgress(ShardMirrorReport),
     /// The generation (snapshot copy) that the mirror zone serves, and an upper bound of its age in
     /// milliseconds, if known.
-    MirrorPointer(Option<(MirrorPointer, Option<u64>)>),
+    MirrorPointer(Option<(ServedGeneration, Option<u64>)>),
     /// A page of the transaction op ids and leases of a group that a keyspace alter replaces.
     HandoverPage(Box<HandoverPage>),
 }
@@ -257,7 +257,7 @@ impl InternalRequest {
             | Self::ViewConfirm {
                 keyspace, shard, ..
             }
-            | Self::Measure { keyspace, shard }
+            | Self::MeasureStaleness { keyspace, shard }
             | Self::ZoneKeyState {
                 keyspace, shard, ..
             }

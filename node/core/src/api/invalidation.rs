@@ -19,7 +19,7 @@ pub struct ChangePosition {
 /// A client-side cache's query for the keys of a shard that may have changed since its previous
 /// query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Invalidation {
+pub struct InvalidationQuery {
     /// The shard.
     pub shard: ShardId,
     /// Restricts the query to keys with this prefix.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use meridian_causal::{Hlc, OpId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::write::Waiter;
+use crate::api::write::ProposalWaiter;
 use crate::ids::KeyspaceId;
 
 /// The number of low bits of a fencing token that hold the acquisition counter. The bits above hold
@@ -81,7 +81,7 @@ pub struct LeaseGrant {
 
 /// The log operation that acquires a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AcquireOp {
+pub struct AcquireLeaseOp {
     /// The lease's name.
     pub name: Bytes,
     /// The time after which the lease expires unless it is renewed.
@@ -90,7 +90,7 @@ pub struct AcquireOp {
     /// key).
     pub owner: u128,
     /// The request that waits for the outcome.
-    pub waiter: Waiter,
+    pub waiter: ProposalWaiter,
 }
 
 /// The outcome of a lease operation, which is decided when its entry is applied.

@@ -4,23 +4,23 @@
 use meridian_causal::{Dot, SiblingSet, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::mirror::MirrorStamp;
+use crate::api::mirror::MirrorReadInfo;
 use crate::api::request::ReadResult;
 use crate::ids::{GroupId, NodeId};
 
 /// The part of a client's read-your-writes session that concerns the shard being read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Session {
+pub struct ShardSession {
     /// The writes that the session has read or made in this shard. At every read level, only a
     /// replica that has received all of them serves the read.
     pub after: VersionVector,
     /// The action to take if the local replica has not received all writes in `after`.
-    pub on_behind: OnBehind,
+    pub on_behind: OnReplicaBehind,
 }
 
 /// The action to take if the local replica has not received the writes that a read requires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OnBehind {
+pub enum OnReplicaBehind {
     /// The read waits for the writes, up to its deadline.
     #[default]
     Wait,
@@ -48,7 +48,7 @@ pub struct AnnotatedRead {
     /// For [`ReadLevel::Zones`], the responding zones that store each sibling.
     pub sibling_zones: Vec<(Dot, Vec<ZoneId>)>,
     /// For [`ReadLevel::Zones`], the snapshot that each responding mirror serves.
-    pub mirrors: Vec<(ZoneId, MirrorStamp)>,
+    pub mirrors: Vec<(ZoneId, MirrorReadInfo)>,
 }
 
 /// The group, node and staleness of the state from which a read is served.
@@ -70,5 +70,5 @@ pub struct ZoneKeyState {
     /// The writes that the zone had received.
     pub seen: VersionVector,
     /// The snapshot from which the key was read, if the zone is a mirror.
-    pub mirror: Option<MirrorStamp>,
+    pub mirror: Option<MirrorReadInfo>,
 }

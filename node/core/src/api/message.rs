@@ -10,7 +10,7 @@ use crate::api::relay::RelayedMessage;
 use crate::api::request::{Request, Response};
 use crate::api::write::Effect;
 use crate::error::Error;
-use crate::ids::{GroupId, NodeId, ReplicationSide, RequestId, ShardId, StoreGeneration};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint, RequestId, ShardId, StoreGeneration};
 
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,27 +45,27 @@ pub enum PeerMessage {
         /// The shard.
         shard: ShardId,
         /// The sending group.
-        from: ReplicationSide,
+        from: ReplicationEndpoint,
         /// The destination group. A node that does not lead this group forwards the message to the
         /// leader, at most once.
-        to: ReplicationSide,
+        to: ReplicationEndpoint,
         /// The node to respond to, which is the leader that created the message.
         reply_to: NodeId,
         /// Whether the message has already been forwarded once.
         forwarded: bool,
         /// The message.
-        body: Replication,
+        body: ReplicationMessage,
     },
     /// A message that is part of a Raft snapshot transfer.
     RaftSnapshot {
         /// The group.
         group: GroupId,
         /// The message.
-        body: RaftSnapshot,
+        body: RaftSnapshotMessage,
     },
     /// A message with which a node checks whether its store (data directory) is the one that its
     /// peers know for it.
-    Admission(Admission),
+    Admission(AdmissionMessage),
     /// A message between two nodes that cannot reach each other, relayed by a node that both can
     /// reach (see `membership::relay`). Requires
     /// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME).
@@ -75,7 +75,7 @@ pub enum PeerMessage {
 /// The messages of replication between zones, which the receiver drives. See
 /// `docs/internals/async-replication.md`.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Replication {
+pub enum ReplicationMessage {
     /// From the receiver: reports the replicated writes that it has and requests further ones. This
     /// message opens the stream, acknowledges writes and rewinds the stream.
     Subscribe {
@@ -203,7 +203,7 @@ pub enum Replication {
 /// The messages of a Raft snapshot transfer, in which the follower pulls pages from a storage
 /// snapshot that its leader holds open.
 #[derive(Clone, Debug, PartialEq)]
-pub enum RaftSnapshot {
+pub enum RaftSnapshotMessage {
     /// From the follower: requests the page that follows the key `after`.
     Fetch {
         /// The id of the snapshot.
@@ -234,7 +234,7 @@ pub enum RaftSnapshot {
 /// A node with an empty store learns from them whether it may bootstrap the cluster or was wiped,
 /// and the control group learns the store of every node. See `membership::bootstrap`.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Admission {
+pub enum AdmissionMessage {
     /// Announces the sender's identity. The receiver persists the identity before it responds.
     Hello {
         /// The name of the cluster.

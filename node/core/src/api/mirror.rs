@@ -23,7 +23,7 @@ pub struct Cut {
 /// Identifies the generation (numbered copy of a home zone snapshot) from which a mirror served a
 /// read, and gives its age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorStamp {
+pub struct MirrorReadInfo {
     /// The number of the mirror's snapshot copy. Each zone numbers its own copies.
     pub generation: u64,
     /// The id of the home zone's snapshot that the mirror copied.
@@ -36,7 +36,7 @@ pub struct MirrorStamp {
 
 /// The state that a mirror zone reports to the home zone when it polls for a new snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ZoneReport {
+pub struct MirrorZoneReport {
     /// The number of the generation (snapshot copy) that the zone serves, or 0 if there is none.
     pub generation: u64,
     /// The time at which the home zone took the snapshot that the zone serves, or 0 if it serves
@@ -82,7 +82,7 @@ impl ShardMirrorReport {
 /// An instruction to the nodes of a mirror zone to copy a snapshot of the home zone, and to store
 /// it as a new numbered generation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReceiveOrder {
+pub struct MirrorReceiveOrder {
     /// The generation number under which the mirror stores the new copy.
     pub generation: u64,
     /// The home zone's snapshot to copy.
@@ -159,17 +159,17 @@ pub struct MirrorStatus {
     /// The interval at which the home zone takes snapshots for its mirrors, in milliseconds.
     pub interval_ms: u64,
     /// The status of each mirror zone.
-    pub zones: Vec<ZoneMirror>,
+    pub zones: Vec<ZoneMirrorStatus>,
 }
 
 /// The status of the mirror in one zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ZoneMirror {
+pub struct ZoneMirrorStatus {
     /// The zone.
     pub zone: ZoneId,
     /// The zone's latest report. A `generation` of 0 means that the zone serves no snapshot, as far
     /// as the home zone knows.
-    pub report: ZoneReport,
+    pub report: MirrorZoneReport,
     /// The age of the snapshot that the zone serves, by the wall clock of the home zone.
     pub age_ms: Option<u64>,
     /// The time since the current leader last received a message from the zone, or `None` if it
@@ -181,7 +181,7 @@ pub struct ZoneMirror {
 ///
 /// Invariant: all shards of this generation are durable in the zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorPointer {
+pub struct ServedGeneration {
     /// The number that this zone has given to its copy of the snapshot.
     pub generation: u64,
     /// The home zone's snapshot that was copied.

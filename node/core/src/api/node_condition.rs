@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use meridian_causal::Content;
 
-use crate::api::transaction::Action;
+use crate::api::transaction::TransactionAction;
 use crate::ids::NodeId;
 
 /// The condition of a node: healthy, short of disk space, stopping or damaged.
@@ -28,13 +28,15 @@ pub enum NodeCondition {
 }
 
 /// The nodes that are not healthy, each with its condition.
-pub(crate) type IneligibleNodes = BTreeMap<NodeId, NodeCondition>;
+pub(crate) type UnhealthyNodes = BTreeMap<NodeId, NodeCondition>;
 
 /// Returns whether any of the actions puts a value, and so increases disk usage.
-pub(crate) fn needs_disk_space<'a>(actions: impl IntoIterator<Item = &'a Action>) -> bool {
-    let is_put = |action: &Action| match action {
-        Action::Get { .. } => false,
-        Action::Write { content, .. } => *content != Content::Tombstone,
+pub(crate) fn needs_disk_space<'a>(
+    actions: impl IntoIterator<Item = &'a TransactionAction>,
+) -> bool {
+    let is_put = |action: &TransactionAction| match action {
+        TransactionAction::Get { .. } => false,
+        TransactionAction::Write { content, .. } => *content != Content::Tombstone,
     };
     actions.into_iter().any(is_put)
 }

@@ -4,7 +4,7 @@ use crate::ids::{NodeId, RequestId};
 
 /// The sender of a request, to which the core delivers the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum RequestOrigin {
     /// The driver (the server or simulator that runs this core), with its id for the request.
     Driver(RequestId),
     /// The node that forwarded the request, with that node's id for it.
@@ -20,7 +20,7 @@ pub(crate) enum Origin {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Requester {
     /// Where the response is sent.
-    pub(crate) origin: Origin,
+    pub(crate) origin: RequestOrigin,
     /// When the request times out, on this node's monotonic clock.
     pub(crate) deadline_ns: u64,
 }

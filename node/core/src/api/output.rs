@@ -7,9 +7,9 @@ use bytes::Bytes;
 use meridian_causal::{Dot, OpId};
 use meridian_storage::{Batch, Durability, View};
 
-use crate::api::levels::{ReadMetadata, Session};
+use crate::api::levels::{ReadMetadata, ShardSession};
 use crate::api::message::PeerMessage;
-use crate::api::mirror::MirrorStamp;
+use crate::api::mirror::MirrorReadInfo;
 use crate::api::node_condition::NodeCondition;
 use crate::api::relay::RelayRoutes;
 use crate::api::request::{Query, ReadLevel, Request, Response};
@@ -69,7 +69,7 @@ pub enum Input {
     /// copy.
     StoreRolledBack,
     /// The version information that another node announced when its link connected. Sent to core 0.
-    Announced {
+    VersionAnnounced {
         /// The node.
         node: NodeId,
         /// The announcement, or `None` if the link has disconnected.
@@ -104,7 +104,7 @@ pub struct Outputs {
     /// configuration.
     pub observations: Vec<Observation>,
     /// Events for the server to log.
-    pub notices: Vec<Notice>,
+    pub notices: Vec<OperatorNotice>,
     /// The groups that have new changes for watchers once the current storage batch is written.
     pub changed: Vec<GroupId>,
 }
@@ -121,9 +121,9 @@ impl Outputs {
     pub(crate) fn report_read_error(&mut self, error: &Error) {
         let detail = error.to_string();
         self.notices.push(if *error == Error::Poisoned {
-            Notice::StoreFailed
+            OperatorNotice::StoreFailed
         } else {
-            Notice::Damaged { detail }
+            OperatorNotice::Damaged { detail }
         });
     }
 }
@@ -139,7 +139,7 @@ pub struct ReleasedRead {
     /// The query to run.
     pub query: Query,
     /// The snapshot to read, if the read must not see a later state of the engine.
-    pub pinned: Option<PinnedState>,
+    pub pinned: Option<PinnedSnapshot>,
     /// The group's applied index when it cleared the read for serving. 0 for a read of a view (a
     /// point-in-time snapshot).
     pub(crate) applied: u64,
@@ -149,21 +149,21 @@ pub struct ReleasedRead {
     /// The metadata to add to the result, if the result must be a [`ReadResult::Annotated`].
     pub(crate) metadata: Option<ReadMetadata>,
     /// The generation (snapshot copy) to read, for a read of a mirror.
-    pub(crate) mirror: Option<MirrorStamp>,
+    pub(crate) mirror: Option<MirrorReadInfo>,
     /// The level and the session of the request, if another replica can serve it.
-    pub(crate) request: Option<(ReadLevel, Option<Box<Session>>)>,
+    pub(crate) request: Option<(ReadLevel, Option<Box<ShardSession>>)>,
 }
 
 /// An immutable snapshot of the engine, with records that override those in the snapshot.
 #[derive(Clone)]
-pub struct PinnedState {
+pub struct PinnedSnapshot {
     pub(crate) view: Arc<dyn View>,
     /// The records of transactions that belong to this snapshot but were resolved after it was
     /// taken.
     pub(crate) overlay: Vec<(Bytes, Option<Bytes>)>,
 }
 
-impl std::fmt::Debug for PinnedState {
+impl std::fmt::Debug for PinnedSnapshot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PinnedState")
             .field("over", &self.overlay.len())
@@ -174,7 +174,7 @@ impl std::fmt::Debug for PinnedState {
 /// The storage writes of one turn (one iteration of a core's event loop). The driver must write
 /// them atomically before it calls [`Core::on_batch_written`](crate::Core::on_batch_written).
 #[derive(Debug)]
-pub struct Turn {
+pub struct TurnBatch {
     /// The storage writes of all of the core's Raft groups.
     pub batch: Batch,
     /// Whether the batch must be on disk before the call to `on_batch_written`.
@@ -215,7 +215,7 @@ pub enum Observation {
         op_id: OpId,
     },
     /// A version has expired on this replica.
-    Ended {
+    VersionExpired {
         /// The op id of the write that created the version.
         op_id: OpId,
     },
@@ -232,11 +232,11 @@ pub enum Observation {
     },
     /// A multi-shard transaction, the opening of a snapshot or a mirror update has reached a point
     /// at which the simulator may crash this node.
-    Stage {
+    CrashPointReached {
         /// The id of the transaction attempt, or 0 if no transaction is involved.
         id: TransactionId,
         /// The crash point that was reached.
-        stage: Stage,
+        stage: CrashPoint,
     },
     /// An entry is durable in the log of this replica of a multi-zone group.
     Durable {
@@ -269,7 +269,7 @@ pub enum Observation {
         index: u64,
     },
     /// This replica became leader.
-    Leads {
+    BecameLeader {
         /// The group.
         group: GroupId,
         /// The term.
@@ -280,7 +280,7 @@ pub enum Observation {
 /// The points at which the simulator may crash a node: in a multi-shard transaction, while a view
 /// (consistent snapshot) opens, or in a mirror update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stage {
+pub enum CrashPoint {
     /// The coordinator has started the attempt, but has sent no prepare request yet.
     Began,
     /// A participant applies a prepare request.
@@ -293,18 +293,18 @@ pub enum Stage {
     /// client or any participant yet.
     Decided,
     /// The decision is written, and is being sent to the client and the participants.
-    Announced,
+    DecisionAnnounced,
     /// A participant applies the outcome.
     Resolved,
     /// Every participant has applied the outcome, but the shard that decided the transaction still
     /// stores the decision.
-    Followed,
+    ResolvedEverywhere,
     /// The shard that decided the transaction applies the log entry that deletes the decision.
-    Forgotten,
+    DecisionDeleted,
     /// The coordinator aborts an attempt and is notifying the participants.
     Aborted,
     /// A participant queries the outcome of a transaction.
-    Inquired,
+    OutcomeQueried,
     /// A core has retained the state of its shards for a consistent snapshot, and holds back the
     /// responses of their groups.
     Pinned,
@@ -314,10 +314,10 @@ pub enum Stage {
     /// A node writes pages of a mirror.
     MirrorPage,
     /// A node writes the record that switches a mirror to a newer snapshot copy.
-    MirrorFlipped,
+    MirrorSwitched,
 }
 
-impl Stage {
+impl CrashPoint {
     /// All crash points.
     pub const ALL: [Self; 15] = [
         Self::Began,
@@ -325,22 +325,22 @@ impl Stage {
         Self::Voted,
         Self::Deciding,
         Self::Decided,
-        Self::Announced,
+        Self::DecisionAnnounced,
         Self::Resolved,
-        Self::Followed,
-        Self::Forgotten,
+        Self::ResolvedEverywhere,
+        Self::DecisionDeleted,
         Self::Aborted,
-        Self::Inquired,
+        Self::OutcomeQueried,
         Self::Pinned,
         Self::AllPinned,
         Self::MirrorPage,
-        Self::MirrorFlipped,
+        Self::MirrorSwitched,
     ];
 }
 
 /// An event that the server logs for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum OperatorNotice {
     /// A group has a new leader.
     Leader {
         /// The group.
@@ -356,17 +356,17 @@ pub enum Notice {
     /// The node has become a member of the cluster.
     Admitted,
     /// The cluster configuration file differs from the cluster metadata in the catalog.
-    SeedDiffers {
+    ClusterFileDiffers {
         /// A description of the difference.
         difference: String,
     },
     /// A shard has started to catch up by anti-entropy.
-    Comparing {
+    AntiEntropyStarted {
         /// The group.
         group: GroupId,
     },
     /// A shard has caught up by anti-entropy.
-    Compared {
+    AntiEntropyFinished {
         /// The group.
         group: GroupId,
     },

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use meridian_causal::{Content, FieldChange, parse_integer};
 
-use super::transaction::Action;
+use super::transaction::TransactionAction;
 use super::write::WriteIntent;
 use crate::error::Error;
 
 /// Rejects a list of actions that writes a key twice, unless the second write directly follows the
 /// first and adds to a number that the first puts.
-pub fn check_repeated_writes(list: &[Action]) -> Result<(), Error> {
+pub fn check_repeated_writes(list: &[TransactionAction]) -> Result<(), Error> {
     let mut written = BTreeSet::new();
     let mut previous = None;
     for action in list {
@@ -32,19 +32,19 @@ pub fn check_repeated_writes(list: &[Action]) -> Result<(), Error> {
 
 /// Returns whether a list of actions puts a number and then adds to it, which nodes of earlier
 /// releases cannot apply.
-pub(crate) fn has_put_then_add(list: &[Action]) -> bool {
+pub(crate) fn has_put_then_add(list: &[TransactionAction]) -> bool {
     let mut pairs = list.iter().zip(list.iter().skip(1));
     pairs.any(|(put, add)| adds_to(add, put))
 }
 
 /// Returns whether `add` only adds to numbers that `put` stores in the same key, without overflow.
-fn adds_to(add: &Action, put: &Action) -> bool {
+fn adds_to(add: &TransactionAction, put: &TransactionAction) -> bool {
     let (
-        Action::Write {
+        TransactionAction::Write {
             content: put_content,
             ..
         },
-        Action::Write {
+        TransactionAction::Write {
             content: add_content,
             intent: WriteIntent::Blind,
             ..
@@ -77,8 +77,8 @@ mod tests {
 
     use super::*;
 
-    fn write(key: &'static str, content: Content) -> Action {
-        Action::Write {
+    fn write(key: &'static str, content: Content) -> TransactionAction {
+        TransactionAction::Write {
             key: key.into(),
             content,
             intent: WriteIntent::Blind,
@@ -86,11 +86,11 @@ mod tests {
         }
     }
 
-    fn put(key: &'static str, value: &'static str) -> Action {
+    fn put(key: &'static str, value: &'static str) -> TransactionAction {
         write(key, Content::Value(value.into()))
     }
 
-    fn field(name: &'static str, change: FieldChange) -> Action {
+    fn field(name: &'static str, change: FieldChange) -> TransactionAction {
         let change = MapChange {
             fields: vec![(name.into(), change)],
             renews: false,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The totals of the writes that a shard has recovered from a former home zone after a failover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecoveredCounts {
+pub struct RecoveredWriteCounts {
     /// The number of recovered writes, including those that the former home zone had itself
     /// overwritten before it could deliver them.
     pub writes: u64,
@@ -22,12 +22,12 @@ pub struct RecoveredWrite {
     /// The write's unique id.
     pub dot: Dot,
     /// The outcome of merging the write when it arrived.
-    pub outcome: RecoveryOutcome,
+    pub outcome: RecoveredWriteOutcome,
 }
 
 /// The outcome of merging a write that was recovered from a former home zone into its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum RecoveryOutcome {
+pub enum RecoveredWriteOutcome {
     /// The write became the only version, because the new home zone had not changed the key.
     Newest,
     /// The write became one of several siblings.

@@ -48,27 +48,27 @@ pub struct Transaction {
     /// The idempotency key, which makes retries take effect only once.
     pub op_id: OpId,
     /// The comparisons to evaluate.
-    pub compare: Vec<Compare>,
+    pub compare: Vec<TransactionComparison>,
     /// The actions to execute if all comparisons hold.
-    pub then: Vec<Action>,
+    pub then: Vec<TransactionAction>,
     /// The actions to execute if a comparison fails. If this list is empty, the transaction is
     /// rejected with `CONFLICT` instead.
-    pub otherwise: Vec<Action>,
+    pub otherwise: Vec<TransactionAction>,
 }
 
 /// A key's *stamp*, which identifies the state in which it was read: the Raft log index of its last
 /// change, or `None` if the key has no record.
-pub type Stamp = Option<u64>;
+pub type KeyChangeIndex = Option<u64>;
 
 /// A condition that a transaction checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Compare {
+pub enum TransactionComparison {
     /// The key has not changed since it was read.
     Unchanged {
         /// The key.
         key: Bytes,
         /// The log index of the key's last change, as the read returned it.
-        stamp: Stamp,
+        stamp: KeyChangeIndex,
     },
     /// A key range of one shard has not changed since it was read: it has the same keys, in the
     /// same states.
@@ -112,7 +112,7 @@ pub enum Compare {
 
 /// An operation that a transaction executes on one key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Action {
+pub enum TransactionAction {
     /// Reads the key. The result is the state before the transaction's own writes.
     Get {
         /// The key.
@@ -167,7 +167,7 @@ pub enum ActionResult {
 
 /// A handle for an open view: a consistent, read-only snapshot of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OpenView {
+pub struct ViewHandle {
     /// The id of the snapshot.
     pub id: u64,
     /// The keyspace.
@@ -176,7 +176,7 @@ pub struct OpenView {
     pub pins: Vec<NodeId>,
 }
 
-impl Compare {
+impl TransactionComparison {
     /// Returns the compared key, or `None` for a range comparison.
     pub const fn key(&self) -> Option<&Bytes> {
         match self {
@@ -190,7 +190,7 @@ impl Compare {
     }
 }
 
-impl Action {
+impl TransactionAction {
     /// Returns the key that the action reads or writes.
     pub const fn key(&self) -> &Bytes {
         match self {
@@ -218,12 +218,12 @@ impl Transaction {
             return shard_of(write.key());
         }
         let compared = self.compare.first().map(|compare| match compare {
-            Compare::RangeUnchanged { shard, .. } => *shard,
-            Compare::Unchanged { key, .. }
-            | Compare::Absent { key }
-            | Compare::Exists { key }
-            | Compare::Value { key, .. }
-            | Compare::Context { key, .. } => shard_of(key),
+            TransactionComparison::RangeUnchanged { shard, .. } => *shard,
+            TransactionComparison::Unchanged { key, .. }
+            | TransactionComparison::Absent { key }
+            | TransactionComparison::Exists { key }
+            | TransactionComparison::Value { key, .. }
+            | TransactionComparison::Context { key, .. } => shard_of(key),
         });
         compared
             .or_else(|| actions().next().map(|action| shard_of(action.key())))
@@ -235,18 +235,25 @@ impl Transaction {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TransactionPart {
     /// The comparisons to evaluate in this shard.
-    pub compare: Vec<Compare>,
+    pub compare: Vec<TransactionComparison>,
     /// The actions to execute if all comparisons in all shards hold.
-    pub then: Vec<Action>,
+    pub then: Vec<TransactionAction>,
     /// The actions to execute if a comparison in any shard fails.
-    pub otherwise: Vec<Action>,
+    pub otherwise: Vec<TransactionAction>,
 }
 
 impl TransactionPart {
     /// Returns every key that the part compares, reads or writes, possibly with duplicates.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        let actions = self.then.iter().chain(&self.otherwise).map(Action::key);
-        self.compare.iter().filter_map(Compare::key).chain(actions)
+        let actions = self
+            .then
+            .iter()
+            .chain(&self.otherwise)
+            .map(TransactionAction::key);
+        self.compare
+            .iter()
+            .filter_map(TransactionComparison::key)
+            .chain(actions)
     }
 }
 
@@ -266,7 +273,7 @@ pub enum TxnDecision {
 
 /// The vote of a shard that has prepared its part of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Vote {
+pub struct PrepareVote {
     /// Whether all comparisons of the part hold.
     pub holds: bool,
     /// The results of the reads in the `then` list.

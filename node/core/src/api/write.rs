@@ -8,7 +8,7 @@ use crate::ids::{NodeId, RequestId};
 
 /// Identifies the request that waits for the outcome of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Waiter {
+pub struct ProposalWaiter {
     /// The node whose core proposed the write.
     pub node: NodeId,
     /// A random number that the core chooses at each start, so that a restarted core does not
@@ -70,11 +70,11 @@ pub struct Effect {
 
 /// The per-key limit that a write would exceed, with the offending amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SiblingOverflow {
+pub enum KeyLimitExceeded {
     /// The number of siblings of the key, which is too high.
-    Number(usize),
+    SiblingCount(usize),
     /// The values of the key's siblings would total this many bytes.
-    Bytes(usize),
+    SiblingBytes(usize),
     /// The key's map would have this many fields.
     Fields(usize),
     /// The field names and values of the key's map would total this many bytes.

@@ -16,7 +16,7 @@ use crate::ids::{GroupId, KeyspaceId, ReplicaId};
 /// *sealed*, which stops their writes, the successor's groups receive the remaining writes, and the
 /// name moves to the successor (protocol rule 26).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Alter {
+pub struct KeyspaceReplacement {
     /// The keyspace that takes over.
     pub successor: KeyspaceId,
     /// The groups of the new keyspace that have nearly caught up with the old keyspace.
@@ -33,13 +33,13 @@ pub struct Alter {
     pub ready: BTreeSet<GroupId>,
     /// Set if the new keyspace is created by promoting a mirror, and therefore opens without
     /// waiting for the groups of the old keyspace.
-    pub promotion: Option<Promotion>,
+    pub promotion: Option<MirrorPromotion>,
 }
 
 /// The promotion of a mirror to be the home zone, without the cooperation of the old home zone. See
 /// `control::promote`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Promotion {
+pub struct MirrorPromotion {
     /// The mirror's zone.
     pub zone: ZoneId,
     /// The mirror's snapshot copy that becomes the new keyspace. `None` until the zone has frozen
@@ -71,19 +71,19 @@ pub struct PromotionPoint {
 /// The known information about acknowledged writes that a promoted mirror was missing, and the
 /// status of their recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Divergence {
+pub struct PromotionDivergence {
     /// The former home zone.
     pub old_home: ZoneId,
     /// The snapshot copy that the mirror had when it was promoted.
     pub point: PromotionPoint,
     /// Whether the missing writes have been recovered.
-    pub recovery: RecoveryStatus,
+    pub recovery: WriteRecoveryStatus,
 }
 
 /// The status of recovering the last writes of a former home zone, after a mirror was promoted in
 /// its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RecoveryStatus {
+pub enum WriteRecoveryStatus {
     /// Some writes have not been recovered yet.
     Pending,
     /// All writes have been recovered.
@@ -94,7 +94,7 @@ pub enum RecoveryStatus {
 
 /// The progress of a mirror's move to other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MirrorStep {
+pub enum MirrorMoveStep {
     /// The target nodes have the snapshot that the mirror zone serves.
     Filled,
     /// The target nodes still have the snapshot that the mirror zone serves, and the zone will
@@ -108,11 +108,11 @@ pub enum MirrorStep {
 /// progress in a keyspace alter, its recovery from data loss, its members, its leases or a zone's
 /// retirement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AlterReport {
+pub enum GroupReport {
     /// During a keyspace alter, a new group has nearly caught up with the groups that it replaces.
-    Filled,
+    NearlyCaughtUp,
     /// During a keyspace alter, a group that is being replaced has made its last write.
-    Final {
+    LastWriteMade {
         /// Identifies the attempt to stop the writes of the old groups, as in
         /// [`KeyspaceReplacement::sealing`]. A report for another attempt is ignored, because the
         /// group may have written again since.
@@ -139,7 +139,7 @@ pub enum AlterReport {
     Rebuilt,
     /// According to its own log, a group that is being reconfigured has these voters and no other
     /// members.
-    Settled {
+    MembersSettled {
         /// The group's voters.
         voters: Vec<ReplicaId>,
         /// The catalog revision that set these voters as the target. A report for an earlier
@@ -148,18 +148,18 @@ pub enum AlterReport {
     },
     /// The progress of a mirror's move to other nodes. The node that coordinates the zone's mirror
     /// sends this report on behalf of the first shard's group.
-    Mirror {
+    MirrorMove {
         /// The mirror's zone.
         zone: ZoneId,
         /// Identifies the attempt to move the mirror, as in
         /// [`MirrorMove::round`](super::mirror_placement::MirrorMove::round).
         round: u64,
         /// The step that the move has reached.
-        step: MirrorStep,
+        step: MirrorMoveStep,
     },
     /// A replica has no data and is not a member according to any log. The leader of the control
     /// group handles this report and never logs it.
-    Empty {
+    EmptyReplica {
         /// The replica.
         replica: ReplicaId,
         /// The catalog revision on which the report is based.
@@ -167,10 +167,10 @@ pub enum AlterReport {
     },
     /// A report that affects whether a group that lost its lease records must wait before it grants
     /// leases.
-    Leases(LeaseReport),
+    Leases(LeaseGraceReport),
     /// The group has completed the current stage of a zone's retirement. The leader of the control
     /// group collects these reports, and logs one entry for each reporting zone.
-    Retired {
+    RetirementStageDone {
         /// The zone that is being retired.
         zone: ZoneId,
         /// The catalog revision at which the completed retirement stage started.
@@ -181,7 +181,7 @@ pub enum AlterReport {
 /// A group's report that updates [`LeaseGraceState`](super::lease_grace_period::LeaseGraceState),
 /// the record of which groups must wait for lost leases to expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LeaseReport {
+pub enum LeaseGraceReport {
     /// A client has requested the first lease in the group's keyspace.
     FirstRequested,
     /// All leases whose records the group lost have expired.

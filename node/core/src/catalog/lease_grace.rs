@@ -22,7 +22,7 @@ use crate::ids::{GroupId, KeyspaceId};
 /// The catalog's state for lease grace periods, during which a group that lost its lease records
 /// grants no leases. Stored from [`FeatureLevel::AGREED_TIME`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseGrace {
+pub struct LeaseGraceState {
     /// The keyspaces in which no lease has ever been acquired, by lineage (the id that a keyspace
     /// keeps across alters). Keyspaces that were created below `FeatureLevel::AGREED_TIME` are
     /// never listed, because their history is unknown.

@@ -23,7 +23,7 @@ use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, StoreGeneration};
 /// The state of membership changes and the placement of mirrors. Stored from
 /// [`FeatureLevel::MEMBERS`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberStates {
+pub struct MembershipChanges {
     /// The high-water mark of node ids. No node has ever had an id above the maximum of this value
     /// and the ids of the current nodes.
     pub last_node: NodeId,
@@ -34,14 +34,14 @@ pub struct MemberStates {
     /// replica id consists of the node and this number, so a higher number gives an unused id.
     pub last_placed_generation: BTreeMap<NodeId, StoreGeneration>,
     /// The groups that have not yet reported that they have their target members.
-    pub reconfigurations: BTreeMap<GroupId, Reconfiguration>,
+    pub reconfigurations: BTreeMap<GroupId, GroupReconfiguration>,
     /// The mirror placement for each keyspace and each zone that mirrors it or will mirror it.
     pub mirrors: BTreeMap<(KeyspaceId, ZoneId), MirrorPlacement>,
 }
 
 /// A change of a group's members that is in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reconfiguration {
+pub struct GroupReconfiguration {
     /// The replicas that must leave the group.
     pub leaving: BTreeSet<ReplicaId>,
     /// The catalog revision that set the target members.

@@ -23,18 +23,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::lease_grace::LeaseGrace;
-use crate::catalog::members::MemberStates;
+use crate::catalog::lease_grace::LeaseGraceState;
+use crate::catalog::members::MembershipChanges;
 use crate::catalog::zones::ZoneStates;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId, StoreGeneration};
 
 pub use alter::{
-    Alter, AlterReport, Divergence, LeaseReport, MirrorStep, Promotion, PromotionPoint,
-    RecoveryStatus,
+    GroupReport, KeyspaceReplacement, LeaseGraceReport, MirrorMoveStep, MirrorPromotion,
+    PromotionDivergence, PromotionPoint, WriteRecoveryStatus,
 };
 
 pub use crate::catalog::policy::{
-    Ack, DefaultReadLevel, Mode, OnBreach, OnZoneLoss, Policy, PolicyChange,
+    AckRequirement, DefaultReadLevel, Mode, OnLagExceeded, OnZoneLoss, Policy, PolicyChange,
 };
 
 /// The cluster's metadata: zones, nodes, keyspaces and replica placement.
@@ -71,7 +71,7 @@ pub struct Catalog {
     /// The state of membership changes and the placement of mirrors. Not part of the earliest
     /// stored formats.
     #[serde(skip)]
-    pub members: MemberStates,
+    pub members: MembershipChanges,
     /// The conflict policy of each keyspace that does not use the default of returning all
     /// siblings, keyed by its lineage (the id that it keeps across alters). Not part of the stored
     /// formats below [`FeatureLevel::COUNTERS`].
@@ -80,7 +80,7 @@ pub struct Catalog {
     /// Tracks the groups that have lost their lease records. Not part of the stored formats below
     /// [`FeatureLevel::AGREED_TIME`].
     #[serde(skip)]
-    pub lease_grace: LeaseGrace,
+    pub lease_grace: LeaseGraceState,
     /// The witness zones and the zones that are being retired. Not part of the stored formats below
     /// `FeatureLevel::AGREED_TIME`.
     #[serde(skip)]
@@ -129,13 +129,13 @@ pub struct Keyspace {
     pub predecessor: Option<KeyspaceId>,
     /// The progress of this keyspace's replacement by a successor. Set while the keyspace is being
     /// altered, and after a failover while it still has to deliver its last writes.
-    pub alter: Option<Alter>,
+    pub alter: Option<KeyspaceReplacement>,
     /// Whether a successor keyspace, created by an alter or a failover, has taken over the name and
     /// the data of this keyspace.
     pub moved: bool,
     /// If this keyspace was created by promoting a mirror, a description of the writes that the
     /// mirror was missing.
-    pub divergence: Option<Divergence>,
+    pub divergence: Option<PromotionDivergence>,
 }
 
 /// The catalog's record of a Raft group: its identity and the placement of its replicas.
@@ -261,7 +261,7 @@ impl Keyspace {
     }
 
     /// Returns the promotion of one of the keyspace's mirrors, if one is in progress.
-    pub fn promotion(&self) -> Option<&Promotion> {
+    pub fn promotion(&self) -> Option<&MirrorPromotion> {
         self.alter.as_ref()?.promotion.as_ref()
     }
 

@@ -55,7 +55,7 @@ impl Mode {
 
 /// Specifies which replicas a `sync` write waits for, in addition to the majority that commits it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ack {
+pub enum AckRequirement {
     /// Only a majority, which spans at least two zones.
     #[default]
     Majority,
@@ -78,7 +78,7 @@ pub enum OnZoneLoss {
 /// Specifies how writes to an `async` keyspace are handled while another zone exceeds the maximum
 /// lag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OnBreach {
+pub enum OnLagExceeded {
     /// Writes are throttled according to the rate at which the lagging zone receives them.
     #[default]
     Throttle,
@@ -118,7 +118,7 @@ pub struct Policy {
     /// all zones of the cluster that can store data.
     pub zones: Vec<ZoneId>,
     /// The replicas that a write waits for. Applies only to `sync` keyspaces.
-    pub ack: Ack,
+    pub ack: AckRequirement,
     /// The behavior while a zone is unavailable. Applies only to `sync` keyspaces with
     /// [`Ack::All`].
     pub on_zone_loss: OnZoneLoss,
@@ -133,7 +133,7 @@ pub struct Policy {
     pub max_lag_ms: Option<u64>,
     /// The behavior while `max_lag_ms` is exceeded. Applies only to `async` keyspaces with that
     /// limit.
-    pub on_breach: OnBreach,
+    pub on_breach: OnLagExceeded,
     /// The consistency level for reads that do not specify one. Changing it does not affect the
     /// keyspace's Raft groups.
     pub read_level: DefaultReadLevel,
@@ -237,7 +237,7 @@ impl Policy {
                 self.zones.len()
             )));
         }
-        if self.on_zone_loss == OnZoneLoss::Degrade && self.ack != Ack::All {
+        if self.on_zone_loss == OnZoneLoss::Degrade && self.ack != AckRequirement::All {
             return Err(invalid_policy("--on-zone-loss degrade requires --ack all"));
         }
         Ok(())
@@ -267,7 +267,7 @@ impl Policy {
     }
 
     fn reject_sync_options(&self) -> Result<(), Error> {
-        if self.ack != Ack::default() || self.on_zone_loss != OnZoneLoss::default() {
+        if self.ack != AckRequirement::default() || self.on_zone_loss != OnZoneLoss::default() {
             return Err(invalid_policy(format!(
                 "--ack and --on-zone-loss apply only to sync keyspaces, but the mode is {}",
                 self.mode.name()
@@ -277,7 +277,7 @@ impl Policy {
     }
 
     fn reject_async_options(&self) -> Result<(), Error> {
-        if self.max_lag_ms.is_some() || self.on_breach != OnBreach::default() {
+        if self.max_lag_ms.is_some() || self.on_breach != OnLagExceeded::default() {
             return Err(invalid_policy(format!(
                 "--max-lag and --on-breach apply only to async keyspaces, but the mode is {}",
                 self.mode.name()
@@ -333,7 +333,7 @@ pub struct PolicyChange {
     /// The new set of zones.
     pub zones: Option<Vec<ZoneId>>,
     /// The new [`Policy::ack`].
-    pub ack: Option<Ack>,
+    pub ack: Option<AckRequirement>,
     /// The new [`Policy::on_zone_loss`].
     pub on_zone_loss: Option<OnZoneLoss>,
     /// The new [`Policy::home`].
@@ -343,7 +343,7 @@ pub struct PolicyChange {
     /// The new [`Policy::max_lag_ms`]. `Some(None)` removes the limit.
     pub max_lag_ms: Option<Option<u64>>,
     /// The new [`Policy::on_breach`].
-    pub on_breach: Option<OnBreach>,
+    pub on_breach: Option<OnLagExceeded>,
     /// The new [`Policy::read_level`].
     pub read_level: Option<DefaultReadLevel>,
 }
@@ -438,7 +438,7 @@ mod tests {
     fn invalid_or_inapplicable_options_are_rejected() {
         let bad = [
             Policy {
-                ack: Ack::All,
+                ack: AckRequirement::All,
                 ..Policy::default()
             },
             Policy {
@@ -535,7 +535,7 @@ mod tests {
         assert_eq!((sync.mode, sync.max_lag_ms), (Mode::Sync, None));
         assert!(!sync.has_same_placement(&old));
         let bad = PolicyChange {
-            ack: Some(Ack::All),
+            ack: Some(AckRequirement::All),
             ..PolicyChange::default()
         };
         assert!(altered(bad).is_err());

@@ -1,7 +1,7 @@
 //! Determines which groups of a shard replicate to each other.
 
 use crate::catalog::{Catalog, GroupRecord, Keyspace};
-use crate::ids::{GroupId, KeyspaceId, ReplicationSide};
+use crate::ids::{GroupId, KeyspaceId, ReplicationEndpoint};
 
 /// Returns the groups of the same shard in the keyspace's other zones.
 pub(crate) fn other_zone_groups(
@@ -59,9 +59,9 @@ pub(crate) fn source_keyspace(catalog: &Catalog, keyspace: KeyspaceId) -> Option
 pub(crate) fn find_peer(
     catalog: &Catalog,
     id: GroupId,
-    side: ReplicationSide,
+    side: ReplicationEndpoint,
 ) -> Option<&GroupRecord> {
-    peer_groups(catalog, id).find(|group| ReplicationSide::from(group.id) == side)
+    peer_groups(catalog, id).find(|group| ReplicationEndpoint::from(group.id) == side)
 }
 
 /// Returns the groups of `keyspace` for the same shard as group `id`.

@@ -26,12 +26,12 @@ pub struct ZoneStates {
     /// The witness zones, whose nodes vote in the control group but store no keys.
     pub witnesses: BTreeSet<ZoneId>,
     /// The permanently lost zones that are being retired, each with the progress of its retirement.
-    pub retiring: BTreeMap<ZoneId, Retirement>,
+    pub retiring: BTreeMap<ZoneId, RetirementProgress>,
 }
 
 /// The progress of the remaining zones in retiring a permanently lost zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retirement {
+pub struct RetirementProgress {
     /// The catalog revision at which the current stage started.
     pub since: u64,
     /// The current stage.
@@ -108,7 +108,7 @@ impl Catalog {
     pub(crate) fn retiring_peers(
         &self,
         id: GroupId,
-    ) -> impl Iterator<Item = (&GroupRecord, &Retirement)> {
+    ) -> impl Iterator<Item = (&GroupRecord, &RetirementProgress)> {
         let retiring = self.zone_states.retiring.iter();
         retiring.filter_map(move |(zone, retiring)| {
             let lost = self.group_of(id.keyspace, id.shard, *zone)?;

@@ -17,13 +17,13 @@ const SAMPLES_PER_WINDOW: u64 = 16;
 
 /// Samples of a replica's applied index over a sliding time window.
 #[derive(Debug)]
-pub(crate) struct AppliedTimeline {
+pub(crate) struct AppliedIndexHistory {
     window_ns: u64,
     /// Pairs of a monotonic time and the applied index at that time, oldest first.
     samples: VecDeque<(u64, u64)>,
 }
 
-impl AppliedTimeline {
+impl AppliedIndexHistory {
     /// Creates a history that covers the last `window_ms` milliseconds.
     pub(crate) const fn with_window_ms(window_ms: u64) -> Self {
         Self {
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn earlier_applied_index_is_accurate_to_a_sixteenth_of_the_window() {
-        let mut timeline = AppliedTimeline::with_window_ms(1_600);
+        let mut timeline = AppliedIndexHistory::with_window_ms(1_600);
         for ms in 0..10_000 {
             timeline.record(at(ms), ms);
             let through = timeline.index_before_window(at(ms));
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn no_entry_is_old_after_startup_and_all_are_after_a_long_pause() {
-        let mut timeline = AppliedTimeline::with_window_ms(1_600);
+        let mut timeline = AppliedIndexHistory::with_window_ms(1_600);
         timeline.record(at(5), 7);
         assert_eq!(timeline.index_before_window(at(1_604)), 0);
         assert_eq!(timeline.index_before_window(at(1_000_000)), 7);

@@ -12,8 +12,8 @@ use raft::eraftpb::{ConfChangeV2, EntryType};
 use super::events::{AppliedCommand, GroupEvent};
 use super::ready::{PendingTurn, TurnContext};
 use super::recovery::rollback_detection::RollbackDetector;
-use super::{Group, Outcome, StateMachine, conf_change};
-use crate::api::output::{Observation, Outputs, Stage};
+use super::{AppliedOpOutcome, Group, StateMachine, conf_change};
+use crate::api::output::{CrashPoint, Observation, Outputs};
 use crate::api::request::Response;
 use crate::api::transaction::ActionResult;
 use crate::api::write::Effect;
@@ -25,7 +25,7 @@ use crate::shard;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::records::versions;
 use crate::store::keys::{RecordKind, VersionKey};
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 
 /// The decoded content of a log entry.
 enum EntryContent {
@@ -175,7 +175,8 @@ impl Group {
             unreachable!("a catalog command was applied outside the control group");
         };
         let (waiter, result) = control.apply(index, command)?;
-        self.outcomes.push(Outcome::Control(waiter, result));
+        self.outcomes
+            .push(AppliedOpOutcome::Control(waiter, result));
         Ok(())
     }
 
@@ -202,7 +203,7 @@ impl Group {
         if let Some(command) = observed {
             observe_effects(self.id, index, &applied.effects, context.out);
             let ended = applied.expired_op_ids.iter().copied();
-            let ended = ended.map(|op_id| Observation::Ended { op_id });
+            let ended = ended.map(|op_id| Observation::VersionExpired { op_id });
             context.out.observations.extend(ended);
             observe_stored(self.id, index, context.work, context.out)?;
             observe_expiry_checks(self.id, &command, &applied, context)?;
@@ -210,15 +211,16 @@ impl Group {
             observe_commits(self.id, &applied, context.out);
         }
         let writes = applied.outcomes.into_iter();
-        self.outcomes
-            .extend(writes.map(|(waiter, op_id, outcome)| Outcome::Write(waiter, op_id, outcome)));
+        self.outcomes.extend(
+            writes.map(|(waiter, op_id, outcome)| AppliedOpOutcome::Write(waiter, op_id, outcome)),
+        );
         let transactions = applied.transactions.into_iter();
         self.outcomes
-            .extend(transactions.map(|(waiter, result)| Outcome::Control(waiter, result)));
+            .extend(transactions.map(|(waiter, result)| AppliedOpOutcome::Control(waiter, result)));
         let leases = applied.leases.into_iter();
         self.outcomes
-            .extend(leases.map(|(waiter, outcome)| Outcome::Lease(waiter, outcome)));
-        self.resolved.extend(applied.resolved);
+            .extend(leases.map(|(waiter, outcome)| AppliedOpOutcome::Lease(waiter, outcome)));
+        self.resolved.extend(applied.resolved_parts);
         self.park_blocked_writes(applied.blocked_writes);
         let previous = applied.reincarnated.then_some(old_incarnation);
         if previous.is_some() {
@@ -226,7 +228,7 @@ impl Group {
         }
         Ok(AppliedCommand {
             effects: applied.effects,
-            rewind: applied.rewind,
+            rewind: applied.rewind_incarnations,
             lease_changes: applied.lease_changes,
             incarnation: own,
             previous_incarnation: previous,
@@ -259,7 +261,7 @@ fn observe_effects(group: GroupId, index: u64, effects: &[(Dot, Effect)], out: &
 fn observe_stored(
     group: GroupId,
     index: u64,
-    work: &Workspace<'_>,
+    work: &WriteWorkspace<'_>,
     out: &mut Outputs,
 ) -> Result<(), Error> {
     for stored_key in work.entry_keys() {
@@ -290,7 +292,7 @@ fn observe_stored(
 fn observe_expiry_checks(
     group: GroupId,
     command: &Command,
-    applied: &shard::Applied,
+    applied: &shard::EntryResults,
     context: &mut TurnContext<'_, '_>,
 ) -> Result<(), Error> {
     let Some(agreed_ms) = command.agreed_ms else {
@@ -321,7 +323,7 @@ fn observe_expiry_checks(
 }
 
 /// Reports to the simulator's checkers the transactions that a log entry committed.
-fn observe_commits(group: GroupId, applied: &shard::Applied, out: &mut Outputs) {
+fn observe_commits(group: GroupId, applied: &shard::EntryResults, out: &mut Outputs) {
     for (_, result) in &applied.transactions {
         let Ok(Response::Transacted(response)) = result else {
             continue;
@@ -340,12 +342,13 @@ fn observe_commits(group: GroupId, applied: &shard::Applied, out: &mut Outputs) 
 fn observe_stages(command: &Command, out: &mut Outputs) {
     for op in &command.ops {
         let (id, stage) = match op {
-            Op::Prepare(op) => (op.id, Stage::Prepared),
-            Op::Decide(op) => (op.id, Stage::Decided),
-            Op::Resolve(op) => (op.id, Stage::Resolved),
-            Op::ForgetDecisions { ids } => {
-                (ids.first().copied().unwrap_or_default(), Stage::Forgotten)
-            }
+            Op::Prepare(op) => (op.id, CrashPoint::Prepared),
+            Op::Decide(op) => (op.id, CrashPoint::Decided),
+            Op::Resolve(op) => (op.id, CrashPoint::Resolved),
+            Op::ForgetDecisions { ids } => (
+                ids.first().copied().unwrap_or_default(),
+                CrashPoint::DecisionDeleted,
+            ),
             Op::Write(_)
             | Op::Merge { .. }
             | Op::AntiEntropyBegin { .. }
@@ -378,6 +381,7 @@ fn observe_stages(command: &Command, out: &mut Outputs) {
             | Op::Adopt(_)
             | Op::Degrade { .. } => continue,
         };
-        out.observations.push(Observation::Stage { id, stage });
+        out.observations
+            .push(Observation::CrashPointReached { id, stage });
     }
 }

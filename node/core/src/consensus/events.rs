@@ -5,16 +5,16 @@ use meridian_causal::{Dot, Incarnation, OpId};
 
 use crate::api::lease::{LeaseChange, LeaseOutcome};
 use crate::api::request::Response;
-use crate::api::write::{Effect, Waiter};
+use crate::api::write::{Effect, ProposalWaiter};
 use crate::error::Error;
 use crate::log::command::WriteOutcome;
 
 /// The outcome of an applied operation, with the `ProposalWaiter` that identifies its request.
 #[derive(Debug)]
-pub(crate) enum Outcome {
-    Write(Waiter, OpId, WriteOutcome),
-    Control(Waiter, Result<Response, Error>),
-    Lease(Waiter, LeaseOutcome),
+pub(crate) enum AppliedOpOutcome {
+    Write(ProposalWaiter, OpId, WriteOutcome),
+    Control(ProposalWaiter, Result<Response, Error>),
+    Lease(ProposalWaiter, LeaseOutcome),
 }
 
 /// An event that occurred while a group proposed and applied entries in `begin_turn`. Events must

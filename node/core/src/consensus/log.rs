@@ -32,9 +32,9 @@ use serde::{Deserialize, Serialize};
 use super::conf_change::can_bypass_voters;
 use crate::error::Error;
 use crate::ids::{GroupId, ReplicaId};
-use crate::log::entry::{ENTRY_FORMAT, EntryRecord};
+use crate::log::entry::{ENTRY_FORMAT, RaftEntryRecord};
 use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 
 /// Format version of `RaftStateRecord`. In version 1 the record always held the exact start of the
 /// log, regardless of the applied index. Both versions are decoded the same way.
@@ -43,17 +43,17 @@ const STATE_FORMAT_FIRST: u8 = 1;
 
 /// The index and term of a Raft log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Position {
+pub(crate) struct EntryPosition {
     pub index: u64,
     pub term: u64,
 }
 
 /// The position after which the log of an initial member begins.
-const BOOTSTRAP_POSITION: Position = Position { index: 1, term: 1 };
+const BOOTSTRAP_POSITION: EntryPosition = EntryPosition { index: 1, term: 1 };
 
 /// The stored Raft state of a group, except for its entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct StateRecord {
+struct RaftStateRecord {
     format: u8,
     term: u64,
     vote: u64,
@@ -63,7 +63,7 @@ struct StateRecord {
     voters_outgoing: Vec<u64>,
     learners_next: Vec<u64>,
     auto_leave: bool,
-    truncated: Position,
+    truncated: EntryPosition,
     installing: bool,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct GroupLog {
     group: GroupId,
     hard_state: HardState,
     conf: ConfState,
-    truncated: Position,
+    truncated: EntryPosition,
     entries: VecDeque<Entry>,
     bytes: u64,
     /// The index of the first unlogged entry (one that is applied without being stored), until the
@@ -101,7 +101,7 @@ impl GroupLog {
     /// out of its configuration. It needs a Raft snapshot, which lists them.
     pub(crate) fn create(group: GroupId, conf: ConfState) -> Self {
         let mut hard_state = HardState::default();
-        let mut truncated = Position::default();
+        let mut truncated = EntryPosition::default();
         if !conf.voters.is_empty() {
             truncated = BOOTSTRAP_POSITION;
             hard_state.term = BOOTSTRAP_POSITION.term;
@@ -132,7 +132,7 @@ impl GroupLog {
         else {
             return Ok(None);
         };
-        let record: StateRecord = decode_state(group, &bytes)?;
+        let record: RaftStateRecord = decode_state(group, &bytes)?;
         let mut log = Self::create(group, record.conf());
         log.hard_state = record.hard_state();
         log.truncated = record.truncated;
@@ -152,7 +152,7 @@ impl GroupLog {
     /// [`GroupLog::is_complete`].
     pub(crate) fn is_stored_complete(group: GroupId, read: &dyn Read) -> Result<bool, Error> {
         let stored = read.get(&RaftStateKey::encode(group))?;
-        let record: Option<StateRecord> = stored
+        let record: Option<RaftStateRecord> = stored
             .map(|bytes| decode_state(group, &bytes))
             .transpose()?;
         Ok(record.is_none_or(|record| !record.installing && !record.voters.is_empty()))
@@ -219,7 +219,7 @@ impl GroupLog {
         })
     }
 
-    pub(crate) const fn truncated(&self) -> Position {
+    pub(crate) const fn truncated(&self) -> EntryPosition {
         self.truncated
     }
 
@@ -256,7 +256,7 @@ impl GroupLog {
     }
 
     /// Appends entries, replacing any existing entries at or after the index of the first one.
-    pub(crate) fn append(&mut self, entries: Vec<Entry>, work: &mut Workspace<'_>) {
+    pub(crate) fn append(&mut self, entries: Vec<Entry>, work: &mut WriteWorkspace<'_>) {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return;
         };
@@ -290,7 +290,7 @@ impl GroupLog {
 
     /// Appends entries without storing them, and deletes the records of all earlier entries. The
     /// earlier entries must already be applied, and the new ones must be applied in this turn.
-    pub(crate) fn append_unlogged(&mut self, entries: Vec<Entry>, work: &mut Workspace<'_>) {
+    pub(crate) fn append_unlogged(&mut self, entries: Vec<Entry>, work: &mut WriteWorkspace<'_>) {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return;
         };
@@ -328,9 +328,9 @@ impl GroupLog {
     }
 
     /// Returns the index and term of the last entry.
-    fn last_position(&self) -> Position {
+    fn last_position(&self) -> EntryPosition {
         let last = self.entries.back();
-        last.map_or(self.truncated, |entry| Position {
+        last.map_or(self.truncated, |entry| EntryPosition {
             index: entry.index,
             term: entry.term,
         })
@@ -358,7 +358,7 @@ impl GroupLog {
 
     /// Adds the Raft state record (term, vote, commit index and members) to the current write
     /// batch, unless the stored record and the applied index already imply it.
-    pub(crate) fn save(&mut self, work: &mut Workspace<'_>) {
+    pub(crate) fn save(&mut self, work: &mut WriteWorkspace<'_>) {
         let term_and_vote = Some((self.hard_state.term, self.hard_state.vote));
         let truncated = match self.first_unlogged {
             Some(_) if self.stored_term_and_vote == term_and_vote => return,
@@ -371,7 +371,7 @@ impl GroupLog {
             let (from, to) = RaftEntryKey::range(self.group, first, end);
             work.delete_range(from, to);
         }
-        let record = StateRecord {
+        let record = RaftStateRecord {
             format: STATE_FORMAT,
             term: self.hard_state.term,
             vote: self.hard_state.vote,
@@ -408,7 +408,7 @@ impl GroupLog {
             && self.entries.is_empty()
             && self.is_sole_member(replica)
         {
-            self.truncated = Position {
+            self.truncated = EntryPosition {
                 index: applied,
                 term: self.hard_state.term,
             };
@@ -417,7 +417,7 @@ impl GroupLog {
     }
 
     /// Removes the entries up to `index`, which must already be applied.
-    pub(crate) fn compact(&mut self, index: u64, work: &mut Workspace<'_>) {
+    pub(crate) fn compact(&mut self, index: u64, work: &mut WriteWorkspace<'_>) {
         if let Some(first) = self.compact_in_memory(index) {
             let (from, to) = RaftEntryKey::range(self.group, first, index.saturating_add(1));
             work.delete_range(from, to);
@@ -438,21 +438,21 @@ impl GroupLog {
                 self.bytes = self.bytes.saturating_sub(entry_size(&entry));
             }
         }
-        self.truncated = Position { index, term };
+        self.truncated = EntryPosition { index, term };
         self.stored_term_and_vote = None;
         Some(first)
     }
 
     /// Empties the log after `snapshot` was installed, so that it continues after the snapshot's
     /// index.
-    pub(crate) fn reset_to(&mut self, snapshot: &Snapshot, work: &mut Workspace<'_>) {
+    pub(crate) fn reset_to(&mut self, snapshot: &Snapshot, work: &mut WriteWorkspace<'_>) {
         let metadata = snapshot.get_metadata();
         let (from, to) = RaftEntryKey::all(self.group);
         work.delete_range(from, to);
         self.entries.clear();
         self.bytes = 0;
         self.stored_term_and_vote = None;
-        self.truncated = Position {
+        self.truncated = EntryPosition {
             index: metadata.index,
             term: metadata.term,
         };
@@ -472,7 +472,7 @@ impl GroupLog {
     }
 }
 
-impl StateRecord {
+impl RaftStateRecord {
     fn hard_state(&self) -> HardState {
         HardState {
             term: self.term,
@@ -589,7 +589,7 @@ fn encode<T: Serialize>(record: &T) -> Bytes {
     }
 }
 
-fn decode_state(group: GroupId, bytes: &[u8]) -> Result<StateRecord, Error> {
+fn decode_state(group: GroupId, bytes: &[u8]) -> Result<RaftStateRecord, Error> {
     decode(group, bytes, STATE_FORMAT_FIRST..=STATE_FORMAT)
 }
 
@@ -611,7 +611,7 @@ fn decode<'a, T: Deserialize<'a>>(
 }
 
 fn encode_entry(entry: &Entry) -> Bytes {
-    encode(&EntryRecord {
+    encode(&RaftEntryRecord {
         format: ENTRY_FORMAT,
         kind: entry.entry_type,
         term: entry.term,
@@ -621,7 +621,7 @@ fn encode_entry(entry: &Entry) -> Bytes {
 }
 
 fn decode_entry(group: GroupId, index: u64, bytes: &[u8]) -> Result<Entry, Error> {
-    let record: EntryRecord<'_> = decode(group, bytes, ENTRY_FORMAT..=ENTRY_FORMAT)?;
+    let record: RaftEntryRecord<'_> = decode(group, bytes, ENTRY_FORMAT..=ENTRY_FORMAT)?;
     Ok(Entry {
         entry_type: record.kind,
         term: record.term,
@@ -654,7 +654,7 @@ mod tests {
         let mut log = GroupLog::create(GroupId::CONTROL, conf);
         log.set_installing(installing);
         let engine = MemoryEngine::new();
-        let mut work = Workspace::new(&engine, false);
+        let mut work = WriteWorkspace::new(&engine, false);
         log.save(&mut work);
         let batch: Batch = work.into_batch();
         engine.write(&batch, Durability::Synced).unwrap();

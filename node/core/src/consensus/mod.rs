@@ -61,7 +61,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use applied_timeline::AppliedTimeline;
+use applied_timeline::AppliedIndexHistory;
 use commit_notify::NotifiedCommits;
 use conf_change::barrier::ConfChangeBarrier;
 use leadership::peer_activity::PeerActivity;
@@ -77,25 +77,25 @@ use raft_snapshot::receive::SnapshotDownload;
 use rand::Rng;
 use rand::rngs::StdRng;
 use read_index::ReadIndexQueue;
-use recovery::damage::DamageState;
+use recovery::damage::StoreDamageState;
 use recovery::rollback_detection::RollbackDetector;
 
 use crate::api::message::PeerMessage;
-use crate::api::node_condition::IneligibleNodes;
-use crate::api::output::{Notice, Observation};
-use crate::api::request::{GroupStatus, RejectReasons, ShardCounts};
+use crate::api::node_condition::UnhealthyNodes;
+use crate::api::output::{Observation, OperatorNotice};
+use crate::api::request::{GroupStatus, RejectReasons, ShardKeyStats};
 use crate::config::{BugSwitch, CoreConfig};
 use crate::control::{ControlCommand, ControlState};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::log::command::{Command, Op, WriteOp};
-use crate::shard::{ResolvedPart, Shard};
+use crate::shard::{ResolvedTxnPart, Shard};
 use crate::time::Now;
 use crate::time::op_id_clock::OP_ID_RETENTION_MS_MIN;
 use crate::tracker::RequestTracker;
 
-pub(crate) use events::Outcome;
+pub(crate) use events::AppliedOpOutcome;
 pub(crate) use proposals::proposer::Proposer;
 pub(crate) use ready::{PendingTurn, TurnContext};
 
@@ -176,22 +176,22 @@ pub(crate) struct Group {
     ready: Option<Ready>,
     /// The outcomes of applied commands, which are held back until the current storage batch is
     /// written.
-    outcomes: Vec<Outcome>,
+    outcomes: Vec<AppliedOpOutcome>,
     pub(crate) download: SnapshotDownload,
     /// This shard's parts of prepared transactions that the current storage batch commits or
     /// aborts.
-    resolved: Vec<ResolvedPart>,
+    resolved: Vec<ResolvedTxnPart>,
     /// The state of a group that spans zones. `None` in a zone-local group.
     multi_zone: Option<MultiZoneState>,
     /// The ticks since the last message from each replica. Meaningful only while this replica
     /// leads.
     activity: PeerActivity,
     /// The nodes that should not lead, each with its condition.
-    pub(crate) ineligible_nodes: Arc<IneligibleNodes>,
+    pub(crate) ineligible_nodes: Arc<UnhealthyNodes>,
     /// Injected bug: learners count toward the commit quorum.
     bug_counts_learners: BugSwitch,
     transfer: LeaderTransfer,
-    pub(crate) damage: DamageState,
+    pub(crate) damage: StoreDamageState,
     notified_commits: NotifiedCommits,
     conf_change_barrier: Option<ConfChangeBarrier>,
     observed_role: ObservedRole,
@@ -203,8 +203,8 @@ pub(crate) struct Group {
     /// Tracks which entries are old enough for their op ids (idempotency keys) to be evicted.
     /// `min_retention` is used when there are too many op ids, and `max_retention` when op ids are
     /// evicted by age.
-    pub(crate) min_retention: AppliedTimeline,
-    pub(crate) max_retention: AppliedTimeline,
+    pub(crate) min_retention: AppliedIndexHistory,
+    pub(crate) max_retention: AppliedIndexHistory,
 }
 
 /// The Raft term, role and leader that were last observed, for detecting changes.
@@ -291,15 +291,15 @@ impl Group {
             ineligible_nodes: Arc::default(),
             bug_counts_learners: config.injected_bugs.count_learners,
             transfer: LeaderTransfer::default(),
-            damage: DamageState::default(),
+            damage: StoreDamageState::default(),
             notified_commits: NotifiedCommits::default(),
             conf_change_barrier: None,
             observed_role: ObservedRole::default(),
             election_ticks,
             catalog_retry_ticks: 0,
             timeout_ticks: election_ticks,
-            min_retention: AppliedTimeline::with_window_ms(OP_ID_RETENTION_MS_MIN),
-            max_retention: AppliedTimeline::with_window_ms(
+            min_retention: AppliedIndexHistory::with_window_ms(OP_ID_RETENTION_MS_MIN),
+            max_retention: AppliedIndexHistory::with_window_ms(
                 config.bounds.op_id_age_ms.max(OP_ID_RETENTION_MS_MIN),
             ),
         })
@@ -460,22 +460,22 @@ impl Group {
         &mut self,
         observe: bool,
         tracker: &mut RequestTracker,
-    ) -> Option<RoleChange> {
+    ) -> Option<LeadershipChange> {
         let (is_leader, leader) = (self.is_leader(), self.raft.raft.leader_id);
         if is_leader == self.observed_role.is_leader && leader == self.observed_role.leader {
             return None;
         }
         if leader != self.observed_role.leader {
             tracker.set_local_leader(self.id, self.leader());
-            tracker.out.notices.push(Notice::Leader {
+            tracker.out.notices.push(OperatorNotice::Leader {
                 group: self.id,
                 leader: self.leader(),
                 term: self.term(),
             });
         }
         let change = match (self.observed_role.is_leader, is_leader) {
-            (false, true) => Some(RoleChange::Gained),
-            (true, false) => Some(RoleChange::Lost),
+            (false, true) => Some(LeadershipChange::Gained),
+            (true, false) => Some(LeadershipChange::Lost),
             (true, true) | (false, false) => None,
         };
         if change.is_some() {
@@ -484,8 +484,8 @@ impl Group {
             self.blocked_writes.clear();
             self.reset_multi_zone_state();
         }
-        if observe && change == Some(RoleChange::Gained) {
-            tracker.out.observations.push(Observation::Leads {
+        if observe && change == Some(LeadershipChange::Gained) {
+            tracker.out.observations.push(Observation::BecameLeader {
                 group: self.id,
                 term: self.term(),
             });
@@ -532,7 +532,7 @@ impl Group {
             degraded: self.degraded_zones(),
             breach_ms: None,
             backup_ms: meta.map_or(0, |meta| meta.deletion_log.backup_ms),
-            counts: meta.map_or_else(ShardCounts::default, |meta| ShardCounts {
+            counts: meta.map_or_else(ShardKeyStats::default, |meta| ShardKeyStats {
                 keys: meta.keys,
                 conflicts: meta.conflicts,
                 written: meta.received.get(meta.incarnation),
@@ -549,7 +549,7 @@ const fn ignore_raft_error(_result: &raft::Result<()>) {}
 
 /// Whether this replica has gained or lost the leadership of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RoleChange {
+pub(crate) enum LeadershipChange {
     Gained,
     Lost,
 }

@@ -62,7 +62,7 @@ pub(crate) enum RejectReason {
     /// Too few replicas have free disk space.
     DiskFull,
     /// Writes must reach all zones, and some zones are unreachable.
-    ZonesShort,
+    ZonesUnreachable,
 }
 
 /// The order in which the reasons to reject a request are checked. Reasons that reject the most
@@ -77,7 +77,7 @@ const CHECK_ORDER: [RejectReason; 8] = [
     RejectReason::LeaderTransfer,
     RejectReason::Throttled,
     RejectReason::DiskFull,
-    RejectReason::ZonesShort,
+    RejectReason::ZonesUnreachable,
 ];
 
 impl AccessKind {
@@ -102,7 +102,7 @@ impl AccessKind {
             // new leader.
             RejectReason::LeaderTransfer => is_write && !is_probe,
             RejectReason::Throttled => is_probe,
-            RejectReason::ZonesShort => is_write && !matches!(self, Self::Lease),
+            RejectReason::ZonesUnreachable => is_write && !matches!(self, Self::Lease),
         }
     }
 
@@ -130,7 +130,7 @@ impl Group {
             RejectReason::LeaderTransfer => self.transfer_target().is_some(),
             RejectReason::Throttled => access == AccessKind::StatusProbe { throttled: true },
             RejectReason::DiskFull => !self.has_disk_space(access.needs_space()),
-            RejectReason::ZonesShort => self.zones_blocking_writes().is_some(),
+            RejectReason::ZonesUnreachable => self.zones_blocking_writes().is_some(),
         })
     }
 
@@ -155,7 +155,7 @@ impl Group {
                 lag_ms: 0,
             },
             Some(RejectReason::DiskFull) => Error::DiskFull,
-            Some(RejectReason::ZonesShort) => node.zones_short_error(self),
+            Some(RejectReason::ZonesUnreachable) => node.zones_short_error(self),
         })
     }
 }

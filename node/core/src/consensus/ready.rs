@@ -15,17 +15,17 @@ use meridian_causal::Hlc;
 use raft::eraftpb::Entry;
 
 use super::events::GroupEvent;
-use super::{Group, Outcome, StateMachine};
+use super::{AppliedOpOutcome, Group, StateMachine};
 use crate::api::output::Outputs;
-use crate::api::write::Waiter;
+use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::config::Bounds;
+use crate::config::ConfigurableLimits;
 use crate::error::Error;
 use crate::ids::RequestId;
-use crate::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX, MERGES_PER_WRITE};
+use crate::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX, MERGE_BYTES_PER_WRITE_BYTE};
 use crate::log::command::{Command, Op};
-use crate::shard::{ResolvedPart, Shard};
-use crate::store::workspace::Workspace;
+use crate::shard::{ResolvedTxnPart, Shard};
+use crate::store::workspace::WriteWorkspace;
 use crate::time::Now;
 
 /// Minimum number of entries that one log compaction removes, because each compaction adds a record
@@ -49,7 +49,7 @@ pub(crate) struct PendingTurn {
     /// loop turn.
     pub(crate) active: bool,
     /// The requests whose operations could not be proposed to Raft.
-    pub(crate) rejected: Vec<Waiter>,
+    pub(crate) rejected: Vec<ProposalWaiter>,
     /// Whether a catalog command was applied.
     pub(crate) catalog_changed: bool,
     /// The events that the group produced for the rest of the core to handle, in order.
@@ -60,10 +60,10 @@ pub(crate) struct PendingTurn {
 /// of an event loop turn is written.
 #[derive(Debug, Default)]
 pub(crate) struct FinishedTurn {
-    pub(crate) outcomes: Vec<Outcome>,
+    pub(crate) outcomes: Vec<AppliedOpOutcome>,
     pub(crate) reads: Vec<RequestId>,
     /// This shard's parts of two-phase transactions that were committed or aborted in this turn.
-    pub(crate) resolved: Vec<ResolvedPart>,
+    pub(crate) resolved: Vec<ResolvedTxnPart>,
     /// Whether the group has work left for the next event loop turn.
     pub(crate) has_more_work: bool,
 }
@@ -74,9 +74,9 @@ pub(crate) struct TurnContext<'a, 'w> {
     pub(crate) now: Now,
     /// Whether a majority of the nodes has agreed on the wall-clock time.
     pub(crate) is_clock_agreed: bool,
-    pub(crate) bounds: &'a Bounds,
+    pub(crate) bounds: &'a ConfigurableLimits,
     pub(crate) observe: bool,
-    pub(crate) work: &'a mut Workspace<'w>,
+    pub(crate) work: &'a mut WriteWorkspace<'w>,
     pub(crate) out: &'a mut Outputs,
     /// How many bytes of writes replicated from other zones each group may propose in this turn. A
     /// group with many client writes may propose more.
@@ -195,7 +195,7 @@ impl Group {
             return;
         }
         let queued_bytes: usize = self.queue.iter().map(Op::encoded_bytes).sum();
-        let bytes_max = merge_bytes.max(queued_bytes.saturating_mul(MERGES_PER_WRITE));
+        let bytes_max = merge_bytes.max(queued_bytes.saturating_mul(MERGE_BYTES_PER_WRITE_BYTE));
         self.queue.extend(self.merges.take(bytes_max));
     }
 
@@ -281,7 +281,7 @@ impl Group {
         }
     }
 
-    fn save_machine(&mut self, work: &mut Workspace<'_>) {
+    fn save_machine(&mut self, work: &mut WriteWorkspace<'_>) {
         match &mut self.machine {
             StateMachine::Data(shard) => shard.save(work),
             StateMachine::Control(control) => control.save(work),
@@ -290,7 +290,7 @@ impl Group {
 
     /// Removes the applied entries that every member has. If the log exceeds its bounds, also
     /// removes entries that lagging members still need.
-    fn compact_log(&mut self, bounds: &Bounds, work: &mut Workspace<'_>) {
+    fn compact_log(&mut self, bounds: &ConfigurableLimits, work: &mut WriteWorkspace<'_>) {
         if self.log().is_unlogged(self.machine.applied()) {
             // Unlogged entries already count as compacted.
             return;
@@ -382,7 +382,7 @@ impl Group {
     }
 }
 
-fn op_waiter(op: &Op) -> Option<Waiter> {
+fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
     match op {
         Op::Write(write) | Op::LeasedWrite { write, .. } => Some(write.waiter),
         Op::LeaseAcquire(acquire) => Some(acquire.waiter),

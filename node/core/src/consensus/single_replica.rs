@@ -24,7 +24,7 @@ use raft::eraftpb::{Entry, EntryType};
 
 use super::{Group, StateMachine};
 use crate::log::command::{Command, Op};
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 
 /// The payload of an entry whose command is kept in memory. No encoded command begins with this
 /// byte, and an empty payload would denote one of Raft's internal entries.
@@ -87,7 +87,7 @@ impl Group {
 
     /// Appends Raft's new entries to the log. They are stored on disk unless this is the group's
     /// only replica and it can apply them immediately.
-    pub(super) fn append_entries(&mut self, entries: Vec<Entry>, work: &mut Workspace<'_>) {
+    pub(super) fn append_entries(&mut self, entries: Vec<Entry>, work: &mut WriteWorkspace<'_>) {
         if !self.can_apply_unlogged(&entries) {
             assert!(
                 self.unlogged_commands.is_empty(),

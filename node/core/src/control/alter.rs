@@ -20,11 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::ZoneId;
 
 use super::{lease_grace, placement, promote};
-use crate::api::request::{AlterRequest, KeyspaceAlter, Response};
+use crate::api::request::{AlterAction, KeyspaceAlter, Response};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{
-    Alter, AlterReport, Catalog, Divergence, Keyspace, Mode, Policy, PolicyChange, Promotion,
-    RecoveryStatus,
+    Catalog, GroupReport, Keyspace, KeyspaceReplacement, MirrorPromotion, Mode, Policy,
+    PolicyChange, PromotionDivergence, WriteRecoveryStatus,
 };
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
@@ -40,19 +40,19 @@ pub(super) fn alter_keyspace(
     let Some(old) = catalog.keyspace_named(&request.name).cloned() else {
         return Err(Error::KeyspaceNotFound);
     };
-    if let AlterRequest::FreeLeases { zone } = request.request {
+    if let AlterAction::FreeLeases { zone } = request.request {
         return lease_grace::end_grace_period(catalog, old.id, zone);
     }
     drop_lingering_predecessor(catalog, &old);
     let old = catalog.keyspaces.get(&old.id).cloned().unwrap_or(old);
     let change = match request.request {
-        AlterRequest::Change(change) => change,
-        AlterRequest::Cancel => return cancel(catalog, &old),
-        AlterRequest::Promote { zone, force } => {
+        AlterAction::Change(change) => change,
+        AlterAction::Cancel => return cancel(catalog, &old),
+        AlterAction::Promote { zone, force } => {
             return promote::promote(catalog, &old, zone, force, nonce);
         }
-        AlterRequest::AbandonRecovery => return promote::abandon_recovery(catalog, &old),
-        AlterRequest::FreeLeases { .. } => return Ok(altered_response(old.id, None)),
+        AlterAction::AbandonRecovery => return promote::abandon_recovery(catalog, &old),
+        AlterAction::FreeLeases { .. } => return Ok(altered_response(old.id, None)),
     };
     if let Some(in_progress) = find_identical_alter(catalog, &old, &change, request.local_zone)? {
         return Ok(altered_response(old.id, Some(in_progress)));
@@ -145,7 +145,7 @@ pub(super) fn create_successor(
     keyspace.predecessor = Some(old.id);
     catalog.keyspaces.insert(id, keyspace);
     if let Some(old) = catalog.keyspaces.get_mut(&old.id) {
-        old.alter = Some(Alter {
+        old.alter = Some(KeyspaceReplacement {
             successor: id,
             filled: BTreeSet::new(),
             sealing: 0,
@@ -177,14 +177,14 @@ fn abandon_alter(catalog: &mut Catalog, old: KeyspaceId) {
 
 /// Records a group's progress in a keyspace alter, and starts the alter's next stage once all
 /// groups have reported.
-pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {
+pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: GroupReport) {
     let Some(keyspace) = catalog.keyspaces.get(&group.keyspace) else {
         return;
     };
     if !keyspace.groups.iter().any(|record| record.id == group) {
         return;
     }
-    if report == AlterReport::Rebuilt {
+    if report == GroupReport::Rebuilt {
         clear_disk_lost(catalog, group);
         return;
     }
@@ -193,7 +193,7 @@ pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: AlterR
     let group_ids: Vec<GroupId> = keyspace.groups.iter().map(|record| record.id).collect();
     let all_reported =
         |reported: &BTreeSet<GroupId>| group_ids.iter().all(|id| reported.contains(id));
-    let old = if let AlterReport::Final { .. } = report {
+    let old = if let GroupReport::LastWriteMade { .. } = report {
         Some(keyspace.id)
     } else {
         keyspace.predecessor
@@ -204,7 +204,7 @@ pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: AlterR
         return;
     };
     match report {
-        AlterReport::Filled => {
+        GroupReport::NearlyCaughtUp => {
             alter.filled.insert(group);
             if all_reported(&alter.filled) && alter.sealing == 0 {
                 alter.sealing = next_revision;
@@ -213,39 +213,39 @@ pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: AlterR
                 }
             }
         }
-        AlterReport::Final { round, received } if alter.sealing == round => {
+        GroupReport::LastWriteMade { round, received } if alter.sealing == round => {
             alter.final_vectors.insert(group, received);
         }
-        AlterReport::Ready { round } if alter.sealing == round => {
+        GroupReport::Ready { round } if alter.sealing == round => {
             alter.ready.insert(group);
             if all_reported(&alter.ready) {
                 finish_handover(catalog, old);
             }
         }
-        AlterReport::Mirrored => {
+        GroupReport::Mirrored => {
             if all_reported(&alter.ready) {
-                drop_old_groups(catalog, old, RecoveryStatus::Complete);
+                drop_old_groups(catalog, old, WriteRecoveryStatus::Complete);
             }
         }
-        AlterReport::MirrorFrozen(point) => {
+        GroupReport::MirrorFrozen(point) => {
             if let Some(promotion) = &mut alter.promotion {
                 promotion.point.get_or_insert(point);
             }
         }
-        AlterReport::MirrorEmpty => {
-            let has_no_generation = |promotion: &Promotion| promotion.point.is_none();
+        GroupReport::MirrorEmpty => {
+            let has_no_generation = |promotion: &MirrorPromotion| promotion.point.is_none();
             if alter.promotion.as_ref().is_some_and(has_no_generation) {
                 abandon_alter(catalog, old);
             }
         }
-        AlterReport::Final { .. }
-        | AlterReport::Ready { .. }
-        | AlterReport::Rebuilt
-        | AlterReport::Settled { .. }
-        | AlterReport::Mirror { .. }
-        | AlterReport::Leases(_)
-        | AlterReport::Empty { .. }
-        | AlterReport::Retired { .. } => {}
+        GroupReport::LastWriteMade { .. }
+        | GroupReport::Ready { .. }
+        | GroupReport::Rebuilt
+        | GroupReport::MembersSettled { .. }
+        | GroupReport::MirrorMove { .. }
+        | GroupReport::Leases(_)
+        | GroupReport::EmptyReplica { .. }
+        | GroupReport::RetirementStageDone { .. } => {}
     }
 }
 
@@ -267,7 +267,7 @@ pub(super) fn abandon_sealing(catalog: &mut Catalog, old: KeyspaceId, round: u64
         .filter(|keyspace| !keyspace.moved)
         .and_then(|keyspace| keyspace.alter.as_mut());
     if let Some(alter) = alter.filter(|alter| alter.sealing == round) {
-        *alter = Alter {
+        *alter = KeyspaceReplacement {
             successor: alter.successor,
             filled: BTreeSet::new(),
             sealing: 0,
@@ -317,10 +317,10 @@ fn transfer_name(catalog: &mut Catalog, old: KeyspaceId) {
     keyspace.moved = true;
     if let Some(successor) = catalog.keyspaces.get_mut(&successor) {
         successor.name = name;
-        let diverged = promotion.map(|promotion| Divergence {
+        let diverged = promotion.map(|promotion| PromotionDivergence {
             old_home: old_home.unwrap_or_default(),
             point: promotion.point.unwrap_or_default(),
-            recovery: RecoveryStatus::Pending,
+            recovery: WriteRecoveryStatus::Pending,
         });
         successor.divergence = diverged.or(earlier);
     }
@@ -344,9 +344,9 @@ fn finish_handover(catalog: &mut Catalog, old: KeyspaceId) {
     }
     let is_kept = is_old_home_a_mirror(catalog, old).unwrap_or(false);
     if !is_kept {
-        drop_old_groups(catalog, old, RecoveryStatus::Complete);
+        drop_old_groups(catalog, old, WriteRecoveryStatus::Complete);
     } else if promoted {
-        set_recovery_status(catalog, old, RecoveryStatus::Complete);
+        set_recovery_status(catalog, old, WriteRecoveryStatus::Complete);
     }
 }
 
@@ -368,7 +368,7 @@ fn is_old_home_a_mirror(catalog: &Catalog, old: KeyspaceId) -> Option<bool> {
 
 /// Records whether the last writes of the home zone of `old` were recovered after a mirror was
 /// promoted. The status is stored in the replacement keyspace, and `kv divergence` shows it.
-fn set_recovery_status(catalog: &mut Catalog, old: KeyspaceId, returned: RecoveryStatus) {
+fn set_recovery_status(catalog: &mut Catalog, old: KeyspaceId, status: WriteRecoveryStatus) {
     let alter = catalog
         .keyspaces
         .get(&old)
@@ -376,7 +376,7 @@ fn set_recovery_status(catalog: &mut Catalog, old: KeyspaceId, returned: Recover
     let successor = alter.map(|alter| alter.successor);
     let successor = successor.and_then(|id| catalog.keyspaces.get_mut(&id));
     if let Some(divergence) = successor.and_then(|successor| successor.divergence.as_mut()) {
-        divergence.recovery = returned;
+        divergence.recovery = status;
     }
 }
 
@@ -390,20 +390,20 @@ pub(super) fn drop_lingering_predecessor(catalog: &mut Catalog, current: &Keyspa
         .keyspaces
         .get(&old)
         .and_then(|old| old.alter.as_ref());
-    let all_ready = |alter: &Alter| {
+    let all_ready = |alter: &KeyspaceReplacement| {
         current
             .groups
             .iter()
             .all(|group| alter.ready.contains(&group.id))
     };
     if alter.is_some_and(all_ready) {
-        drop_old_groups(catalog, old, RecoveryStatus::Complete);
+        drop_old_groups(catalog, old, WriteRecoveryStatus::Complete);
     }
 }
 
 /// Drops the groups of a keyspace that has been replaced, from which no more data is expected. The
 /// record that the keyspace has moved is kept, for requests that are still in flight to it.
-pub(super) fn drop_old_groups(catalog: &mut Catalog, old: KeyspaceId, returned: RecoveryStatus) {
+pub(super) fn drop_old_groups(catalog: &mut Catalog, old: KeyspaceId, status: WriteRecoveryStatus) {
     let Some(keyspace) = catalog.keyspaces.get_mut(&old) else {
         return;
     };
@@ -415,7 +415,7 @@ pub(super) fn drop_old_groups(catalog: &mut Catalog, old: KeyspaceId, returned: 
         successor.predecessor = None;
         let promoted = successor.divergence.as_mut();
         if let Some(divergence) = promoted.filter(|_| alter.promotion.is_some()) {
-            divergence.recovery = returned;
+            divergence.recovery = status;
         }
     }
 }
@@ -458,7 +458,7 @@ mod tests {
     fn mode_change(mode: Mode) -> KeyspaceAlter {
         KeyspaceAlter {
             name: "default".to_owned(),
-            request: AlterRequest::Change(PolicyChange {
+            request: AlterAction::Change(PolicyChange {
                 mode: Some(mode),
                 ..PolicyChange::default()
             }),
@@ -475,10 +475,10 @@ mod tests {
         catalog.keyspaces[&old].alter.as_ref().unwrap().sealing
     }
 
-    fn final_report(round: u64, incarnation: Incarnation) -> AlterReport {
+    fn final_report(round: u64, incarnation: Incarnation) -> GroupReport {
         let mut received = VersionVector::new();
         received.advance(incarnation, 5);
-        AlterReport::Final { round, received }
+        GroupReport::LastWriteMade { round, received }
     }
 
     /// Applies all reports of an alter in order, except the last report of the last stage. Returns
@@ -486,7 +486,7 @@ mod tests {
     fn report_all_but_last(catalog: &mut Catalog, old: KeyspaceId, new: KeyspaceId) -> GroupId {
         let new_groups = groups(catalog, new);
         for (group, _) in &new_groups {
-            apply_report(catalog, *group, AlterReport::Filled);
+            apply_report(catalog, *group, GroupReport::NearlyCaughtUp);
         }
         let round = sealing_round(catalog, old);
         for (group, incarnation) in groups(catalog, old) {
@@ -494,7 +494,7 @@ mod tests {
         }
         let (last, rest) = new_groups.split_last().unwrap();
         for (group, _) in rest {
-            apply_report(catalog, *group, AlterReport::Ready { round });
+            apply_report(catalog, *group, GroupReport::Ready { round });
         }
         last.0
     }
@@ -515,7 +515,7 @@ mod tests {
         let last = report_all_but_last(&mut catalog, old, new);
         assert_eq!(catalog.keyspace_named("default").unwrap().id, old);
         let round = sealing_round(&catalog, old);
-        apply_report(&mut catalog, last, AlterReport::Ready { round });
+        apply_report(&mut catalog, last, GroupReport::Ready { round });
         let opened = catalog.keyspace_named("default").unwrap();
         assert_eq!((opened.id, opened.lineage), (new, old));
         assert_eq!(opened.policy.mode, Mode::Sync);
@@ -532,17 +532,17 @@ mod tests {
         let abandoned = sealing_round(&catalog, old);
         catalog.revision = 77;
         abandon_sealing(&mut catalog, old, abandoned);
-        apply_report(&mut catalog, last, AlterReport::Ready { round: abandoned });
+        apply_report(&mut catalog, last, GroupReport::Ready { round: abandoned });
         assert!(catalog.keyspace_named("default").unwrap().id == old);
         for (group, _) in groups(&catalog, new) {
-            apply_report(&mut catalog, group, AlterReport::Filled);
+            apply_report(&mut catalog, group, GroupReport::NearlyCaughtUp);
         }
         assert_ne!(sealing_round(&catalog, old), abandoned);
         for (group, incarnation) in groups(&catalog, old) {
             apply_report(&mut catalog, group, final_report(abandoned, incarnation));
         }
         for (group, _) in groups(&catalog, new) {
-            apply_report(&mut catalog, group, AlterReport::Ready { round: abandoned });
+            apply_report(&mut catalog, group, GroupReport::Ready { round: abandoned });
         }
         let alter = catalog.keyspaces[&old].alter.clone().unwrap();
         assert!(alter.ready.is_empty() && alter.final_vectors.is_empty());
@@ -559,10 +559,10 @@ mod tests {
         for record in &mut catalog.keyspaces.get_mut(&new).unwrap().groups {
             record.id.epoch += u32::from(record.id == first);
         }
-        apply_report(&mut catalog, last, AlterReport::Ready { round });
+        apply_report(&mut catalog, last, GroupReport::Ready { round });
         assert_eq!(catalog.keyspace_named("default").unwrap().id, old);
         let (recreated, _) = groups(&catalog, new)[0];
-        apply_report(&mut catalog, recreated, AlterReport::Ready { round });
+        apply_report(&mut catalog, recreated, GroupReport::Ready { round });
         assert_eq!(catalog.keyspace_named("default").unwrap().id, new);
     }
 
@@ -570,7 +570,7 @@ mod tests {
     fn alter_can_be_cancelled_until_the_name_is_transferred() {
         let mut catalog = catalog();
         let cancel = || KeyspaceAlter {
-            request: AlterRequest::Cancel,
+            request: AlterAction::Cancel,
             ..mode_change(Mode::Sync)
         };
         assert!(
@@ -593,7 +593,7 @@ mod tests {
         let last = report_all_but_last(&mut catalog, KeyspaceId::DEFAULT, KeyspaceId(3));
         let late = sealing_round(&catalog, KeyspaceId::DEFAULT);
         alter_keyspace(&mut catalog, cancel(), 1).unwrap();
-        apply_report(&mut catalog, last, AlterReport::Ready { round: late });
+        apply_report(&mut catalog, last, GroupReport::Ready { round: late });
         let keyspace = catalog.keyspace_named("default").unwrap();
         assert_eq!(
             (keyspace.id, keyspace.policy.mode),
@@ -605,7 +605,7 @@ mod tests {
     fn alter_that_moves_no_group_applies_immediately() {
         let mut catalog = catalog();
         let bound = KeyspaceAlter {
-            request: AlterRequest::Change(PolicyChange {
+            request: AlterAction::Change(PolicyChange {
                 max_lag_ms: Some(Some(5_000)),
                 ..PolicyChange::default()
             }),

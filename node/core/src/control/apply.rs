@@ -1,12 +1,12 @@
 //! Applies each command in the control group's log to the catalog (the cluster metadata).
 
-use super::balance::GroupPlan;
+use super::balance::GroupMovePlan;
 use super::{
     ControlOp, alter, incarnations, lease_grace, mirrors, nodes, placement, restore, retire,
 };
-use crate::api::request::{KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest, Response};
+use crate::api::request::{ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Response};
 use crate::catalog::conflict_policy::ConflictPolicy;
-use crate::catalog::{AlterReport, Catalog};
+use crate::catalog::{Catalog, GroupReport};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
 use crate::limits::{KEYSPACE_NAME_BYTES_MAX, KEYSPACES_MAX, SHARDS_MAX};
@@ -54,7 +54,7 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             expected,
             nodes,
         } => {
-            let plan = GroupPlan {
+            let plan = GroupMovePlan {
                 group,
                 expected,
                 nodes,
@@ -81,12 +81,12 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
     Ok(ACK)
 }
 
-fn dispatch_report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {
-    if let AlterReport::Settled { voters, revision } = &report {
+fn dispatch_report(catalog: &mut Catalog, group: GroupId, report: GroupReport) {
+    if let GroupReport::MembersSettled { voters, revision } = &report {
         nodes::finish_move(catalog, group, voters, *revision);
-    } else if let AlterReport::Mirror { zone, round, step } = report {
+    } else if let GroupReport::MirrorMove { zone, round, step } = report {
         mirrors::apply_report(catalog, (group.keyspace, zone), round, step);
-    } else if let AlterReport::Leases(report) = report {
+    } else if let GroupReport::Leases(report) = report {
         lease_grace::apply_report(catalog, group, report);
     } else {
         alter::apply_report(catalog, group, report);
@@ -153,7 +153,7 @@ fn check_name(name: &str) -> Result<(), Error> {
 /// applied first; if that is rejected, nothing changes.
 fn set_conflict_policy(
     catalog: &mut Catalog,
-    request: KeyspaceConflicts,
+    request: ConflictPolicyRequest,
     nonce: u64,
 ) -> Result<Response, Error> {
     request.conflicts.validate()?;

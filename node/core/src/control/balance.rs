@@ -22,7 +22,7 @@ pub(super) const REPLICAS_PER_ZONE: usize = 3;
 
 /// A plan to move a group's replicas to a given set of nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct GroupPlan {
+pub(crate) struct GroupMovePlan {
     pub(crate) group: GroupId,
     /// The group's voters when the plan was made.
     pub(crate) expected: Vec<ReplicaId>,
@@ -45,7 +45,7 @@ pub(super) const fn replica_count(nodes: usize, current: usize) -> usize {
 }
 
 /// Returns plans for the groups whose replicas should start to move to other nodes now.
-pub(crate) fn next_moves(catalog: &Catalog) -> Vec<GroupPlan> {
+pub(crate) fn next_moves(catalog: &Catalog) -> Vec<GroupMovePlan> {
     if !catalog.supports_membership_changes() {
         return Vec::new();
     }
@@ -56,7 +56,7 @@ pub(crate) fn next_moves(catalog: &Catalog) -> Vec<GroupPlan> {
         .keys()
         .filter(is_data)
         .count();
-    let mut planner = Planner {
+    let mut planner = ReplicaMovePlanner {
         catalog,
         loads: replicas_per_node(catalog),
         moves_left: GROUPS_MOVING_MAX.saturating_sub(moving),
@@ -84,15 +84,15 @@ fn replicas_per_node(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
     loads
 }
 
-struct Planner<'a> {
+struct ReplicaMovePlanner<'a> {
     catalog: &'a Catalog,
     loads: BTreeMap<NodeId, usize>,
     /// How many more groups may start to move.
     moves_left: usize,
-    plans: Vec<GroupPlan>,
+    plans: Vec<GroupMovePlan>,
 }
 
-impl<'a> Planner<'a> {
+impl<'a> ReplicaMovePlanner<'a> {
     /// Returns the groups that may be moved. Excludes groups that are already moving, and those of
     /// a keyspace that is being altered or promoted.
     fn movable_groups(&self) -> impl Iterator<Item = &'a GroupRecord> + use<'a> {
@@ -217,7 +217,7 @@ impl<'a> Planner<'a> {
             let load = self.loads.entry(*node).or_default();
             *load = load.saturating_add(1);
         }
-        self.plans.push(GroupPlan {
+        self.plans.push(GroupMovePlan {
             group: group.id,
             expected: group.voters.clone(),
             nodes: nodes.into_iter().collect(),

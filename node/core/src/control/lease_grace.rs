@@ -10,21 +10,21 @@ use meridian_causal::ZoneId;
 
 use super::alter::invalid_argument;
 use crate::api::request::Response;
-use crate::catalog::{Catalog, LeaseReport};
+use crate::catalog::{Catalog, LeaseGraceReport};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
 
 /// Applies a group's report that either its keyspace is about to grant its first lease, or all
 /// leases that the group lost track of have expired.
-pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: LeaseReport) {
+pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: LeaseGraceReport) {
     match report {
-        LeaseReport::FirstRequested => {
+        LeaseGraceReport::FirstRequested => {
             let keyspace = catalog.keyspaces.get(&group.keyspace);
             if let Some(lineage) = keyspace.map(|keyspace| keyspace.lineage) {
                 catalog.lease_grace.never_leased.remove(&lineage);
             }
         }
-        LeaseReport::GraceEnded => {
+        LeaseGraceReport::GraceEnded => {
             catalog.lease_grace.in_grace.remove(&group);
         }
     }
@@ -70,7 +70,7 @@ pub(super) fn end_grace_period(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::request::{AlterRequest, KeyspaceAlter, KeyspaceCreate};
+    use crate::api::request::{AlterAction, KeyspaceAlter, KeyspaceCreate};
     use crate::catalog::feature_level::FeatureLevel;
     use crate::catalog::{GroupRecord, Mode, Policy, PolicyChange};
     use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
@@ -145,7 +145,7 @@ mod tests {
         let default = KeyspaceId::DEFAULT;
         assert_eq!(zones_in_grace(&catalog, default), [1]);
         for group in groups(&catalog, default) {
-            apply_report(&mut catalog, group.id, LeaseReport::GraceEnded);
+            apply_report(&mut catalog, group.id, LeaseGraceReport::GraceEnded);
         }
         assert_eq!(zones_in_grace(&catalog, default), [0_u16; 0]);
     }
@@ -157,7 +157,7 @@ mod tests {
         let before = groups(&catalog, KeyspaceId::DEFAULT);
         admit(&mut catalog, 1, true);
         for group in before {
-            apply_report(&mut catalog, group.id, LeaseReport::GraceEnded);
+            apply_report(&mut catalog, group.id, LeaseGraceReport::GraceEnded);
         }
         assert_eq!(zones_in_grace(&catalog, KeyspaceId::DEFAULT), [1]);
     }
@@ -181,7 +181,7 @@ mod tests {
         let mut catalog = catalog();
         let (unused, used) = (create(&mut catalog, "unused"), create(&mut catalog, "used"));
         let group = groups(&catalog, used)[0].id;
-        apply_report(&mut catalog, group, LeaseReport::FirstRequested);
+        apply_report(&mut catalog, group, LeaseGraceReport::FirstRequested);
         admit(&mut catalog, 1, true);
         assert_eq!(zones_in_grace(&catalog, unused), [0_u16; 0]);
         assert_eq!(zones_in_grace(&catalog, used), [1]);
@@ -219,7 +219,7 @@ mod tests {
         admit(&mut catalog, 1, true);
         assert_eq!(
             catalog.lease_grace,
-            crate::catalog::lease_grace::LeaseGrace::default()
+            crate::catalog::lease_grace::LeaseGraceState::default()
         );
     }
 
@@ -228,7 +228,7 @@ mod tests {
     fn complete_alter(catalog: &mut Catalog, mode: Mode) -> KeyspaceId {
         let alter = Box::new(KeyspaceAlter {
             name: "default".to_owned(),
-            request: AlterRequest::Change(PolicyChange {
+            request: AlterAction::Change(PolicyChange {
                 mode: Some(mode),
                 ..PolicyChange::default()
             }),

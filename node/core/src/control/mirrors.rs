@@ -29,14 +29,14 @@ use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::mirrors::{MirrorMove, MirrorPlacement, zones_to_mirror};
-use crate::catalog::{Catalog, Keyspace, MirrorStep};
+use crate::catalog::{Catalog, Keyspace, MirrorMoveStep};
 use crate::ids::{KeyspaceId, NodeId};
 use crate::limits::MIRRORS_MOVING_MAX;
 
 /// A plan to move a mirror (a zone's read-only copy of a `snapshot` keyspace) to other nodes. It
 /// lists one node for each shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MirrorPlan {
+pub(crate) struct MirrorMovePlan {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) zone: ZoneId,
     /// The mirror's target nodes when the plan was made.
@@ -46,7 +46,7 @@ pub(crate) struct MirrorPlan {
 
 /// Returns plans for the mirrors that should start to move now, or whose move in progress should
 /// get a different target.
-pub(crate) fn next_mirrors(catalog: &Catalog) -> Vec<MirrorPlan> {
+pub(crate) fn next_mirrors(catalog: &Catalog) -> Vec<MirrorMovePlan> {
     let mut loads = shards_per_node(catalog);
     let mirrors = &catalog.members.mirrors;
     let moving = mirrors.values().filter(|mirror| mirror.next.is_some());
@@ -70,7 +70,7 @@ pub(crate) fn next_mirrors(catalog: &Catalog) -> Vec<MirrorPlan> {
         }
         moves_left = moves_left.saturating_sub(usize::from(mirror.next.is_none()));
         loads = new_loads;
-        plans.push(MirrorPlan {
+        plans.push(MirrorMovePlan {
             keyspace: *keyspace,
             zone: *zone,
             expected: current.to_vec(),
@@ -129,7 +129,7 @@ fn spread_shards(
 
 /// Starts a mirror move, provided that the mirror's target nodes have not changed since the plan
 /// was made.
-pub(super) fn start_move(catalog: &mut Catalog, plan: MirrorPlan) {
+pub(super) fn start_move(catalog: &mut Catalog, plan: MirrorMovePlan) {
     let round = catalog.revision.saturating_add(1);
     let is_known = |node: &NodeId| {
         let record = catalog.nodes.get(node);
@@ -171,7 +171,7 @@ pub(super) fn apply_report(
     catalog: &mut Catalog,
     (keyspace, zone): (KeyspaceId, ZoneId),
     round: u64,
-    step: MirrorStep,
+    step: MirrorMoveStep,
 ) {
     let revision = catalog.revision.saturating_add(1);
     let Some(mirror) = movable_mirror(catalog, keyspace, zone) else {
@@ -181,16 +181,16 @@ pub(super) fn apply_report(
         return;
     };
     match (step, next.is_sealed) {
-        (MirrorStep::Filled, _) => next.is_sealed = true,
-        (MirrorStep::Behind, true) => {
+        (MirrorMoveStep::Filled, _) => next.is_sealed = true,
+        (MirrorMoveStep::Behind, true) => {
             next.is_sealed = false;
             next.round = revision;
         }
-        (MirrorStep::HandedOver, true) => {
+        (MirrorMoveStep::HandedOver, true) => {
             mirror.nodes = std::mem::take(&mut next.nodes);
             mirror.next = None;
         }
-        (MirrorStep::Behind | MirrorStep::HandedOver, false) => {}
+        (MirrorMoveStep::Behind | MirrorMoveStep::HandedOver, false) => {}
     }
 }
 
@@ -287,7 +287,7 @@ mod tests {
 
     /// Starts the planned mirror moves, then applies a progress report for each of `steps`, as if
     /// the mirror's coordinating node had sent it.
-    fn run_moves(catalog: &mut Catalog, steps: &[MirrorStep]) {
+    fn run_moves(catalog: &mut Catalog, steps: &[MirrorMoveStep]) {
         for plan in next_mirrors(catalog) {
             start_move(catalog, plan);
             catalog.revision += 1;
@@ -302,7 +302,7 @@ mod tests {
         }
     }
 
-    const ALL_STEPS: [MirrorStep; 2] = [MirrorStep::Filled, MirrorStep::HandedOver];
+    const ALL_STEPS: [MirrorMoveStep; 2] = [MirrorMoveStep::Filled, MirrorMoveStep::HandedOver];
 
     #[test]
     fn new_node_gets_its_share_of_a_mirror_and_no_other_shard_moves() {
@@ -324,7 +324,7 @@ mod tests {
         catalog.members.draining.insert(NodeId(2));
         run_moves(&mut catalog, &[]);
         assert_eq!(shard_count(&catalog, 2), 4);
-        run_moves(&mut catalog, &[MirrorStep::HandedOver]);
+        run_moves(&mut catalog, &[MirrorMoveStep::HandedOver]);
         assert_eq!(
             shard_count(&catalog, 2),
             4,
@@ -338,14 +338,17 @@ mod tests {
     fn report_from_an_earlier_round_is_ignored() {
         let mut catalog = catalog();
         join(&mut catalog, 4);
-        run_moves(&mut catalog, &[MirrorStep::Filled]);
+        run_moves(&mut catalog, &[MirrorMoveStep::Filled]);
         let round = catalog.members.mirrors[&MIRROR]
             .next
             .as_ref()
             .unwrap()
             .round;
-        run_moves(&mut catalog, &[MirrorStep::Behind, MirrorStep::Filled]);
-        apply_report(&mut catalog, MIRROR, round, MirrorStep::HandedOver);
+        run_moves(
+            &mut catalog,
+            &[MirrorMoveStep::Behind, MirrorMoveStep::Filled],
+        );
+        apply_report(&mut catalog, MIRROR, round, MirrorMoveStep::HandedOver);
         assert_eq!(shard_count(&catalog, 4), 0);
     }
 
@@ -353,7 +356,7 @@ mod tests {
     fn mirrors_do_not_move_while_their_keyspace_is_altered() {
         let mut catalog = catalog();
         join(&mut catalog, 4);
-        run_moves(&mut catalog, &[MirrorStep::Filled]);
+        run_moves(&mut catalog, &[MirrorMoveStep::Filled]);
         let keyspace = catalog.keyspaces.get_mut(&MIRROR.0).unwrap();
         keyspace.predecessor = Some(KeyspaceId(9));
         reconcile(&mut catalog);

@@ -31,21 +31,21 @@ use meridian_storage::Read;
 use serde::{Deserialize, Serialize};
 
 use crate::api::node::NodeRequest;
-use crate::api::request::{KeyspaceAlter, KeyspaceConflicts, KeyspaceCreate, Response};
+use crate::api::request::{ConflictPolicyRequest, KeyspaceAlter, KeyspaceCreate, Response};
 use crate::api::users::UsersRequest;
-use crate::api::write::Waiter;
+use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::users::Users;
-use crate::catalog::{AlterReport, Catalog};
+use crate::catalog::{Catalog, GroupReport};
 use crate::config::InjectedBugs;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId};
 use crate::store::keys::{CatalogKey, UsersKey};
-use crate::store::record::Header;
-use crate::store::workspace::Workspace;
+use crate::store::record::RecordHeader;
+use crate::store::workspace::WriteWorkspace;
 
 pub(crate) use balance::next_moves;
-pub(crate) use mirrors::{MirrorPlan, next_mirrors};
+pub(crate) use mirrors::{MirrorMovePlan, next_mirrors};
 pub(crate) use placement::{
     control_learners, control_voters, initial_catalog, spread_control_voters,
 };
@@ -57,7 +57,7 @@ const FORMAT: u8 = 4;
 /// One entry in the log of the control group, the Raft group that stores the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ControlCommand {
-    pub(crate) waiter: Waiter,
+    pub(crate) waiter: ProposalWaiter,
     pub(crate) op: ControlOp,
 }
 
@@ -81,7 +81,7 @@ pub(crate) enum ControlOp {
     /// Records a data group's progress report, for example on a keyspace alter or a replica move.
     AlterReport {
         group: GroupId,
-        report: AlterReport,
+        report: GroupReport,
     },
     /// Abandons a keyspace alter's sealing round (an attempt to stop writes and switch to the new
     /// groups) that has timed out.
@@ -128,7 +128,7 @@ pub(crate) enum ControlOp {
     },
     /// Moves a mirror (a zone's read-only copy of a `snapshot` keyspace) to other nodes, provided
     /// that its placement has not changed since the move was planned.
-    MoveMirror(MirrorPlan),
+    MoveMirror(MirrorMovePlan),
     /// Recreates a group whose replicas have all reported that they lost their data, provided that
     /// the catalog is still at the `revision` of those reports.
     RecreateGroup {
@@ -144,7 +144,7 @@ pub(crate) enum ControlOp {
     Users(Box<UsersRequest>),
     /// Sets the conflict policy of a keyspace.
     SetConflictPolicy {
-        request: Box<KeyspaceConflicts>,
+        request: Box<ConflictPolicyRequest>,
         /// Random seed for the incarnations (ids under which groups number their writes) of any
         /// groups that the request creates.
         nonce: u64,
@@ -247,7 +247,7 @@ impl ControlState {
         &mut self,
         index: u64,
         command: ControlCommand,
-    ) -> Result<(Waiter, Result<Response, Error>), Error> {
+    ) -> Result<(ProposalWaiter, Result<Response, Error>), Error> {
         if let ControlOp::RaiseFeatureLevel { level } = &command.op {
             level.check_supported()?;
         }
@@ -297,10 +297,10 @@ impl ControlState {
         }
     }
 
-    pub(crate) fn save(&mut self, work: &mut Workspace<'_>) {
-        let header = Header {
+    pub(crate) fn save(&mut self, work: &mut WriteWorkspace<'_>) {
+        let header = RecordHeader {
             index: self.applied,
-            ..Header::default()
+            ..RecordHeader::default()
         };
         work.put(
             CatalogKey::encode(),

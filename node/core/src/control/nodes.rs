@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 
-use super::balance::GroupPlan;
+use super::balance::GroupMovePlan;
 use super::{mirrors, placement, retire, zones};
 use crate::api::node::{NodeAdd, NodeRequest};
 use crate::api::request::Response;
@@ -266,7 +266,7 @@ fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
 
 /// Starts moving a group to the planned nodes, provided that its voters have not changed since the
 /// plan was made.
-pub(super) fn start_move(catalog: &mut Catalog, plan: &GroupPlan) {
+pub(super) fn start_move(catalog: &mut Catalog, plan: &GroupMovePlan) {
     let keyspace = catalog.keyspaces.get(&plan.group.keyspace);
     let groups = keyspace.filter(|record| record.is_stable());
     let mut groups = groups.into_iter().flat_map(|record| &record.groups);

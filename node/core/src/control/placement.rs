@@ -9,8 +9,8 @@ use super::ControlOp;
 use super::balance::replica_count;
 use crate::api::node::NodeRequest;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::lease_grace::LeaseGrace;
-use crate::catalog::members::MemberStates;
+use crate::catalog::lease_grace::LeaseGraceState;
+use crate::catalog::members::MembershipChanges;
 use crate::catalog::zones::ZoneStates;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode, NodeRecord, Policy};
 use crate::config::ClusterSeed;
@@ -59,9 +59,9 @@ pub(crate) fn initial_catalog(
         next_keyspace: KeyspaceId(KeyspaceId::DEFAULT.0.saturating_add(1)),
         control_voters: control_voters(seed),
         level: FeatureLevel::FIRST,
-        members: MemberStates::default(),
+        members: MembershipChanges::default(),
         conflict_policies: BTreeMap::new(),
-        lease_grace: LeaseGrace::default(),
+        lease_grace: LeaseGraceState::default(),
         zone_states: ZoneStates::default(),
     };
     let near = catalog.zones.keys().next().copied().unwrap_or_default();

@@ -25,7 +25,7 @@ use meridian_causal::ZoneId;
 use super::nodes::{invalid_argument, update_control_voters};
 use crate::api::request::Response;
 use crate::catalog::policy::SYNC_ZONES_MIN;
-use crate::catalog::zones::{Retirement, RetirementStage};
+use crate::catalog::zones::{RetirementProgress, RetirementStage};
 use crate::catalog::{Catalog, DefaultReadLevel, Keyspace, Mode};
 use crate::error::Error;
 
@@ -53,9 +53,9 @@ pub(super) fn begin(catalog: &mut Catalog, name: &str) -> Result<Response, Error
     }
     remove_zone_nodes(catalog, zone);
     let since = catalog.revision.saturating_add(1);
-    let retiring = Retirement {
+    let retiring = RetirementProgress {
         since,
-        ..Retirement::default()
+        ..RetirementProgress::default()
     };
     catalog.zone_states.retiring.insert(zone, retiring);
     advance_stage(catalog, zone);
@@ -206,7 +206,7 @@ fn advance_stage(catalog: &mut Catalog, zone: ZoneId) {
         return;
     }
     if retiring.stage == RetirementStage::Fencing && !survivors.is_empty() {
-        *retiring = Retirement {
+        *retiring = RetirementProgress {
             since: next,
             stage: RetirementStage::AntiEntropy,
             ready: BTreeSet::new(),

@@ -9,7 +9,7 @@ use crate::catalog::users::{GrantScope, Grants, Permission, User, Users, built_i
 use crate::error::Error;
 use crate::limits::{GRANTS_MAX, USER_NAME_BYTES_MAX, USERS_BYTES_MAX, USERS_MAX};
 
-type ChangeResult = Result<(), Error>;
+type UserChangeResult = Result<(), Error>;
 
 fn invalid_argument(message: String) -> Error {
     Error::InvalidArgument { message }
@@ -30,7 +30,7 @@ pub(super) fn apply_request(
     users: &mut Users,
     catalog: &Catalog,
     request: UsersRequest,
-) -> ChangeResult {
+) -> UserChangeResult {
     let mut after = users.clone();
     match request {
         UsersRequest::RoleCreate { role } => create_role(&mut after, role)?,
@@ -72,7 +72,7 @@ pub(super) fn apply_request(
     Ok(())
 }
 
-fn check_size(users: &Users) -> ChangeResult {
+fn check_size(users: &Users) -> UserChangeResult {
     let active = users.users.values().filter(|user| !user.deleted).count();
     if active > USERS_MAX {
         return Err(invalid_argument(format!(
@@ -90,7 +90,7 @@ fn check_size(users: &Users) -> ChangeResult {
 }
 
 /// Validates a user or role name by the same rules as names in certificates.
-fn check_name(name: &str) -> ChangeResult {
+fn check_name(name: &str) -> UserChangeResult {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
         return Ok(());
@@ -100,7 +100,7 @@ fn check_name(name: &str) -> ChangeResult {
     )))
 }
 
-fn create_role(users: &mut Users, role: String) -> ChangeResult {
+fn create_role(users: &mut Users, role: String) -> UserChangeResult {
     check_name(&role)?;
     if built_in_grants(&role).is_none() {
         users.roles.entry(role).or_default();
@@ -108,7 +108,7 @@ fn create_role(users: &mut Users, role: String) -> ChangeResult {
     Ok(())
 }
 
-fn delete_role(users: &mut Users, role: &str) -> ChangeResult {
+fn delete_role(users: &mut Users, role: &str) -> UserChangeResult {
     custom_role_mut(users, role)?;
     users.roles.remove(role);
     for user in users.users.values_mut() {
@@ -136,7 +136,7 @@ fn custom_role_mut<'a>(users: &'a mut Users, role: &str) -> Result<&'a mut Grant
 fn check_roles_exist<'a>(
     users: &Users,
     roles: impl IntoIterator<Item = &'a String>,
-) -> ChangeResult {
+) -> UserChangeResult {
     let mut unknown = roles
         .into_iter()
         .filter(|role| users.grants_of(role).is_none());
@@ -168,7 +168,7 @@ fn resolve_scope(catalog: &Catalog, scope: GrantScopeByName) -> Result<GrantScop
 
 /// Rejects permissions that cannot be granted on as few keys as `scope` covers: `metrics` needs the
 /// whole cluster, and `admin` at least a whole keyspace.
-fn check_permissions(scope: &GrantScope, permissions: &BTreeSet<Permission>) -> ChangeResult {
+fn check_permissions(scope: &GrantScope, permissions: &BTreeSet<Permission>) -> UserChangeResult {
     let (disallowed, required_scope) = match scope {
         GrantScope::Everything => return Ok(()),
         GrantScope::Keyspace(_) => (&[Permission::Metrics][..], "the whole cluster (--all)"),
@@ -188,7 +188,7 @@ fn check_permissions(scope: &GrantScope, permissions: &BTreeSet<Permission>) -> 
     }
 }
 
-fn grant(users: &mut Users, catalog: &Catalog, request: RoleGrant) -> ChangeResult {
+fn grant(users: &mut Users, catalog: &Catalog, request: RoleGrant) -> UserChangeResult {
     let RoleGrant {
         role,
         permissions,
@@ -215,7 +215,7 @@ fn grant(users: &mut Users, catalog: &Catalog, request: RoleGrant) -> ChangeResu
 /// Revokes the permissions from every grant of the role that lies within the requested cluster,
 /// keyspace or key prefix. If a broader grant also gives one of them, the request is rejected with
 /// an error that names that grant.
-fn revoke(users: &mut Users, catalog: &Catalog, request: RoleGrant) -> ChangeResult {
+fn revoke(users: &mut Users, catalog: &Catalog, request: RoleGrant) -> UserChangeResult {
     let RoleGrant {
         role,
         permissions,
@@ -261,7 +261,7 @@ fn describe_scope(catalog: &Catalog, scope: &GrantScope) -> String {
 
 /// Creates a user. Reusing the name of a deleted user increases the name's revocation number, so
 /// the previous user's credentials stay invalid.
-fn create_user(users: &mut Users, name: String, roles: BTreeSet<String>) -> ChangeResult {
+fn create_user(users: &mut Users, name: String, roles: BTreeSet<String>) -> UserChangeResult {
     check_name(&name)?;
     check_roles_exist(users, &roles)?;
     let existing = users.users.get(&name);

@@ -21,16 +21,16 @@
 
 use std::collections::VecDeque;
 
-use super::zone_progress::ZoneProgress;
-use crate::api::origin::Origin;
+use super::zone_progress::ZoneReplicationProgress;
+use crate::api::origin::RequestOrigin;
 use crate::api::request::Request;
-use crate::catalog::policy::OnBreach;
+use crate::catalog::policy::OnLagExceeded;
 use crate::consensus::Group;
 use crate::error::Error;
-use crate::limits::THROTTLED_MAX;
+use crate::limits::THROTTLED_WRITES_MAX;
 use crate::node_context::NodeContext;
 use crate::time::{MS, Now};
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 /// The minimum time that a rejected client should wait before a retry, in milliseconds. It spans
 /// two lag samples.
@@ -43,8 +43,8 @@ const STALL_MS: u64 = 1_000;
 /// Queues or rejects a group's new writes while replication to other zones lags more than the
 /// keyspace allows.
 #[derive(Default)]
-pub(crate) struct Backpressure {
-    on_breach: OnBreach,
+pub(crate) struct LagThrottle {
+    on_breach: OnLagExceeded,
     /// The age of the oldest write that some zone is missing, or `None` while this lag is within
     /// the keyspace's bound.
     pub(crate) breach_ms: Option<u64>,
@@ -56,7 +56,7 @@ pub(crate) struct Backpressure {
     /// The budget for admitting queued writes. Each acknowledged write adds one, and each admitted
     /// write costs two.
     half_credits: u64,
-    queue: VecDeque<(Routed, Request)>,
+    queue: VecDeque<(RoutedRequest, Request)>,
 }
 
 /// One measurement of how far the other zones trail a group, together with the keyspace's lag
@@ -64,12 +64,12 @@ pub(crate) struct Backpressure {
 struct LagSample {
     lag_ms: u64,
     bound_ms: u64,
-    on_breach: OnBreach,
+    on_breach: OnLagExceeded,
     /// The highest sequence number of this group's writes that every other zone has acknowledged.
     acked: u64,
 }
 
-impl Backpressure {
+impl LagThrottle {
     fn rate_limit_error(&self) -> Error {
         Error::RateLimited {
             retry_after_ms: RETRY_AFTER_MS,
@@ -83,13 +83,15 @@ impl Backpressure {
         let stall_ns = STALL_MS.saturating_mul(MS);
         self.breach_ms.is_some()
             && match self.on_breach {
-                OnBreach::Reject => true,
-                OnBreach::Throttle => self.last_progress_ns.saturating_add(stall_ns) <= now.mono_ns,
+                OnLagExceeded::Reject => true,
+                OnLagExceeded::Throttle => {
+                    self.last_progress_ns.saturating_add(stall_ns) <= now.mono_ns
+                }
             }
     }
 
     /// Returns the senders of the queued requests.
-    pub(super) fn into_origins(self) -> impl Iterator<Item = Origin> {
+    pub(super) fn into_origins(self) -> impl Iterator<Item = RequestOrigin> {
         self.queue.into_iter().map(|(routed, _)| routed.origin)
     }
 
@@ -98,16 +100,16 @@ impl Backpressure {
     pub(crate) fn admit(
         &mut self,
         tracker: &mut RequestTracker,
-        routed: Routed,
+        routed: RoutedRequest,
         request: Request,
-    ) -> Option<(Routed, Request)> {
+    ) -> Option<(RoutedRequest, Request)> {
         if self.breach_ms.is_none() || !is_new_write(&request) {
             return Some((routed, request));
         }
-        let is_full = self.queue.len() >= THROTTLED_MAX;
+        let is_full = self.queue.len() >= THROTTLED_WRITES_MAX;
         match self.on_breach {
-            OnBreach::Throttle if !is_full => self.queue.push_back((routed, request)),
-            OnBreach::Throttle | OnBreach::Reject => {
+            OnLagExceeded::Throttle if !is_full => self.queue.push_back((routed, request)),
+            OnLagExceeded::Throttle | OnLagExceeded::Reject => {
                 tracker.respond(routed.origin, Err(self.rate_limit_error()));
             }
         }
@@ -145,13 +147,13 @@ impl Backpressure {
         &mut self,
         now: Now,
         tracker: &mut RequestTracker,
-    ) -> VecDeque<(Routed, Request)> {
+    ) -> VecDeque<(RoutedRequest, Request)> {
         let allowed = match self.breach_ms {
             Some(_) => usize::try_from(self.half_credits / 2).unwrap_or(usize::MAX),
             None => self.queue.len(),
         };
         self.half_credits %= 2;
-        let is_late = |routed: &Routed| routed.deadline_ns <= now.after_ms(RETRY_AFTER_MS);
+        let is_late = |routed: &RoutedRequest| routed.deadline_ns <= now.after_ms(RETRY_AFTER_MS);
         let error = self.rate_limit_error();
         self.queue.retain(|(routed, _)| {
             if is_late(routed) {
@@ -176,7 +178,7 @@ impl Backpressure {
     }
 
     /// Samples the lag, if this replica is the leader and its keyspace has a lag bound.
-    pub(crate) fn sample_lag(&mut self, progress: &ZoneProgress<'_>) {
+    pub(crate) fn sample_lag(&mut self, progress: &ZoneReplicationProgress<'_>) {
         let (node, group) = (progress.node, progress.group);
         let Some((bound_ms, on_breach)) = lag_bound(group, node) else {
             return;
@@ -207,7 +209,7 @@ pub(crate) const fn is_new_write(request: &Request) -> bool {
         Request::Read(_)
         | Request::KeyspaceCreate(_)
         | Request::KeyspaceAlter(_)
-        | Request::AlterReport { .. }
+        | Request::GroupReport { .. }
         | Request::Nodes(_)
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
@@ -220,7 +222,7 @@ pub(crate) const fn is_new_write(request: &Request) -> bool {
         | Request::Reincarnate { .. }
         | Request::ViewOpen { .. }
         | Request::ViewClose { .. }
-        | Request::AtHome(_)
+        | Request::ForwardToHome(_)
         | Request::Mirrors { .. }
         | Request::Internal(_)
         | Request::LeaseAcquire(_)
@@ -231,7 +233,7 @@ pub(crate) const fn is_new_write(request: &Request) -> bool {
 
 /// Returns the keyspace's replication lag bound in milliseconds, and what happens to writes when it
 /// is exceeded. `None` if the keyspace has no bound or this replica is not the leader.
-pub(crate) fn lag_bound(group: &Group, node: &NodeContext) -> Option<(u64, OnBreach)> {
+pub(crate) fn lag_bound(group: &Group, node: &NodeContext) -> Option<(u64, OnLagExceeded)> {
     let policy = &node.catalog.keyspaces.get(&group.id.keyspace)?.policy;
     let bound_ms = policy.max_lag_ms.filter(|_| group.is_leader())?;
     Some((bound_ms, policy.on_breach))

@@ -7,7 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::handover::{AdoptOp, HandoverPosition, HandoverRequest, LeasePosition};
+use crate::api::handover::{
+    AdoptHandoverOp, HandoverPageCursor, HandoverRequest, LeaseRecordCursor,
+};
 use crate::api::internal::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
 use crate::catalog::Keyspace;
@@ -35,11 +37,11 @@ const FILLING_PAUSE_MS: u64 = 250;
 /// during a keyspace alter.
 #[derive(Default)]
 pub(crate) struct HandoverPolls {
-    sources: BTreeMap<GroupId, Poll>,
+    sources: BTreeMap<GroupId, OldGroupPoll>,
 }
 
 #[derive(Default)]
-struct Poll {
+struct OldGroupPoll {
     /// The alter's sealing round (its attempt to stop writes and switch over) when the last request
     /// was sent, or 0 if none was in progress.
     round: u64,
@@ -47,7 +49,7 @@ struct Poll {
     due_ns: u64,
     /// The position in the old group's records at which the last proposed page starts, and until
     /// when to wait for that page to be applied.
-    proposed: Option<(HandoverPosition, u64)>,
+    proposed_page: Option<(HandoverPageCursor, u64)>,
     /// Whether the last page received included the old group's newest transaction op ids
     /// (idempotency keys).
     is_caught_up: bool,
@@ -57,7 +59,7 @@ impl HandoverPolls {
     /// Returns whether `request` is to be sent now, and if so records that it is in flight.
     fn start(&mut self, request: &HandoverRequest, now: Now) -> bool {
         let poll = self.sources.entry(request.source).or_default();
-        let is_applying = poll.proposed.as_ref();
+        let is_applying = poll.proposed_page.as_ref();
         let is_applying = is_applying
             .is_some_and(|(from, until_ns)| *from == request.from && now.mono_ns < *until_ns);
         // Writes are rejected during a round, so its first request does not wait.
@@ -84,7 +86,7 @@ impl HandoverPolls {
     /// requested again while it is being applied.
     fn mark_proposed(&mut self, request: &HandoverRequest, now: Now) {
         let poll = self.sources.entry(request.source).or_default();
-        poll.proposed = Some((request.from.clone(), now.after_ms(PAGE_TIMEOUT_MS)));
+        poll.proposed_page = Some((request.from.clone(), now.after_ms(PAGE_TIMEOUT_MS)));
     }
 
     /// Returns whether the last page from the old group `source` included its newest transaction op
@@ -127,7 +129,7 @@ impl HandoverPolls {
             // A group that was recreated during a round has no lease position. The round then times
             // out.
             let is_needed =
-                round == 0 || !matches!(request.from.leases, None | Some(LeasePosition::End));
+                round == 0 || !matches!(request.from.leases, None | Some(LeaseRecordCursor::End));
             if is_needed && self.start(&request, node.now) {
                 let wait = InternalWait::Handover(group.id, Box::new(request.clone()));
                 let pending = (wait, node.now.after_ms(PAGE_TIMEOUT_MS));
@@ -162,7 +164,7 @@ impl HandoverPolls {
             self.finish(&request, Some(page.has_backlog), node.now);
             if page.next != request.from {
                 self.mark_proposed(&request, node.now);
-                proposer.enqueue(Op::Adopt(Box::new(AdoptOp {
+                proposer.enqueue(Op::Adopt(Box::new(AdoptHandoverOp {
                     request,
                     sources,
                     page: *page,

@@ -19,14 +19,14 @@ pub(crate) mod view_barrier;
 pub(crate) mod zone_acks;
 pub(crate) mod zone_progress;
 
-use backpressure::Backpressure;
+use backpressure::LagThrottle;
 use handover::HandoverPolls;
 use leases::LeaseTable;
 use txn_decisions::PendingDecisions;
-use view_barrier::ViewBarrier;
+use view_barrier::ReadViewBarrier;
 use zone_acks::ZoneAckWaiters;
 
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 
 /// The volatile state of a group's leader: leases, responses delayed for multi-shard reads,
 /// transaction decisions, throttled writes, polling of the old groups during a keyspace alter, and
@@ -34,9 +34,9 @@ use crate::api::origin::Origin;
 #[derive(Default)]
 pub(crate) struct LeaderState {
     pub(crate) leases: LeaseTable,
-    pub(crate) view_barrier: ViewBarrier,
+    pub(crate) view_barrier: ReadViewBarrier,
     pub(crate) decisions: PendingDecisions,
-    pub(crate) backpressure: Backpressure,
+    pub(crate) backpressure: LagThrottle,
     pub(crate) handover_polls: HandoverPolls,
     pub(crate) zone_acks: ZoneAckWaiters,
 }
@@ -47,7 +47,7 @@ impl LeaderState {
     /// Returns the senders of the requests that were queued for a lease, which the caller must
     /// respond to. Every other request that is dropped here is also registered in the request
     /// tracker.
-    pub(crate) fn reset(&mut self) -> Vec<Origin> {
+    pub(crate) fn reset(&mut self) -> Vec<RequestOrigin> {
         let former = std::mem::take(self);
         self.view_barrier = former.view_barrier.without_holds();
         self.backpressure = former.backpressure;
@@ -56,7 +56,7 @@ impl LeaderState {
 
     /// Removes the queued lease requests and throttled writes, which the request tracker does not
     /// know of, and returns their senders. Called when the replica stops serving.
-    pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
+    pub(crate) fn take_origins(&mut self) -> Vec<RequestOrigin> {
         let lease_waiters = std::mem::take(&mut self.leases).into_origins();
         let throttled = std::mem::take(&mut self.backpressure).into_origins();
         lease_waiters.chain(throttled).collect()

@@ -9,14 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::internal::{InternalRequest, InternalResponse};
-use crate::api::output::Stage;
+use crate::api::output::CrashPoint;
 use crate::api::request::Response;
 use crate::api::transaction::{TransactionId, TxnDecision};
-use crate::api::write::Waiter;
+use crate::api::write::ProposalWaiter;
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::{GroupId, ShardId};
-use crate::limits::{INQUIRE_AFTER_MS, PREPARE_MS_MAX};
+use crate::limits::{PREPARE_MS_MAX, QUERY_OUTCOME_AFTER_MS};
 use crate::log::command::Op;
 use crate::log::two_phase::ResolveOp;
 use crate::node_context::NodeContext;
@@ -95,7 +95,7 @@ impl PendingDecisions {
         shard: &Shard,
         id: TransactionId,
     ) -> Vec<InternalCall> {
-        let Some((at, decided)) = shard.locks().decided().get(&id) else {
+        let Some((at, decided)) = shard.locks().commit_decisions().get(&id) else {
             return Vec::new();
         };
         let delivery = DecisionDelivery {
@@ -156,7 +156,7 @@ impl PendingDecisions {
         if !delivery.remaining.is_empty() {
             return None;
         }
-        tracker.observe_txn_stage(node, id, Stage::Followed);
+        tracker.observe_txn_stage(node, id, CrashPoint::ResolvedEverywhere);
         self.completed.push(id);
         (self.completed.len() >= FORGET_MAX).then(|| self.take_forget_op())?
     }
@@ -177,7 +177,7 @@ impl PendingDecisions {
         shard: &Shard,
         is_coordinated: impl Fn(&TransactionId) -> bool,
     ) -> Vec<InternalCall> {
-        let decided = shard.locks().decided();
+        let decided = shard.locks().commit_decisions();
         let due = decided.keys().filter(|id| {
             let delivery = self.deliveries.get(id);
             delivery.is_none_or(|delivery| delivery.is_due(node.now)) && !is_coordinated(id)
@@ -209,7 +209,7 @@ impl PendingDecisions {
         let (group, prepared) = (shard.group(), shard.locks().prepared());
         self.inquire_due_ns
             .retain(|id, _| prepared.contains_key(id));
-        let next_due_ns = node.now.after_ms(INQUIRE_AFTER_MS);
+        let next_due_ns = node.now.after_ms(QUERY_OUTCOME_AFTER_MS);
         let mut calls = Vec::new();
         for (id, part) in prepared {
             let due_ns = self.inquire_due_ns.entry(*id).or_insert(next_due_ns);
@@ -217,7 +217,7 @@ impl PendingDecisions {
                 continue;
             }
             *due_ns = next_due_ns;
-            tracker.observe_txn_stage(node, *id, Stage::Inquired);
+            tracker.observe_txn_stage(node, *id, CrashPoint::OutcomeQueried);
             let Some(anchor) = node.serving_group(group.keyspace, part.anchor) else {
                 continue;
             };
@@ -324,7 +324,7 @@ pub(crate) fn handle_inquiry_response(
         proposer.enqueue(Op::Resolve(ResolveOp {
             id,
             verdict,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         }));
     }
 }
@@ -339,7 +339,7 @@ pub(crate) fn find_verdict(
 ) -> Option<TxnDecision> {
     let decided = group
         .shard()
-        .and_then(|shard| shard.locks().decided().get(&id));
+        .and_then(|shard| shard.locks().commit_decisions().get(&id));
     if let Some((at, decided)) = decided {
         return Some(TxnDecision::Committed {
             succeeded: decided.succeeded,

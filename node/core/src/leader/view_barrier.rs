@@ -17,14 +17,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::consensus::Outcome;
+use crate::consensus::AppliedOpOutcome;
 use crate::ids::RequestId;
 use crate::time::Now;
 
 /// Delays a group's responses while views (point-in-time read snapshots of several shards) are
 /// being opened. Each such view has one *hold* on the group.
 #[derive(Debug, Default)]
-pub(crate) struct ViewBarrier {
+pub(crate) struct ReadViewBarrier {
     /// One hold for each read snapshot (view) that is delaying responses, numbered in the order in
     /// which they began. Each value is the view id and the time at which the hold expires.
     holds: BTreeMap<u64, (u64, u64)>,
@@ -45,11 +45,11 @@ struct HeldResponses {
 /// The write outcomes and the ids of the read requests for which a group is ready to respond.
 #[derive(Debug, Default)]
 pub(crate) struct ReadyResponses {
-    pub(crate) outcomes: Vec<Outcome>,
+    pub(crate) outcomes: Vec<AppliedOpOutcome>,
     pub(crate) reads: Vec<RequestId>,
 }
 
-impl ViewBarrier {
+impl ReadViewBarrier {
     /// Starts to hold back responses while the read snapshot `view` is being opened, at most until
     /// `until_ns`.
     pub(crate) fn begin_hold(&mut self, view: u64, until_ns: u64) {

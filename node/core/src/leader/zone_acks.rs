@@ -6,8 +6,8 @@ use std::ops::Bound;
 
 use meridian_causal::ZoneId;
 
-use super::zone_progress::ZoneProgress;
-use crate::api::origin::Origin;
+use super::zone_progress::ZoneReplicationProgress;
+use crate::api::origin::RequestOrigin;
 use crate::api::request::Response;
 use crate::ids::{GroupId, RequestId};
 use crate::limits::CROSS_ZONE_MARGIN_MS;
@@ -34,10 +34,10 @@ impl ZoneAckWaiters {
     /// enough zones have stored its outcome.
     pub(crate) fn respond_to_transaction(
         &mut self,
-        progress: &ZoneProgress<'_>,
+        progress: &ZoneReplicationProgress<'_>,
         tracker: &mut RequestTracker,
         deadline_ns: u64,
-        origins: Vec<Origin>,
+        origins: Vec<RequestOrigin>,
         response: &Response,
     ) {
         for origin in origins {
@@ -49,9 +49,9 @@ impl ZoneAckWaiters {
     /// otherwise once they do. `zones` is the requested number of zones.
     pub(crate) fn respond_or_wait(
         &mut self,
-        progress: &ZoneProgress<'_>,
+        progress: &ZoneReplicationProgress<'_>,
         tracker: &mut RequestTracker,
-        origin: Origin,
+        origin: RequestOrigin,
         deadline_ns: u64,
         zones: u16,
         response: Response,
@@ -94,7 +94,7 @@ impl ZoneAckWaiters {
     /// made progress, or is no longer waited for because it is unreachable.
     pub(crate) fn respond_to_zone_waiters(
         &mut self,
-        progress: &ZoneProgress<'_>,
+        progress: &ZoneReplicationProgress<'_>,
         tracker: &mut RequestTracker,
     ) {
         let mut last = RequestId(0);
@@ -128,9 +128,9 @@ fn next_ticket(tickets: &BTreeSet<RequestId>, last: RequestId) -> Option<Request
 
 /// Returns the latest time at which to respond to a write that waits for other zones, so that the
 /// response arrives before the sender times out.
-fn response_deadline_ns(now: Now, group: GroupId, origin: Origin, deadline_ns: u64) -> u64 {
+fn response_deadline_ns(now: Now, group: GroupId, origin: RequestOrigin, deadline_ns: u64) -> u64 {
     let respond_by_ns = NodeContext::respond_by_ns(now, deadline_ns);
-    if !group.spans_zones() || !matches!(origin, Origin::Peer(..)) {
+    if !group.spans_zones() || !matches!(origin, RequestOrigin::Peer(..)) {
         return respond_by_ns;
     }
     // The request may have come from another zone, and the forwarding node waits only until the

@@ -16,13 +16,13 @@ use crate::shard::replication::outbox;
 use crate::tracker::wait_reason::ZoneAckWait;
 
 /// Read-only access to the zones that hold a group's writes, and to the lag of the other zones.
-pub(crate) struct ZoneProgress<'a> {
+pub(crate) struct ZoneReplicationProgress<'a> {
     pub(super) node: &'a NodeContext,
     pub(super) group: &'a Group,
     replication: &'a Replicator,
 }
 
-impl<'a> ZoneProgress<'a> {
+impl<'a> ZoneReplicationProgress<'a> {
     /// Creates a `ZoneReplicationProgress` that borrows the components of one replica.
     pub(crate) const fn new(
         node: &'a NodeContext,

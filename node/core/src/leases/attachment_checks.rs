@@ -8,13 +8,13 @@
 //! committed, so a lease that is absent has ended, and an ended lease never returns. Responses may
 //! be lost or duplicated.
 
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::api::request::{Query, Read, ReadLevel, Request, Response};
 use crate::core::Core;
 use crate::error::Error;
 use crate::node_context::NodeContext;
 use crate::reads;
-use crate::tracker::Routed;
+use crate::tracker::RoutedRequest;
 use crate::tracker::wait_reason::{LeaseCheck, WaitReason};
 
 /// How long a shard waits for the response when it asks another shard whether leases have ended.
@@ -32,8 +32,8 @@ impl LeaseCheck {
 impl Core {
     pub(super) fn send_lease_check(&mut self, check: LeaseCheck) {
         let home = check.home;
-        let routed = Routed {
-            origin: Origin::Core,
+        let routed = RoutedRequest {
+            origin: RequestOrigin::Core,
             deadline_ns: self.node.now.after_ms(CHECK_TIMEOUT_MS),
             deadline_capped: false,
             group: home,

@@ -7,11 +7,11 @@
 //! `catalog::lease_grace` stores which groups must wait, and `leader::leases::grace_period` runs
 //! the timers. `docs/internals/leases.md` describes the protocol.
 
-use crate::catalog::AlterReport;
+use crate::catalog::GroupReport;
 use crate::core::Core;
 use crate::ids::GroupId;
 use crate::leader::leases::PendingAcquire;
-use crate::leader::leases::grace_period::GrantBlocker;
+use crate::leader::leases::grace_period::LeaseGrantBlocker;
 
 impl Core {
     /// Returns the acquisition if it may be proposed. If the group cannot grant leases now, queues
@@ -33,7 +33,7 @@ impl Core {
         else {
             return Some(pending);
         };
-        let is_first = blocker == GrantBlocker::FirstLeaseUnrecorded;
+        let is_first = blocker == LeaseGrantBlocker::FirstLeaseUnrecorded;
         if is_first {
             let now = self.node.now;
             self.with_group(id, |replica, _, _| {
@@ -68,7 +68,7 @@ impl Core {
                 .poll_report(&replica.group, node)
         });
         if let Some((report, attempt)) = report {
-            self.send_alter_report(id, AlterReport::Leases(report), attempt);
+            self.send_alter_report(id, GroupReport::Leases(report), attempt);
         }
         can_grant
     }

@@ -22,11 +22,11 @@ use crate::api::lease::LeaseAcquire;
 use crate::core::Core;
 use crate::ids::GroupId;
 use crate::leader::leases::requests::propose_acquire;
-use crate::tracker::Routed;
+use crate::tracker::RoutedRequest;
 
 impl Core {
     /// Handles a lease acquisition at the leader of the lease's shard.
-    pub(crate) fn handle_lease_acquire(&mut self, routed: &Routed, acquire: LeaseAcquire) {
+    pub(crate) fn handle_lease_acquire(&mut self, routed: &RoutedRequest, acquire: LeaseAcquire) {
         let id = routed.group;
         let pending = self.with_group(id, |replica, node, tracker| {
             let proposer = &mut replica.group.proposer();

@@ -9,11 +9,11 @@ use meridian_causal::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::api::handover::AdoptOp;
-use crate::api::lease::{AcquireOp, LeaseRef};
+use crate::api::handover::AdoptHandoverOp;
+use crate::api::lease::{AcquireLeaseOp, LeaseRef};
 use crate::api::request::Write;
 use crate::api::transaction::TransactionId;
-use crate::api::write::{Effect, SiblingOverflow, Waiter, WriteIntent};
+use crate::api::write::{Effect, KeyLimitExceeded, ProposalWaiter, WriteIntent};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
@@ -316,13 +316,13 @@ pub enum Op {
         ids: Vec<TransactionId>,
     },
     /// Requests a lease.
-    LeaseAcquire(AcquireOp),
+    LeaseAcquire(AcquireLeaseOp),
     /// Ends leases that were released or have expired. Leases that have already ended are ignored.
     LeaseEnd {
         /// The leases to end.
         leases: Vec<LeaseRef>,
         /// The request that waits for the outcome. `None` if the leases expired.
-        waiter: Option<Waiter>,
+        waiter: Option<ProposalWaiter>,
     },
     /// A client write that is attached to a lease, and is deleted when the lease ends.
     LeasedWrite {
@@ -394,7 +394,7 @@ pub enum Op {
     },
     /// Like [`Op::AntiEntropyJoin`], but also restores versions that one side expired too early,
     /// from the other side's copy (protocol rule 4).
-    AntiEntropyJoinAt(Box<JoinAtOp>),
+    AntiEntropyJoinAt(Box<AntiEntropyJoinAtOp>),
     /// Records the start or completion of a backup. Has no effect below the feature level that
     /// introduced backups.
     Backup(BackupEvent),
@@ -425,7 +425,7 @@ pub enum Op {
         /// The id under which the lost zone's group last numbered its writes.
         incarnation: Incarnation,
         /// The stage that the fencing has reached.
-        stage: FenceStage,
+        stage: ZoneFenceStage,
     },
     /// Stops accepting client writes like [`Op::Seal`], but keys stay attached to their leases,
     /// which the replacement keyspace takes over. Requires feature level `HANDOVER`.
@@ -437,12 +437,12 @@ pub enum Op {
     /// Stores a page of transaction op ids (idempotency keys) and leases, copied from a group that
     /// this one replaces in a keyspace alter (`shard::handover`). Requires feature level
     /// `HANDOVER`.
-    Adopt(Box<AdoptOp>),
+    Adopt(Box<AdoptHandoverOp>),
 }
 
 /// A stage in fencing off the writes of a zone that is permanently lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FenceStage {
+pub enum ZoneFenceStage {
     /// The lost zone's writes are no longer accepted, except through anti-entropy with the
     /// surviving zones. The sequence number of its last surviving write is not known yet.
     Open,
@@ -472,7 +472,7 @@ pub enum BackupEvent {
 /// A step of anti-entropy: another zone's complete sibling sets for a key range, with the time that
 /// determines which versions one side expired too early.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct JoinAtOp {
+pub struct AntiEntropyJoinAtOp {
     /// The wall-clock time on which a majority of the nodes agreed. Versions that expire after it
     /// should still be live.
     pub expires_after_ms: u64,
@@ -500,12 +500,12 @@ pub struct WriteOp {
     /// Absolute wall-clock milliseconds at which the version expires.
     pub expires_at_ms: Option<u64>,
     /// The request that waits for the outcome. Replicas on other nodes ignore it.
-    pub waiter: Waiter,
+    pub waiter: ProposalWaiter,
 }
 
 impl WriteOp {
     /// Creates the log operation for a client's `write`, whose outcome goes to `waiter`.
-    pub(crate) fn new(write: Write, waiter: Waiter) -> Self {
+    pub(crate) fn new(write: Write, waiter: ProposalWaiter) -> Self {
         Self {
             key: write.key,
             content: write.content,
@@ -545,7 +545,7 @@ pub enum WriteOutcome {
     /// it, for example because it is not an integer. The write had no effect.
     UpdateFailed(UpdateError),
     /// The key's siblings would exceed the limit on their number or size. The write had no effect.
-    SiblingOverflow(SiblingOverflow),
+    SiblingOverflow(KeyLimitExceeded),
     /// A prepared transaction has locked the key. The write had no effect, and must be proposed
     /// again once the transaction is resolved.
     Locked,
@@ -590,7 +590,7 @@ mod tests {
                 id: u128::MAX,
             },
             expires_at_ms: Some(9),
-            waiter: Waiter {
+            waiter: ProposalWaiter {
                 node: NodeId(3),
                 boot: 4,
                 ticket: RequestId(5),
@@ -687,15 +687,15 @@ mod tests {
             token: counter,
         };
         vec![
-            Op::LeaseAcquire(AcquireOp {
+            Op::LeaseAcquire(AcquireLeaseOp {
                 name: key.clone(),
                 ttl_ms: counter,
                 owner: u128::MAX,
-                waiter: Waiter::default(),
+                waiter: ProposalWaiter::default(),
             }),
             Op::LeaseEnd {
                 leases: vec![lease.clone(), lease.clone()],
-                waiter: Some(Waiter::default()),
+                waiter: Some(ProposalWaiter::default()),
             },
             leased_write(lease.clone(), key.clone()),
             Op::RemoteLeaseEnded { lease },
@@ -716,13 +716,13 @@ mod tests {
             Op::MarkOpIdsLost { before_ms: counter },
             Op::Fence {
                 incarnation: dot.incarnation,
-                stage: FenceStage::Released,
+                stage: ZoneFenceStage::Released,
             },
             Op::Backup(BackupEvent::Completed {
                 through: counter,
                 cut_ms: counter,
             }),
-            Op::AntiEntropyJoinAt(Box::new(JoinAtOp {
+            Op::AntiEntropyJoinAt(Box::new(AntiEntropyJoinAtOp {
                 expires_after_ms: counter,
                 snapshot: VersionVector::from_iter([(dot.incarnation, dot.counter)]),
                 from: key.clone(),

@@ -7,7 +7,7 @@ pub(crate) const ENTRY_FORMAT: u8 = 1;
 
 /// A Raft log entry as it is stored in the engine. Its index is part of the record's key.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct EntryRecord<'a> {
+pub(crate) struct RaftEntryRecord<'a> {
     pub(crate) format: u8,
     pub(crate) kind: i32,
     pub(crate) term: u64,

@@ -16,10 +16,12 @@
 use meridian_causal::{CausalContext, OpId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::transaction::{Action, Compare, TransactionId, TransactionPart, TxnDecision};
-use crate::api::write::{Waiter, WriteIntent};
+use crate::api::transaction::{
+    TransactionAction, TransactionComparison, TransactionId, TransactionPart, TxnDecision,
+};
+use crate::api::write::{ProposalWaiter, WriteIntent};
 use crate::ids::ShardId;
-use crate::store::txn_records::Intent;
+use crate::store::txn_records::TransactionIntent;
 
 /// A transaction in one shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -29,7 +31,7 @@ pub struct TransactOp {
     /// The transaction's comparisons and actions.
     pub part: TransactionPart,
     /// The request that waits for the outcome.
-    pub waiter: Waiter,
+    pub waiter: ProposalWaiter,
 }
 
 /// The first phase of a commit: validates this shard's part of a transaction and locks its keys.
@@ -49,7 +51,7 @@ pub struct PrepareOp {
     /// `otherwise` actions.
     pub abort_on_mismatch: bool,
     /// The request that waits for this shard's vote.
-    pub waiter: Waiter,
+    pub waiter: ProposalWaiter,
 }
 
 /// The commit point of a transaction over several shards. The anchor shard (the one that decides)
@@ -69,7 +71,7 @@ pub struct DecideOp {
     /// Whether a failed comparison aborts the transaction, because it has no `otherwise` actions.
     pub abort_on_mismatch: bool,
     /// The request that waits for the outcome.
-    pub waiter: Waiter,
+    pub waiter: ProposalWaiter,
 }
 
 /// The second phase of a two-phase commit: commits or aborts this shard's prepared part of a
@@ -81,7 +83,7 @@ pub struct ResolveOp {
     /// The decision to commit or abort the transaction.
     pub verdict: TxnDecision,
     /// The request that waits until this shard's part is committed or aborted.
-    pub waiter: Waiter,
+    pub waiter: ProposalWaiter,
 }
 
 /// Bytes that size estimates allow for all fixed-size fields of a transaction's comparison, action
@@ -96,7 +98,7 @@ fn context_bytes(context: &CausalContext) -> usize {
     (context.vector().len() + context.dots().len()) * DOT_BYTES
 }
 
-impl Compare {
+impl TransactionComparison {
     /// Returns an upper estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let variable = match self {
@@ -109,7 +111,7 @@ impl Compare {
     }
 }
 
-impl Action {
+impl TransactionAction {
     /// Returns an upper estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let variable = match self {
@@ -134,7 +136,7 @@ impl Action {
     }
 }
 
-impl Intent {
+impl TransactionIntent {
     /// Returns an estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let writes = self.then.iter().chain(&self.otherwise).map(|write| {
@@ -151,14 +153,18 @@ impl Intent {
 impl TransactionPart {
     /// Returns an upper estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
-        let compare_bytes: usize = self.compare.iter().map(Compare::encoded_bytes).sum();
+        let compare_bytes: usize = self
+            .compare
+            .iter()
+            .map(TransactionComparison::encoded_bytes)
+            .sum();
         let actions = self.then.iter().chain(&self.otherwise);
-        compare_bytes + actions.map(Action::encoded_bytes).sum::<usize>()
+        compare_bytes + actions.map(TransactionAction::encoded_bytes).sum::<usize>()
     }
 
     /// Returns the actions to execute: `then` if the comparisons hold, and `otherwise` if they do
     /// not.
-    pub fn branch(&self, holds: bool) -> &[Action] {
+    pub fn branch(&self, holds: bool) -> &[TransactionAction] {
         if holds { &self.then } else { &self.otherwise }
     }
 }

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use crate::api::write::Effect;
 use crate::ids::KeyspaceId;
 use crate::log::command::Command;
-use crate::log::entry::{ENTRY_FORMAT, EntryRecord};
+use crate::log::entry::{ENTRY_FORMAT, RaftEntryRecord};
 use crate::store::keys::{OutboxKey, RecordKind, VersionKey};
 
 /// Calls `found`, in order, with the range of each byte string in `record` that may be a value and
@@ -53,7 +53,7 @@ fn locate_in_outbox(key: &[u8], record: &Bytes) -> Option<Vec<Range<usize>>> {
 }
 
 fn locate_in_entry(record: &Bytes) -> Option<Vec<Range<usize>>> {
-    let entry: EntryRecord<'_> = postcard::from_bytes(record).ok()?;
+    let entry: RaftEntryRecord<'_> = postcard::from_bytes(record).ok()?;
     let (_format, body) = entry.data.split_first()?;
     match (entry.format, Command::has_agreed_time(entry.data)) {
         (ENTRY_FORMAT, true) => byte_string_ranges::<(u64, Command)>(record, body),
@@ -76,7 +76,7 @@ fn byte_string_ranges<'de, T: Deserialize<'de>>(
     record: &'de [u8],
     body: &'de [u8],
 ) -> Option<Vec<Range<usize>>> {
-    let mut reader = Deserializer::from_flavor(RangeRecorder {
+    let mut reader = Deserializer::from_flavor(ByteRangeRecorder {
         record,
         rest: body,
         ranges: Vec::new(),
@@ -86,13 +86,13 @@ fn byte_string_ranges<'de, T: Deserialize<'de>>(
 }
 
 /// A postcard input that records the range of each byte string that is read from it.
-struct RangeRecorder<'de> {
+struct ByteRangeRecorder<'de> {
     record: &'de [u8],
     rest: &'de [u8],
     ranges: Vec<Range<usize>>,
 }
 
-impl<'de> Flavor<'de> for RangeRecorder<'de> {
+impl<'de> Flavor<'de> for ByteRangeRecorder<'de> {
     type Remainder = Vec<Range<usize>>;
     type Source = &'de [u8];
 
@@ -124,12 +124,12 @@ mod tests {
     };
 
     use super::*;
-    use crate::api::write::{Waiter, WriteIntent};
+    use crate::api::write::{ProposalWaiter, WriteIntent};
     use crate::ids::GroupId;
     use crate::log::command::{Op, WriteOp};
     use crate::store::keys::ShardPrefix;
     use crate::store::keys::raft_log::RaftEntryKey;
-    use crate::store::record::Header;
+    use crate::store::record::RecordHeader;
 
     const LARGE: usize = 100;
 
@@ -144,7 +144,7 @@ mod tests {
             intent: WriteIntent::Blind,
             op_id: OpId { stamp_ms: 7, id: 9 },
             expires_at_ms: Some(9),
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         })
     }
 
@@ -154,7 +154,7 @@ mod tests {
             agreed_ms,
             ops: vec![write(1), write(2)],
         };
-        let record = EntryRecord {
+        let record = RaftEntryRecord {
             format: ENTRY_FORMAT,
             kind: 0,
             term: 3,
@@ -201,7 +201,7 @@ mod tests {
             let received = VersionVector::new();
             set.apply(sibling(counter, fill), &CausalContext::new(), &received);
         }
-        let record = VersionKey::encode_record(Header::default(), &set);
+        let record = VersionKey::encode_record(RecordHeader::default(), &set);
         let key = VersionKey::encode(ShardPrefix::NODE, b"key");
         assert_eq!(located_values(&key, &record), [value(3), value(4)]);
         let effect = Effect {
@@ -213,7 +213,7 @@ mod tests {
             op_id: None,
             transaction: None,
         };
-        let (record, _) = OutboxKey::encode_record(Header::default(), 0, 1, &effect);
+        let (record, _) = OutboxKey::encode_record(RecordHeader::default(), 0, 1, &effect);
         assert_eq!(
             located_values(&OutboxKey::encode(ShardPrefix::NODE, dot(1)), &record),
             [value(5)]

@@ -15,7 +15,7 @@
 use meridian_causal::ZoneId;
 
 use crate::api::request::Request;
-use crate::catalog::AlterReport;
+use crate::catalog::GroupReport;
 use crate::consensus::Group;
 use crate::core::Core;
 use crate::ids::{GroupId, KeyspaceId};
@@ -67,10 +67,10 @@ impl Core {
     pub(crate) fn send_alter_report(
         &mut self,
         group: GroupId,
-        report: AlterReport,
+        report: GroupReport,
         attempt: usize,
     ) {
-        let request = Request::AlterReport {
+        let request = Request::GroupReport {
             group,
             report,
             forwarded: false,
@@ -104,11 +104,11 @@ fn pending_report(
     replica: &mut Replica,
     node: &NodeContext,
     is_visible_in: impl Fn(KeyspaceId, ZoneId) -> bool,
-) -> Option<AlterReport> {
+) -> Option<GroupReport> {
     let proposer = &mut replica.group.proposer();
     let (replication, polls) = (&replica.replication, &replica.leader_state.handover_polls);
     let report = if proposer.group().disk_lost {
-        is_rebuilt(proposer.group(), replication, node).then_some(AlterReport::Rebuilt)
+        is_rebuilt(proposer.group(), replication, node).then_some(GroupReport::Rebuilt)
     } else {
         replica
             .alter

@@ -35,25 +35,25 @@ use meridian_storage::Read;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::api::message::{Admission as Message, BootstrapState, PeerMessage};
-use crate::api::output::{Notice, Outputs};
+use crate::api::message::{AdmissionMessage as Message, BootstrapState, PeerMessage};
+use crate::api::output::{OperatorNotice, Outputs};
 use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::Catalog;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::config::CoreConfig;
 use crate::error::{Error, OpenError};
 use crate::ids::{NodeId, ReplicaId, StoreGeneration};
-use crate::membership::contacts::Contacts;
+use crate::membership::contacts::ContactTracker;
 use crate::membership::reachability::Reachability;
 use crate::membership::rollback_detection::{
-    KnownStorePosition, StoreProgress, progress_interval_ms,
+    PeerStoreProgress, StoreProgressCounter, progress_interval_ms,
 };
-use crate::membership::store_validity::{StoreReport, hello_interval_ms, store_report};
+use crate::membership::store_validity::{StoreRegistration, hello_interval_ms, store_registration};
 use crate::membership::{relay, store_id};
 use crate::store::keys::{
     NodeIdentity, NodeIdentityKey, PeerStoreKey, StoreOffsetKey, StoreRejectionKey,
 };
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 use crate::time::Now;
 
 /// The store id reported for a node that cannot be an initial member. No real store has this id.
@@ -70,7 +70,7 @@ pub(crate) struct BootstrapContext<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) store_validity: StoreValidity,
     pub(crate) reachability: &'a mut Reachability,
-    pub(crate) contacts: &'a Contacts,
+    pub(crate) contacts: &'a ContactTracker,
     /// A counter that grows with the store's durable writes, and lets peers detect a rollback (see
     /// `rollback_detection`). `boot_id` distinguishes this start of the node from other starts.
     pub(crate) progress: u64,
@@ -80,7 +80,7 @@ pub(crate) struct BootstrapContext<'a> {
 
 /// A node's state in the protocol that tells a new store from a wiped one: its own store id, and
 /// the store ids that other nodes have announced in their hello messages.
-pub(crate) struct Bootstrap {
+pub(crate) struct StoreBootstrap {
     identity: NodeIdentity,
     /// Whether `identity` is durable.
     identity_durable: bool,
@@ -97,7 +97,7 @@ pub(crate) struct Bootstrap {
     /// The latest hello (store id announcement) from each node, from which the control group's
     /// leader registers stores.
     latest_hellos: BTreeMap<NodeId, PeerHello>,
-    pub(super) progress: StoreProgress,
+    pub(super) progress: StoreProgressCounter,
     /// Records to persist in the next write batch. `held_responses` are sent only once these are
     /// durable.
     pending_writes: Vec<(Vec<u8>, Bytes)>,
@@ -127,7 +127,7 @@ struct PeerHello {
     generation: StoreGeneration,
     /// The highest counters of durable writes that the peer has reported for this store. They are
     /// used to detect a rollback.
-    position: KnownStorePosition,
+    position: PeerStoreProgress,
 }
 
 /// Returns whether `node` is in the catalog or, during bootstrap, among the initial members.
@@ -140,7 +140,7 @@ fn is_known_peer(node: NodeId, ctx: &BootstrapContext<'_>) -> bool {
         || is_bootstrapping && seed.any(|member| member.id == node)
 }
 
-impl Bootstrap {
+impl StoreBootstrap {
     /// Loads the node's identity and the store ids of its peers. An empty store gets a new random
     /// id.
     ///
@@ -171,7 +171,7 @@ impl Bootstrap {
             cluster: config.seed.cluster.clone(),
             node: config.node,
             store: store_id::new(config.announcement.level, rng.random()),
-            admitted: None,
+            admitted_generation: None,
         };
         let mut bootstrap = Self {
             identity_durable: stored.is_some(),
@@ -196,7 +196,10 @@ impl Bootstrap {
 
     /// Returns this node's replica id, once its membership is durable.
     pub(crate) fn replica_id(&self, node: NodeId) -> Option<ReplicaId> {
-        let generation = self.identity.admitted.filter(|_| self.identity_durable)?;
+        let generation = self
+            .identity
+            .admitted_generation
+            .filter(|_| self.identity_durable)?;
         Some(ReplicaId::new(node, generation))
     }
 
@@ -219,7 +222,7 @@ impl Bootstrap {
 
     /// Adds the records that are waiting to be persisted to the current write batch. The caller
     /// must sync that batch to disk.
-    pub(crate) fn collect_writes(&mut self, work: &mut Workspace<'_>) {
+    pub(crate) fn collect_writes(&mut self, work: &mut WriteWorkspace<'_>) {
         for (key, value) in self.pending_writes.drain(..) {
             work.put(key, value);
         }
@@ -263,7 +266,7 @@ impl Bootstrap {
         let has_checked = ctx.reachability.check_if_due(now, &peers);
         let unreachable =
             relay::is_supported(ctx.catalog).then(|| ctx.reachability.unreachable_nodes());
-        let state = match (self.identity.admitted, self.wiped) {
+        let state = match (self.identity.admitted_generation, self.wiped) {
             (Some(_), _) => BootstrapState::Member,
             (None, true) => BootstrapState::Wiped,
             (None, false) => BootstrapState::Checking,
@@ -295,7 +298,7 @@ impl Bootstrap {
         from: NodeId,
         message: Message,
         ctx: &mut BootstrapContext<'_>,
-    ) -> Option<(StoreReport, u64)> {
+    ) -> Option<(StoreRegistration, u64)> {
         match message {
             // A rejected store does not respond, because its information about other nodes is
             // outdated too.
@@ -360,13 +363,16 @@ impl Bootstrap {
                     return None;
                 }
                 ctx.reachability.record_response(from);
-                if let Some(own_generation) = self.identity.admitted {
+                if let Some(own_generation) = self.identity.admitted_generation {
                     // A node of an earlier release has only this way to indicate that a later store
                     // than the node's first one is registered.
                     let later = (on_record == NO_STORE).then_some(1);
                     let replaced_by = replaced_by.or(later.filter(|_| own_generation == 0));
                     let earlier = if boot_id == ctx.boot_id { earlier } else { 0 };
-                    return Some((store_report(own_generation, admitted, replaced_by), earlier));
+                    return Some((
+                        store_registration(own_generation, admitted, replaced_by),
+                        earlier,
+                    ));
                 }
                 self.handle_response(from, on_record, admitted, ctx);
                 None
@@ -376,11 +382,11 @@ impl Bootstrap {
 
     /// Returns the highest counters of durable writes that `node` has reported for `store`. Returns
     /// the default if its latest message named another store.
-    fn last_position(&self, node: NodeId, store: u128) -> KnownStorePosition {
+    fn last_position(&self, node: NodeId, store: u128) -> PeerStoreProgress {
         let hello = self.latest_hellos.get(&node);
         hello
             .filter(|hello| hello.store == store)
-            .map_or_else(KnownStorePosition::default, |hello| hello.position)
+            .map_or_else(PeerStoreProgress::default, |hello| hello.position)
     }
 
     /// Returns whether this node is joining `cluster` and has no catalog yet.
@@ -449,7 +455,7 @@ impl Bootstrap {
         if on_record != self.identity.store && !self.wiped {
             self.wiped = true;
             self.hello_due_ns = 0;
-            ctx.out.notices.push(Notice::Wiped);
+            ctx.out.notices.push(OperatorNotice::Wiped);
         }
         match admitted {
             Some(generation) if self.wiped && generation > 0 => {
@@ -474,17 +480,17 @@ impl Bootstrap {
         } else {
             (others / 2).saturating_add(1)
         };
-        let is_member = self.identity.admitted.is_some();
+        let is_member = self.identity.admitted_generation.is_some();
         if self.identity_durable && !is_member && !self.wiped && self.responses.len() >= majority {
             self.become_member(0, ctx.out);
         }
     }
 
     fn become_member(&mut self, generation: StoreGeneration, out: &mut Outputs) {
-        self.identity.admitted = Some(generation);
+        self.identity.admitted_generation = Some(generation);
         self.hello_due_ns = 0;
         self.persist_identity();
-        out.notices.push(Notice::Admitted);
+        out.notices.push(OperatorNotice::Admitted);
     }
 
     /// Returns whether it is time to forward the stores that the catalog has not registered to the
@@ -505,13 +511,13 @@ impl Bootstrap {
         config: &CoreConfig,
         catalog: &Catalog,
     ) -> Vec<UnregisteredStore> {
-        let own = self.identity.admitted.map(|_| {
+        let own = self.identity.admitted_generation.map(|_| {
             let record = catalog.nodes.get(&config.node);
             let hello = PeerHello {
                 store: self.identity.store,
                 state: BootstrapState::Member,
                 generation: record.map_or(0, |record| record.generation),
-                position: KnownStorePosition::default(),
+                position: PeerStoreProgress::default(),
             };
             (config.node, hello)
         });
@@ -561,11 +567,11 @@ fn other_nodes(config: &CoreConfig, catalog: &Catalog) -> Vec<NodeId> {
     nodes
 }
 
-fn load_progress(read: &dyn Read, synced_to: u64) -> Result<StoreProgress, Error> {
+fn load_progress(read: &dyn Read, synced_to: u64) -> Result<StoreProgressCounter, Error> {
     let stored = StoreOffsetKey::encode();
     let record = read.get(&stored)?;
     let offset = record.map(|record| StoreOffsetKey::decode_record(&stored, &record));
-    Ok(StoreProgress::new(
+    Ok(StoreProgressCounter::new(
         offset.transpose()?.unwrap_or(0),
         synced_to,
     ))

@@ -22,22 +22,22 @@ const NEWLY_UNREACHABLE_MS: u64 = 2_000;
 
 /// The nodes that a peer reports as unreachable, each with the monotonic time of the peer's last
 /// contact, if that is known.
-type Report = BTreeMap<NodeId, Option<u64>>;
+type UnreachableReport = BTreeMap<NodeId, Option<u64>>;
 
 /// Tracks when this node last heard from each other node, and which nodes each peer reports as
 /// unreachable. Only core 0 (the node's first event loop) fills it.
 #[derive(Debug, Default)]
-pub(crate) struct Contacts {
+pub(crate) struct ContactTracker {
     /// Monotonic time of the last heartbeat (hello) or heartbeat response from each node.
     direct: BTreeMap<NodeId, u64>,
-    reports: BTreeMap<NodeId, Report>,
+    reports: BTreeMap<NodeId, UnreachableReport>,
 }
 
 const fn age_ms(now: Now, contact_ns: u64) -> u64 {
     now.mono_ns.saturating_sub(contact_ns) / MS
 }
 
-impl Contacts {
+impl ContactTracker {
     /// Records that a heartbeat (hello) or a response to one has just arrived from `node`.
     pub(super) fn record(&mut self, now: Now, node: NodeId) {
         self.direct.insert(node, now.mono_ns);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn direct_contact_is_recent_for_five_seconds() {
-        let mut contacts = Contacts::default();
+        let mut contacts = ContactTracker::default();
         assert_eq!(contacts.recent_age_ms(at(0), PEER), None);
         contacts.record(at(1_000), PEER);
         assert_eq!(contacts.recent_age_ms(at(5_999), PEER), Some(4_999));
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn reported_age_counts_although_the_link_is_reported_as_down() {
-        let mut contacts = Contacts::default();
+        let mut contacts = ContactTracker::default();
         contacts.record_report(at(10_000), PEER, &[THIRD], &BTreeMap::new());
         assert!(!contacts.has_reached(at(10_000), PEER, THIRD));
         contacts.record_report(at(11_000), PEER, &[THIRD], &[(THIRD, 500)].into());
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn without_ages_the_last_contact_is_inferred_from_the_first_unreachable_report() {
-        let mut contacts = Contacts::default();
+        let mut contacts = ContactTracker::default();
         contacts.record_report(at(10_000), PEER, &[], &BTreeMap::new());
         assert!(contacts.has_reached(at(10_000), PEER, THIRD));
         for ms in [11_000, 12_000, 13_000] {
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn huge_age_or_removed_peer_is_not_evidence_of_contact() {
-        let mut contacts = Contacts::default();
+        let mut contacts = ContactTracker::default();
         contacts.record_report(at(10_000), PEER, &[THIRD], &[(THIRD, u64::MAX)].into());
         assert!(!contacts.has_reached(at(10_000), PEER, THIRD));
         contacts.record_report(at(11_000), PEER, &[], &BTreeMap::new());

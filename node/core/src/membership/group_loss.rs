@@ -13,19 +13,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::{AlterReport, Catalog};
+use crate::catalog::{Catalog, GroupReport};
 use crate::consensus::Group;
 use crate::ids::{GroupId, ReplicaId};
 
 /// The replicas that have reported being empty at catalog revision `revision`. Tracked on the
 /// control group's leader.
 #[derive(Debug, Default)]
-pub(super) struct EmptyReplicas {
+pub(super) struct EmptyReplicaReports {
     revision: u64,
     replicas: BTreeMap<GroupId, BTreeSet<ReplicaId>>,
 }
 
-impl EmptyReplicas {
+impl EmptyReplicaReports {
     /// Records that `replica` is empty. Returns `true` once every replica of the group has reported
     /// this or is known to have lost its disk.
     pub(super) fn record_report(
@@ -56,10 +56,10 @@ impl EmptyReplicas {
 /// Returns a report that this replica is empty, if it has no leader and its log has no Raft
 /// configuration. The control group's leader uses such reports to detect groups that have lost all
 /// their disks.
-pub(super) fn empty_report(group: &Group, catalog: &Catalog) -> Option<AlterReport> {
+pub(super) fn empty_report(group: &Group, catalog: &Catalog) -> Option<GroupReport> {
     let is_empty = group.leader().is_none() && group.has_no_members();
     let is_supported = catalog.level >= FeatureLevel::LOST_GROUPS;
-    (is_empty && is_supported).then_some(AlterReport::Empty {
+    (is_empty && is_supported).then_some(GroupReport::EmptyReplica {
         replica: group.replica,
         revision: catalog.revision,
     })
@@ -103,7 +103,7 @@ mod tests {
     fn group_is_lost_once_all_replicas_report_empty() {
         let catalog = catalog();
         let (group, voters) = first_group_and_voters(&catalog);
-        let mut empty = EmptyReplicas::default();
+        let mut empty = EmptyReplicaReports::default();
         let is_lost = [0, 1, 0, 2].map(|voter| empty.record_report(&catalog, group, voters[voter]));
         assert_eq!(is_lost, [false, false, false, true]);
     }
@@ -112,7 +112,7 @@ mod tests {
     fn reports_from_before_a_catalog_change_are_ignored() {
         let mut catalog = catalog();
         let (group, voters) = first_group_and_voters(&catalog);
-        let mut empty = EmptyReplicas::default();
+        let mut empty = EmptyReplicaReports::default();
         assert!(!empty.record_report(&catalog, group, voters[0]));
         assert!(!empty.record_report(&catalog, group, voters[1]));
         catalog.revision += 1;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::api::output::Notice;
+use crate::api::output::OperatorNotice;
 use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord};
@@ -30,7 +30,9 @@ impl Core {
     /// core.
     pub(crate) fn open_groups(&mut self) -> Result<(), Error> {
         let identity = self.node.stored_identity()?;
-        let admitted = identity.as_ref().and_then(|identity| identity.admitted);
+        let admitted = identity
+            .as_ref()
+            .and_then(|identity| identity.admitted_generation);
         if let Some(control) =
             ControlState::load(&*self.node.engine, self.node.config.injected_bugs)?
             && !self.node.predates_generation(control.catalog(), admitted)
@@ -291,7 +293,8 @@ impl Membership {
         }
         self.seed_checked = true;
         let differences = seed_differences(&node.config, &node.catalog).into_iter();
-        let notices = differences.map(|difference| Notice::SeedDiffers { difference });
+        let notices =
+            differences.map(|difference| OperatorNotice::ClusterFileDiffers { difference });
         tracker.out.notices.extend(notices);
     }
 }

@@ -5,17 +5,17 @@
 use meridian_causal::ZoneId;
 use rand::Rng;
 
-use crate::api::message::Admission;
+use crate::api::message::AdmissionMessage;
 use crate::api::request::Response;
 use crate::api::store_validity::{StoreRejection, StoreValidity};
-use crate::catalog::AlterReport;
+use crate::catalog::GroupReport;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::control::ControlOp;
 use crate::core::Core;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId};
-use crate::membership::store_validity::StoreReport;
-use crate::tracker::Routed;
+use crate::membership::store_validity::StoreRegistration;
+use crate::tracker::RoutedRequest;
 
 impl Core {
     /// Returns whether this node may serve from its store.
@@ -25,17 +25,17 @@ impl Core {
 
     /// Handles a hello (the periodic heartbeat between nodes) or a response to one. A response may
     /// reveal that this node's store has been replaced or rolled back.
-    pub(crate) fn handle_bootstrap_message(&mut self, from: NodeId, message: Admission) {
+    pub(crate) fn handle_bootstrap_message(&mut self, from: NodeId, message: AdmissionMessage) {
         let result =
             self.members
                 .handle_hello_message(&self.node, &mut self.tracker, from, message);
         let Some((report, earlier)) = result else {
             return;
         };
-        if report == StoreReport::Replaced {
+        if report == StoreRegistration::Replaced {
             self.update_store_validity(StoreValidity::Rejected(StoreRejection::Replaced));
         }
-        if report == StoreReport::Registered {
+        if report == StoreRegistration::Registered {
             self.members.check_for_rollback(
                 &self.node,
                 &mut self.tracker,
@@ -82,14 +82,14 @@ impl Core {
     /// progressed in a keyspace change, a replica move or a zone retirement.
     pub(crate) fn handle_group_report(
         &mut self,
-        routed: &Routed,
+        routed: &RoutedRequest,
         group: GroupId,
-        report: AlterReport,
+        report: GroupReport,
     ) {
-        if let AlterReport::Retired { zone, since } = report {
+        if let GroupReport::RetirementStageDone { zone, since } = report {
             return self.handle_retire_report(routed, group, zone, since);
         }
-        let AlterReport::Empty { replica, revision } = report else {
+        let GroupReport::EmptyReplica { replica, revision } = report else {
             return self.propose_control_op(routed, ControlOp::AlterReport { group, report });
         };
         let catalog = &self.node.catalog;
@@ -117,7 +117,13 @@ impl Core {
 
     /// Handles a group's report that it has completed a stage of retiring a lost zone. Proposes the
     /// stage as done for the group's zone once all groups there have reported.
-    fn handle_retire_report(&mut self, routed: &Routed, group: GroupId, lost: ZoneId, since: u64) {
+    fn handle_retire_report(
+        &mut self,
+        routed: &RoutedRequest,
+        group: GroupId,
+        lost: ZoneId,
+        since: u64,
+    ) {
         let catalog = &self.node.catalog;
         if self
             .members
@@ -138,7 +144,7 @@ impl Core {
 
     /// Handles an operator's request to finish a rolling upgrade by raising the feature level (the
     /// cluster-wide format version).
-    pub(crate) fn finish_upgrade(&mut self, routed: &Routed) {
+    pub(crate) fn finish_upgrade(&mut self, routed: &RoutedRequest) {
         let level = self.node.config.announcement.level;
         match self.members.level_raise_error(&self.node, level) {
             Some(error) => self.tracker.respond(routed.origin, Err(error)),

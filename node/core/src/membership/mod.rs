@@ -43,14 +43,14 @@ pub(crate) mod zone_fencing;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::api::node_condition::IneligibleNodes;
+use crate::api::node_condition::UnhealthyNodes;
 use crate::api::relay::RelayRoutes;
 use crate::api::store_validity::StoreValidity;
 use crate::ids::{KeyspaceId, ReplicaId};
-use crate::membership::bootstrap::Bootstrap;
-use crate::membership::contacts::Contacts;
+use crate::membership::bootstrap::StoreBootstrap;
+use crate::membership::contacts::ContactTracker;
 use crate::membership::reachability::Reachability;
-use crate::membership::store_validity::ValidityPoll;
+use crate::membership::store_validity::StoreValidityPoll;
 use crate::membership::upgrade::UpgradeTracker;
 use crate::node_context::NodeContext;
 use crate::time::Now;
@@ -61,13 +61,13 @@ use crate::time::Now;
 pub(crate) struct Membership {
     /// The state of the protocol by which nodes exchange store ids to detect wiped disks. `Some`
     /// only on core 0.
-    pub(crate) bootstrap: Option<Bootstrap>,
+    pub(crate) bootstrap: Option<StoreBootstrap>,
     seed_checked: bool,
     store_validity: StoreValidity,
-    validity_poll: ValidityPoll,
+    validity_poll: StoreValidityPoll,
     /// The reachability of other nodes. Tracked only on core 0.
     reachability: Reachability,
-    contacts: Contacts,
+    contacts: ContactTracker,
     pub(crate) relays: Arc<RelayRoutes>,
     /// Relay routes to nodes that are not in this node's catalog yet: for each, the node that
     /// relayed its last message.
@@ -76,7 +76,7 @@ pub(crate) struct Membership {
     /// keyspace alter that blocks writes), by keyspace and round.
     sealing_since: BTreeMap<(KeyspaceId, u64), Now>,
     /// The nodes that should not lead groups or are short of disk space. May include this node.
-    ineligible: Arc<IneligibleNodes>,
+    ineligible: Arc<UnhealthyNodes>,
     upgrade: UpgradeTracker,
     /// Whether the storage batch that is being written erases the data of groups that no longer
     /// belong on this core.
@@ -84,8 +84,8 @@ pub(crate) struct Membership {
     /// Whether groups were placed on this core while others were being erased. They are opened once
     /// the erasure is complete.
     open_deferred: bool,
-    empty_replicas: group_loss::EmptyReplicas,
-    retire_progress: retire_progress::RetireProgress,
+    empty_replicas: group_loss::EmptyReplicaReports,
+    retire_progress: retire_progress::ZoneRetirementProgress,
     /// The time at which the store was found to be an outdated copy, if it is one.
     rollback_detected_at: Option<Now>,
     /// The last catalog revision for which rebalancing found no replica or mirror to move.
@@ -94,7 +94,7 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// Creates the membership state. `bootstrap` is `Some` only on core 0.
-    pub(crate) fn new(bootstrap: Option<Bootstrap>) -> Self {
+    pub(crate) fn new(bootstrap: Option<StoreBootstrap>) -> Self {
         Self {
             bootstrap,
             ..Self::default()

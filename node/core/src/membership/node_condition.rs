@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use raft::eraftpb::MessageType;
 
-use crate::api::message::{PeerMessage, RaftSnapshot, Replication};
+use crate::api::message::{PeerMessage, RaftSnapshotMessage, ReplicationMessage};
 use crate::api::node_condition::NodeCondition;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::LEADER_TRANSFERS_MAX;
@@ -105,7 +105,7 @@ pub(crate) fn is_stored_by_receiver(message: &PeerMessage) -> bool {
             let is_snapshot = message.msg_type == i32::from(MessageType::MsgSnapshot);
             is_snapshot || !message.entries.is_empty()
         }
-        PeerMessage::RaftSnapshot { body, .. } => matches!(body, RaftSnapshot::Page { .. }),
+        PeerMessage::RaftSnapshot { body, .. } => matches!(body, RaftSnapshotMessage::Page { .. }),
         PeerMessage::Replication { .. }
         | PeerMessage::Forward { .. }
         | PeerMessage::ForwardResponse { .. }
@@ -115,11 +115,11 @@ pub(crate) fn is_stored_by_receiver(message: &PeerMessage) -> bool {
 }
 
 /// Returns whether a leader would append the content of this replication message to its log.
-pub(crate) const fn is_logged_by_leader(body: &Replication) -> bool {
+pub(crate) const fn is_logged_by_leader(body: &ReplicationMessage) -> bool {
     matches!(
         body,
-        Replication::Effects { .. }
-            | Replication::AntiEntropyStates { .. }
-            | Replication::AntiEntropyOpIds { .. }
+        ReplicationMessage::Effects { .. }
+            | ReplicationMessage::AntiEntropyStates { .. }
+            | ReplicationMessage::AntiEntropyOpIds { .. }
     )
 }

@@ -9,7 +9,7 @@ use rand::Rng;
 
 use crate::api::node::NodeRequest;
 use crate::api::request::{Request, Response};
-use crate::catalog::{AlterReport, Catalog};
+use crate::catalog::{Catalog, GroupReport};
 use crate::consensus::conf_change::TargetMembers;
 use crate::consensus::{Group, Proposer};
 use crate::control::{ControlOp, next_mirrors, next_moves, spread_control_voters};
@@ -18,11 +18,15 @@ use crate::error::Error;
 use crate::ids::{GroupId, ReplicaId};
 use crate::membership::Membership;
 use crate::node_context::NodeContext;
-use crate::tracker::Routed;
+use crate::tracker::RoutedRequest;
 
 impl Core {
     /// On the control group's leader, handles a request to add, change or remove a node or a zone.
-    pub(crate) fn handle_node_request(&mut self, routed: &Routed, request: Box<NodeRequest>) {
+    pub(crate) fn handle_node_request(
+        &mut self,
+        routed: &RoutedRequest,
+        request: Box<NodeRequest>,
+    ) {
         let op = match *request {
             NodeRequest::Admit {
                 node,
@@ -164,7 +168,7 @@ pub(crate) fn voter_correction(group: &Group, catalog: &Catalog) -> Option<Contr
 pub(super) fn move_done_report(
     proposer: &mut Proposer<'_>,
     catalog: &Catalog,
-) -> Option<AlterReport> {
+) -> Option<GroupReport> {
     if !catalog
         .members
         .reconfigurations
@@ -176,7 +180,7 @@ pub(super) fn move_done_report(
     let target = target_members(catalog, proposer.id());
     proposer
         .confirm_members(&target)
-        .then_some(AlterReport::Settled {
+        .then_some(GroupReport::MembersSettled {
             voters: target.voters,
             revision: target.revision,
         })

@@ -34,7 +34,7 @@ use super::Membership;
 use super::reachability::Reachability;
 use crate::api::address;
 use crate::api::message::PeerMessage;
-use crate::api::node_condition::IneligibleNodes;
+use crate::api::node_condition::UnhealthyNodes;
 use crate::api::relay::{RelayRoutes, RelayedMessage};
 use crate::catalog::Catalog;
 use crate::catalog::feature_level::FeatureLevel;
@@ -55,7 +55,7 @@ fn compute_routes(
     catalog: &Catalog,
     own: NodeId,
     reachability: &Reachability,
-    ineligible: &IneligibleNodes,
+    ineligible: &UnhealthyNodes,
 ) -> RelayRoutes {
     let route = |to: NodeId| {
         let candidates = relay_candidates(catalog, own, to, reachability);
@@ -95,7 +95,7 @@ fn relay_candidates(
 
 /// Chooses the relay for `to` from `candidates`. The choice depends on `to`, so that no single node
 /// relays all traffic. If possible, nodes that are shutting down or have disk problems are avoided.
-fn choose_relay(candidates: &[NodeId], to: NodeId, ineligible: &IneligibleNodes) -> Option<NodeId> {
+fn choose_relay(candidates: &[NodeId], to: NodeId, ineligible: &UnhealthyNodes) -> Option<NodeId> {
     let is_healthy = |node: &&NodeId| !ineligible.contains_key(node);
     let healthy: Vec<NodeId> = candidates.iter().filter(is_healthy).copied().collect();
     let pool = if healthy.is_empty() {

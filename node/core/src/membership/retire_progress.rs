@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::ZoneId;
 
-use crate::api::request::{AlterRequest, KeyspaceAlter};
+use crate::api::request::{AlterAction, KeyspaceAlter};
 use crate::catalog::{Catalog, Keyspace, Mode};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
@@ -47,11 +47,11 @@ fn unreachable_zone_error(
 /// Tracks which groups have completed each stage of retiring (permanently removing) a lost zone. A
 /// stage is identified by the lost zone and the catalog revision at which the stage started.
 #[derive(Debug, Default)]
-pub(super) struct RetireProgress {
+pub(super) struct ZoneRetirementProgress {
     groups: BTreeMap<(ZoneId, u64), BTreeSet<GroupId>>,
 }
 
-impl RetireProgress {
+impl ZoneRetirementProgress {
     /// Records that `group` has completed a stage of retiring the zone `lost`. Returns `true` once
     /// all groups in its zone that share a keyspace with the lost zone have reported that stage.
     fn record_report(
@@ -94,7 +94,7 @@ impl Membership {
         request: &KeyspaceAlter,
     ) -> Result<(), Error> {
         let (catalog, now) = (&node.catalog, node.now);
-        let (AlterRequest::Change(change), Some(old)) =
+        let (AlterAction::Change(change), Some(old)) =
             (&request.request, catalog.keyspace_named(&request.name))
         else {
             return Ok(());
@@ -146,7 +146,8 @@ impl Membership {
             let zone = catalog.zones.get(&record.zone);
             zone.is_some_and(|zone| zone == name)
         });
-        let alive = members.find_map(|(id, record)| Some((record, self.reached_by(node, *id)?)));
+        let alive =
+            members.find_map(|(id, record)| Some((record, self.node_in_contact_with(node, *id)?)));
         let Some((alive, peer)) = alive else {
             return Ok(());
         };
@@ -171,7 +172,7 @@ impl Membership {
 
     /// Returns a node that has recently reached `target`: this node, or a peer that this node
     /// reaches.
-    fn reached_by(&self, node: &NodeContext, target: NodeId) -> Option<NodeId> {
+    fn node_in_contact_with(&self, node: &NodeContext, target: NodeId) -> Option<NodeId> {
         let (own, now) = (node.config.node, node.now);
         // After a pause of this process every timestamp is old, but `reachability` has not missed a
         // response.

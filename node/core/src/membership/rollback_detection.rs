@@ -17,7 +17,7 @@
 
 use bytes::Bytes;
 
-use crate::api::output::Notice;
+use crate::api::output::OperatorNotice;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::membership::Membership;
 use crate::node_context::NodeContext;
@@ -45,12 +45,12 @@ pub(super) fn progress_interval_ms(peer_count: usize) -> u64 {
 /// They are `(boot id, counter)` pairs from two different starts of that peer. Only the two starts
 /// with the highest counters matter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct KnownStorePosition {
+pub(crate) struct PeerStoreProgress {
     highest: (u64, u64),
     second_highest: (u64, u64),
 }
 
-impl KnownStorePosition {
+impl PeerStoreProgress {
     /// Records a progress counter that the peer sent from the run of its process that `boot_id`
     /// identifies.
     pub(super) fn record(&mut self, boot_id: u64, progress: u64) {
@@ -81,7 +81,7 @@ impl KnownStorePosition {
 /// A counter that grows with the durable writes of this node's store. The node sends it to its
 /// peers, so that a rollback to an old copy of the store can be detected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StoreProgress {
+pub(crate) struct StoreProgressCounter {
     /// The value of the progress counter when this process started.
     at_start: u64,
     /// Added to the storage engine's write counter, so that the progress of a rolled-back store
@@ -94,7 +94,7 @@ pub(crate) struct StoreProgress {
     rollback: Option<(u64, Now)>,
 }
 
-impl StoreProgress {
+impl StoreProgressCounter {
     /// Creates the counter of a newly opened store from its persisted `offset` and the engine's
     /// counter `synced_to`.
     pub(super) fn new(offset: u64, synced_to: u64) -> Self {
@@ -168,7 +168,7 @@ impl Membership {
                 "this node was started from an outdated copy of its store: the copy's progress counter is {at_start}, but other nodes \
                  have already seen this node at {earlier}"
             );
-            tracker.out.notices.push(Notice::Damaged { detail });
+            tracker.out.notices.push(OperatorNotice::Damaged { detail });
         }
         self.mark_store_rolled_back(node, tracker, groups);
     }
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn reported_position_comes_from_other_boots_of_the_peer() {
-        let mut position = KnownStorePosition::default();
+        let mut position = PeerStoreProgress::default();
         position.record(1, 50);
         position.record(1, 100);
         assert_eq!(
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn rolled_back_store_keeps_its_counter_until_logged_then_skips_past_the_old_value() {
-        let mut progress = StoreProgress::new(3, 10);
+        let mut progress = StoreProgressCounter::new(3, 10);
         assert_eq!(
             (
                 progress.current(10),

@@ -23,15 +23,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::message::Admission;
-use crate::api::origin::Origin;
+use crate::api::message::AdmissionMessage;
+use crate::api::origin::RequestOrigin;
 use crate::api::request::Request;
 use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::ids::{NodeId, StoreGeneration};
 use crate::membership::Membership;
-use crate::membership::bootstrap::{Bootstrap, BootstrapContext, HELLO_INTERVAL_MS};
+use crate::membership::bootstrap::{BootstrapContext, HELLO_INTERVAL_MS, StoreBootstrap};
 use crate::node_context::NodeContext;
 use crate::store::keys::{NodeIdentity, StoreRejectionKey};
 use crate::time::Now;
@@ -48,7 +48,7 @@ const RECHECK_INTERVAL_MS: u64 = 1_000;
 /// Whether this node's store is the one that a peer's catalog lists for the node, according to the
 /// peer's response to a heartbeat (hello).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StoreReport {
+pub(crate) enum StoreRegistration {
     /// The store is registered in the peer's catalog.
     Registered,
     /// The peer's catalog has no store for the node, or only an earlier one.
@@ -63,17 +63,17 @@ pub(crate) enum StoreReport {
 ///
 /// `admitted` is set if the peer's catalog has this store. `replacement` is the node's generation
 /// if that catalog has a different store.
-pub(super) fn store_report(
+pub(super) fn store_registration(
     own: StoreGeneration,
     admitted: Option<StoreGeneration>,
     replacement: Option<StoreGeneration>,
-) -> StoreReport {
+) -> StoreRegistration {
     match (admitted, replacement) {
-        (Some(_), _) => StoreReport::Registered,
+        (Some(_), _) => StoreRegistration::Registered,
         // The peer's catalog is outdated.
-        (None, Some(other)) if other < own => StoreReport::Unknown,
-        (None, Some(_)) => StoreReport::Replaced,
-        (None, None) => StoreReport::Unknown,
+        (None, Some(other)) if other < own => StoreRegistration::Unknown,
+        (None, Some(_)) => StoreRegistration::Replaced,
+        (None, None) => StoreRegistration::Unknown,
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) const fn hello_interval_ms(validity: StoreValidity, is_registered: bo
 /// Tracks which peers have answered, since this node started, whether its store is still the
 /// registered one.
 #[derive(Debug, Default)]
-pub(crate) struct ValidityPoll {
+pub(crate) struct StoreValidityPoll {
     started: Now,
     responded: BTreeSet<NodeId>,
 }
@@ -102,7 +102,7 @@ pub(super) fn is_replaced(identity: &NodeIdentity, catalog: &Catalog) -> bool {
     let record = catalog.nodes.get(&identity.node);
     let other = record.filter(|record| record.store.is_some_and(|store| store != identity.store));
     other
-        .zip(identity.admitted)
+        .zip(identity.admitted_generation)
         .is_some_and(|(record, own)| record.generation >= own)
 }
 
@@ -153,7 +153,7 @@ impl Membership {
         &mut self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        action: impl FnOnce(&mut Bootstrap, &mut BootstrapContext<'_>) -> T,
+        action: impl FnOnce(&mut StoreBootstrap, &mut BootstrapContext<'_>) -> T,
     ) -> Option<T> {
         let progress = self.store_progress(node);
         let mut ctx = BootstrapContext {
@@ -192,10 +192,10 @@ impl Membership {
         node: &NodeContext,
         tracker: &mut RequestTracker,
         from: NodeId,
-        message: Admission,
-    ) -> Option<(StoreReport, u64)> {
+        message: AdmissionMessage,
+    ) -> Option<(StoreRegistration, u64)> {
         // A node that responds is directly reachable, so any earlier relay route to it is obsolete.
-        if matches!(message, Admission::HelloResponse { .. }) {
+        if matches!(message, AdmissionMessage::HelloResponse { .. }) {
             self.unknown_node_relays.remove(&from);
         }
         self.record_contact(node, from, &message);
@@ -211,12 +211,12 @@ impl Membership {
 
     /// Records that this node has just heard from `from`. If the message is a heartbeat (hello),
     /// also records which nodes its sender cannot reach.
-    fn record_contact(&mut self, node: &NodeContext, from: NodeId, message: &Admission) {
+    fn record_contact(&mut self, node: &NodeContext, from: NodeId, message: &AdmissionMessage) {
         if !node.catalog.nodes.contains_key(&from) {
             return;
         }
         self.contacts.record(node.now, from);
-        if let Admission::Hello {
+        if let AdmissionMessage::Hello {
             unreachable: Some(unreachable),
             contact_ages_ms,
             ..
@@ -257,11 +257,16 @@ impl Membership {
     /// Returns whether a request may be served, which requires that this node's store is known not
     /// to have been replaced or removed. Status requests and this node's internal requests are
     /// always accepted, so that its groups keep running.
-    pub(crate) fn can_accept(&self, node: &NodeContext, origin: Origin, request: &Request) -> bool {
+    pub(crate) fn can_accept(
+        &self,
+        node: &NodeContext,
+        origin: RequestOrigin,
+        request: &Request,
+    ) -> bool {
         let is_internal = match origin {
-            Origin::Driver(_) => false,
-            Origin::Peer(from, _) => from == node.config.node,
-            Origin::Core | Origin::Internal(_) => true,
+            RequestOrigin::Driver(_) => false,
+            RequestOrigin::Peer(from, _) => from == node.config.node,
+            RequestOrigin::Core | RequestOrigin::Internal(_) => true,
         };
         let is_status = matches!(request, Request::Groups | Request::Lag { .. });
         is_internal || is_status || self.store_validity == StoreValidity::Valid
@@ -275,14 +280,14 @@ mod tests {
     #[test]
     fn store_is_replaced_only_by_one_that_is_not_older() {
         let cases = [
-            (0, Some(0), None, StoreReport::Registered),
-            (0, None, Some(1), StoreReport::Replaced),
-            (2, None, Some(1), StoreReport::Unknown),
-            (2, None, Some(2), StoreReport::Replaced),
-            (0, None, None, StoreReport::Unknown),
+            (0, Some(0), None, StoreRegistration::Registered),
+            (0, None, Some(1), StoreRegistration::Replaced),
+            (2, None, Some(1), StoreRegistration::Unknown),
+            (2, None, Some(2), StoreRegistration::Replaced),
+            (0, None, None, StoreRegistration::Unknown),
         ];
         for (own, admitted, replacement, expected) in cases {
-            assert_eq!(store_report(own, admitted, replacement), expected);
+            assert_eq!(store_registration(own, admitted, replacement), expected);
         }
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct UpgradeTracker {
     /// The time since which all nodes have been known to run the new release.
     upgraded_since: Option<Now>,
     /// Whether the store had no catalog when this process started.
-    fresh: bool,
+    started_empty: bool,
     /// Whether a node of an older release has connected to this process.
     has_seen_old_node: bool,
 }
@@ -34,7 +34,7 @@ impl UpgradeTracker {
     /// catalog.
     pub(crate) fn new(fresh: bool) -> Self {
         Self {
-            fresh,
+            started_empty: fresh,
             ..Self::default()
         }
     }
@@ -98,7 +98,7 @@ impl UpgradeTracker {
     ) -> bool {
         let are_registered = catalog.nodes.values().all(|node| node.store.is_some());
         let by_stores = are_registered && catalog.is_bootstrapping(level);
-        !self.has_seen_old_node && (self.fresh && is_initial_member || by_stores)
+        !self.has_seen_old_node && (self.started_empty && is_initial_member || by_stores)
     }
 
     /// Returns whether the cluster's feature level should be raised without an operator:
@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn cluster_bootstrapped_by_new_nodes_only_does_not_wait() {
         let mut upgrade = UpgradeTracker {
-            fresh: true,
+            started_empty: true,
             ..all_upgraded()
         };
         assert!(is_due(&mut upgrade, 0));

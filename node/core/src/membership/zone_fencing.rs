@@ -16,10 +16,10 @@ use meridian_causal::{Incarnation, ZoneId};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::other_zone_groups;
 use crate::catalog::zones::RetirementStage;
-use crate::catalog::{AlterReport, Catalog};
+use crate::catalog::{Catalog, GroupReport};
 use crate::consensus::{Group, Proposer};
-use crate::ids::ReplicationSide;
-use crate::log::command::{FenceStage, Op};
+use crate::ids::ReplicationEndpoint;
+use crate::log::command::{Op, ZoneFenceStage};
 use crate::replication::{ReplicationContext, Replicator};
 use crate::shard::Shard;
 
@@ -56,7 +56,7 @@ pub(crate) fn advance_retirements(
         .collect();
     for (incarnation, needs_anti_entropy, since) in lost {
         if !has_fenced(proposer.group(), incarnation.zone()) {
-            propose_fence(proposer, incarnation, FenceStage::Open);
+            propose_fence(proposer, incarnation, ZoneFenceStage::Open);
         } else if needs_anti_entropy {
             reconcile_with_survivors(replication, proposer, incarnation, since, context);
         }
@@ -85,7 +85,7 @@ fn drop_removed_zones(
             .shard()
             .is_some_and(|shard| shard.meta().has_final_writes_of(zone))
         {
-            propose_fence(proposer, incarnation, FenceStage::Released);
+            propose_fence(proposer, incarnation, ZoneFenceStage::Released);
         } else {
             // The store is an outdated copy from before the group finished anti-entropy, so that
             // step must be repeated.
@@ -94,7 +94,7 @@ fn drop_removed_zones(
     }
 }
 
-fn propose_fence(proposer: &mut Proposer<'_>, incarnation: Incarnation, fence: FenceStage) {
+fn propose_fence(proposer: &mut Proposer<'_>, incarnation: Incarnation, fence: ZoneFenceStage) {
     proposer.enqueue(Op::Fence {
         incarnation,
         stage: fence,
@@ -127,7 +127,7 @@ fn reconcile_with_survivors(
     let catalog = context.catalog;
     let survivors = other_zone_groups(catalog, proposer.id())
         .filter(|other| !catalog.is_retiring(other.id.zone));
-    let mut survivors = survivors.map(|other| ReplicationSide::from(other.id));
+    let mut survivors = survivors.map(|other| ReplicationEndpoint::from(other.id));
     let next = survivors.find(|side| !replication.has_completed_round(*side, since));
     match next {
         Some(side)
@@ -139,13 +139,13 @@ fn reconcile_with_survivors(
         {
             replication.start_anti_entropy(proposer.group(), side, context);
         }
-        Some(_) | None => propose_fence(proposer, incarnation, FenceStage::Final),
+        Some(_) | None => propose_fence(proposer, incarnation, ZoneFenceStage::Final),
     }
 }
 
 /// If this group has completed the current stage of retiring (permanently removing) a lost zone,
 /// returns the report that tells the control group's leader so.
-pub(super) fn retire_stage_report(group: &Group, catalog: &Catalog) -> Option<AlterReport> {
+pub(super) fn retire_stage_report(group: &Group, catalog: &Catalog) -> Option<GroupReport> {
     let meta = group
         .shard()
         .map(Shard::meta)
@@ -159,7 +159,7 @@ pub(super) fn retire_stage_report(group: &Group, catalog: &Catalog) -> Option<Al
         !retiring.ready.contains(&group.id.zone)
     });
     let (lost, retiring) = lost.find(|(lost, retiring)| is_done(retiring.stage, lost.id.zone))?;
-    Some(AlterReport::Retired {
+    Some(GroupReport::RetirementStageDone {
         zone: lost.id.zone,
         since: retiring.since,
     })

@@ -12,7 +12,7 @@ use meridian_causal::ZoneId;
 
 use super::Mirrors;
 use crate::api::internal::InternalRequest;
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::api::request::{ReadResult, Response};
 use crate::catalog::Catalog;
 use crate::catalog::mirrors::mirror_zones;
@@ -28,13 +28,13 @@ const RESPONSE_TIMEOUT_MS: u64 = 500;
 
 /// Tracks which snapshot (cut) each node of the mirror zones has reported that it serves.
 #[derive(Default)]
-pub(super) struct NodeCutProgress {
+pub(super) struct ServedCutTracker {
     /// For each node, the timestamp of the newest snapshot (cut) that it serves.
     served_ms: BTreeMap<NodeId, u64>,
     in_flight: BTreeSet<NodeId>,
 }
 
-impl NodeCutProgress {
+impl ServedCutTracker {
     /// Returns whether all `nodes` serve the snapshot (cut) with timestamp `cut_ms` or a later one.
     pub(super) fn all_serve(&self, nodes: &[NodeId], cut_ms: u64) -> bool {
         nodes.iter().all(|node| self.serves(*node, cut_ms))
@@ -123,7 +123,7 @@ impl Mirrors {
         &self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        origin: Origin,
+        origin: RequestOrigin,
         keyspace: KeyspaceId,
     ) {
         let response = self.current_stamp(node, keyspace).and_then(|stamp| {

@@ -18,10 +18,12 @@ use bytes::Bytes;
 
 use super::Mirrors;
 use super::freeze::is_frozen;
-use super::relocation::Relocation;
+use super::relocation::MirrorRelocation;
 use crate::api::internal::{InternalRequest, InternalResponse};
-use crate::api::mirror::{Cut, MirrorPointer, ReceiveOrder, ShardMirrorReport, ZoneReport};
-use crate::api::output::Stage;
+use crate::api::mirror::{
+    Cut, MirrorReceiveOrder, MirrorZoneReport, ServedGeneration, ShardMirrorReport,
+};
+use crate::api::output::CrashPoint;
 use crate::api::request::Response;
 use crate::api::transaction::TransactionId;
 use crate::catalog::mirrors::mirror_node;
@@ -31,7 +33,7 @@ use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{MIRROR_POLL_MS_MAX, MIRROR_POLL_MS_MIN};
 use crate::node_context::NodeContext;
 use crate::store::keys::MirrorPointerKey;
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 use crate::time::MS;
 use crate::tracker::wait_reason::{InternalWait, MirrorCall};
 use crate::tracker::{CallTarget, InternalCall, RequestTracker};
@@ -47,13 +49,13 @@ const IDLE_POLL_INTERVAL_MS: u64 = 1_000;
 /// tracks which snapshot the zone serves.
 #[derive(Default)]
 pub(super) struct MirrorCoordinator {
-    pub(super) pointer: Option<MirrorPointer>,
+    pub(super) pointer: Option<ServedGeneration>,
     /// The timestamp of a snapshot (cut) and its freshness: a time on the local monotonic clock
     /// such that the snapshot contains every write that was acknowledged before it.
     freshness: Option<(u64, u64)>,
-    pub(super) queued_pointer: Option<MirrorPointer>,
-    pub(super) writing_pointer: Option<MirrorPointer>,
-    pub(super) order: Option<ReceiveOrder>,
+    pub(super) queued_pointer: Option<ServedGeneration>,
+    pub(super) writing_pointer: Option<ServedGeneration>,
+    pub(super) order: Option<MirrorReceiveOrder>,
     /// A local monotonic time such that the snapshot in `order`, which is being received, contains
     /// every write that was acknowledged before it.
     order_fresh_ns: u64,
@@ -75,14 +77,14 @@ pub(super) struct MirrorCoordinator {
     /// receiving in order to be promoted to home zone.
     pub(super) abandoned_keys: u64,
     /// The progress of the nodes to which this mirror is moving.
-    pub(super) relocation: Relocation,
+    pub(super) relocation: MirrorRelocation,
     /// Whether this node has lost a disk or joined the cluster later. If so, the zone may have
     /// served snapshots (cuts) that this node does not know about.
     pub(super) joined_late: bool,
 }
 
 impl MirrorCoordinator {
-    fn report(&self) -> ZoneReport {
+    fn report(&self) -> MirrorZoneReport {
         let pointer = self.pointer.as_ref();
         let order = self.order.as_ref();
         let received = |report: &ShardMirrorReport| match order {
@@ -94,7 +96,7 @@ impl MirrorCoordinator {
             }
             Some(_) | None => 0,
         };
-        ZoneReport {
+        MirrorZoneReport {
             generation: pointer.map_or(0, |pointer| pointer.generation),
             cut_ms: pointer.map_or(0, |pointer| pointer.cut.time_ms),
             bytes: pointer.map_or(0, |pointer| pointer.bytes),
@@ -115,7 +117,7 @@ impl MirrorCoordinator {
 
     /// Returns whether other nodes may have stored snapshots under generation numbers that this
     /// node does not know about.
-    fn has_unknown_numbers(&self) -> bool {
+    fn may_have_unknown_generations(&self) -> bool {
         self.is_bypassing_node() || (self.joined_late && self.pointer.is_none())
     }
 
@@ -123,8 +125,8 @@ impl MirrorCoordinator {
     /// snapshot under the same generation number. The snapshot is then ordered again under a new
     /// number.
     pub(super) fn drop_ambiguous_order(&mut self) {
-        let current = self.current().0;
-        let ambiguous = self.has_unknown_numbers() && !self.order_is_unique;
+        let current = self.current_generation_and_view().0;
+        let ambiguous = self.may_have_unknown_generations() && !self.order_is_unique;
         let order = self
             .order
             .take_if(|order| ambiguous && order.generation != current);
@@ -155,7 +157,7 @@ impl MirrorCoordinator {
             both.find(|(_, view)| *view == cut.view)
         });
         let next = highest.max(current) + 1;
-        let ambiguous = self.has_unknown_numbers();
+        let ambiguous = self.may_have_unknown_generations();
         match started {
             Some((generation, _))
                 if generation == highest
@@ -179,14 +181,14 @@ impl MirrorCoordinator {
 
     /// Returns the generation number of the snapshot that the zone serves, and the id of the home
     /// zone's view that it was copied from. Both are 0 if there is none.
-    pub(super) fn current(&self) -> (u64, u64) {
+    pub(super) fn current_generation_and_view(&self) -> (u64, u64) {
         let pointer = self.pointer.as_ref();
         pointer.map_or((0, 0), |pointer| (pointer.generation, pointer.cut.view))
     }
 
     /// Returns whether a write of the pointer (the record of which snapshot the zone serves) is
     /// queued or in progress.
-    pub(super) const fn is_writing(&self) -> bool {
+    pub(super) const fn is_writing_pointer(&self) -> bool {
         self.queued_pointer.is_some() || self.writing_pointer.is_some()
     }
 
@@ -202,7 +204,7 @@ impl MirrorCoordinator {
         self.unresponsive.clear();
         self.shards_in_flight.clear();
         self.order = None;
-        self.relocation = Relocation::default();
+        self.relocation = MirrorRelocation::default();
     }
 
     /// Records a shard's progress report.
@@ -227,14 +229,14 @@ impl MirrorCoordinator {
             .map_or(0, |pointer| pointer.cut.time_ms);
         let all_reported = (0..shards).all(|shard| self.shard_report(ShardId(shard)).is_some());
         let usable = cut.pins.len() == usize::from(shards) && self.lost_view != Some(cut.view);
-        let busy = self.order.is_some() || self.is_writing();
+        let busy = self.order.is_some() || self.is_writing_pointer();
         if busy || !all_reported || !usable || cut.time_ms <= current_ms {
             return;
         }
         self.order_fresh_ns = fresh_ns;
-        self.order_is_unique = self.has_unknown_numbers();
+        self.order_is_unique = self.may_have_unknown_generations();
         self.shard_poll_due_ns = 0;
-        self.order = Some(ReceiveOrder {
+        self.order = Some(MirrorReceiveOrder {
             generation: self.choose_generation(&cut),
             cut,
         });
@@ -243,11 +245,15 @@ impl MirrorCoordinator {
     /// Returns the pointer record that switches the zone to the snapshot being received, once that
     /// snapshot is durable on every shard. `swap_early` is an injected bug that ignores the last
     /// shard.
-    pub(super) fn next_pointer(&self, shards: u16, swap_early: BugSwitch) -> Option<MirrorPointer> {
-        let current = self.current().0;
+    pub(super) fn next_pointer(
+        &self,
+        shards: u16,
+        swap_early: BugSwitch,
+    ) -> Option<ServedGeneration> {
+        let current = self.current_generation_and_view().0;
         let order = self.order.as_ref();
         let order = order.filter(|order| order.generation != current)?;
-        if self.has_unknown_numbers() && !self.order_is_unique {
+        if self.may_have_unknown_generations() && !self.order_is_unique {
             return None;
         }
         let expected = (order.generation, order.cut.view);
@@ -261,7 +267,7 @@ impl MirrorCoordinator {
             report.is_some_and(|report| report.durable == expected)
         };
         let is_complete = (0..shards).all(durable);
-        is_complete.then(|| MirrorPointer {
+        is_complete.then(|| ServedGeneration {
             generation: order.generation,
             cut: order.cut.clone(),
             bytes: self.reports.values().map(|report| report.received.0).sum(),
@@ -387,7 +393,7 @@ impl Mirrors {
             return Vec::new();
         }
         zone.shard_poll_due_ns = now.after_ms(IDLE_POLL_INTERVAL_MS);
-        let (order, pointed) = (&zone.order, zone.current().0);
+        let (order, pointed) = (&zone.order, zone.current_generation_and_view().0);
         let all = (0..shards).map(ShardId);
         let idle = all
             .clone()
@@ -443,7 +449,7 @@ impl Mirrors {
             zone.poll_due_ns = node.now.mono_ns;
             return;
         }
-        if !zone.is_writing() && !frozen {
+        if !zone.is_writing_pointer() && !frozen {
             zone.queued_pointer = zone.next_pointer(shards, swap_early);
         }
     }
@@ -510,7 +516,7 @@ impl Mirrors {
     /// Adds the queued pointer records, which name the snapshot that each mirror serves, to the
     /// storage batch. Returns `true` if there were any, because a pointer must be durable before it
     /// is used.
-    pub(super) fn write_pointers(&mut self, work: &mut Workspace<'_>) -> bool {
+    pub(super) fn write_pointers(&mut self, work: &mut WriteWorkspace<'_>) -> bool {
         let mut any = false;
         for (keyspace, zone) in &mut self.coordinators {
             if let Some(pointer) = zone.queued_pointer.take() {
@@ -540,7 +546,7 @@ impl Mirrors {
             advanced = true;
         }
         if advanced {
-            tracker.observe_txn_stage(node, TransactionId(0), Stage::MirrorFlipped);
+            tracker.observe_txn_stage(node, TransactionId(0), CrashPoint::MirrorSwitched);
         }
     }
 }
@@ -564,7 +570,7 @@ impl NodeContext {
     pub(super) fn load_mirror_pointer(
         &self,
         keyspace: KeyspaceId,
-    ) -> Result<Option<MirrorPointer>, Error> {
+    ) -> Result<Option<ServedGeneration>, Error> {
         let stored = MirrorPointerKey::encode(keyspace);
         let record = self.engine.get(&stored)?;
         record

@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, VecDeque};
 use meridian_causal::ZoneId;
 
 use super::Mirrors;
-use super::await_cut::{NodeCutProgress, nodes_in_zones};
+use super::await_cut::{ServedCutTracker, nodes_in_zones};
 use crate::api::internal::InternalResponse;
-use crate::api::mirror::{Cut, MirrorRequest, MirrorStatus, ZoneMirror, ZoneReport};
+use crate::api::mirror::{Cut, MirrorRequest, MirrorStatus, MirrorZoneReport, ZoneMirrorStatus};
 use crate::api::request::{Request, Response};
-use crate::api::transaction::OpenView;
+use crate::api::transaction::ViewHandle;
 use crate::catalog::mirrors::mirror_zones;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId, ShardId};
@@ -28,7 +28,7 @@ use crate::limits::{CUT_IDLE_MS, CUTS_OPEN_MAX, MIRROR_CONTACT_TIMEOUT_MS, MIRRO
 use crate::node_context::NodeContext;
 use crate::time::{MS, Now};
 use crate::tracker::wait_reason::{InternalWait, MirrorCall, WaitReason};
-use crate::tracker::{CallTarget, InternalCall, RequestTracker, Routed};
+use crate::tracker::{CallTarget, InternalCall, RequestTracker, RoutedRequest};
 
 /// Timeout for taking a snapshot (cut) of a keyspace, in milliseconds. It covers every attempt to
 /// open the read-only view that holds the snapshot, plus a margin.
@@ -50,19 +50,19 @@ pub(super) struct KeyspaceCuts {
     open: VecDeque<OpenCut>,
     zone_reports: BTreeMap<ZoneId, ReceivedZoneReport>,
     pub(super) waiters: Vec<CutWaiter>,
-    pub(super) node_progress: NodeCutProgress,
+    pub(super) node_progress: ServedCutTracker,
     last_cut_ms: u64,
 }
 
 struct OpenCut {
     cut: Cut,
-    view: OpenView,
+    view: ViewHandle,
     began: Now,
     last_used_ns: u64,
 }
 
 struct ReceivedZoneReport {
-    report: ZoneReport,
+    report: MirrorZoneReport,
     at_ns: u64,
 }
 
@@ -115,7 +115,7 @@ impl KeyspaceCuts {
     /// so that the caller can close them. A cut is not needed if no zone is known to be receiving
     /// it, and it is either served by all `zones` or has been unused for too long. A superseded cut
     /// has a shorter timeout.
-    fn take_idle(&mut self, now: Now, zones: &[ZoneId]) -> Vec<OpenView> {
+    fn take_idle(&mut self, now: Now, zones: &[ZoneId]) -> Vec<ViewHandle> {
         let newest = self.open.back().map_or(0, |open| open.cut.time_ms);
         let mut idle = Vec::new();
         for open in std::mem::take(&mut self.open) {
@@ -148,7 +148,7 @@ impl KeyspaceCuts {
         self.zone_reports.values().any(receives)
     }
 
-    fn take_lost(&mut self, view: u64) -> Option<OpenView> {
+    fn take_lost(&mut self, view: u64) -> Option<ViewHandle> {
         let index = self.open.iter().position(|open| open.cut.view == view)?;
         self.open.remove(index).map(|open| open.view)
     }
@@ -172,7 +172,7 @@ impl Mirrors {
         let zones = mirror_zones(&node.catalog, keyspace);
         let cuts = self.cuts.entry(keyspace).or_default();
         let idle = cuts.take_idle(node.now, &zones);
-        let mut calls: Vec<InternalCall> = idle.iter().flat_map(OpenView::drop_calls).collect();
+        let mut calls: Vec<InternalCall> = idle.iter().flat_map(ViewHandle::drop_calls).collect();
         if cuts.is_cut_due(node.now) && cuts.open.len() < CUTS_OPEN_MAX {
             cuts.is_opening = true;
             let call = MirrorCall::OpenView { started: node.now };
@@ -263,9 +263,9 @@ impl Mirrors {
         &mut self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
         zone: ZoneId,
-        report: ZoneReport,
+        report: MirrorZoneReport,
     ) -> Vec<InternalCall> {
         let now = node.now;
         let keyspace = routed.group.keyspace;
@@ -307,7 +307,7 @@ impl Mirrors {
         let response = InternalResponse::MirrorCut { offer };
         tracker.respond(routed.origin, Ok(response.into()));
         self.respond_to_cut_waiters(node, tracker, keyspace, &zones);
-        lost.iter().flat_map(OpenView::drop_calls).collect()
+        lost.iter().flat_map(ViewHandle::drop_calls).collect()
     }
 
     pub(super) fn respond_to_cut_waiters(
@@ -343,7 +343,7 @@ impl Mirrors {
         &mut self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
         request: MirrorRequest,
     ) {
         let keyspace = routed.group.keyspace;
@@ -366,7 +366,7 @@ impl Mirrors {
         &mut self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
     ) {
         let keyspace = routed.group.keyspace;
         let waiter_count = self
@@ -403,7 +403,7 @@ impl Mirrors {
                     let latest = cuts.and_then(|cuts| cuts.zone_reports.get(&zone));
                     let report = latest.map(|latest| &latest.report);
                     let served = report.filter(|report| report.generation > 0);
-                    ZoneMirror {
+                    ZoneMirrorStatus {
                         zone,
                         report: report.cloned().unwrap_or_default(),
                         age_ms: served.map(|report| now.wall_ms.saturating_sub(report.cut_ms)),

@@ -23,8 +23,8 @@ use meridian_causal::SiblingSet;
 use meridian_storage::Read;
 
 use super::Mirrors;
-use super::codec::Records;
-use super::reads::MirrorRead;
+use super::codec::KeyedRecords;
+use super::reads::MirrorGenerationReader;
 use crate::catalog::Keyspace;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
@@ -39,7 +39,7 @@ use crate::store::keys::{ShardPrefix, SubkeySummary, VersionKey};
 /// Locates this node's copy of a shard of a replaced (predecessor) keyspace. A new mirror of the
 /// replacing keyspace copies unchanged key ranges from it instead of fetching them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct DeltaBase {
+pub(super) struct PredecessorCopy {
     place: ShardPrefix,
     /// The number of the stored snapshot (generation) to read if the records belong to a mirror, or
     /// `None` if they belong to a replica of a Raft group.
@@ -54,7 +54,7 @@ pub(super) type RangeHashes = Vec<(Bytes, u128)>;
 /// already has.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct DeltaPage {
-    pub(super) records: Records,
+    pub(super) records: KeyedRecords,
     /// The key ranges that are equal in the home zone and in the mirror, as start key and exclusive
     /// end key.
     pub(super) equal_ranges: Vec<(Bytes, Bytes)>,
@@ -65,21 +65,21 @@ pub(super) struct DeltaPage {
 /// The records of one key range and their hash, read up to a size limit.
 #[derive(Default)]
 struct HashedRange {
-    records: Records,
+    records: KeyedRecords,
     bytes: usize,
     hash: u128,
     /// The first key that was not read, if the size limit was reached.
     truncated_at: Option<Bytes>,
 }
 
-impl DeltaBase {
+impl PredecessorCopy {
     fn with_reader<T>(
         &self,
         read: &dyn Read,
         read_fn: impl FnOnce(&dyn Read) -> Result<T, Error>,
     ) -> Result<T, Error> {
         match self.generation {
-            Some(generation) => read_fn(&MirrorRead::new(read, generation)),
+            Some(generation) => read_fn(&MirrorGenerationReader::new(read, generation)),
             None => read_fn(read),
         }
     }
@@ -95,7 +95,7 @@ impl DeltaBase {
         read: &dyn Read,
         (from, to): (&Bytes, &Bytes),
         hash: u128,
-    ) -> Result<Option<Records>, Error> {
+    ) -> Result<Option<KeyedRecords>, Error> {
         let range = self.with_reader(read, |state| read_range(state, self.place, (from, to)))?;
         let unchanged = range.hash == hash && range.truncated_at.is_none();
         Ok(unchanged.then_some(range.records))
@@ -226,12 +226,12 @@ const HASH_KEY: &[u8; 32] = b"meridian hash of mirrored ranges";
 impl Mirrors {
     /// Finds this node's copy of the same shard in the keyspace that `keyspace` replaced, either a
     /// mirrored snapshot or a complete replica.
-    pub(super) fn find_delta_base(
+    pub(super) fn find_predecessor_copy(
         &self,
         node: &NodeContext,
         groups: &Groups,
         (keyspace, shard): (KeyspaceId, ShardId),
-    ) -> Option<DeltaBase> {
+    ) -> Option<PredecessorCopy> {
         let old = node.predecessor(keyspace)?;
         let place = ShardPrefix {
             keyspace: old.id,
@@ -244,11 +244,11 @@ impl Mirrors {
         let stored = pointer.and_then(|pointer| mirror_shard?.generation(pointer.generation));
         if let Some(stored) = stored {
             let generation = Some(stored.generation);
-            return Some(DeltaBase { place, generation });
+            return Some(PredecessorCopy { place, generation });
         }
         let group = node.catalog.group_of(old.id, shard, node.zone())?.id;
         let replica = groups.group(group)?;
-        replica.complete_shard().map(|_| DeltaBase {
+        replica.complete_shard().map(|_| PredecessorCopy {
             place,
             generation: None,
         })
@@ -271,8 +271,8 @@ mod tests {
     use meridian_storage::{Durability, Engine, MemoryEngine};
 
     use super::*;
-    use crate::store::record::Header;
-    use crate::store::workspace::Workspace;
+    use crate::store::record::RecordHeader;
+    use crate::store::workspace::WriteWorkspace;
 
     const OLD: ShardPrefix = ShardPrefix {
         keyspace: KeyspaceId(1),
@@ -291,7 +291,7 @@ mod tests {
     /// version.
     fn shard(place: ShardPrefix, keys: impl Iterator<Item = (usize, u64)>) -> MemoryEngine {
         let engine = MemoryEngine::new();
-        let mut work = Workspace::new(&engine, false);
+        let mut work = WriteWorkspace::new(&engine, false);
         for (number, counter) in keys {
             let sibling = Sibling {
                 dot: Dot::new(Incarnation::from_raw(9), counter),
@@ -303,7 +303,7 @@ mod tests {
             };
             let mut set = SiblingSet::new();
             set.apply(sibling, &CausalContext::new(), &VersionVector::new());
-            let record = VersionKey::encode_record(Header::default(), &set);
+            let record = VersionKey::encode_record(RecordHeader::default(), &set);
             work.put(VersionKey::encode(place, &key(number)), record);
         }
         engine
@@ -312,8 +312,8 @@ mod tests {
         engine
     }
 
-    fn base() -> DeltaBase {
-        DeltaBase {
+    fn base() -> PredecessorCopy {
+        PredecessorCopy {
             place: OLD,
             generation: None,
         }

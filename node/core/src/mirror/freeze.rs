@@ -8,8 +8,8 @@
 
 use meridian_causal::ZoneId;
 
-use super::{DueReport, MirrorCoordinator, Mirrors};
-use crate::catalog::{AlterReport, Catalog, PromotionPoint};
+use super::{DueControlReport, MirrorCoordinator, Mirrors};
+use crate::catalog::{Catalog, GroupReport, PromotionPoint};
 use crate::ids::{GroupId, KeyspaceId};
 use crate::node_context::NodeContext;
 use crate::time::Now;
@@ -28,7 +28,7 @@ impl Mirrors {
     /// Stops snapshot transfers to the mirrors that this core coordinates and that are being
     /// promoted to home zone. Returns the due reports, which tell the control group the snapshot
     /// that each mirror has stopped at.
-    pub(super) fn tick_freezes(&mut self, node: &NodeContext) -> Vec<DueReport> {
+    pub(super) fn tick_freezes(&mut self, node: &NodeContext) -> Vec<DueControlReport> {
         let frozen = node.mirrors_to_freeze();
         self.freeze_reports
             .retain(|keyspace, _| frozen.iter().any(|(id, _)| id == keyspace));
@@ -66,9 +66,9 @@ impl NodeContext {
 impl Mirrors {
     /// Stops the mirror of `keyspace` from receiving snapshots. Returns a report of the snapshot
     /// that it serves, or `None` while a switch to another one is being written.
-    fn freeze_and_report(&mut self, now: Now, keyspace: KeyspaceId) -> Option<AlterReport> {
+    fn freeze_and_report(&mut self, now: Now, keyspace: KeyspaceId) -> Option<GroupReport> {
         let Some(coordinator) = self.coordinators.get_mut(&keyspace) else {
-            return Some(AlterReport::MirrorEmpty);
+            return Some(GroupReport::MirrorEmpty);
         };
         let abandoned_keys = coordinator.freeze();
         coordinator.freeze_report(now.wall_ms, abandoned_keys)
@@ -79,7 +79,7 @@ impl MirrorCoordinator {
     /// Abandons the snapshot (cut) that is being received, if any. Returns the number of keys that
     /// had arrived for it.
     fn freeze(&mut self) -> u64 {
-        let current = self.current().0;
+        let current = self.current_generation_and_view().0;
         let order = self.order.take();
         if let Some(order) = order.filter(|order| order.generation != current) {
             let view = order.cut.view;
@@ -92,14 +92,14 @@ impl MirrorCoordinator {
         self.abandoned_keys
     }
 
-    fn freeze_report(&self, wall_ms: u64, abandoned_keys: u64) -> Option<AlterReport> {
+    fn freeze_report(&self, wall_ms: u64, abandoned_keys: u64) -> Option<GroupReport> {
         if self.queued_pointer.is_some() || self.writing_pointer.is_some() {
             return None;
         }
         let Some(pointer) = &self.pointer else {
-            return Some(AlterReport::MirrorEmpty);
+            return Some(GroupReport::MirrorEmpty);
         };
-        Some(AlterReport::MirrorFrozen(PromotionPoint {
+        Some(GroupReport::MirrorFrozen(PromotionPoint {
             generation: pointer.generation,
             view: pointer.cut.view,
             cut_ms: pointer.cut.time_ms,

@@ -65,7 +65,7 @@ use seed::SeedSession;
 use shard::MirrorShard;
 
 use crate::api::request::Response;
-use crate::catalog::AlterReport;
+use crate::catalog::GroupReport;
 use crate::catalog::mirrors::mirror_zones;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
@@ -73,7 +73,7 @@ use crate::node_context::NodeContext;
 use crate::replica::alter_report::LastAlterReport;
 use crate::replica::groups::Groups;
 use crate::store::keys::{MirrorPointerKey, ShardPrefix, mirror_ranges, successor};
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 use crate::tracker::wait_reason::MirrorCall;
 use crate::tracker::{InternalCall, RequestTracker};
 
@@ -103,10 +103,10 @@ pub(crate) struct Mirrors {
 /// A mirror's progress report (on its promotion or relocation) that is due to be sent to the
 /// control group, if any. Contains the group on whose behalf it is sent, the report, and the number
 /// of attempts so far.
-type DueReport = Option<((GroupId, AlterReport), usize)>;
+type DueControlReport = Option<((GroupId, GroupReport), usize)>;
 
 /// A range of storage keys. The start is inclusive and the end is exclusive.
-type KeyRange = (Vec<u8>, Vec<u8>);
+type StorageKeyRange = (Vec<u8>, Vec<u8>);
 
 impl Mirrors {
     /// Loads from the store the state of the mirrored shards, and the pointer records that name the
@@ -141,7 +141,7 @@ impl Mirrors {
 
     /// Removes the state of mirrors that are no longer needed. Returns the storage ranges to
     /// delete.
-    fn drop_obsolete(&mut self, node: &NodeContext) -> Vec<KeyRange> {
+    fn drop_obsolete(&mut self, node: &NodeContext) -> Vec<StorageKeyRange> {
         let mirrored = self.coordinators.keys().copied();
         let mirrored = mirrored.chain(self.shards.keys().map(|(id, _)| *id));
         let kept: BTreeSet<KeyspaceId> = mirrored
@@ -150,7 +150,7 @@ impl Mirrors {
         let removed = self.shards.extract_if(.., |(id, _), _| !kept.contains(id));
         let removed = removed
             .flat_map(|((keyspace, shard), _)| mirror_ranges(ShardPrefix { keyspace, shard }));
-        let mut ranges: Vec<KeyRange> = removed.collect();
+        let mut ranges: Vec<StorageKeyRange> = removed.collect();
         let removed_zones = self.coordinators.extract_if(.., |id, _| !kept.contains(id));
         ranges.extend(removed_zones.map(|(keyspace, _)| {
             let pointer = MirrorPointerKey::encode(keyspace);
@@ -167,7 +167,7 @@ impl Mirrors {
     pub(crate) fn write_pending(
         &mut self,
         node: &NodeContext,
-        work: &mut Workspace<'_>,
+        work: &mut WriteWorkspace<'_>,
     ) -> Result<bool, Error> {
         let shards_need_sync = self.write_shards(node, work)?;
         Ok(self.write_pointers(work) | shards_need_sync)

@@ -10,14 +10,14 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_storage::{Read, StorageError, Visitor};
+use meridian_storage::{Read, ScanCallback, StorageError};
 
 use super::Mirrors;
-use crate::api::mirror::{MirrorRequest, MirrorStamp};
-use crate::api::origin::{Origin, Requester};
-use crate::api::output::{PinnedState, ReleasedRead};
+use crate::api::mirror::{MirrorReadInfo, MirrorRequest};
+use crate::api::origin::{RequestOrigin, Requester};
+use crate::api::output::{PinnedSnapshot, ReleasedRead};
 use crate::api::request::{
-    Filter, Query, Read as ReadRequest, ReadLevel, ReadResult, Request, Response,
+    Query, Read as ReadRequest, ReadLevel, ReadResult, Request, Response, ScanFilter,
 };
 use crate::catalog::mirrors::{mirror_node, mirror_zones};
 use crate::error::Error;
@@ -25,16 +25,16 @@ use crate::ids::{KeyspaceId, ShardId};
 use crate::node_context::NodeContext;
 use crate::store::keys::mirror::decode_shard_prefix;
 use crate::store::keys::{MirrorVersionKey, RecordKind, VersionKey};
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 /// A storage adapter that presents one generation (stored snapshot) of a mirror under the storage
 /// keys of an ordinary shard.
-pub(super) struct MirrorRead<'r> {
+pub(super) struct MirrorGenerationReader<'r> {
     read: &'r dyn Read,
     generation: u64,
 }
 
-impl<'r> MirrorRead<'r> {
+impl<'r> MirrorGenerationReader<'r> {
     pub(super) fn new(read: &'r dyn Read, generation: u64) -> Self {
         Self { read, generation }
     }
@@ -56,7 +56,7 @@ fn is_version_key(stored: &[u8]) -> bool {
     stored.first() == Some(&RecordKind::Version.number())
 }
 
-impl Read for MirrorRead<'_> {
+impl Read for MirrorGenerationReader<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         if !is_version_key(key) {
             return Ok(None);
@@ -73,7 +73,12 @@ impl Read for MirrorRead<'_> {
     }
 
     /// Scans version records within a single shard. Ranges of any other record kind are empty.
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
         if !is_version_key(from) || from >= to {
             return Ok(());
         }
@@ -119,7 +124,7 @@ impl Read for MirrorRead<'_> {
         &self,
         _from: &[u8],
         _to: &[u8],
-        _visit: &mut Visitor<'_>,
+        _visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         // No query that a mirror supports scans backwards.
         Err(StorageError::Corruption {
@@ -134,9 +139,9 @@ pub(crate) fn serve(
     keyspace: KeyspaceId,
     shards: u16,
     query: &Query,
-    stamp: MirrorStamp,
+    stamp: MirrorReadInfo,
 ) -> Result<ReadResult, Error> {
-    let state = MirrorRead::new(read, stamp.generation);
+    let state = MirrorGenerationReader::new(read, stamp.generation);
     let result = crate::reads::serve(&state, keyspace, shards, query)?;
     Ok(ReadResult::Mirrored(Box::new(result), stamp))
 }
@@ -146,7 +151,7 @@ pub(crate) fn serve(
 pub(crate) const fn is_supported_by_mirror(query: &Query) -> bool {
     match query {
         Query::Get { .. } | Query::Digest { .. } => true,
-        Query::Scan { filter, .. } => !matches!(filter, Filter::Conflicts),
+        Query::Scan { filter, .. } => !matches!(filter, ScanFilter::Conflicts),
         Query::StampedGet { .. }
         | Query::Metadata { .. }
         | Query::Count { .. }
@@ -195,7 +200,7 @@ impl Mirrors {
             Request::KeyspaceCreate(_)
             | Request::KeyspaceDelete { .. }
             | Request::KeyspaceAlter(_)
-            | Request::AlterReport { .. }
+            | Request::GroupReport { .. }
             | Request::Nodes(_)
             | Request::Users(_)
             | Request::SetConflictPolicy(_)
@@ -207,7 +212,7 @@ impl Mirrors {
             | Request::Reincarnate { .. }
             | Request::ViewClose { .. }
             | Request::Internal(_)
-            | Request::AtHome(_)
+            | Request::ForwardToHome(_)
             | Request::Mirrors { .. } => return Some(request),
         };
         if !node.has_mirror_of(keyspace) || is_multi_zone_read(&request) {
@@ -218,7 +223,7 @@ impl Mirrors {
         }
         let shard = request.shard(&node.catalog);
         let served = mirror_zones(&node.catalog, keyspace).contains(&node.zone());
-        let routed = Routed {
+        let routed = RoutedRequest {
             deadline_capped: false,
             origin,
             deadline_ns,
@@ -247,7 +252,7 @@ impl Mirrors {
         &self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
         shard: ShardId,
         mut read: ReadRequest,
     ) -> Result<(), Error> {
@@ -277,7 +282,7 @@ impl Mirrors {
         &self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        origin: Origin,
+        origin: RequestOrigin,
         shard: ShardId,
         generation: u64,
         read: ReadRequest,
@@ -300,18 +305,18 @@ impl Mirrors {
         };
         let wall_age_ms = node.now.wall_ms.saturating_sub(stored.cut_ms);
         let age_ms = self.age_ms(node, read.keyspace);
-        let stamp = MirrorStamp {
+        let stamp = MirrorReadInfo {
             generation,
             view: stored.view,
             cut_ms: stored.cut_ms,
             age_ms: age_ms.unwrap_or(wall_age_ms),
         };
-        let pinned = PinnedState::new(node.engine.view()?);
+        let pinned = PinnedSnapshot::new(node.engine.view()?);
         let released = |id| ReleasedRead::for_mirror(id, read.keyspace, read.query, pinned, stamp);
         match origin {
-            Origin::Driver(id) => tracker.out.reads.push(released(id)),
-            Origin::Core => {}
-            Origin::Peer(_, id) | Origin::Internal(id) => {
+            RequestOrigin::Driver(id) => tracker.out.reads.push(released(id)),
+            RequestOrigin::Core => {}
+            RequestOrigin::Peer(_, id) | RequestOrigin::Internal(id) => {
                 let shards = node.shard_count(read.keyspace);
                 let result = released(id).serve(&*node.engine, shards);
                 tracker.respond(origin, result.map(Response::Read));
@@ -327,7 +332,7 @@ impl Mirrors {
         &self,
         node: &NodeContext,
         keyspace: KeyspaceId,
-    ) -> Result<Option<MirrorStamp>, Error> {
+    ) -> Result<Option<MirrorReadInfo>, Error> {
         if !node.has_mirror_of(keyspace) {
             return Ok(None);
         }
@@ -337,7 +342,7 @@ impl Mirrors {
             node: None,
         })?;
         let wall_age_ms = node.now.wall_ms.saturating_sub(pointer.cut.time_ms);
-        Ok(Some(MirrorStamp {
+        Ok(Some(MirrorReadInfo {
             generation: pointer.generation,
             view: pointer.cut.view,
             cut_ms: pointer.cut.time_ms,

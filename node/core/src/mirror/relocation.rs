@@ -15,12 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{DueReport, MirrorCoordinator, Mirrors};
+use super::{DueControlReport, MirrorCoordinator, Mirrors};
 use crate::api::internal::{InternalRequest, InternalResponse};
-use crate::api::mirror::{ReceiveOrder, ShardMirrorReport};
+use crate::api::mirror::{MirrorReceiveOrder, ShardMirrorReport};
 use crate::api::request::{ReadResult, Response};
 use crate::catalog::mirrors::{MirrorMove, MirrorPlacement};
-use crate::catalog::{AlterReport, Keyspace, MirrorStep};
+use crate::catalog::{GroupReport, Keyspace, MirrorMoveStep};
 use crate::config::BugSwitch;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
@@ -43,7 +43,7 @@ const SEALED_TIMEOUT_MS: u64 = 3_000;
 
 /// The coordinator's record of the progress of the nodes to which a mirror is moving.
 #[derive(Default)]
-pub(super) struct Relocation {
+pub(super) struct MirrorRelocation {
     round: u64,
     /// The last progress report for each moving shard whose new node is responsive.
     reports: BTreeMap<ShardId, ShardMirrorReport>,
@@ -56,7 +56,7 @@ pub(super) struct Relocation {
     sealed_since: Option<Now>,
 }
 
-impl Relocation {
+impl MirrorRelocation {
     /// Returns whether a responsive node to which the mirror is moving has yet to receive the
     /// snapshot `cut`, given as generation number and view id.
     pub(super) fn is_missing(&self, cut: (u64, u64)) -> bool {
@@ -97,9 +97,9 @@ impl MirrorCoordinator {
     /// Clears the order to receive a snapshot, once the zone serves that snapshot and any nodes to
     /// which the mirror is moving have it too.
     pub(super) fn finish_order(&mut self) {
-        let current = self.current();
+        let current = self.current_generation_and_view();
         let relocation = &self.relocation;
-        let is_done = |order: &mut ReceiveOrder| {
+        let is_done = |order: &mut MirrorReceiveOrder| {
             (order.generation, order.cut.view) == current && !relocation.is_missing(current)
         };
         if self.order.take_if(is_done).is_some() {
@@ -115,17 +115,19 @@ impl MirrorCoordinator {
         mirror: &MirrorPlacement,
         next: &MirrorMove,
         injected_bug: BugSwitch,
-    ) -> Option<MirrorStep> {
+    ) -> Option<MirrorMoveStep> {
         if !next.is_sealed {
             self.relocation.sealed_since = None;
         }
-        if self.is_writing() {
+        if self.is_writing_pointer() {
             return None;
         }
-        let caught_up =
-            injected_bug.is_on() || self.relocation.is_caught_up(mirror, self.current());
+        let caught_up = injected_bug.is_on()
+            || self
+                .relocation
+                .is_caught_up(mirror, self.current_generation_and_view());
         if !next.is_sealed {
-            return caught_up.then_some(MirrorStep::Filled);
+            return caught_up.then_some(MirrorMoveStep::Filled);
         }
         if self.order.is_some() {
             return None;
@@ -133,8 +135,8 @@ impl MirrorCoordinator {
         let since = *self.relocation.sealed_since.get_or_insert(now);
         let is_late = now.mono_ns >= since.after_ms(SEALED_TIMEOUT_MS);
         match (caught_up, is_late) {
-            (true, _) => Some(MirrorStep::HandedOver),
-            (false, true) => Some(MirrorStep::Behind),
+            (true, _) => Some(MirrorMoveStep::HandedOver),
+            (false, true) => Some(MirrorMoveStep::Behind),
             (false, false) => None,
         }
     }
@@ -147,21 +149,21 @@ impl Mirrors {
         &mut self,
         node: &NodeContext,
         keyspace: KeyspaceId,
-    ) -> (Vec<InternalCall>, DueReport) {
+    ) -> (Vec<InternalCall>, DueControlReport) {
         let mirror = node.catalog.members.mirrors.get(&(keyspace, node.zone()));
         let Some(coordinator) = self.coordinators.get_mut(&keyspace) else {
             return (Vec::new(), None);
         };
         let Some((mirror, next)) = mirror.and_then(|mirror| Some((mirror, mirror.next.as_ref()?)))
         else {
-            coordinator.relocation = Relocation::default();
+            coordinator.relocation = MirrorRelocation::default();
             coordinator.finish_order();
             return (Vec::new(), None);
         };
         if coordinator.relocation.round != next.round {
-            coordinator.relocation = Relocation {
+            coordinator.relocation = MirrorRelocation {
                 round: next.round,
-                ..Relocation::default()
+                ..MirrorRelocation::default()
             };
         }
         coordinator.drop_ambiguous_order();
@@ -234,7 +236,7 @@ impl MirrorCoordinator {
         if !is_due && self.order.is_none() {
             return Vec::new();
         }
-        let (pointed, round) = (self.current().0, self.relocation.round);
+        let (pointed, round) = (self.current_generation_and_view().0, self.relocation.round);
         let deadline_ns = now.after_ms(RESPONSE_TIMEOUT_MS);
         if is_due {
             self.relocation.due_ns = now.after_ms(POLL_INTERVAL_MS);
@@ -274,9 +276,9 @@ impl MirrorCoordinator {
         &mut self,
         node: &NodeContext,
         keyspace: KeyspaceId,
-        step: MirrorStep,
-    ) -> DueReport {
-        let report = AlterReport::Mirror {
+        step: MirrorMoveStep,
+    ) -> DueControlReport {
+        let report = GroupReport::MirrorMove {
             zone: node.zone(),
             round: self.relocation.round,
             step,

@@ -15,11 +15,11 @@ use meridian_causal::VersionVector;
 use meridian_storage::View;
 
 use super::Mirrors;
-use super::reads::MirrorRead;
-use crate::api::message::{PeerMessage, Replication};
+use super::reads::MirrorGenerationReader;
+use crate::api::message::{PeerMessage, ReplicationMessage};
 use crate::catalog::mirrors::has_mirror;
 use crate::error::Error;
-use crate::ids::{KeyspaceId, NodeId, ReplicationSide, ShardId};
+use crate::ids::{KeyspaceId, NodeId, ReplicationEndpoint, ShardId};
 use crate::limits::{
     ANTI_ENTROPY_RANGE_KEYS, ANTI_ENTROPY_RANGES_MAX, ANTI_ENTROPY_STATES_BYTES_MAX,
     VIEW_IDLE_MS_MAX, VIEWS_MAX,
@@ -53,7 +53,7 @@ impl Mirrors {
         node: &NodeContext,
         tracker: &mut RequestTracker,
         shard: ShardId,
-        to: ReplicationSide,
+        to: ReplicationEndpoint,
         was_forwarded: bool,
         request: InboundMessage,
     ) {
@@ -78,21 +78,21 @@ impl Mirrors {
             body,
         } = request;
         let response = match body {
-            Replication::AntiEntropyOpen { session } => {
+            ReplicationMessage::AntiEntropyOpen { session } => {
                 self.open_seed_session(node, session, shard, from, to)
             }
-            Replication::AntiEntropyHashes { session, from } => {
+            ReplicationMessage::AntiEntropyHashes { session, from } => {
                 self.seed_hashes(node.now, session, from)
             }
-            Replication::AntiEntropyFetch { session, from, to } => {
+            ReplicationMessage::AntiEntropyFetch { session, from, to } => {
                 self.seed_states(node.now, session, (from, to))
             }
             // A mirror has no table of op ids. It knows only the op ids that its versions carry.
-            Replication::AntiEntropyFetchOpIds { session, from, .. } => {
+            ReplicationMessage::AntiEntropyFetchOpIds { session, from, .. } => {
                 let seed = self.seeds.get(&session);
                 Ok(
-                    seed.map_or(Replication::AntiEntropyLost { session }, |seed| {
-                        Replication::AntiEntropyOpIds {
+                    seed.map_or(ReplicationMessage::AntiEntropyLost { session }, |seed| {
+                        ReplicationMessage::AntiEntropyOpIds {
                             session,
                             from,
                             next: Bytes::new(),
@@ -103,14 +103,14 @@ impl Mirrors {
                 )
             }
             // A mirror ignores all other replication messages.
-            Replication::Subscribe { .. }
-            | Replication::Effects { .. }
-            | Replication::NeedsAntiEntropy
-            | Replication::AntiEntropyOpened { .. }
-            | Replication::AntiEntropyRanges { .. }
-            | Replication::AntiEntropyStates { .. }
-            | Replication::AntiEntropyOpIds { .. }
-            | Replication::AntiEntropyLost { .. } => return,
+            ReplicationMessage::Subscribe { .. }
+            | ReplicationMessage::Effects { .. }
+            | ReplicationMessage::NeedsAntiEntropy
+            | ReplicationMessage::AntiEntropyOpened { .. }
+            | ReplicationMessage::AntiEntropyRanges { .. }
+            | ReplicationMessage::AntiEntropyStates { .. }
+            | ReplicationMessage::AntiEntropyOpIds { .. }
+            | ReplicationMessage::AntiEntropyLost { .. } => return,
         };
         match response {
             Ok(body) => {
@@ -133,10 +133,10 @@ impl Mirrors {
         node: &NodeContext,
         session: u64,
         shard: ShardId,
-        from: ReplicationSide,
-        to: ReplicationSide,
-    ) -> Result<Replication, Error> {
-        let lost = Replication::AntiEntropyLost { session };
+        from: ReplicationEndpoint,
+        to: ReplicationEndpoint,
+    ) -> Result<ReplicationMessage, Error> {
+        let lost = ReplicationMessage::AntiEntropyLost { session };
         if !node.can_seed(shard, from, to) || self.seeds.len() >= VIEWS_MAX {
             return Ok(lost);
         }
@@ -148,7 +148,7 @@ impl Mirrors {
         }
         let opened = self.seeds.get(&session).map(|seed| {
             let snapshot = seed.received.clone();
-            Replication::AntiEntropyOpened { session, snapshot }
+            ReplicationMessage::AntiEntropyOpened { session, snapshot }
         });
         Ok(opened.unwrap_or(lost))
     }
@@ -177,7 +177,7 @@ impl Mirrors {
         &self,
         node: &NodeContext,
         shard: ShardId,
-        to: ReplicationSide,
+        to: ReplicationEndpoint,
     ) -> Option<NodeId> {
         let mirror = node.catalog.members.mirrors.get(&(to.keyspace, to.zone))?;
         let (_, next) = mirror
@@ -208,12 +208,17 @@ impl Mirrors {
         }))
     }
 
-    fn seed_hashes(&mut self, now: Now, session: u64, from: Bytes) -> Result<Replication, Error> {
+    fn seed_hashes(
+        &mut self,
+        now: Now,
+        session: u64,
+        from: Bytes,
+    ) -> Result<ReplicationMessage, Error> {
         let Some(seed) = self.seeds.get_mut(&session) else {
-            return Ok(Replication::AntiEntropyLost { session });
+            return Ok(ReplicationMessage::AntiEntropyLost { session });
         };
         seed.used_at = now;
-        let state = MirrorRead::new(&*seed.view, seed.generation);
+        let state = MirrorGenerationReader::new(&*seed.view, seed.generation);
         let ranges = anti_entropy::range_hashes_with_vector(
             &state,
             seed.place,
@@ -222,7 +227,7 @@ impl Mirrors {
             ANTI_ENTROPY_RANGES_MAX,
             ANTI_ENTROPY_RANGE_KEYS,
         )?;
-        Ok(Replication::AntiEntropyRanges {
+        Ok(ReplicationMessage::AntiEntropyRanges {
             session,
             from,
             ranges,
@@ -234,12 +239,12 @@ impl Mirrors {
         now: Now,
         session: u64,
         (from, to): (Bytes, Bytes),
-    ) -> Result<Replication, Error> {
+    ) -> Result<ReplicationMessage, Error> {
         let Some(seed) = self.seeds.get_mut(&session) else {
-            return Ok(Replication::AntiEntropyLost { session });
+            return Ok(ReplicationMessage::AntiEntropyLost { session });
         };
         seed.used_at = now;
-        let state = MirrorRead::new(&*seed.view, seed.generation);
+        let state = MirrorGenerationReader::new(&*seed.view, seed.generation);
         let (states, end) = anti_entropy::read_states(
             &state,
             seed.place,
@@ -247,7 +252,7 @@ impl Mirrors {
             &to,
             ANTI_ENTROPY_STATES_BYTES_MAX,
         )?;
-        Ok(Replication::AntiEntropyStates {
+        Ok(ReplicationMessage::AntiEntropyStates {
             session,
             from,
             to: end,
@@ -265,7 +270,7 @@ impl Mirrors {
 impl NodeContext {
     /// Returns whether this core may fill the group `from` from the mirror `to`: the keyspace of
     /// `from` is replacing that of `to`, both are in this zone, and this core mirrors `shard`.
-    fn can_seed(&self, shard: ShardId, from: ReplicationSide, to: ReplicationSide) -> bool {
+    fn can_seed(&self, shard: ShardId, from: ReplicationEndpoint, to: ReplicationEndpoint) -> bool {
         let zone = self.zone();
         let old = self.catalog.keyspaces.get(&to.keyspace);
         let successor = old.and_then(|old| Some(old.alter.as_ref()?.successor));

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use meridian_storage::{Read, View};
 
-use crate::api::mirror::MirrorStamp;
-use crate::api::output::{PinnedState, ReleasedRead};
+use crate::api::mirror::MirrorReadInfo;
+use crate::api::output::{PinnedSnapshot, ReleasedRead};
 use crate::api::request::{Query, Read as ReadRequest, ReadResult};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId};
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 use crate::{mirror, reads};
 
 impl ReleasedRead {
@@ -19,8 +19,8 @@ impl ReleasedRead {
         id: RequestId,
         keyspace: KeyspaceId,
         query: Query,
-        pinned: PinnedState,
-        stamp: MirrorStamp,
+        pinned: PinnedSnapshot,
+        stamp: MirrorReadInfo,
     ) -> Self {
         Self {
             id,
@@ -78,7 +78,7 @@ impl ReleasedRead {
     }
 }
 
-impl PinnedState {
+impl PinnedSnapshot {
     /// Wraps a storage snapshot, with no records that override it.
     pub(crate) fn new(view: Box<dyn View>) -> Self {
         Self {
@@ -102,7 +102,7 @@ impl PinnedState {
         if self.overlay.is_empty() {
             return read_fn(&*self.view);
         }
-        let mut state = Workspace::new(&*self.view, false);
+        let mut state = WriteWorkspace::new(&*self.view, false);
         for (key, record) in &self.overlay {
             match record {
                 Some(record) => state.put(key.clone(), record.clone()),

@@ -12,7 +12,7 @@ use meridian_causal::Incarnation;
 use meridian_storage::Read;
 
 use super::codec;
-use super::codec::Records;
+use super::codec::KeyedRecords;
 use super::delta_base::{DeltaPage, delta_page};
 use crate::api::internal::{InternalResponse, MirrorFetch};
 use crate::api::mirror::MirrorPage;
@@ -118,8 +118,8 @@ pub(super) fn changed_records(
     place: ShardPrefix,
     since: u64,
     from: &[u8],
-) -> Result<(Records, Option<Bytes>), Error> {
-    let mut records: Records = Vec::new();
+) -> Result<(KeyedRecords, Option<Bytes>), Error> {
+    let mut records: KeyedRecords = Vec::new();
     let (mut bytes, mut visits, mut next) = (0_usize, 0_usize, None);
     versions::scan(state, place, (from, None), &mut |stored, record| {
         let key = VersionKey::user_key(stored)?;

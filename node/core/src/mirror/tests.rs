@@ -11,19 +11,19 @@ use meridian_storage::{Durability, Engine, MemoryEngine};
 use proptest::prelude::*;
 
 use super::coordinator::MirrorCoordinator;
-use super::reads::MirrorRead;
+use super::reads::MirrorGenerationReader;
 use super::shard::{MirrorShard, ReceivedPage};
 use super::source::changed_records;
 use super::*;
 use crate::api::mirror::Cut;
 use crate::api::mirror::MirrorPage;
-use crate::api::mirror::ReceiveOrder;
+use crate::api::mirror::MirrorReceiveOrder;
 use crate::api::mirror::ShardMirrorReport;
 use crate::config::BugSwitch;
 use crate::ids::NodeId;
 use crate::shard::records::versions;
 use crate::store::keys::{ShardPrefix, VersionKey};
-use crate::store::record::Header;
+use crate::store::record::RecordHeader;
 
 const PLACE: ShardPrefix = ShardPrefix {
     keyspace: KeyspaceId(1),
@@ -49,7 +49,7 @@ fn record(index: u64, live: bool) -> Bytes {
     };
     let mut set = SiblingSet::new();
     set.apply(sibling, &CausalContext::new(), &VersionVector::new());
-    let header = Header {
+    let header = RecordHeader {
         index,
         hlc: Hlc(index),
     };
@@ -77,7 +77,7 @@ impl HomeShard {
 
     fn page(&self, since: u64, full: bool, from: &Bytes) -> MirrorPage {
         let engine = MemoryEngine::new();
-        let mut work = Workspace::new(&engine, false);
+        let mut work = WriteWorkspace::new(&engine, false);
         for (key, (index, live)) in &self.records {
             work.put(VersionKey::encode(PLACE, key), record(*index, *live));
         }
@@ -95,13 +95,13 @@ impl HomeShard {
     }
 }
 
-fn order(generation: u64, view: u64) -> ReceiveOrder {
+fn order(generation: u64, view: u64) -> MirrorReceiveOrder {
     let cut = Cut {
         view,
         time_ms: view,
         pins: vec![NodeId(1)],
     };
-    ReceiveOrder { generation, cut }
+    MirrorReceiveOrder { generation, cut }
 }
 
 /// A mirror of one shard, on a store that can lose unsynced writes.
@@ -121,7 +121,7 @@ impl TestMirror {
     /// Writes `page`, or does one step of cleanup if there is none, as one iteration of the core's
     /// event loop would. Returns `false` if there was nothing to write.
     fn turn(&mut self, page: Option<MirrorPage>) -> bool {
-        let mut work = Workspace::new(&self.engine, false);
+        let mut work = WriteWorkspace::new(&self.engine, false);
         let page = page.map(|page| ReceivedPage::decode(page).unwrap());
         let written = self.shard.write_turn(PLACE, page, &mut work).unwrap();
         let Some(state) = written else { return false };
@@ -142,7 +142,7 @@ impl TestMirror {
     }
 
     /// Copies the current state of `home` into the mirror, under the generation number in `order`.
-    fn receive(&mut self, home: &HomeShard, order: ReceiveOrder) {
+    fn receive(&mut self, home: &HomeShard, order: MirrorReceiveOrder) {
         let full = self.shard.newest().is_none();
         let since = self.shard.newest().map_or(0, |stored| stored.index);
         self.shard.set_order(Some(order));
@@ -166,7 +166,7 @@ impl TestMirror {
 
     fn visible_keys(&self, generation: u64) -> VisibleKeys {
         let mut visible = VisibleKeys::new();
-        let read = MirrorRead::new(&self.engine, generation);
+        let read = MirrorGenerationReader::new(&self.engine, generation);
         versions::scan(&read, PLACE, (&[], None), &mut |stored, record| {
             let (header, set) = VersionKey::decode_borrowed(stored, record)?;
             if set.has_live() {
@@ -370,7 +370,7 @@ fn order_is_abandoned_if_another_cut_has_its_generation_number() {
         bytes: 0,
         keys: 0,
     };
-    let lost = |view, ordered: ReceiveOrder| {
+    let lost = |view, ordered: MirrorReceiveOrder| {
         let mut shard = MirrorShard::default();
         shard.set_state(crate::store::keys::MirrorShardRecord {
             complete: vec![stored(view)],

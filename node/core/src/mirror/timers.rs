@@ -1,7 +1,7 @@
 //! The periodic work for mirrors: taking snapshots (cuts) in the home zone, and fetching them in
 //! the mirror zones.
 
-use super::DueReport;
+use super::DueControlReport;
 use crate::catalog::Keyspace;
 use crate::catalog::mirrors::mirror_zones;
 use crate::consensus::Group;
@@ -78,7 +78,7 @@ impl Core {
         }
     }
 
-    fn send_mirror_report(&mut self, due_report: DueReport) {
+    fn send_mirror_report(&mut self, due_report: DueControlReport) {
         if let Some(((group, report), attempt)) = due_report {
             self.send_alter_report(group, report, attempt);
         }

@@ -132,7 +132,8 @@ fn key_digest(entry: &ChangedKey) -> u128 {
     content_digest(&entry.key, visible.collect())
 }
 
-type Visit<'v> = dyn FnMut(&mut BackupPage, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;
+type BackupRecordVisitor<'v> =
+    dyn FnMut(&mut BackupPage, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;
 
 /// Visits records until the page is full or the visit limit is reached, and sets `page.next` to the
 /// key at which to continue.
@@ -141,7 +142,7 @@ fn visit_records(
     place: ShardPrefix,
     from: &[u8],
     page: &mut BackupPage,
-    visit: &mut Visit<'_>,
+    visit: &mut BackupRecordVisitor<'_>,
 ) -> Result<(), Error> {
     let (mut visits, mut is_full) = (0, false);
     LogicalKeyReader::as_logged(read, place).scan((from, None), &mut |stored, record| {

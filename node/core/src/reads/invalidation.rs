@@ -16,14 +16,14 @@ use meridian_causal::parent_key;
 use meridian_storage::Read;
 
 use super::watch::head_position;
-use crate::api::invalidation::{InvalidatedKeys, Invalidation};
+use crate::api::invalidation::{InvalidatedKeys, InvalidationQuery};
 use crate::error::Error;
 use crate::limits::{
     INVALIDATION_CHANGES_MAX, INVALIDATION_KEY_BYTES_MAX, INVALIDATION_READ_BYTES_MAX,
 };
-use crate::shard::Locks;
+use crate::shard::ShardLocks;
 use crate::shard::replication::outbox;
-use crate::store::keys::{ChangeKey, OutboxKey, ShardMetaKey, ShardPrefix};
+use crate::store::keys::{LocalChangeKey, OutboxKey, ShardMetaKey, ShardPrefix};
 use crate::store::meta::ShardMeta;
 
 /// Returns the keys that may have changed after the position in `request`, and the shard's current
@@ -31,7 +31,7 @@ use crate::store::meta::ShardMeta;
 pub(super) fn changed_keys(
     read: &dyn Read,
     place: ShardPrefix,
-    request: &Invalidation,
+    request: &InvalidationQuery,
 ) -> Result<InvalidatedKeys, Error> {
     let Some(meta) = ShardMetaKey::load_latest(read, place)? else {
         return Err(Error::NotLeader { leader: None });
@@ -43,16 +43,19 @@ pub(super) fn changed_keys(
         .after
         .filter(|after| after.incarnation == through.incarnation);
     let keys = match after.filter(|after| available.contains(&after.change)) {
-        Some(after) => {
-            KeyCollector::new(&request.prefix).collect_keys(read, place, &meta, after.change)?
-        }
+        Some(after) => ChangedKeyCollector::new(&request.prefix).collect_keys(
+            read,
+            place,
+            &meta,
+            after.change,
+        )?,
         None => None,
     };
     Ok(InvalidatedKeys { through, keys })
 }
 
 /// Collects the changed keys that have a given prefix.
-struct KeyCollector<'q> {
+struct ChangedKeyCollector<'q> {
     prefix: &'q [u8],
     keys: BTreeSet<Bytes>,
     key_bytes: usize,
@@ -60,7 +63,7 @@ struct KeyCollector<'q> {
     read_bytes: usize,
 }
 
-impl<'q> KeyCollector<'q> {
+impl<'q> ChangedKeyCollector<'q> {
     const fn new(prefix: &'q [u8]) -> Self {
         Self {
             prefix,
@@ -80,12 +83,12 @@ impl<'q> KeyCollector<'q> {
     ) -> Result<Option<Vec<Bytes>>, Error> {
         if after < meta.changes {
             self.add_effects(read, place, meta, after)?;
-            let expirations = ChangeKey::range(place, after + 1, u64::MAX);
+            let expirations = LocalChangeKey::range(place, after + 1, u64::MAX);
             self.add_changes(read, expirations, |stored, record| {
-                Ok(ChangeKey::decode_record(stored, record)?.1.key)
+                Ok(LocalChangeKey::decode_record(stored, record)?.1.key)
             })?;
         }
-        let locks = Locks::load(read, place)?;
+        let locks = ShardLocks::load(read, place)?;
         for key in locks.prepared().values().flat_map(|part| &part.writes) {
             self.add_key(key);
         }

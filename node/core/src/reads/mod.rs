@@ -73,7 +73,7 @@ pub(crate) fn serve_at(
             filter,
             keys_only,
         } => {
-            let scan = scan::Scan {
+            let scan = scan::ShardScan {
                 from,
                 to: to.as_deref(),
                 limit: *limit,

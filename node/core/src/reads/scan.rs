@@ -6,7 +6,7 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Sibling, SiblingSet, VersionVector};
 use meridian_storage::prefix_end;
 
-use crate::api::request::{Filter, ReadResult};
+use crate::api::request::{ReadResult, ScanFilter};
 use crate::api::script_keys;
 use crate::error::Error;
 use crate::limits::{SCAN_BYTES_MAX, SCAN_KEYS_MAX};
@@ -23,23 +23,23 @@ pub fn dir_of(key: &[u8], within: usize) -> Option<&[u8]> {
 }
 
 /// The parameters of a scan.
-pub(super) struct Scan<'q> {
+pub(super) struct ShardScan<'q> {
     pub(super) from: &'q [u8],
     pub(super) to: Option<&'q [u8]>,
     pub(super) limit: usize,
-    pub(super) filter: Filter,
+    pub(super) filter: ScanFilter,
     pub(super) keys_only: bool,
 }
 
 /// A scan page under construction.
 #[derive(Default)]
-struct Page {
+struct ScanPageBuilder {
     keys: Vec<(Bytes, SiblingSet)>,
     bytes: usize,
     more: bool,
 }
 
-impl Page {
+impl ScanPageBuilder {
     /// Adds a key to the page. If the page is full, records that more keys exist and returns
     /// `Break`.
     fn add_key(&mut self, key: &[u8], set: SiblingSet, limit: usize) -> ControlFlow<()> {
@@ -65,12 +65,12 @@ impl Page {
     }
 }
 
-impl Scan<'_> {
+impl ShardScan<'_> {
     pub(super) fn read_page(&self, reader: LogicalKeyReader<'_>) -> Result<ReadResult, Error> {
         match self.filter {
-            Filter::Live => self.scan_live(reader),
-            Filter::Conflicts => self.scan_conflicts(reader),
-            Filter::Directories { prefix_len: within } => self.scan_dirs(reader, within),
+            ScanFilter::Live => self.scan_live(reader),
+            ScanFilter::Conflicts => self.scan_conflicts(reader),
+            ScanFilter::Directories { prefix_len: within } => self.scan_dirs(reader, within),
         }
     }
 
@@ -93,7 +93,7 @@ impl Scan<'_> {
     }
 
     fn scan_live(&self, reader: LogicalKeyReader<'_>) -> Result<ReadResult, Error> {
-        let mut page = Page::default();
+        let mut page = ScanPageBuilder::default();
         reader.scan((self.from, self.to), &mut |stored, record| {
             let set = reader.load_scanned(stored, record)?;
             if !set.has_live() || self.is_hidden(VersionKey::user_key(stored)?) {
@@ -114,7 +114,7 @@ impl Scan<'_> {
     /// Lists keys and directories. Each directory costs one seek, regardless of its size. A page
     /// that starts inside a directory continues after it.
     fn scan_dirs(&self, reader: LogicalKeyReader<'_>, within: usize) -> Result<ReadResult, Error> {
-        let mut page = Page::default();
+        let mut page = ScanPageBuilder::default();
         let inside = dir_of(self.from, within).filter(|dir| *dir != self.from);
         let mut next = Some(inside.map_or_else(|| self.from.to_vec(), prefix_end));
         while let Some(from) = next.take() {
@@ -141,7 +141,7 @@ impl Scan<'_> {
     /// conflict was resolved between the index read and the record read is skipped, and the scan
     /// continues.
     fn scan_conflicts(&self, reader: LogicalKeyReader<'_>) -> Result<ReadResult, Error> {
-        let mut page = Page::default();
+        let mut page = ScanPageBuilder::default();
         let mut from = self.from.to_vec();
         loop {
             let keys = self.next_conflict_keys(reader, &from)?;

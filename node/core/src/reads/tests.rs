@@ -8,15 +8,15 @@ use meridian_storage::{Durability, Engine, MemoryEngine};
 
 use super::*;
 use crate::api::key_count::{CountKind, KeyCount};
-use crate::api::request::Filter;
-use crate::api::write::{Waiter, WriteIntent};
+use crate::api::request::ScanFilter;
+use crate::api::write::{ProposalWaiter, WriteIntent};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::config::InjectedBugs;
 use crate::ids::GroupId;
 use crate::limits::{KEY_COUNT_ENTRIES_MAX, SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::log::command::{Command, Op, WriteOp};
 use crate::shard::Shard;
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 
 const KEYSPACE: KeyspaceId = KeyspaceId(1);
 const SHARD: ShardId = ShardId(0);
@@ -58,7 +58,7 @@ fn engine_with_expiry(
                 },
                 op_id: OpId { stamp_ms: 1, id },
                 expires_at_ms: expiry_ms.filter(|_| content.is_some()),
-                waiter: Waiter::default(),
+                waiter: ProposalWaiter::default(),
             })
         });
     let command = Command {
@@ -66,7 +66,7 @@ fn engine_with_expiry(
         agreed_ms: None,
         ops: ops.collect(),
     };
-    let mut work = Workspace::new(&engine, false);
+    let mut work = WriteWorkspace::new(&engine, false);
     shard.apply(1, command, &mut work).unwrap();
     shard.save(&mut work);
     let batch = work.into_batch();
@@ -91,7 +91,7 @@ fn scan(
     from: &str,
     to: Option<&str>,
     limit: usize,
-    filter: Filter,
+    filter: ScanFilter,
 ) -> (Vec<String>, bool) {
     let query = Query::Scan {
         shard: SHARD,
@@ -152,27 +152,27 @@ fn scan_returns_live_keys_in_range_and_reports_whether_more_exist() {
         delete("d"),
     ]);
     assert_eq!(
-        scan(&engine, "", None, 10, Filter::Live),
+        scan(&engine, "", None, 10, ScanFilter::Live),
         (vec!["a".into(), "c".into()], false)
     );
     assert_eq!(
-        scan(&engine, "", None, 1, Filter::Live),
+        scan(&engine, "", None, 1, ScanFilter::Live),
         (vec!["a".into()], true)
     );
     assert_eq!(
-        scan(&engine, "a\0", None, 1, Filter::Live),
+        scan(&engine, "a\0", None, 1, ScanFilter::Live),
         (vec!["c".into()], false)
     );
     assert_eq!(
-        scan(&engine, "", Some("c"), 10, Filter::Live),
+        scan(&engine, "", Some("c"), 10, ScanFilter::Live),
         (vec!["a".into()], false)
     );
     assert_eq!(
-        scan(&engine, "x", Some("a"), 10, Filter::Live),
+        scan(&engine, "x", Some("a"), 10, ScanFilter::Live),
         (vec![], false)
     );
     assert_eq!(
-        scan(&engine, "", None, 0, Filter::Live),
+        scan(&engine, "", None, 0, ScanFilter::Live),
         (vec!["a".into()], true),
         "a page gets on"
     );
@@ -191,15 +191,15 @@ fn conflict_scan_returns_only_keys_in_conflict() {
         ("d".to_owned(), Some(Bytes::from_static(b"third")), true),
     ]);
     assert_eq!(
-        scan(&engine, "", None, 10, Filter::Conflicts),
+        scan(&engine, "", None, 10, ScanFilter::Conflicts),
         (vec!["a".into(), "c".into(), "d".into()], false)
     );
     assert_eq!(
-        scan(&engine, "", None, 1, Filter::Conflicts),
+        scan(&engine, "", None, 1, ScanFilter::Conflicts),
         (vec!["a".into()], true)
     );
     assert_eq!(
-        scan(&engine, "b", Some("d"), 10, Filter::Conflicts),
+        scan(&engine, "b", Some("d"), 10, ScanFilter::Conflicts),
         (vec!["c".into()], false)
     );
 }
@@ -214,7 +214,7 @@ fn keys_only_scan_omits_values_and_keeps_dots() {
             from,
             to: None,
             limit: 5,
-            filter: Filter::Live,
+            filter: ScanFilter::Live,
             keys_only,
         };
         let Ok(ReadResult::Page { keys, .. }) = serve(&engine, KEYSPACE, 1, &query) else {
@@ -243,7 +243,7 @@ fn page_respects_key_and_byte_limits_but_has_at_least_one_key() {
     let many: Vec<_> = (0..SCAN_KEYS_MAX + 5)
         .map(|n| put(&format!("{n:06}")))
         .collect();
-    let (keys, more) = scan(&engine(&many), "", None, usize::MAX, Filter::Live);
+    let (keys, more) = scan(&engine(&many), "", None, usize::MAX, ScanFilter::Live);
     assert_eq!((keys.len(), more), (SCAN_KEYS_MAX, true));
 
     let large = |key: &str| {
@@ -258,7 +258,7 @@ fn page_respects_key_and_byte_limits_but_has_at_least_one_key() {
         "",
         None,
         9,
-        Filter::Live,
+        ScanFilter::Live,
     );
     assert_eq!((keys, more), (vec!["a".to_owned()], true));
 }
@@ -273,7 +273,7 @@ fn keys_only_scan_preserves_the_number_of_versions() {
             from: Bytes::new(),
             to: None,
             limit: 5,
-            filter: Filter::Conflicts,
+            filter: ScanFilter::Conflicts,
             keys_only,
         };
         let Ok(ReadResult::Page { keys, .. }) = serve(&engine, KEYSPACE, 1, &query) else {
@@ -292,7 +292,7 @@ fn keys_only_scan_preserves_the_number_of_versions() {
 fn siblings_with_equal_values_are_not_listed_as_conflicts() {
     let same = ("k".to_owned(), Some(Bytes::from_static(b"value")), false);
     let engine = engine(&[put("k"), same]);
-    let listed = scan(&engine, "", None, 5, Filter::Conflicts);
+    let listed = scan(&engine, "", None, 5, ScanFilter::Conflicts);
     assert_eq!(listed, (Vec::new(), false));
     let Ok(ReadResult::Digest(digest)) =
         serve(&engine, KEYSPACE, 1, &Query::Digest { shard: SHARD })
@@ -336,7 +336,7 @@ fn read_of_a_corrupt_record_fails() {
         from,
         to: None,
         limit: 5,
-        filter: Filter::Live,
+        filter: ScanFilter::Live,
         keys_only: true,
     };
     for query in [Query::Get { key }, scan, Query::Digest { shard: SHARD }] {
@@ -405,7 +405,7 @@ fn each_nonempty_directory_is_listed_once_among_the_keys() {
             from,
             to,
             limit,
-            Filter::Directories { prefix_len: within },
+            ScanFilter::Directories { prefix_len: within },
         );
         (names.join(" "), more)
     };

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use meridian_causal::{Content, Incarnation, SiblingDedup, Subkey, parent_key};
 use meridian_storage::Read;
 
-pub use super::watch_event::Change;
+pub use super::watch_event::WatchedChange;
 use super::watch_event::to_key_changes;
 pub use crate::api::invalidation::ChangePosition;
 use crate::api::script_keys::is_script_key;
@@ -32,12 +32,12 @@ use crate::shard::load_meta;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::records::versions;
 use crate::shard::replication::outbox;
-use crate::store::keys::{ChangeKey, OutboxKey, ShardMetaKey, ShardPrefix, corruption_error};
+use crate::store::keys::{LocalChangeKey, OutboxKey, ShardMetaKey, ShardPrefix, corruption_error};
 use crate::store::meta::ShardMeta;
 
 /// The keys that a watcher subscribes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Selection {
+pub enum WatchSelection {
     /// A single key.
     Key(Bytes),
     /// All keys with this prefix. An empty prefix selects every key.
@@ -46,7 +46,7 @@ pub enum Selection {
 
 /// Limits on the work done for one page of changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PageLimits {
+pub struct WatchPageLimits {
     /// Maximum number of changes to examine.
     pub changes: u64,
     /// Maximum size of the records to examine per incarnation (writer to the shard). The first
@@ -60,7 +60,7 @@ pub enum WatchResult {
     /// The next page of changes.
     Page {
         /// The changes to selected keys, in order.
-        changes: Vec<Change>,
+        changes: Vec<WatchedChange>,
         /// The position from which to read the next page.
         through: ChangePosition,
         /// Whether more changes follow `through`.
@@ -73,7 +73,7 @@ pub enum WatchResult {
     NoReplica,
 }
 
-impl Selection {
+impl WatchSelection {
     /// Returns whether `key` is watched.
     pub fn covers(&self, key: &[u8]) -> bool {
         match self {
@@ -118,8 +118,8 @@ pub fn read_page(
     read: &dyn Read,
     group: GroupId,
     after: ChangePosition,
-    selection: &Selection,
-    limits: PageLimits,
+    selection: &WatchSelection,
+    limits: WatchPageLimits,
 ) -> Result<WatchResult, Error> {
     let Some(meta) = load_complete_meta(read, group)? else {
         return Ok(WatchResult::NoReplica);
@@ -161,15 +161,15 @@ pub fn read_page(
 struct ChangeWindow<'q> {
     place: ShardPrefix,
     policy: ConflictPolicy,
-    selection: &'q Selection,
-    limits: PageLimits,
+    selection: &'q WatchSelection,
+    limits: WatchPageLimits,
     /// The change number after which the window starts.
     after: u64,
     /// The last change number in the window.
     through: u64,
     /// Every change in the range that has been read so far, by number. `None` marks a change that
     /// produces no event, for example because its key is not watched.
-    found: BTreeMap<u64, Option<Change>>,
+    found: BTreeMap<u64, Option<WatchedChange>>,
 }
 
 impl ChangeWindow<'_> {
@@ -178,7 +178,7 @@ impl ChangeWindow<'_> {
         read: &dyn Read,
         meta: &ShardMeta,
         group: GroupId,
-    ) -> Result<(Vec<Change>, u64), Error> {
+    ) -> Result<(Vec<WatchedChange>, u64), Error> {
         for (incarnation, received) in meta.received.iter() {
             let kept = (meta.outbox_floor.get(incarnation), received);
             let after = self.after;
@@ -219,7 +219,7 @@ impl ChangeWindow<'_> {
             let effect = frame.decode_effect(stored)?;
             let watched = window.selection.covers(parent_key(&effect.key));
             let dot = OutboxKey::dot(stored)?;
-            let change = watched.then(|| Change {
+            let change = watched.then(|| WatchedChange {
                 number: frame.change,
                 key: effect.key,
                 content: effect.content,
@@ -244,7 +244,11 @@ impl ChangeWindow<'_> {
     /// With last-writer-wins, a version that loses to a newer sibling produces no event. If a
     /// change only removed a sibling, the winning version is sent again, for watchers that received
     /// the loser first.
-    fn visible_change(&self, read: &dyn Read, change: Change) -> Result<Option<Change>, Error> {
+    fn visible_change(
+        &self,
+        read: &dyn Read,
+        change: WatchedChange,
+    ) -> Result<Option<WatchedChange>, Error> {
         let has_content = change.content != Content::Nothing;
         if !self.policy.is_lww() || Subkey::parse(&change.key).is_some() {
             return Ok(Some(change).filter(|_| has_content));
@@ -260,7 +264,7 @@ impl ChangeWindow<'_> {
         let versions = winner.versions_by(SiblingDedup::Value);
         let version = versions.iter().find(|version| version.is_live());
         let newest = version.and_then(|version| Some((version.value()?, version.newest()?)));
-        Ok(newest.map(|(value, newest)| Change {
+        Ok(newest.map(|(value, newest)| WatchedChange {
             content: Content::Value(value),
             dot: newest.dot,
             written_at: newest.written_at,
@@ -272,16 +276,16 @@ impl ChangeWindow<'_> {
 
     /// Adds the expirations that lie within the window.
     fn add_expirations(&mut self, read: &dyn Read) -> Result<(), Error> {
-        let (from, to) = ChangeKey::range(self.place, self.after.saturating_add(1), u64::MAX);
+        let (from, to) = LocalChangeKey::range(self.place, self.after.saturating_add(1), u64::MAX);
         let mut bytes = 0;
         self.scan(read, (&from, &to), &mut |window, stored, record| {
-            let number = ChangeKey::number(stored)?;
+            let number = LocalChangeKey::number(stored)?;
             if window.is_beyond_window(number, &mut bytes, record.len()) {
                 return Ok(ControlFlow::Break(()));
             }
-            let (header, expiry) = ChangeKey::decode_record(stored, record)?;
+            let (header, expiry) = LocalChangeKey::decode_record(stored, record)?;
             let watched = window.selection.covers(parent_key(&expiry.key));
-            let change = watched.then(|| Change {
+            let change = watched.then(|| WatchedChange {
                 number,
                 key: expiry.key,
                 content: Content::Tombstone,
@@ -313,7 +317,7 @@ impl ChangeWindow<'_> {
 
     /// Returns the events in the window and the window's last change number. Fails if a change
     /// number is missing.
-    fn finish(mut self, group: GroupId) -> Result<(Vec<Change>, u64), Error> {
+    fn finish(mut self, group: GroupId) -> Result<(Vec<WatchedChange>, u64), Error> {
         drop(self.found.split_off(&self.through.saturating_add(1)));
         let expected = self.after.saturating_add(1)..=self.through;
         if !self.found.keys().copied().eq(expected) {
@@ -334,7 +338,7 @@ impl ChangeWindow<'_> {
         &mut self,
         read: &dyn Read,
         (from, to): (&[u8], &[u8]),
-        visit: &mut Visit<'_, Self>,
+        visit: &mut ChangeRecordVisitor<'_, Self>,
     ) -> Result<(), Error> {
         let mut outcome = Ok(());
         read.scan(from, to, &mut |stored, record| {
@@ -349,4 +353,5 @@ impl ChangeWindow<'_> {
 
 /// A callback that adds one stored change record to the window of changes being collected for a
 /// page.
-type Visit<'v, W> = dyn FnMut(&mut W, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;
+type ChangeRecordVisitor<'v, W> =
+    dyn FnMut(&mut W, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;

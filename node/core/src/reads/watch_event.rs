@@ -16,7 +16,7 @@ use crate::shard::records::key_reader::LogicalKeyReader;
 
 /// One change to one key, as delivered to a watcher.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Change {
+pub struct WatchedChange {
     /// The change's number in the shard's sequence of changes.
     pub number: u64,
     /// The key that changed.
@@ -35,7 +35,7 @@ pub struct Change {
     pub expired: bool,
 }
 
-impl Change {
+impl WatchedChange {
     /// Returns the approximate size of the event in memory and on the wire.
     pub fn size_bytes(&self) -> usize {
         self.key.len() + self.content.size_bytes() + 64
@@ -47,13 +47,13 @@ impl Change {
 /// If the assembled maps exceed `bytes_max`, the result is truncated, and the second value is the
 /// last change number that it covers.
 pub(super) fn to_key_changes(
-    changes: Vec<Change>,
+    changes: Vec<WatchedChange>,
     reader: LogicalKeyReader<'_>,
     policy: ConflictPolicy,
     bytes_max: usize,
-) -> Result<(Vec<Change>, Option<u64>), Error> {
+) -> Result<(Vec<WatchedChange>, Option<u64>), Error> {
     let key_and_number =
-        |change: &Change| (change.key.slice_ref(parent_key(&change.key)), change.number);
+        |change: &WatchedChange| (change.key.slice_ref(parent_key(&change.key)), change.number);
     let last: BTreeMap<Bytes, u64> = changes.iter().map(key_and_number).collect();
     let (mut events, mut map_bytes) = (Vec::with_capacity(changes.len()), 0);
     for change in changes {
@@ -76,10 +76,10 @@ pub(super) fn to_key_changes(
 /// Map fields that a delete had not seen still exist, so the event then contains the map. Returns
 /// `None` if a plain value is visible in place of the map, because that value has its own event.
 fn with_current_state(
-    change: Change,
+    change: WatchedChange,
     reader: LogicalKeyReader<'_>,
     policy: ConflictPolicy,
-) -> Result<Option<Change>, Error> {
+) -> Result<Option<WatchedChange>, Error> {
     let key = change.key.slice_ref(parent_key(&change.key));
     let set = reader.load(&key)?;
     let visible = policy.read(&set);
@@ -94,7 +94,7 @@ fn with_current_state(
         None => (Content::Tombstone, None),
     };
     let expired = change.expired && map.is_none();
-    Ok(Some(Change {
+    Ok(Some(WatchedChange {
         key,
         content,
         expires_at_ms,

@@ -7,7 +7,7 @@
 use meridian_causal::{VersionVector, ZoneId};
 
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::{Alter, AlterReport, Keyspace};
+use crate::catalog::{GroupReport, Keyspace, KeyspaceReplacement};
 use crate::consensus::{Group, Proposer};
 use crate::ids::{KeyspaceId, ShardId};
 use crate::leader::handover::{HandoverPolls, is_handover_complete};
@@ -45,7 +45,7 @@ impl AlterProgress {
         polls: &HandoverPolls,
         node: &NodeContext,
         is_mirrored_in: impl Fn(KeyspaceId, ZoneId) -> bool,
-    ) -> Option<AlterReport> {
+    ) -> Option<GroupReport> {
         if !proposer.has_applied_in_term() {
             return None;
         }
@@ -101,7 +101,7 @@ impl AlterProgress {
         node: &NodeContext,
         predecessor: &Keyspace,
         is_mirrored_in: impl Fn(KeyspaceId, ZoneId) -> bool,
-    ) -> Option<AlterReport> {
+    ) -> Option<GroupReport> {
         let alter = predecessor.alter.as_ref()?;
         let meta = proposer.shard()?.meta();
         if meta.anti_entropy.is_some() {
@@ -112,14 +112,14 @@ impl AlterProgress {
             let is_mirroring = |home| is_mirrored_in(proposer.id().keyspace, home);
             let is_old_home_mirroring = proposer.id().shard == ShardId(0)
                 && predecessor.policy.home.is_some_and(is_mirroring);
-            return is_old_home_mirroring.then_some(AlterReport::Mirrored);
+            return is_old_home_mirroring.then_some(GroupReport::Mirrored);
         }
         if alter.sealing > 0 {
             let round = alter.sealing;
             let has_adopted =
                 node.ok_or_report(is_handover_complete(proposer.group(), node, round))?;
             let done = has_adopted && has_final_writes(proposer.group(), node, predecessor, alter)?;
-            return done.then_some(AlterReport::Ready { round });
+            return done.then_some(GroupReport::Ready { round });
         }
         let is_unreported = !alter.filled.contains(&proposer.id());
         let is_filled = if let Some(promotion) = &alter.promotion {
@@ -141,7 +141,7 @@ impl AlterProgress {
                 && self.is_keeping_up(proposer.group(), replication, node, predecessor.id)?
                 && polls.is_handover_caught_up(proposer.group(), node)
         };
-        (is_unreported && is_filled).then_some(AlterReport::Filled)
+        (is_unreported && is_filled).then_some(GroupReport::NearlyCaughtUp)
     }
 
     /// Whether a group of the new keyspace has nearly all writes of the groups that it replaces,
@@ -198,7 +198,7 @@ fn advance_seal(
     node: &NodeContext,
     keyspace: &Keyspace,
     round: u64,
-) -> Option<AlterReport> {
+) -> Option<GroupReport> {
     let shard = proposer.shard()?;
     if shard.meta().quarantined.is_some() {
         // The group's writes are about to get the dots of a new incarnation.
@@ -206,7 +206,7 @@ fn advance_seal(
     }
     if node.config.injected_bugs.deposed_home_serves.is_on() && keyspace.is_deposed() {
         let received = shard.meta().received.clone();
-        return Some(AlterReport::Final { round, received });
+        return Some(GroupReport::LastWriteMade { round, received });
     }
     let keeps_leases = node.catalog.keeps_leases(keyspace, proposer.id().zone);
     if keeps_leases && shard.meta().feature_level < FeatureLevel::HANDOVER {
@@ -223,7 +223,7 @@ fn advance_seal(
             Op::Seal { round }
         });
     }
-    final_vector.map(|received| AlterReport::Final { round, received })
+    final_vector.map(|received| GroupReport::LastWriteMade { round, received })
 }
 
 /// Proposes to record `base`, the version vector of the promoted mirror that this group was filled
@@ -248,7 +248,7 @@ fn has_final_writes(
     group: &Group,
     node: &NodeContext,
     predecessor: &Keyspace,
-    alter: &Alter,
+    alter: &KeyspaceReplacement,
 ) -> Option<bool> {
     if node.config.injected_bugs.move_before_final.is_on() {
         return Some(true);

@@ -3,7 +3,7 @@
 
 use std::mem::Discriminant;
 
-use crate::catalog::AlterReport;
+use crate::catalog::GroupReport;
 use crate::time::Now;
 
 /// Minimum time between two reports of the same kind, so that a control group without a leader is
@@ -17,12 +17,12 @@ pub(crate) struct LastAlterReport {
     due_ns: u64,
     pub(crate) attempts: usize,
     /// The kind of the last report. A report of another kind is sent immediately.
-    kind: Option<Discriminant<AlterReport>>,
+    kind: Option<Discriminant<GroupReport>>,
 }
 
 impl LastAlterReport {
     /// Returns whether `report` is due, and if so records it as sent.
-    pub(crate) fn try_record(&mut self, report: &AlterReport, now: Now) -> bool {
+    pub(crate) fn try_record(&mut self, report: &GroupReport, now: Now) -> bool {
         let kind = std::mem::discriminant(report);
         let due = self.kind != Some(kind) || now.mono_ns >= self.due_ns;
         if due {

@@ -17,14 +17,14 @@ use mirror_progress::MirrorProgress;
 use staleness::StalenessTracker;
 use waiting_reads::WaitingReads;
 
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::api::request::{GroupStatus, RejectReasons};
 use crate::consensus::events::GroupEvent;
 use crate::consensus::preconditions::AccessKind;
 use crate::consensus::{Group, PendingTurn, TurnContext};
 use crate::error::Error;
 use crate::leader::LeaderState;
-use crate::leader::zone_progress::ZoneProgress;
+use crate::leader::zone_progress::ZoneReplicationProgress;
 use crate::node_context::NodeContext;
 use crate::replication::Replicator;
 use crate::time::Now;
@@ -100,7 +100,7 @@ impl Replica {
 
     /// Resets the leader's state after this replica gained or lost the leadership. Returns the
     /// requests that waited for a lease.
-    pub(crate) fn reset_leader_state(&mut self) -> Vec<Origin> {
+    pub(crate) fn reset_leader_state(&mut self) -> Vec<RequestOrigin> {
         self.replication.reset();
         self.leader_state.reset()
     }
@@ -119,15 +119,18 @@ impl Replica {
         node: &NodeContext,
         tracker: &mut RequestTracker,
     ) {
-        let progress = ZoneProgress::new(node, &self.group, &self.replication);
+        let progress = ZoneReplicationProgress::new(node, &self.group, &self.replication);
         self.leader_state
             .zone_acks
             .respond_to_zone_waiters(&progress, tracker);
     }
 
     /// Returns the progress of the other zones in receiving this group's writes.
-    pub(crate) const fn zone_progress<'a>(&'a self, node: &'a NodeContext) -> ZoneProgress<'a> {
-        ZoneProgress::new(node, &self.group, &self.replication)
+    pub(crate) const fn zone_progress<'a>(
+        &'a self,
+        node: &'a NodeContext,
+    ) -> ZoneReplicationProgress<'a> {
+        ZoneReplicationProgress::new(node, &self.group, &self.replication)
     }
 
     /// Returns the staleness of the local data in milliseconds, if it is known.

@@ -38,13 +38,13 @@ const PROBE_TIMEOUT_MS: u64 = 1_000;
 /// groups of the same shard in other zones.
 #[derive(Default)]
 pub(crate) struct StalenessTracker {
-    origins: BTreeMap<GroupId, OriginState>,
+    origins: BTreeMap<GroupId, OriginFreshness>,
     /// Whether a client has read from this replica with a staleness bound.
     pub(crate) has_bounded_readers: bool,
 }
 
 #[derive(Default)]
-struct OriginState {
+struct OriginFreshness {
     /// The latest monotonic time up to which the replica has every write that the probed group
     /// acknowledged.
     fresh_ns: Option<u64>,
@@ -53,14 +53,14 @@ struct OriginState {
     /// Whether the last staleness probe to this group timed out.
     timed_out: bool,
     sent_ns: Option<u64>,
-    pending: VecDeque<PendingProbe>,
+    pending: VecDeque<PendingProbeResponse>,
 }
 
 /// A leader's response to a staleness probe, kept until the replica has all the writes that the
 /// leader reported.
-struct PendingProbe {
+struct PendingProbeResponse {
     sent_ns: u64,
-    target: TargetPosition,
+    target: CatchUpPosition,
     /// The responding leader's staleness relative to each other zone, in milliseconds. Used only if
     /// it leads the replica's own group.
     leader_ages: Vec<(ZoneId, u64)>,
@@ -68,14 +68,14 @@ struct PendingProbe {
 
 /// The log index or version vector that the replica must reach to be as fresh as the leader that
 /// responded to a staleness probe.
-enum TargetPosition {
+enum CatchUpPosition {
     /// An index in the log of the replica's own group.
     Index(u64),
     /// A version vector of another zone's writes.
     Received(VersionVector),
 }
 
-impl TargetPosition {
+impl CatchUpPosition {
     fn is_reached(&self, meta: &ShardMeta) -> bool {
         match self {
             Self::Index(index) => meta.applied >= *index,
@@ -119,7 +119,12 @@ impl StalenessTracker {
     }
 
     /// Records the end of the probe to `origin`, with its response if there was one.
-    fn finish_probe(&mut self, origin: GroupId, pending: Option<PendingProbe>, timed_out: bool) {
+    fn finish_probe(
+        &mut self,
+        origin: GroupId,
+        pending: Option<PendingProbeResponse>,
+        timed_out: bool,
+    ) {
         if let Some(state) = self.origins.get_mut(&origin) {
             state.is_probing = false;
             state.timed_out = timed_out;
@@ -129,7 +134,7 @@ impl StalenessTracker {
 
     /// Removes and returns the probe responses that the shard has now caught up with, each with the
     /// group that sent it.
-    fn take_reached(&mut self, meta: &ShardMeta) -> Vec<(GroupId, PendingProbe)> {
+    fn take_reached(&mut self, meta: &ShardMeta) -> Vec<(GroupId, PendingProbeResponse)> {
         let mut reached = Vec::new();
         for (origin, state) in &mut self.origins {
             while let Some(first) = state
@@ -187,7 +192,7 @@ impl StalenessTracker {
         let to_probe = |origin| {
             InternalCall::new(
                 CallTarget::Leader(origin),
-                InternalRequest::Measure {
+                InternalRequest::MeasureStaleness {
                     keyspace: id.keyspace,
                     shard: id.shard,
                 },
@@ -222,7 +227,7 @@ impl StalenessTracker {
                 let age_ms = node.now.mono_ns.saturating_sub(fresh_ns).div_ceil(MS);
                 Some((other.id.zone, age_ms))
             });
-        Ok(InternalResponse::Measured {
+        Ok(InternalResponse::StalenessMeasured {
             index: shard.meta().applied,
             received: shard.meta().received.clone(),
             ages: ages.collect(),
@@ -281,11 +286,11 @@ fn origins_to_probe(group: &Group, node: &NodeContext) -> Vec<GroupId> {
 fn parse_probe_response(
     probe: StalenessProbe,
     result: Result<Response, Error>,
-) -> Option<PendingProbe> {
+) -> Option<PendingProbeResponse> {
     let Ok(Response::Internal(inner)) = result else {
         return None;
     };
-    let InternalResponse::Measured {
+    let InternalResponse::StalenessMeasured {
         index,
         received,
         ages: leader_ages,
@@ -294,11 +299,11 @@ fn parse_probe_response(
         return None;
     };
     let target = if probe.origin == probe.group {
-        TargetPosition::Index(index)
+        CatchUpPosition::Index(index)
     } else {
-        TargetPosition::Received(writes_from_zone(&received, probe.origin.zone))
+        CatchUpPosition::Received(writes_from_zone(&received, probe.origin.zone))
     };
-    Some(PendingProbe {
+    Some(PendingProbeResponse {
         sent_ns: probe.sent_ns,
         target,
         leader_ages,

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use crate::api::request::Read;
 use crate::ids::RequestId;
 use crate::node_context::NodeContext;
-use crate::tracker::wait_reason::{LevelWait, WaitReason};
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::wait_reason::{ReadLevelWait, WaitReason};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 /// The reads that wait for one replica.
 #[derive(Default)]
@@ -32,10 +32,10 @@ impl WaitingReads {
         &mut self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
         read: Read,
     ) {
-        let wait = LevelWait::Read(routed.group, Box::new(read));
+        let wait = ReadLevelWait::Read(routed.group, Box::new(read));
         let deadline_ns = NodeContext::respond_by_ns(node.now, routed.deadline_ns);
         self.wait_at_level(tracker, routed, deadline_ns, wait);
     }
@@ -44,11 +44,11 @@ impl WaitingReads {
     pub(crate) fn wait_at_level(
         &mut self,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
         deadline_ns: u64,
-        wait: LevelWait,
+        wait: ReadLevelWait,
     ) {
-        let routed = Routed {
+        let routed = RoutedRequest {
             deadline_ns,
             ..*routed
         };

@@ -4,20 +4,20 @@
 use meridian_storage::Engine;
 use rand::rngs::StdRng;
 
-use crate::api::message::{PeerMessage, Replication};
+use crate::api::message::{PeerMessage, ReplicationMessage};
 use crate::api::output::Outputs;
 use crate::catalog::Catalog;
 use crate::config::CoreConfig;
-use crate::ids::{GroupId, NodeId, ReplicationSide};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::time::Now;
-use crate::time::op_id_clock::StampTime;
+use crate::time::op_id_clock::OpIdClockReading;
 
 /// The parts of the core that replication uses during one call.
 pub(crate) struct ReplicationContext<'a> {
     pub(crate) now: Now,
     /// Whether a majority of the nodes has agreed on the wall-clock time in `now`.
     pub(crate) is_clock_certain: bool,
-    pub(crate) stamped: StampTime,
+    pub(crate) stamped: OpIdClockReading,
     pub(crate) config: &'a CoreConfig,
     pub(crate) catalog: &'a Catalog,
     pub(crate) engine: &'a dyn Engine,
@@ -36,9 +36,9 @@ pub(crate) struct ReplicationContext<'a> {
 
 /// A received replication message, with its source and the node to reply to.
 pub(crate) struct InboundMessage {
-    pub(crate) from: ReplicationSide,
+    pub(crate) from: ReplicationEndpoint,
     pub(crate) reply_to: NodeId,
-    pub(crate) body: Replication,
+    pub(crate) body: ReplicationMessage,
 }
 
 impl ReplicationContext<'_> {
@@ -46,9 +46,9 @@ impl ReplicationContext<'_> {
     pub(super) fn send(
         &mut self,
         from: GroupId,
-        to: ReplicationSide,
+        to: ReplicationEndpoint,
         node: NodeId,
-        body: Replication,
+        body: ReplicationMessage,
     ) {
         let message = PeerMessage::Replication {
             shard: from.shard,

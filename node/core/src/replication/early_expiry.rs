@@ -12,11 +12,11 @@
 //! every zone.
 
 use super::ReplicationContext;
-use super::receiver::Receiver;
+use super::receiver::EffectReceiver;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::peer_groups;
 use crate::consensus::Group;
-use crate::ids::ReplicationSide;
+use crate::ids::ReplicationEndpoint;
 use crate::time::MS;
 use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
 
@@ -26,12 +26,12 @@ pub(super) struct EarlyExpiryRepair {
     /// The cluster's agreed wall-clock time minus the local monotonic time, at the last check. A
     /// decrease shows that the agreed time has moved back.
     clock_offset_ms: Option<u64>,
-    pending_peers: Vec<ReplicationSide>,
+    pending_peers: Vec<ReplicationEndpoint>,
 }
 
 impl EarlyExpiryRepair {
     /// Records that an anti-entropy round with `side` has completed.
-    pub(super) fn mark_repaired(&mut self, side: ReplicationSide) {
+    pub(super) fn mark_repaired(&mut self, side: ReplicationEndpoint) {
         self.pending_peers.retain(|other| *other != side);
     }
 
@@ -40,9 +40,9 @@ impl EarlyExpiryRepair {
     pub(super) fn next_peer(
         &mut self,
         group: &Group,
-        receiver: &Receiver,
+        receiver: &EffectReceiver,
         context: &ReplicationContext<'_>,
-    ) -> Option<ReplicationSide> {
+    ) -> Option<ReplicationEndpoint> {
         if !context.is_clock_certain || !can_revive_versions(group) {
             return None;
         }

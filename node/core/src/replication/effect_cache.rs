@@ -20,12 +20,12 @@ const CACHE_BYTES_MAX: usize = 2 << 20;
 /// A size-bounded cache of recently applied writes (effects) to send to other zones, by incarnation
 /// (writer id) and sequence number.
 #[derive(Default)]
-pub(super) struct EffectCache {
+pub(super) struct RecentWritesCache {
     effects: BTreeMap<Incarnation, VecDeque<(u64, Effect)>>,
     bytes: usize,
 }
 
-impl EffectCache {
+impl RecentWritesCache {
     pub(super) fn extend(&mut self, effects: impl Iterator<Item = (Dot, Effect)>) {
         for (dot, effect) in effects {
             let queue = self.effects.entry(dot.incarnation).or_default();

@@ -12,7 +12,7 @@ use meridian_causal::{Incarnation, VersionVector};
 
 use super::ReplicationContext;
 use super::peer_vectors::PeerVectors;
-use super::sender::Sender;
+use super::sender::EffectSender;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{
@@ -24,9 +24,9 @@ use crate::ids::GroupId;
 use crate::limits::TOMBSTONES_DROPPED_MAX;
 use crate::log::command::Op;
 use crate::shard::cleanup::lww_losers;
-use crate::shard::cleanup::lww_losers::LoserScan;
+use crate::shard::cleanup::lww_losers::LoserScanParams;
 use crate::shard::cleanup::tombstone_gc::{DroppableKeys, GcHorizon, GcReport, StabilityTracker};
-use crate::shard::op_ids::EvictionLimits;
+use crate::shard::op_ids::OpIdEvictionLimits;
 use crate::shard::replication::outbox;
 use crate::shard::{Shard, op_ids};
 
@@ -85,7 +85,7 @@ impl GarbageCollector {
         &mut self,
         proposer: &mut Proposer<'_>,
         known: &mut PeerVectors,
-        sender: &Sender,
+        sender: &EffectSender,
         context: &mut ReplicationContext<'_>,
     ) {
         if context.now.mono_ns < self.due_ns || proposer.group().log().is_installing() {
@@ -122,7 +122,7 @@ impl GarbageCollector {
             context.engine,
             meta,
             proposer.id(),
-            EvictionLimits {
+            OpIdEvictionLimits {
                 max_retained: context.config.bounds.op_ids_max,
                 settled_through: proposer
                     .group()
@@ -186,7 +186,7 @@ impl GarbageCollector {
         {
             return;
         }
-        let scan = LoserScan {
+        let scan = LoserScanParams {
             from: &self.loser_scan_from,
             now_ms: context.now.wall_ms,
             retention_ms: keep_ms,
@@ -308,7 +308,7 @@ fn known_everywhere(
 /// the bound (rule 11).
 fn outbox_trim_point(
     group: &Group,
-    sender: &Sender,
+    sender: &EffectSender,
     everywhere: &VersionVector,
     context: &mut ReplicationContext<'_>,
 ) -> Option<VersionVector> {

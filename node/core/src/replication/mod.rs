@@ -45,23 +45,23 @@ mod restore;
 mod seeding;
 mod sender;
 
-use anti_entropy::AntiEntropy;
+use anti_entropy::AntiEntropyReceiver;
 use gc::GarbageCollector;
 use meridian_causal::{Dot, Incarnation, VersionVector};
 use peer_vectors::PeerVectors;
 use quarantine::{can_receive, can_send};
 use rebuild::RebuildProgress;
-use receiver::Receiver;
+use receiver::EffectReceiver;
 use seeding::seed_mirror;
-use sender::Sender;
+use sender::EffectSender;
 
-use crate::api::message::Replication;
+use crate::api::message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
 use crate::catalog::replication_peers::{find_peer, same_shard_groups};
 use crate::consensus::events::AppliedCommand;
 use crate::consensus::{Group, Proposer};
-use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicationSide};
+use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicationEndpoint};
 use crate::limits::BACKLOG_CHUNKS_PER_ACK;
 use crate::time::Now;
 
@@ -75,7 +75,7 @@ pub(crate) use context::{InboundMessage, ReplicationContext};
 fn is_accepted_source(
     context: &ReplicationContext<'_>,
     id: GroupId,
-    from: ReplicationSide,
+    from: ReplicationEndpoint,
 ) -> bool {
     let catalog = context.catalog;
     let is_mirror = seed_mirror(catalog, id).is_some_and(|(side, _)| side == from);
@@ -88,9 +88,9 @@ fn is_accepted_source(
 /// commands to its components.
 #[derive(Default)]
 pub(crate) struct Replicator {
-    sender: Sender,
-    receiver: Receiver,
-    anti_entropy: AntiEntropy,
+    sender: EffectSender,
+    receiver: EffectReceiver,
+    anti_entropy: AntiEntropyReceiver,
     gc: GarbageCollector,
     rebuild: RebuildProgress,
     known: PeerVectors,
@@ -153,7 +153,7 @@ impl Replicator {
         }
         self.record_arrival(proposer, from, &body, context.now);
         match body {
-            Replication::Subscribe {
+            ReplicationMessage::Subscribe {
                 received,
                 known,
                 relay,
@@ -176,33 +176,33 @@ impl Replicator {
                 };
                 self.handle_subscribe(proposer, from, reply_to, subscription, context);
             }
-            Replication::Effects {
+            ReplicationMessage::Effects {
                 incarnation,
                 first,
                 effects,
                 received,
             } => {
-                let delivery = receiver::Delivery {
+                let delivery = receiver::ReceivedEffects {
                     incarnation,
                     first,
                     effects,
                 };
                 self.handle_effects(proposer, from, reply_to, delivery, &received, context);
             }
-            Replication::NeedsAntiEntropy
-            | Replication::AntiEntropyOpened { .. }
-            | Replication::AntiEntropyRanges { .. }
-            | Replication::AntiEntropyStates { .. }
-            | Replication::AntiEntropyOpIds { .. }
-            | Replication::AntiEntropyLost { .. } => {
+            ReplicationMessage::NeedsAntiEntropy
+            | ReplicationMessage::AntiEntropyOpened { .. }
+            | ReplicationMessage::AntiEntropyRanges { .. }
+            | ReplicationMessage::AntiEntropyStates { .. }
+            | ReplicationMessage::AntiEntropyOpIds { .. }
+            | ReplicationMessage::AntiEntropyLost { .. } => {
                 self.receiver.record_responder(from, reply_to, context.now);
                 let (anti_entropy, receiver) = (&mut self.anti_entropy, &mut self.receiver);
                 anti_entropy.handle_response(proposer, receiver, from, body, context);
             }
-            Replication::AntiEntropyOpen { .. }
-            | Replication::AntiEntropyHashes { .. }
-            | Replication::AntiEntropyFetch { .. }
-            | Replication::AntiEntropyFetchOpIds { .. } => {
+            ReplicationMessage::AntiEntropyOpen { .. }
+            | ReplicationMessage::AntiEntropyHashes { .. }
+            | ReplicationMessage::AntiEntropyFetch { .. }
+            | ReplicationMessage::AntiEntropyFetchOpIds { .. } => {
                 self.sender
                     .serve_anti_entropy(proposer, from, reply_to, body, context);
             }
@@ -214,12 +214,12 @@ impl Replicator {
     fn record_arrival(
         &mut self,
         proposer: &mut Proposer<'_>,
-        from: ReplicationSide,
-        body: &Replication,
+        from: ReplicationEndpoint,
+        body: &ReplicationMessage,
         now: Now,
     ) {
         self.receiver.record_arrival(from, now);
-        if let Replication::Subscribe {
+        if let ReplicationMessage::Subscribe {
             incarnation,
             received,
             ..
@@ -229,7 +229,8 @@ impl Replicator {
             self.rebuild.record_target(*incarnation, received);
         }
         let own = proposer.shard().map(|shard| &shard.meta().received);
-        if !matches!(body, Replication::Subscribe { received, .. } if Some(received) == own) {
+        if !matches!(body, ReplicationMessage::Subscribe { received, .. } if Some(received) == own)
+        {
             proposer.wake();
         }
     }
@@ -239,7 +240,7 @@ impl Replicator {
     fn handle_subscribe(
         &mut self,
         proposer: &mut Proposer<'_>,
-        from: ReplicationSide,
+        from: ReplicationEndpoint,
         reply_to: NodeId,
         subscription: sender::Subscription,
         context: &mut ReplicationContext<'_>,
@@ -268,9 +269,9 @@ impl Replicator {
     fn handle_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
-        from: ReplicationSide,
+        from: ReplicationEndpoint,
         reply_to: NodeId,
-        delivery: receiver::Delivery,
+        delivery: receiver::ReceivedEffects,
         received: &VersionVector,
         context: &mut ReplicationContext<'_>,
     ) {
@@ -362,7 +363,7 @@ impl Replicator {
     pub(crate) fn start_anti_entropy(
         &mut self,
         group: &Group,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         context: &mut ReplicationContext<'_>,
     ) {
         self.anti_entropy
@@ -408,7 +409,7 @@ impl Replicator {
 
     /// Returns whether an anti-entropy round with `side` has completed that started at catalog
     /// revision `since` or later.
-    pub(crate) fn has_completed_round(&self, side: ReplicationSide, since: u64) -> bool {
+    pub(crate) fn has_completed_round(&self, side: ReplicationEndpoint, since: u64) -> bool {
         self.anti_entropy.completed.has_completed_since(side, since)
     }
 

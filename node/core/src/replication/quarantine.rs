@@ -20,8 +20,8 @@
 use meridian_causal::{CausalContext, Incarnation, VersionVector};
 
 use super::{InboundMessage, ReplicationContext};
-use crate::api::message::Replication;
-use crate::api::output::Notice;
+use crate::api::message::ReplicationMessage;
+use crate::api::output::OperatorNotice;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::other_zone_groups;
 use crate::consensus::{Group, Proposer};
@@ -54,7 +54,9 @@ pub(super) fn can_receive(
         return false;
     }
     if !proves_rollback(&message.body, meta, given) {
-        if let Replication::Subscribe { .. } | Replication::Effects { .. } = &message.body {
+        if let ReplicationMessage::Subscribe { .. } | ReplicationMessage::Effects { .. } =
+            &message.body
+        {
             proposer
                 .rollback_detector_mut()
                 .record_zone_report(message.from.zone);
@@ -67,7 +69,7 @@ pub(super) fn can_receive(
         proposer.id(),
         message.from.zone
     );
-    context.out.notices.push(Notice::Damaged { detail });
+    context.out.notices.push(OperatorNotice::Damaged { detail });
     proposer.rollback_detector_mut().is_rolled_back = true;
     advance_quarantine(proposer, context);
     false
@@ -154,12 +156,12 @@ fn catalog_incarnation(group: &Group, context: &ReplicationContext<'_>) -> Optio
 
 /// Returns whether a message proves that the store was rolled back: it refers to more of this
 /// group's writes than `sent_max`, the most that any other zone can have received from this store.
-fn proves_rollback(body: &Replication, meta: &ShardMeta, sent_max: u64) -> bool {
+fn proves_rollback(body: &ReplicationMessage, meta: &ShardMeta, sent_max: u64) -> bool {
     let own = meta.incarnation;
     let made = meta.received.get(own);
     let exceeds = |vector: &VersionVector| vector.get(own) > sent_max;
     match body {
-        Replication::Subscribe {
+        ReplicationMessage::Subscribe {
             received, known, ..
         } => {
             // The peer's vector for this group may be an echo of this group's own report, which
@@ -170,7 +172,7 @@ fn proves_rollback(body: &Replication, meta: &ShardMeta, sent_max: u64) -> bool 
             });
             exceeds(received) || known_exceeds
         }
-        Replication::Effects {
+        ReplicationMessage::Effects {
             effects, received, ..
         } => {
             // A client may take a causal context from this zone to another before the write itself
@@ -185,15 +187,15 @@ fn proves_rollback(body: &Replication, meta: &ShardMeta, sent_max: u64) -> bool 
                     .iter()
                     .any(|effect| context_exceeds(&effect.replaced))
         }
-        Replication::AntiEntropyOpened { snapshot, .. } => exceeds(snapshot),
-        Replication::NeedsAntiEntropy
-        | Replication::AntiEntropyOpen { .. }
-        | Replication::AntiEntropyHashes { .. }
-        | Replication::AntiEntropyRanges { .. }
-        | Replication::AntiEntropyFetch { .. }
-        | Replication::AntiEntropyStates { .. }
-        | Replication::AntiEntropyFetchOpIds { .. }
-        | Replication::AntiEntropyOpIds { .. }
-        | Replication::AntiEntropyLost { .. } => false,
+        ReplicationMessage::AntiEntropyOpened { snapshot, .. } => exceeds(snapshot),
+        ReplicationMessage::NeedsAntiEntropy
+        | ReplicationMessage::AntiEntropyOpen { .. }
+        | ReplicationMessage::AntiEntropyHashes { .. }
+        | ReplicationMessage::AntiEntropyRanges { .. }
+        | ReplicationMessage::AntiEntropyFetch { .. }
+        | ReplicationMessage::AntiEntropyStates { .. }
+        | ReplicationMessage::AntiEntropyFetchOpIds { .. }
+        | ReplicationMessage::AntiEntropyOpIds { .. }
+        | ReplicationMessage::AntiEntropyLost { .. } => false,
     }
 }

@@ -7,11 +7,11 @@ use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
 use super::ReplicationContext;
 use super::peer_vectors::PeerVectors;
-use crate::api::message::Replication;
+use crate::api::message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::replication_peers::{find_peer, source_groups};
 use crate::consensus::{Group, Proposer};
-use crate::ids::{GroupId, NodeId, ReplicationSide};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::REPLICATION_INTERVAL_MS;
 use crate::time::Now;
 
@@ -48,8 +48,8 @@ const REWIND_MS: u64 = 300;
 
 /// A shard leader's state for receiving effects (committed writes) from other zones.
 #[derive(Default)]
-pub(super) struct Receiver {
-    sources: BTreeMap<ReplicationSide, Source>,
+pub(super) struct EffectReceiver {
+    sources: BTreeMap<ReplicationEndpoint, SourcePeerState>,
     /// For each incarnation (writer id), the sequence number of its last write that this leader has
     /// proposed in this term.
     proposed: BTreeMap<Incarnation, u64>,
@@ -63,7 +63,7 @@ pub(super) struct Receiver {
 
 /// The receiving leader's state for one peer group that sends it replicated writes.
 #[derive(Default)]
-struct Source {
+struct SourcePeerState {
     /// The node of the peer group that responded last.
     node: Option<NodeId>,
     /// A round-robin counter that selects the replica to try when no node responds.
@@ -87,7 +87,7 @@ struct Source {
 
 /// The result of processing a batch of effects (writes replicated from another zone).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DeliveryOutcome {
+pub(super) enum EffectBatchOutcome {
     /// Every write of the batch has been applied already, or is queued for the log.
     Accepted,
     /// Writes that precede the batch are missing.
@@ -95,13 +95,13 @@ pub(super) enum DeliveryOutcome {
 }
 
 /// A received batch of consecutive effects (replicated writes) from one incarnation (writer id).
-pub(super) struct Delivery {
+pub(super) struct ReceivedEffects {
     pub(super) incarnation: Incarnation,
     pub(super) first: u64,
     pub(super) effects: Vec<Effect>,
 }
 
-impl Source {
+impl SourcePeerState {
     fn record_report(&mut self, fingerprint: u64) {
         let repeats = if self.last_report.0 == fingerprint {
             self.last_report.1
@@ -118,20 +118,20 @@ impl Source {
     }
 }
 
-impl Receiver {
-    pub(super) fn record_responder(&mut self, side: ReplicationSide, node: NodeId, now: Now) {
+impl EffectReceiver {
+    pub(super) fn record_responder(&mut self, side: ReplicationEndpoint, node: NodeId, now: Now) {
         let source = self.sources.entry(side).or_default();
         source.node = Some(node);
         source.responded_at = now;
     }
 
     /// Records that a message arrived from a peer.
-    pub(super) fn record_arrival(&mut self, side: ReplicationSide, now: Now) {
+    pub(super) fn record_arrival(&mut self, side: ReplicationEndpoint, now: Now) {
         self.sources.entry(side).or_default().arrived_at = Some(now);
     }
 
     /// Returns whether a message has arrived from a peer recently.
-    pub(super) fn is_reachable(&self, side: ReplicationSide, now: Now) -> bool {
+    pub(super) fn is_reachable(&self, side: ReplicationEndpoint, now: Now) -> bool {
         let arrived_at = self.sources.get(&side).and_then(|source| source.arrived_at);
         arrived_at.is_some_and(|at| now.mono_ns < at.after_ms(REACHABLE_MS))
     }
@@ -160,8 +160,8 @@ impl Receiver {
     pub(super) fn receive_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
-        side: ReplicationSide,
-        delivery: Delivery,
+        side: ReplicationEndpoint,
+        delivery: ReceivedEffects,
         now: Now,
     ) {
         let count = delivery.effects.len();
@@ -170,7 +170,7 @@ impl Receiver {
         };
         let source = self.sources.entry(side).or_default();
         source.unacknowledged = source.unacknowledged.saturating_add(count);
-        if outcome == DeliveryOutcome::Gap {
+        if outcome == EffectBatchOutcome::Gap {
             let waited = source
                 .rewound_at
                 .is_none_or(|at| now.mono_ns >= at.after_ms(REWIND_MS));
@@ -183,10 +183,10 @@ impl Receiver {
     pub(super) fn merge_new_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
-        delivery: Delivery,
-    ) -> Option<DeliveryOutcome> {
+        delivery: ReceivedEffects,
+    ) -> Option<EffectBatchOutcome> {
         let meta = proposer.shard()?.meta();
-        let Delivery {
+        let ReceivedEffects {
             incarnation,
             first,
             effects,
@@ -205,19 +205,19 @@ impl Receiver {
             .unwrap_or(0)
             .max(received);
         if first > accepted.saturating_add(1) {
-            return Some(DeliveryOutcome::Gap);
+            return Some(EffectBatchOutcome::Gap);
         }
         let skip =
             usize::try_from(accepted.saturating_add(1).saturating_sub(first)).unwrap_or(usize::MAX);
         let new_effects: Vec<Effect> = effects.into_iter().skip(skip).collect();
         if new_effects.is_empty() {
-            return Some(DeliveryOutcome::Accepted);
+            return Some(EffectBatchOutcome::Accepted);
         }
         let last = accepted.saturating_add(u64::try_from(new_effects.len()).unwrap_or(u64::MAX));
         self.proposed.insert(incarnation, last);
         let first = accepted.saturating_add(1);
         proposer.enqueue_merge(incarnation, first, new_effects);
-        Some(DeliveryOutcome::Accepted)
+        Some(EffectBatchOutcome::Accepted)
     }
 
     /// Sends an acknowledgement to each zone from which enough replicated writes have arrived, or
@@ -254,7 +254,7 @@ impl Receiver {
 
     /// Records that this group's version vector was sent to `side` together with outgoing writes,
     /// so the received writes that it covers need no separate acknowledgement.
-    pub(super) fn record_piggybacked_ack(&mut self, group: &Group, side: ReplicationSide) {
+    pub(super) fn record_piggybacked_ack(&mut self, group: &Group, side: ReplicationEndpoint) {
         let (count, is_merging) = (remote_effect_count(group), !group.merges.is_empty());
         let Some(source) = self.sources.get_mut(&side) else {
             return;
@@ -276,7 +276,7 @@ impl Receiver {
         let now = context.now;
         let interval = context.config.timing.exchange_interval_ms;
         let fingerprint = vectors_fingerprint(proposer.group(), known);
-        let sides: Vec<(ReplicationSide, bool)> = source_groups(context.catalog, proposer.id())
+        let sides: Vec<(ReplicationEndpoint, bool)> = source_groups(context.catalog, proposer.id())
             .map(|group| {
                 (
                     group.id.into(),
@@ -311,7 +311,7 @@ impl Receiver {
         &mut self,
         proposer: &mut Proposer<'_>,
         known: &mut PeerVectors,
-        sides: &[ReplicationSide],
+        sides: &[ReplicationEndpoint],
         context: &mut ReplicationContext<'_>,
     ) {
         if sides.is_empty() {
@@ -364,7 +364,7 @@ impl Receiver {
             } else {
                 None
             };
-            let body = Replication::Subscribe {
+            let body = ReplicationMessage::Subscribe {
                 received,
                 known,
                 relay,
@@ -381,7 +381,7 @@ impl Receiver {
     pub(super) fn target_node(
         &mut self,
         id: GroupId,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         context: &ReplicationContext<'_>,
     ) -> Option<NodeId> {
         let group = find_peer(context.catalog, id, side)?;
@@ -435,7 +435,7 @@ impl Receiver {
         &self,
         group: &Group,
         known: &PeerVectors,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         context: &ReplicationContext<'_>,
     ) -> Vec<Incarnation> {
         let Some(other) = find_peer(context.catalog, group.id, side) else {

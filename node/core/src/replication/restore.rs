@@ -2,7 +2,7 @@
 //! zone.
 
 use super::Replicator;
-use super::receiver::Delivery;
+use super::receiver::ReceivedEffects;
 use crate::api::backup::{RestoreBatch, RestoreProgress};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::consensus::Proposer;
@@ -37,7 +37,7 @@ impl Replicator {
         }
         self.receiver.merge_new_effects(
             proposer,
-            Delivery {
+            ReceivedEffects {
                 incarnation: restored.incarnation,
                 first: restored.first,
                 effects: restored.effects,

@@ -28,7 +28,7 @@ use crate::catalog::mirrors::{mirror_node, mirror_zones};
 use crate::catalog::replication_peers::{find_peer, same_shard_groups, source_keyspace};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::Group;
-use crate::ids::{GroupId, NodeId, ReplicationSide};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::time::Now;
 
 /// How long a new group waits for its zone's mirror to offer a snapshot to copy. The group then
@@ -38,7 +38,7 @@ const MIRROR_TIMEOUT_MS: u64 = 3_000;
 /// The progress of copying the initial data into a new group of an altered keyspace, from its
 /// zone's mirror or from a group that it replaces.
 #[derive(Default)]
-pub(super) struct Seeding {
+pub(super) struct SeedingProgress {
     /// The version vector of the snapshot that is copied from the mirror, once this group holds all
     /// of that snapshot.
     seed_vector: Option<VersionVector>,
@@ -51,7 +51,7 @@ pub(super) struct Seeding {
     has_op_ids: bool,
 }
 
-impl Seeding {
+impl SeedingProgress {
     /// Returns whether anti-entropy must fetch all of the peer's op ids (idempotency keys), rather
     /// than only those of missing writes. This is the case after seeding from a mirror, which has
     /// only some of them.
@@ -103,8 +103,8 @@ impl Seeding {
         &mut self,
         group: &Group,
         context: &ReplicationContext<'_>,
-        try_cancel: impl FnOnce(ReplicationSide) -> bool,
-    ) -> Option<ReplicationSide> {
+        try_cancel: impl FnOnce(ReplicationEndpoint) -> bool,
+    ) -> Option<ReplicationEndpoint> {
         let seed = seed_mirror(context.catalog, group.id)
             .filter(|_| self.is_awaiting_mirror(group, context));
         let Some((side, _)) = seed else {
@@ -126,7 +126,7 @@ impl Seeding {
         &self,
         group: &Group,
         context: &ReplicationContext<'_>,
-    ) -> Option<ReplicationSide> {
+    ) -> Option<ReplicationEndpoint> {
         if !self.needs_all_op_ids() && !self.is_empty_successor(group, context.catalog) {
             return None;
         }
@@ -134,7 +134,7 @@ impl Seeding {
         let zone = zone.map(|node| node.zone);
         let old = old_groups(context.catalog, group.id);
         let nearest = old.min_by_key(|old| Some(old.id.zone) != zone);
-        nearest.map(|old| ReplicationSide::from(old.id))
+        nearest.map(|old| ReplicationEndpoint::from(old.id))
     }
 
     /// Returns whether the op ids (idempotency keys) of the replaced groups have arrived, or will
@@ -148,7 +148,7 @@ impl Seeding {
     pub(super) fn record_completed_round(
         &mut self,
         group: &Group,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         catalog: &Catalog,
     ) {
         let is_old =
@@ -162,7 +162,7 @@ impl Seeding {
     pub(super) fn try_complete_seed(
         &mut self,
         group: &Group,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         snapshot: &VersionVector,
         catalog: &Catalog,
     ) -> bool {
@@ -181,12 +181,12 @@ impl Seeding {
 
 /// Returns the mirror in the same zone from which a new group of an altered keyspace copies its
 /// initial data, as its replication endpoint and its node.
-pub(super) fn seed_mirror(catalog: &Catalog, id: GroupId) -> Option<(ReplicationSide, NodeId)> {
+pub(super) fn seed_mirror(catalog: &Catalog, id: GroupId) -> Option<(ReplicationEndpoint, NodeId)> {
     let own = catalog.keyspaces.get(&id.keyspace)?;
     let predecessor = own.predecessor.filter(|_| !own.is_open())?;
     let is_mirrored = mirror_zones(catalog, predecessor).contains(&id.zone);
     let node = mirror_node(catalog, (predecessor, id.shard), id.zone).filter(|_| is_mirrored)?;
-    let side = ReplicationSide {
+    let side = ReplicationEndpoint {
         keyspace: predecessor,
         zone: id.zone,
     };

@@ -12,15 +12,15 @@ use meridian_causal::{Incarnation, VersionVector};
 use meridian_storage::View;
 
 use super::ReplicationContext;
-use super::effect_cache::EffectCache;
+use super::effect_cache::RecentWritesCache;
 use super::quarantine::can_send_own_writes;
-use super::receiver::Receiver;
-use crate::api::message::Replication;
+use super::receiver::EffectReceiver;
+use crate::api::message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::Keyspace;
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
-use crate::ids::{GroupId, NodeId, ReplicationSide};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::{
     BACKLOG_AGE_MS, BACKLOG_CHUNKS_PER_ACK, REPLICATION_BACKLOG_BYTES, REPLICATION_CHUNK_BYTES,
     REPLICATION_WINDOW_BYTES,
@@ -37,7 +37,7 @@ const SUBSCRIBER_IDLE_MS: u64 = 3_000;
 const RESEND_MS: u64 = 2_000;
 
 /// The minimum interval between two `NeedsAntiEntropy` messages to one subscriber.
-const MUST_COMPARE_MS: u64 = 1_000;
+const NEEDS_ANTI_ENTROPY_INTERVAL_MS: u64 = 1_000;
 
 fn is_backlog(effect: &Effect, now: Now) -> bool {
     now.wall_ms.saturating_sub(effect.written_at.wall_ms()) > BACKLOG_AGE_MS
@@ -45,12 +45,12 @@ fn is_backlog(effect: &Effect, now: Now) -> bool {
 
 /// The state with which a shard's leader replicates its committed writes (effects) to other zones.
 #[derive(Default)]
-pub(super) struct Sender {
-    subscribers: BTreeMap<ReplicationSide, Subscriber>,
+pub(super) struct EffectSender {
+    subscribers: BTreeMap<ReplicationEndpoint, Subscriber>,
     /// The read-only snapshots of the shard that are open for other zones' anti-entropy rounds, by
     /// session id.
     pub(super) views: BTreeMap<u64, AntiEntropyView>,
-    pub(super) cache: EffectCache,
+    pub(super) cache: RecentWritesCache,
     /// Whether writes that need replicating have been applied since the last `Replicator::flush`.
     pub(super) has_new_effects: bool,
 }
@@ -75,7 +75,7 @@ struct Subscriber {
     relay: Vec<Incarnation>,
     subscribed_at: Now,
     progress_at: Now,
-    must_compare_sent_at: Option<Now>,
+    needs_anti_entropy_sent_at: Option<Now>,
 }
 
 /// A batch of replicated writes that has been sent and is not yet acknowledged.
@@ -105,7 +105,7 @@ impl Subscriber {
             relay: Vec::new(),
             subscribed_at: now,
             progress_at: now,
-            must_compare_sent_at: None,
+            needs_anti_entropy_sent_at: None,
         }
     }
 
@@ -151,12 +151,12 @@ impl Subscriber {
     }
 }
 
-impl Sender {
+impl EffectSender {
     /// Handles a `Subscribe` message from another zone. Besides starting or renewing the
     /// subscription, it may acknowledge writes or ask for the unacknowledged ones to be sent again.
     pub(super) fn handle_subscription(
         &mut self,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         node: NodeId,
         subscription: Subscription,
         now: Now,
@@ -184,7 +184,7 @@ impl Sender {
     /// acknowledgement. Returns whether it freed capacity in the send window.
     pub(super) fn handle_piggybacked_ack(
         &mut self,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         node: NodeId,
         incarnation: Incarnation,
         received: &VersionVector,
@@ -205,10 +205,10 @@ impl Sender {
     pub(super) fn send_to_all(
         &mut self,
         proposer: &mut Proposer<'_>,
-        receiver: &mut Receiver,
+        receiver: &mut EffectReceiver,
         context: &mut ReplicationContext<'_>,
     ) {
-        let sides: Vec<ReplicationSide> = self.subscribers.keys().copied().collect();
+        let sides: Vec<ReplicationEndpoint> = self.subscribers.keys().copied().collect();
         for side in sides {
             self.send_to(proposer, receiver, side, 0, context);
         }
@@ -219,8 +219,8 @@ impl Sender {
     pub(super) fn send_to(
         &mut self,
         proposer: &mut Proposer<'_>,
-        receiver: &mut Receiver,
-        side: ReplicationSide,
+        receiver: &mut EffectReceiver,
+        side: ReplicationEndpoint,
         backlog_chunks: usize,
         context: &mut ReplicationContext<'_>,
     ) {
@@ -248,8 +248,8 @@ impl Sender {
     fn send_incarnation(
         &mut self,
         proposer: &mut Proposer<'_>,
-        receiver: &mut Receiver,
-        side: ReplicationSide,
+        receiver: &mut EffectReceiver,
+        side: ReplicationEndpoint,
         incarnation: Incarnation,
         mut backlog_chunks: usize,
         context: &mut ReplicationContext<'_>,
@@ -266,7 +266,7 @@ impl Sender {
                 return;
             }
             if after < meta.outbox_floor.get(incarnation) {
-                self.send_must_compare(proposer.id(), side, context);
+                self.send_needs_anti_entropy(proposer.id(), side, context);
                 return;
             }
             let max_bytes = REPLICATION_WINDOW_BYTES
@@ -316,7 +316,7 @@ impl Sender {
     fn read_from_outbox(
         &mut self,
         group: &Group,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         incarnation: Incarnation,
         after: u64,
         max_bytes: usize,
@@ -326,7 +326,7 @@ impl Sender {
         read.unwrap_or_else(|error| {
             context.out.report_read_error(&error);
             if matches!(error, Error::Corruption { .. }) && !has_transfer_target(group, context) {
-                self.send_must_compare(group.id, side, context);
+                self.send_needs_anti_entropy(group.id, side, context);
             }
             Vec::new()
         })
@@ -335,7 +335,7 @@ impl Sender {
     fn send_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         incarnation: Incarnation,
         after: u64,
         effects: Vec<Effect>,
@@ -358,7 +358,7 @@ impl Sender {
         });
         subscriber.in_flight_bytes = subscriber.in_flight_bytes.saturating_add(bytes);
         proposer.record_sent(incarnation, last);
-        let body = Replication::Effects {
+        let body = ReplicationMessage::Effects {
             incarnation,
             first: after.saturating_add(1),
             effects,
@@ -367,21 +367,28 @@ impl Sender {
         context.send(proposer.id(), side, subscriber.node, body);
     }
 
-    fn send_must_compare(
+    fn send_needs_anti_entropy(
         &mut self,
         id: GroupId,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         context: &mut ReplicationContext<'_>,
     ) {
         let Some(subscriber) = self.subscribers.get_mut(&side) else {
             return;
         };
-        let sent_at = subscriber.must_compare_sent_at;
-        if sent_at.is_some_and(|sent_at| context.now.mono_ns < sent_at.after_ms(MUST_COMPARE_MS)) {
+        let sent_at = subscriber.needs_anti_entropy_sent_at;
+        if sent_at.is_some_and(|sent_at| {
+            context.now.mono_ns < sent_at.after_ms(NEEDS_ANTI_ENTROPY_INTERVAL_MS)
+        }) {
             return;
         }
-        subscriber.must_compare_sent_at = Some(context.now);
-        context.send(id, side, subscriber.node, Replication::NeedsAntiEntropy);
+        subscriber.needs_anti_entropy_sent_at = Some(context.now);
+        context.send(
+            id,
+            side,
+            subscriber.node,
+            ReplicationMessage::NeedsAntiEntropy,
+        );
     }
 
     /// Treats replicated writes that have been in flight for too long as lost, and sends again from
@@ -389,7 +396,7 @@ impl Sender {
     pub(super) fn resend_due(
         &mut self,
         proposer: &mut Proposer<'_>,
-        receiver: &mut Receiver,
+        receiver: &mut EffectReceiver,
         context: &mut ReplicationContext<'_>,
     ) {
         let now = context.now;

@@ -18,11 +18,11 @@ use crate::error::Error;
 use crate::log::command::{BackupEvent, Op};
 use crate::node_context::NodeContext;
 use crate::replication::Replicator;
-use crate::tracker::Routed;
+use crate::tracker::RoutedRequest;
 
 impl Core {
     /// Serves a backup or restore request at the leader.
-    pub(super) fn handle_backup_request(&mut self, routed: &Routed, request: BackupRequest) {
+    pub(super) fn handle_backup_request(&mut self, routed: &RoutedRequest, request: BackupRequest) {
         let op = match request {
             BackupRequest::Started { .. }
             | BackupRequest::Completed { .. }

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use meridian_storage::Read as _;
 
 use crate::api::internal::InternalRequest;
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::api::output::ReleasedRead;
 use crate::api::request::{ReadLevel, Request};
-use crate::api::transaction::{Action, Compare};
+use crate::api::transaction::{TransactionAction, TransactionComparison};
 use crate::api::write::WriteIntent;
 use crate::catalog::shard_of;
 use crate::consensus::Group;
@@ -23,7 +23,7 @@ use crate::shard::records::damaged_values::needs_value;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::store::keys::VersionKey;
 use crate::store::record_cache::CachedReader;
-use crate::tracker::Routed;
+use crate::tracker::RoutedRequest;
 use crate::tracker::wait_reason::WaitReason;
 
 /// Maximum time that a failed read waits for the next leader and for its response. A transfer takes
@@ -48,17 +48,22 @@ impl<'a> NeededValues<'a> {
         }
     }
 
-    fn for_transaction(compare: &'a [Compare], branches: [&'a [Action]; 2]) -> Vec<Self> {
+    fn for_transaction(
+        compare: &'a [TransactionComparison],
+        branches: [&'a [TransactionAction]; 2],
+    ) -> Vec<Self> {
         let compared = compare
             .iter()
-            .filter(|comparison| matches!(comparison, Compare::Value { .. }));
-        let compared = compared.filter_map(Compare::key).map(Self::WithFields);
+            .filter(|comparison| matches!(comparison, TransactionComparison::Value { .. }));
+        let compared = compared
+            .filter_map(TransactionComparison::key)
+            .map(Self::WithFields);
         let read = branches
             .into_iter()
             .flatten()
             .filter_map(|action| match action {
-                Action::Get { key } => Some(Self::WithFields(key)),
-                Action::Write {
+                TransactionAction::Get { key } => Some(Self::WithFields(key)),
+                TransactionAction::Write {
                     key,
                     content,
                     intent,
@@ -79,7 +84,10 @@ impl<'a> NeededValues<'a> {
             // Redis' DEL has this shape. The key is read only if it has no value, so damage must
             // not prevent the delete.
             let otherwise = match (&*transaction.compare, &*transaction.otherwise) {
-                ([Compare::Exists { key }], [Action::Get { key: read }]) if key == read => &[],
+                (
+                    [TransactionComparison::Exists { key }],
+                    [TransactionAction::Get { key: read }],
+                ) if key == read => &[],
                 (_, otherwise) => otherwise,
             };
             Self::for_transaction(&transaction.compare, [&transaction.then, otherwise])
@@ -137,7 +145,7 @@ impl Core {
     /// replica, or returns the error.
     pub(crate) fn handle_failed_read(
         &mut self,
-        origin: Origin,
+        origin: RequestOrigin,
         released: ReleasedRead,
         error: Error,
     ) {
@@ -155,7 +163,7 @@ impl Core {
         if !has_other_reader(group) {
             return self.tracker.respond(origin, Err(error));
         }
-        let routed = Routed {
+        let routed = RoutedRequest {
             origin,
             deadline_ns: self.node.now.after_ms(REROUTE_MS_MAX),
             deadline_capped: false,
@@ -193,7 +201,7 @@ impl Core {
                 self.tracker.respond(waiter.origin, Err(Error::ViewLost));
                 continue;
             }
-            let routed = Routed {
+            let routed = RoutedRequest {
                 origin: waiter.origin,
                 deadline_ns: waiter.deadline_ns,
                 deadline_capped: waiter.deadline_capped,

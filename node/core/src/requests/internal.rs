@@ -7,9 +7,9 @@
 
 use meridian_causal::OpId;
 
-use crate::api::internal::{InternalRequest, Prepare};
+use crate::api::internal::{InternalRequest, PrepareRequest};
 use crate::api::node_condition::needs_disk_space;
-use crate::api::origin::{Origin, Requester};
+use crate::api::origin::{RequestOrigin, Requester};
 use crate::api::request::{Request, Response};
 use crate::api::transaction::{TransactionId, TxnDecision};
 use crate::consensus::Proposer;
@@ -27,7 +27,7 @@ use crate::requests::validate_write::admit_transaction;
 use crate::tracker::forward::ForwardedRequest;
 use crate::tracker::wait_reason::{InternalWait, WaitReason};
 use crate::tracker::waiters::Waiter;
-use crate::tracker::{CallTarget, InternalCall, RequestTracker, Routed};
+use crate::tracker::{CallTarget, InternalCall, RequestTracker, RoutedRequest};
 
 /// The timeout of a request that a shard's Raft group sends to the control group, which stores the
 /// cluster metadata.
@@ -64,7 +64,7 @@ impl Core {
         } else if let Some(ticket) = self.tracker.register_waiter(waiter) {
             self.handle_request(
                 Requester {
-                    origin: Origin::Internal(ticket),
+                    origin: RequestOrigin::Internal(ticket),
                     deadline_ns,
                 },
                 request,
@@ -75,7 +75,7 @@ impl Core {
     fn send_one_way(&mut self, node: NodeId, request: Request) {
         if self.node.is_for_this_core(node, &request) {
             let sender = Requester {
-                origin: Origin::Core,
+                origin: RequestOrigin::Core,
                 deadline_ns: self.node.now.after_ms(PREPARE_MS_MAX),
             };
             self.handle_request(sender, request);
@@ -97,8 +97,8 @@ impl Core {
     /// Core 0 of a node knows the control group's leader. The other cores try the other nodes
     /// round-robin, selected by `attempt`.
     pub(crate) fn send_to_control_group(&mut self, attempt: usize, request: Request) {
-        let routed = Routed {
-            origin: Origin::Core,
+        let routed = RoutedRequest {
+            origin: RequestOrigin::Core,
             deadline_ns: self.node.now.after_ms(CONTROL_REQUEST_TIMEOUT_MS),
             deadline_capped: false,
             group: GroupId::CONTROL,
@@ -178,7 +178,7 @@ impl Core {
             | InternalRequest::ViewPin { .. }
             | InternalRequest::ViewConfirm { .. }
             | InternalRequest::ViewDrop { .. }
-            | InternalRequest::Measure { .. }
+            | InternalRequest::MeasureStaleness { .. }
             | InternalRequest::Read { .. }
             | InternalRequest::Handover(_)
             | InternalRequest::MirrorCut { .. } => return Some(Request::Internal(inner)),
@@ -188,7 +188,11 @@ impl Core {
     }
 
     /// Serves an internal request, from this or another core, for a group that this core leads.
-    pub(super) fn handle_internal_at_leader(&mut self, routed: &Routed, request: InternalRequest) {
+    pub(super) fn handle_internal_at_leader(
+        &mut self,
+        routed: &RoutedRequest,
+        request: InternalRequest,
+    ) {
         let group_id = routed.group;
         let reason = match request {
             InternalRequest::Prepare(part) => {
@@ -214,7 +218,7 @@ impl Core {
                 });
             }
             InternalRequest::QueryOutcome { id, .. } => WaitReason::TxnInquiry(group_id, id),
-            InternalRequest::Measure { .. } => WaitReason::StalenessProbe(group_id),
+            InternalRequest::MeasureStaleness { .. } => WaitReason::StalenessProbe(group_id),
             InternalRequest::ViewPin { id, .. } => {
                 return self.views.handle_pin(
                     &self.node,
@@ -379,8 +383,8 @@ fn propose_prepare(
     proposer: &mut Proposer<'_>,
     node: &NodeContext,
     tracker: &mut RequestTracker,
-    routed: &Routed,
-    prepare: Prepare,
+    routed: &RoutedRequest,
+    prepare: PrepareRequest,
 ) {
     let actions = prepare.part.then.iter().chain(&prepare.part.otherwise);
     let needs_space = needs_disk_space(actions);
@@ -406,7 +410,7 @@ fn propose_resolve(
     proposer: &mut Proposer<'_>,
     node: &NodeContext,
     tracker: &mut RequestTracker,
-    routed: &Routed,
+    routed: &RoutedRequest,
     id: TransactionId,
     verdict: TxnDecision,
 ) {

@@ -6,21 +6,21 @@
 
 use meridian_causal::Content;
 
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::api::request::Request;
 use crate::core::Core;
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::requests::validate_write;
 use crate::shard::records::damaged_values::needs_value;
-use crate::tracker::Routed;
+use crate::tracker::RoutedRequest;
 
 impl Core {
     /// Queues or rejects a plain put if this core leads its group. Returns any other request
     /// unchanged, for the general route.
     pub(super) fn try_local_put(
         &mut self,
-        origin: Origin,
+        origin: RequestOrigin,
         deadline_ns: u64,
         request: Request,
     ) -> Option<Request> {
@@ -47,7 +47,7 @@ impl Core {
 
         let (deadline_ns, deadline_capped) =
             NodeContext::cap_deadline(node.now, group.id, deadline_ns);
-        let routed = Routed {
+        let routed = RoutedRequest {
             origin,
             deadline_ns,
             deadline_capped,

@@ -7,10 +7,10 @@
 use meridian_causal::OpId;
 
 use crate::api::internal::InternalResponse;
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::api::output::ReleasedRead;
 use crate::api::request::{ReadResult, Receipt, Response};
-use crate::api::write::Waiter as ProposalWaiter;
+use crate::api::write::ProposalWaiter;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
@@ -134,9 +134,9 @@ impl Core {
             request: Some((read.level, read.session)),
         };
         match origin {
-            Origin::Driver(id) => self.tracker.out.reads.push(released(id)),
-            Origin::Core => {}
-            Origin::Peer(_, id) | Origin::Internal(id) => {
+            RequestOrigin::Driver(id) => self.tracker.out.reads.push(released(id)),
+            RequestOrigin::Core => {}
+            RequestOrigin::Peer(_, id) | RequestOrigin::Internal(id) => {
                 let shards = self.node.shard_count(read.keyspace);
                 let released = released(id);
                 match self.serve_released_read(&released, shards) {

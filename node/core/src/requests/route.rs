@@ -8,7 +8,7 @@ use rand::Rng;
 use crate::api::lease::LeaseRef;
 use crate::api::origin::Requester;
 use crate::api::request::{
-    GroupStatus, KeyspaceAlter, KeyspaceConflicts, KeyspaceRequest, Query, Read, ReadLevel,
+    ConflictPolicyRequest, GroupStatus, KeyspaceAlter, KeyspaceRequest, Query, Read, ReadLevel,
     Request, Response,
 };
 use crate::catalog::shard_of;
@@ -23,7 +23,7 @@ use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::requests::{validate_write, zone_acks};
 use crate::tracker::wait_reason::WaitReason;
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 impl Core {
     /// Handles a request from a client, from another node, or from the core itself.
@@ -58,7 +58,7 @@ impl Core {
         };
         let (deadline_ns, deadline_capped) =
             NodeContext::request_deadline(self.node.now, group, &request, deadline_ns);
-        let routed = Routed {
+        let routed = RoutedRequest {
             origin,
             deadline_ns,
             deadline_capped,
@@ -71,7 +71,7 @@ impl Core {
     /// of `snapshot` keyspaces). Returns any other request for routing to its group. An `AtHome`
     /// request, which bypasses the mirrors, is returned unwrapped.
     fn handle_node_local(&mut self, from: Requester, request: Request) -> Option<Request> {
-        let request = if let Request::AtHome(inner) = request {
+        let request = if let Request::ForwardToHome(inner) = request {
             *inner
         } else {
             let request = self.handle_internal_on_node(from, request)?;
@@ -128,7 +128,7 @@ impl Core {
 
     /// Dispatches a request whose group is known: to the leader on this or another node, or, for a
     /// read, to a replica that can serve it.
-    pub(crate) fn dispatch(&mut self, routed: Routed, request: Request) {
+    pub(crate) fn dispatch(&mut self, routed: RoutedRequest, request: Request) {
         let local = self.groups.group(routed.group);
         if let Request::Read(read) = &request {
             if let ReadLevel::View { id, node } = read.level {
@@ -176,7 +176,7 @@ impl Core {
     /// Serves a read from the view (a read-only snapshot of a keyspace) `id`, of which this core
     /// holds a shard open. If disk space is low, a backup's view is dropped, because it keeps old
     /// versions on disk.
-    fn read_view(&mut self, routed: &Routed, read: Read, id: u64) {
+    fn read_view(&mut self, routed: &RoutedRequest, read: Read, id: u64) {
         if matches!(read.query, Query::BackupDelta(_)) {
             if self.members.is_low_on_disk(&self.node) {
                 self.views.drop_view(&mut self.groups, id);
@@ -193,7 +193,7 @@ impl Core {
 
     /// Executes a request at the leader of its group, after the throttling of writes during
     /// replication lag (backpressure) has admitted it.
-    pub(crate) fn dispatch_at_leader(&mut self, routed: Routed, request: Request) {
+    pub(crate) fn dispatch_at_leader(&mut self, routed: RoutedRequest, request: Request) {
         let id = routed.group;
         if let Err(error) = self.check_needed_values(id, &request) {
             return self.tracker.respond(routed.origin, Err(error));
@@ -250,7 +250,7 @@ impl Core {
             Request::Nodes(change) => self.handle_node_request(&routed, change),
             Request::Users(change) => self.propose_control_op(&routed, ControlOp::Users(change)),
             Request::SetConflictPolicy(change) => self.change_conflict_policy(&routed, change),
-            Request::AlterReport { group, report, .. } => {
+            Request::GroupReport { group, report, .. } => {
                 self.handle_group_report(&routed, group, report);
             }
             Request::Reincarnate {
@@ -260,12 +260,12 @@ impl Core {
             | Request::ReplicaHealth
             | Request::ViewOpen { .. }
             | Request::ViewClose { .. }
-            | Request::AtHome(_) => {}
+            | Request::ForwardToHome(_) => {}
         }
     }
 
     /// Starts a linearizable read at the leader.
-    pub(super) fn read_at_leader(&mut self, routed: &Routed, read: Read) {
+    pub(super) fn read_at_leader(&mut self, routed: &RoutedRequest, read: Read) {
         let Some(read) = self.enforce_session(routed, read) else {
             return;
         };
@@ -284,13 +284,13 @@ impl Core {
     }
 
     /// Registers a request and queues it for the next read index of its group.
-    pub(crate) fn await_read_index(&mut self, routed: &Routed, reason: WaitReason) {
+    pub(crate) fn await_read_index(&mut self, routed: &RoutedRequest, reason: WaitReason) {
         self.with_proposer(routed.group, |proposer, _, tracker| {
             proposer.await_read_index(tracker, routed, reason);
         });
     }
 
-    fn end_lease(&mut self, routed: &Routed, lease: LeaseRef) {
+    fn end_lease(&mut self, routed: &RoutedRequest, lease: LeaseRef) {
         self.with_group(routed.group, |replica, node, tracker| {
             let (leases, proposer) = (
                 &mut replica.leader_state.leases,
@@ -300,12 +300,12 @@ impl Core {
         });
     }
 
-    fn propose_incarnation(&mut self, routed: &Routed, group: GroupId, old: Incarnation) {
+    fn propose_incarnation(&mut self, routed: &RoutedRequest, group: GroupId, old: Incarnation) {
         let nonce = self.rng.random();
         self.propose_control_op(routed, ControlOp::Reincarnate { group, old, nonce });
     }
 
-    fn alter_keyspace(&mut self, routed: &Routed, alter: Box<KeyspaceAlter>) {
+    fn alter_keyspace(&mut self, routed: &RoutedRequest, alter: Box<KeyspaceAlter>) {
         if let Err(error) = self.members.check_alter(&self.node, &alter) {
             return self.tracker.respond(routed.origin, Err(error));
         }
@@ -313,7 +313,11 @@ impl Core {
         self.propose_control_op(routed, ControlOp::KeyspaceAlter { alter, nonce });
     }
 
-    fn change_conflict_policy(&mut self, routed: &Routed, mut change: Box<KeyspaceConflicts>) {
+    fn change_conflict_policy(
+        &mut self,
+        routed: &RoutedRequest,
+        mut change: Box<ConflictPolicyRequest>,
+    ) {
         if let Some(KeyspaceRequest::Alter(alter)) = &change.combined_with
             && let Err(error) = self.members.check_alter(&self.node, alter)
         {
@@ -332,7 +336,7 @@ impl Core {
 
     /// Proposes a change to the cluster metadata (the catalog) at the leader of the control group,
     /// which stores it.
-    pub(crate) fn propose_control_op(&mut self, routed: &Routed, op: ControlOp) {
+    pub(crate) fn propose_control_op(&mut self, routed: &RoutedRequest, op: ControlOp) {
         self.with_proposer(GroupId::CONTROL, |proposer, node, tracker| {
             if let Some(ticket) = tracker.register_request(routed, WaitReason::Control) {
                 let waiter = node.proposal_waiter(ticket);
@@ -375,7 +379,7 @@ impl NodeContext {
             },
             Request::KeyspaceCreate(_)
             | Request::KeyspaceAlter(_)
-            | Request::AlterReport { .. }
+            | Request::GroupReport { .. }
             | Request::KeyspaceDelete { .. }
             | Request::UpgradeFinish
             | Request::Nodes(_)
@@ -383,7 +387,7 @@ impl NodeContext {
             | Request::SetConflictPolicy(_)
             | Request::Reincarnate { .. } => Ok(GroupId::CONTROL),
             // A node serves these itself, and no request is forwarded more than once.
-            Request::AtHome(_)
+            Request::ForwardToHome(_)
             | Request::Groups
             | Request::ReplicaHealth
             | Request::ViewOpen { .. }

@@ -18,7 +18,7 @@ use crate::log::command::{Op, WriteOp};
 use crate::node_context::NodeContext;
 use crate::shard::records::versions;
 use crate::tracker::wait_reason::WaitReason;
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 /// Validates and queues a write whose response waits until the requested number of zones store it.
 /// Returns `true` if it was queued; otherwise the client has received an error.
@@ -26,7 +26,7 @@ pub(super) fn propose_write(
     proposer: &mut Proposer<'_>,
     node: &NodeContext,
     tracker: &mut RequestTracker,
-    routed: &Routed,
+    routed: &RoutedRequest,
     write: Write,
     zones: u16,
 ) -> bool {
@@ -47,7 +47,7 @@ pub(super) fn propose_leased_write(
     proposer: &mut Proposer<'_>,
     node: &NodeContext,
     tracker: &mut RequestTracker,
-    routed: &Routed,
+    routed: &RoutedRequest,
     lease: LeaseRef,
     write: Write,
 ) {
@@ -102,7 +102,7 @@ pub(crate) fn admit_transaction(
     group: &Group,
     node: &NodeContext,
     tracker: &mut RequestTracker,
-    routed: &Routed,
+    routed: &RoutedRequest,
     needs_space: bool,
 ) -> bool {
     let access = AccessKind::Write {

@@ -29,30 +29,30 @@ use meridian_causal::ZoneId;
 
 use crate::api::internal::InternalResponse;
 use crate::api::request::{Response, Write};
-use crate::api::write::Waiter as ProposalWaiter;
+use crate::api::write::ProposalWaiter;
 use crate::catalog::policy::Mode;
-use crate::consensus::{Group, Outcome, Proposer};
+use crate::consensus::{AppliedOpOutcome, Group, Proposer};
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::leader::zone_progress::ZoneProgress;
+use crate::leader::zone_progress::ZoneReplicationProgress;
 use crate::node_context::NodeContext;
 use crate::requests::{respond, validate_write};
 use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::waiters::Waiter;
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 impl Core {
     /// Responds with the outcome of an applied operation, either now or once the write is durable
     /// in enough zones. The outcome must have passed the view barrier, which delays responses while
     /// a snapshot of several shards is being opened.
-    pub(crate) fn deliver_outcome(&mut self, id: GroupId, applied: Outcome) {
+    pub(crate) fn deliver_outcome(&mut self, id: GroupId, applied: AppliedOpOutcome) {
         let (proposal, result) = match applied {
-            Outcome::Control(proposal, result) => (proposal, result),
-            Outcome::Write(proposal, op_id, outcome) => {
+            AppliedOpOutcome::Control(proposal, result) => (proposal, result),
+            AppliedOpOutcome::Write(proposal, op_id, outcome) => {
                 (proposal, respond::write_response(op_id, outcome))
             }
-            Outcome::Lease(proposal, outcome) => {
+            AppliedOpOutcome::Lease(proposal, outcome) => {
                 if let Some(waiter) = self.take_proposal_waiter(proposal) {
                     self.with_group(id, |replica, node, tracker| {
                         let leases = &mut replica.leader_state.leases;
@@ -79,7 +79,8 @@ impl Core {
                 };
                 let (origin, deadline_ns) = (waiter.origin, waiter.deadline_ns);
                 self.with_group(id, |replica, node, tracker| {
-                    let progress = ZoneProgress::new(node, &replica.group, &replica.replication);
+                    let progress =
+                        ZoneReplicationProgress::new(node, &replica.group, &replica.replication);
                     let acks = &mut replica.leader_state.zone_acks;
                     acks.respond_or_wait(&progress, tracker, origin, deadline_ns, zones, response);
                 });
@@ -101,7 +102,7 @@ pub(super) fn propose_write_with_level(
     proposer: &mut Proposer<'_>,
     node: &NodeContext,
     tracker: &mut RequestTracker,
-    routed: &Routed,
+    routed: &RoutedRequest,
     write: Write,
     zones: u16,
 ) {

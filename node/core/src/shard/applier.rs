@@ -5,17 +5,17 @@ use meridian_causal::{Dot, SiblingSet};
 use meridian_storage::Read;
 
 use super::cleanup::index_watermarks::LowWatermarks;
-use super::op_index::OpIndex;
+use super::op_index::OpIdIndex;
 use super::records::damaged_values::DamagedValues;
-use super::records::versions::IndexState;
-use super::{Applied, Locks, Shard};
+use super::records::versions::IndexContribution;
+use super::{EntryResults, Shard, ShardLocks};
 use crate::api::write::Effect;
 use crate::config::InjectedBugs;
 use crate::error::Error;
-use crate::store::keys::{self, OpOrder, OpOrderKey, ShardPrefix, SubkeySummary};
+use crate::store::keys::{self, LogEntryOps, LogEntryOpsKey, ShardPrefix, SubkeySummary};
 use crate::store::meta::ShardMeta;
-use crate::store::record::Header;
-use crate::store::workspace::Workspace;
+use crate::store::record::RecordHeader;
+use crate::store::workspace::WriteWorkspace;
 
 /// Applies one log entry. It borrows the shard's state and the buffer of pending store writes, and
 /// collects the entry's results.
@@ -24,29 +24,29 @@ use crate::store::workspace::Workspace;
 pub(super) struct Applier<'s, 'w, 'e> {
     pub(super) prefix: ShardPrefix,
     pub(super) epoch: u32,
-    pub(super) header: Header,
+    pub(super) header: RecordHeader,
     /// The agreed time, on which most nodes' clocks agreed when the entry was proposed. `None` if
     /// that time was uncertain.
     pub(super) agreed_ms: Option<u64>,
     pub(super) injected_bugs: InjectedBugs,
     pub(super) op_ids_lost_through: u64,
     pub(super) meta: &'s mut ShardMeta,
-    pub(super) locks: &'s mut Locks,
-    pub(super) op_index: &'s mut OpIndex,
+    pub(super) locks: &'s mut ShardLocks,
+    pub(super) op_index: &'s mut OpIdIndex,
     pub(super) watermarks: &'s mut LowWatermarks,
-    pub(super) work: &'w mut Workspace<'e>,
-    pub(super) applied: Applied,
+    pub(super) work: &'w mut WriteWorkspace<'e>,
+    pub(super) applied: EntryResults,
     /// The op ids (idempotency keys) that this log entry has recorded so far, with their results.
-    pub(super) new_op_ids: OpOrder,
+    pub(super) new_op_ids: LogEntryOps,
 }
 
 /// The sibling set of a key or subkey (a map's field or expiry time) that is loaded for
 /// modification, together with its state before the modification.
-pub(super) struct KeyState {
+pub(super) struct LoadedKey {
     pub(super) store_key: Vec<u8>,
     /// The encoded record as it was loaded, if there was one.
     pub(super) record: Option<Bytes>,
-    pub(super) indexed: IndexState,
+    pub(super) indexed: IndexContribution,
     pub(super) set: SiblingSet,
     pub(super) subkeys: Option<SubkeySummary>,
     /// The siblings of `set` whose value is unreadable on this replica, and which hold a
@@ -57,9 +57,9 @@ pub(super) struct KeyState {
 impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
     pub(super) fn new(
         shard: &'s mut Shard,
-        header: Header,
+        header: RecordHeader,
         agreed_ms: Option<u64>,
-        work: &'w mut Workspace<'e>,
+        work: &'w mut WriteWorkspace<'e>,
     ) -> Self {
         Self {
             prefix: shard.group.into(),
@@ -73,19 +73,19 @@ impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
             op_index: &mut shard.op_index,
             watermarks: &mut shard.watermarks,
             work,
-            applied: Applied::default(),
-            new_op_ids: OpOrder::default(),
+            applied: EntryResults::default(),
+            new_op_ids: LogEntryOps::default(),
         }
     }
 
     /// Stores the op ids (idempotency keys) that the log entry recorded, and returns the entry's
     /// results.
-    pub(super) fn finish(self) -> Applied {
+    pub(super) fn finish(self) -> EntryResults {
         if !self.new_op_ids.operations.is_empty() {
-            let store_key = OpOrderKey::encode(self.prefix, self.header.index);
+            let store_key = LogEntryOpsKey::encode(self.prefix, self.header.index);
             self.work.put(
                 store_key,
-                OpOrderKey::encode_record(self.header, &self.new_op_ids),
+                LogEntryOpsKey::encode_record(self.header, &self.new_op_ids),
             );
         }
         self.applied
@@ -97,7 +97,7 @@ impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
 
     /// Fails if a value in `state` is damaged. Call this before a value is compared, copied or
     /// returned.
-    pub(super) fn require_values(&self, state: &KeyState) -> Result<(), Error> {
+    pub(super) fn require_values(&self, state: &LoadedKey) -> Result<(), Error> {
         if state.damaged.is_empty() {
             return Ok(());
         }

@@ -16,7 +16,7 @@ use meridian_storage::Read;
 
 use super::applier::Applier;
 use crate::error::Error;
-use crate::store::keys::{ChangeKey, LocalChange};
+use crate::store::keys::{LocalChange, LocalChangeKey};
 
 impl Applier<'_, '_, '_> {
     /// Allocates the next number in the sequence of changes that watchers receive, for the change
@@ -37,8 +37,8 @@ impl Applier<'_, '_, '_> {
     pub(super) fn record_local_change(&mut self, change: &LocalChange) {
         let number = self.next_change_number();
         self.work.put(
-            ChangeKey::encode(self.prefix, number),
-            ChangeKey::encode_record(self.header, change),
+            LocalChangeKey::encode(self.prefix, number),
+            LocalChangeKey::encode_record(self.header, change),
         );
     }
 
@@ -60,7 +60,7 @@ impl Applier<'_, '_, '_> {
             return Ok(());
         }
         self.meta.changes_floor = through;
-        let (from, to) = ChangeKey::range(self.prefix, 0, through);
+        let (from, to) = LocalChangeKey::range(self.prefix, 0, through);
         let mut has_records = false;
         self.work.scan(&from, &to, &mut |_, _| {
             has_records = true;

@@ -18,9 +18,9 @@ use meridian_storage::Read;
 
 use super::applier::Applier;
 use crate::api::lease::{
-    self, AcquireOp, LeaseChange, LeaseGrant, LeaseOutcome, LeaseRecord, LeaseRef,
+    self, AcquireLeaseOp, LeaseChange, LeaseGrant, LeaseOutcome, LeaseRecord, LeaseRef,
 };
-use crate::api::write::Waiter;
+use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::LEASED_KEYS_DELETED_MAX;
@@ -88,7 +88,7 @@ pub(crate) fn all_attached_keys(
 impl Applier<'_, '_, '_> {
     /// Grants the lease if it is free. If the requester already owns it, returns the existing
     /// grant.
-    pub(super) fn acquire_lease(&mut self, op: &AcquireOp) -> Result<(), Error> {
+    pub(super) fn acquire_lease(&mut self, op: &AcquireLeaseOp) -> Result<(), Error> {
         let outcome = match load(self.work, self.prefix, &op.name)? {
             _ if self.meta.is_sealed() => LeaseOutcome::Moving,
             Some(current) if current.owner == op.owner => {
@@ -112,7 +112,7 @@ impl Applier<'_, '_, '_> {
         )
     }
 
-    fn grant_lease(&mut self, op: &AcquireOp) -> Result<LeaseGrant, Error> {
+    fn grant_lease(&mut self, op: &AcquireLeaseOp) -> Result<LeaseGrant, Error> {
         let lease = LeaseRecord {
             token: self.next_fencing_token()?,
             ttl_ms: op.ttl_ms,
@@ -132,7 +132,7 @@ impl Applier<'_, '_, '_> {
     pub(super) fn end_leases(
         &mut self,
         leases: &[LeaseRef],
-        waiter: Option<Waiter>,
+        waiter: Option<ProposalWaiter>,
     ) -> Result<(), Error> {
         let (mut outcome, ending) = if self.meta.is_sealed() {
             (LeaseOutcome::Moving, &[][..])
@@ -276,7 +276,7 @@ impl Applier<'_, '_, '_> {
     }
 }
 
-fn to_grant(op: &AcquireOp, lease: &LeaseRecord) -> LeaseGrant {
+fn to_grant(op: &AcquireLeaseOp, lease: &LeaseRecord) -> LeaseGrant {
     LeaseGrant {
         lease: LeaseRef {
             name: op.name.clone(),

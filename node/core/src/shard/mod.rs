@@ -48,35 +48,35 @@ mod seal;
 mod sibling_limits;
 mod write;
 
-pub use transactions::commit::ResolvedPart;
+pub use transactions::commit::ResolvedTxnPart;
 pub(crate) use transactions::commit::action_results;
-pub use transactions::locks::{Locks, PreparedPart};
+pub use transactions::locks::{PreparedPart, ShardLocks};
 
 use applier::Applier;
 use cleanup::index_watermarks::LowWatermarks;
 use meridian_causal::{Dot, Incarnation, OpId};
 use meridian_storage::Read;
-use op_index::OpIndex;
+use op_index::OpIdIndex;
 
 use crate::api::lease::{LeaseChange, LeaseOutcome};
 use crate::api::request::Response;
-use crate::api::write::{Effect, Waiter};
+use crate::api::write::{Effect, ProposalWaiter};
 use crate::config::InjectedBugs;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::log::command::{Command, Op, WriteOp, WriteOutcome};
 use crate::store::keys::ShardMetaKey;
 use crate::store::meta::ShardMeta;
-use crate::store::record::Header;
-use crate::store::workspace::Workspace;
+use crate::store::record::RecordHeader;
+use crate::store::workspace::WriteWorkspace;
 
 /// The in-memory state of one replica of a shard.
 #[derive(Clone, Debug)]
 pub struct Shard {
     group: GroupId,
     meta: ShardMeta,
-    locks: Locks,
-    op_index: OpIndex,
+    locks: ShardLocks,
+    op_index: OpIdIndex,
     watermarks: LowWatermarks,
     injected_bugs: InjectedBugs,
     /// Op ids (idempotency keys) recorded at or below this log index are treated as unknown. It is
@@ -86,16 +86,16 @@ pub struct Shard {
 
 /// The results of applying one log entry, for the requests and components that wait for it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Applied {
+pub struct EntryResults {
     /// The outcome of each client write.
-    pub outcomes: Vec<(Waiter, OpId, WriteOutcome)>,
+    pub outcomes: Vec<(ProposalWaiter, OpId, WriteOutcome)>,
     /// The committed writes that were queued for replication to other zones, in order, each with
     /// its unique id.
     pub effects: Vec<(Dot, Effect)>,
     /// The incarnations (the ids under which zones number their writes) whose replicated writes
     /// were rejected because of a gap or a running anti-entropy round. These writes must be
     /// requested again.
-    pub rewind: Vec<Incarnation>,
+    pub rewind_incarnations: Vec<Incarnation>,
     /// Whether an anti-entropy round started or ended.
     pub anti_entropy_changed: bool,
     /// Whether the group switched to a new incarnation (the id under which it numbers its writes)
@@ -103,13 +103,13 @@ pub struct Applied {
     pub reincarnated: bool,
     /// The outcome of each single-shard transaction and of each two-phase commit step (prepare,
     /// decision or resolution).
-    pub transactions: Vec<(Waiter, Result<Response, Error>)>,
+    pub transactions: Vec<(ProposalWaiter, Result<Response, Error>)>,
     /// Writes that were blocked by the lock of a prepared transaction and must be proposed again.
     pub blocked_writes: Vec<WriteOp>,
     /// This shard's parts of two-phase commit transactions that the entry committed or aborted.
-    pub resolved: Vec<ResolvedPart>,
+    pub resolved_parts: Vec<ResolvedTxnPart>,
     /// The outcome of each lease operation that has a waiting request.
-    pub leases: Vec<(Waiter, LeaseOutcome)>,
+    pub leases: Vec<(ProposalWaiter, LeaseOutcome)>,
     /// The leases that were granted or ended, in order.
     pub lease_changes: Vec<LeaseChange>,
     /// The op ids (idempotency keys) of the writes whose versions expired.
@@ -122,8 +122,8 @@ impl Shard {
         Self {
             group,
             meta: ShardMeta::new(incarnation),
-            locks: Locks::default(),
-            op_index: OpIndex::default(),
+            locks: ShardLocks::default(),
+            op_index: OpIdIndex::default(),
             watermarks: LowWatermarks::default(),
             injected_bugs,
             op_ids_lost_through: 0,
@@ -145,11 +145,11 @@ impl Shard {
             0
         };
         let locks = if injected_bugs.forget_locks_at_restart.is_on() {
-            Locks::default()
+            ShardLocks::default()
         } else {
-            Locks::load(read, group.into())?
+            ShardLocks::load(read, group.into())?
         };
-        let op_index = OpIndex::load(read, group.into(), &meta)?;
+        let op_index = OpIdIndex::load(read, group.into(), &meta)?;
         Ok(Some(Self {
             group,
             meta,
@@ -183,7 +183,7 @@ impl Shard {
     }
 
     /// Returns the locks of prepared transactions, and the commit decisions that are still stored.
-    pub const fn locks(&self) -> &Locks {
+    pub const fn locks(&self) -> &ShardLocks {
         &self.locks
     }
 
@@ -193,16 +193,16 @@ impl Shard {
         &mut self,
         index: u64,
         command: Command,
-        work: &mut Workspace<'_>,
-    ) -> Result<Applied, Error> {
+        work: &mut WriteWorkspace<'_>,
+    ) -> Result<EntryResults, Error> {
         if index <= self.meta.applied {
-            return Ok(Applied::default());
+            return Ok(EntryResults::default());
         }
         self.meta.applied = index;
         self.meta.hlc = self.meta.hlc.max(command.hlc);
         let mut applier = Applier::new(
             self,
-            Header {
+            RecordHeader {
                 index,
                 hlc: command.hlc,
             },
@@ -231,7 +231,7 @@ impl Shard {
 
     /// Adds the shard's metadata to the pending store writes in `work`. Call this once per turn
     /// (one iteration of the event loop), after applying the turn's entries.
-    pub fn save(&self, work: &mut Workspace<'_>) {
+    pub fn save(&self, work: &mut WriteWorkspace<'_>) {
         work.put(
             ShardMetaKey::encode(self.group),
             ShardMetaKey::encode_record(&self.meta),

@@ -13,21 +13,21 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Content, Dot, MapChange, OpId, Version, parent_key};
+use meridian_causal::{CausalContext, Content, Dot, GroupedVersion, MapChange, OpId, parent_key};
 use meridian_storage::Read;
 
 use super::Shard;
 use super::applier::Applier;
-use super::op_index::OpIndex;
+use super::op_index::OpIdIndex;
 use super::records::versions;
 use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::limits::{MAP_FIELDS_MAX, OP_ID_EVICTIONS_MAX};
 use crate::log::command::{Op, WriteOutcome};
-use crate::store::keys::{self, OpIdRecord, OpOrderKey, OpOrderSummary, ShardPrefix};
+use crate::store::keys::{self, LogEntryOpsKey, LogEntryOpsSummary, OpIdRecord, ShardPrefix};
 use crate::store::meta::ShardMeta;
-use crate::store::record::Header;
+use crate::store::record::RecordHeader;
 
 /// The low bits of the key hash in a write's deduplication record, into which the number of changed
 /// map fields plus one is XORed. This lets a retry of the Redis command `HSET` return the same
@@ -61,7 +61,7 @@ impl Applier<'_, '_, '_> {
                 let numbers = visible.versions();
                 // Return 0 if the counter has since been deleted or replaced by a non-integer
                 // value.
-                Some(numbers.iter().find_map(Version::number).unwrap_or(0))
+                Some(numbers.iter().find_map(GroupedVersion::number).unwrap_or(0))
             } else {
                 low_bits
                     .checked_sub(1)
@@ -194,7 +194,7 @@ impl Applier<'_, '_, '_> {
             return Ok(());
         };
         let (store_key, record) = load_order_record(self.work, self.prefix, index)?;
-        let (header, mut order) = OpOrderKey::decode_record(&store_key, &record)?;
+        let (header, mut order) = LogEntryOpsKey::decode_record(&store_key, &record)?;
         let mut matching = order
             .operations
             .iter_mut()
@@ -202,7 +202,7 @@ impl Applier<'_, '_, '_> {
         if let Some((_, operation)) = matching.next() {
             update(operation);
         }
-        let record = OpOrderKey::encode_record(header, &order);
+        let record = LogEntryOpsKey::encode_record(header, &order);
         self.work.put(store_key, record);
         Ok(())
     }
@@ -234,7 +234,7 @@ impl Applier<'_, '_, '_> {
             let operations = u64::from(order.operations);
             self.meta.op_count = self.meta.op_count.saturating_sub(operations);
             self.meta.op_first_index = index.saturating_add(1);
-            self.work.delete(OpOrderKey::encode(self.prefix, index));
+            self.work.delete(LogEntryOpsKey::encode(self.prefix, index));
         }
         if flow.is_continue() {
             self.meta.op_first_index = self.meta.op_first_index.max(last.saturating_add(1));
@@ -271,7 +271,7 @@ impl Shard {
 fn find_stored_op_id(
     read: &dyn Read,
     prefix: ShardPrefix,
-    op_index: &OpIndex,
+    op_index: &OpIdIndex,
     stored_indexes: Range<u64>,
     id: u128,
 ) -> Result<Option<(u64, OpIdRecord)>, Error> {
@@ -295,7 +295,7 @@ fn read_op_id_record(
     id: u128,
 ) -> Result<Option<OpIdRecord>, Error> {
     let (store_key, record) = load_order_record(read, prefix, index)?;
-    let (_, order) = OpOrderKey::parse_record(&store_key, &record)?;
+    let (_, order) = LogEntryOpsKey::parse_record(&store_key, &record)?;
     let mut operations = order.operations.into_iter();
     let Some((_, bytes)) = operations.find(|(candidate, _)| *candidate == id) else {
         return Ok(None);
@@ -314,7 +314,7 @@ fn load_order_record(
     prefix: ShardPrefix,
     index: u64,
 ) -> Result<(Vec<u8>, Bytes), Error> {
-    let store_key = OpOrderKey::encode(prefix, index);
+    let store_key = LogEntryOpsKey::encode(prefix, index);
     let missing = || {
         keys::corruption_error(
             &store_key,
@@ -327,7 +327,7 @@ fn load_order_record(
 
 /// The limits that determine which op ids (idempotency keys) a leader may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EvictionLimits {
+pub struct OpIdEvictionLimits {
     /// The number of op ids to retain. The oldest ones in excess of it are evicted.
     pub max_retained: u64,
     /// The last log index whose op ids may be evicted to stay within `max_retained`.
@@ -347,7 +347,7 @@ pub fn plan_eviction(
     read: &dyn Read,
     meta: &ShardMeta,
     group: GroupId,
-    limits: EvictionLimits,
+    limits: OpIdEvictionLimits,
 ) -> Result<Option<Op>, Error> {
     let mut excess = meta.op_count.saturating_sub(limits.max_retained);
     let mut through = None;
@@ -383,21 +383,22 @@ fn scan_order_records(
     read: &dyn Read,
     prefix: ShardPrefix,
     (first, last): (u64, u64),
-    visitor: &mut dyn FnMut(Header, OpOrderSummary) -> ControlFlow<()>,
+    visitor: &mut dyn FnMut(RecordHeader, LogEntryOpsSummary) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, Error> {
-    let (from, to) = OpOrderKey::range(prefix, first, last);
+    let (from, to) = LogEntryOpsKey::range(prefix, first, last);
     let mut remaining = OP_ID_EVICTIONS_MAX;
     let mut outcome = Ok(ControlFlow::Continue(()));
     read.scan(&from, &to, &mut |store_key, record| {
-        let flow = OpOrderKey::decode_summary(store_key, record).map(|(header, order)| {
-            match remaining.checked_sub(1) {
-                Some(next_remaining) => {
-                    remaining = next_remaining;
-                    visitor(header, order)
-                }
-                None => ControlFlow::Break(()),
-            }
-        });
+        let flow =
+            LogEntryOpsKey::decode_summary(store_key, record).map(
+                |(header, order)| match remaining.checked_sub(1) {
+                    Some(next_remaining) => {
+                        remaining = next_remaining;
+                        visitor(header, order)
+                    }
+                    None => ControlFlow::Break(()),
+                },
+            );
         let stop = !matches!(flow, Ok(ControlFlow::Continue(())));
         outcome = flow;
         if stop {

@@ -23,7 +23,7 @@ use std::ops::ControlFlow;
 use meridian_storage::Read;
 
 use crate::error::Error;
-use crate::store::keys::{OpOrderKey, ShardPrefix};
+use crate::store::keys::{LogEntryOpsKey, ShardPrefix};
 use crate::store::meta::ShardMeta;
 
 /// The capacity of the first segment, in op ids. Each further segment has four times the capacity
@@ -45,8 +45,8 @@ type FilterBlock = [u64; 8];
 
 /// Maps an op id (a write's idempotency key) to the log entries that may have recorded it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OpIndex {
-    segments: VecDeque<Segment>,
+pub(super) struct OpIdIndex {
+    segments: VecDeque<OpIdSegment>,
     /// The largest timestamp of all op ids that were inserted.
     pub(super) stamp_ms_max: u64,
 }
@@ -56,7 +56,7 @@ pub(super) struct OpIndex {
 ///
 /// Invariant: `fingerprints` and `offsets` describe the same op ids, in log order.
 #[derive(Clone, Debug)]
-struct Segment {
+struct OpIdSegment {
     first_index: u64,
     last_index: u64,
     blocks: Vec<FilterBlock>,
@@ -65,7 +65,7 @@ struct Segment {
     offsets: Vec<u32>,
 }
 
-impl OpIndex {
+impl OpIdIndex {
     /// Builds the index from the op ids that the shard has stored for each log entry.
     pub(super) fn load(
         read: &dyn Read,
@@ -76,12 +76,12 @@ impl OpIndex {
         if meta.op_count == 0 {
             return Ok(loaded);
         }
-        let (from, to) = OpOrderKey::range(prefix, meta.op_first_index, meta.applied);
+        let (from, to) = LogEntryOpsKey::range(prefix, meta.op_first_index, meta.applied);
         let mut outcome = Ok(());
         read.scan(
             &from,
             &to,
-            &mut |store_key, record| match OpOrderKey::parse_record(store_key, record) {
+            &mut |store_key, record| match LogEntryOpsKey::parse_record(store_key, record) {
                 Ok((header, order)) => {
                     loaded.stamp_ms_max = loaded.stamp_ms_max.max(order.stamp_ms_max);
                     for (id, _) in order.operations {
@@ -101,15 +101,17 @@ impl OpIndex {
     /// Inserts an op id that the entry at `index` recorded. `index` must not be less than in
     /// earlier calls.
     pub(super) fn insert(&mut self, index: u64, id: u128) {
-        let fits = |segment: &Segment| {
+        let fits = |segment: &OpIdSegment| {
             segment.id_count() < segment.capacity() && segment.offset_of(index).is_some()
         };
         if !self.segments.back().is_some_and(fits) {
             let capacity = self.segments.back().map_or(FIRST_SEGMENT_IDS, |segment| {
                 segment.capacity().saturating_mul(4)
             });
-            self.segments
-                .push_back(Segment::with_capacity(capacity.min(SEGMENT_IDS_MAX), index));
+            self.segments.push_back(OpIdSegment::with_capacity(
+                capacity.min(SEGMENT_IDS_MAX),
+                index,
+            ));
         }
         if let Some(segment) = self.segments.back_mut() {
             segment.insert(index, id);
@@ -139,7 +141,7 @@ impl OpIndex {
     }
 }
 
-impl Segment {
+impl OpIdSegment {
     fn with_capacity(capacity: usize, first_index: u64) -> Self {
         Self {
             first_index,
@@ -249,15 +251,15 @@ mod tests {
         range.map(|n| (n, u128::from(mix(n)) << 64 | u128::from(mix(n ^ 0x5555))))
     }
 
-    fn build_index(range: std::ops::Range<u64>) -> OpIndex {
-        let mut index = OpIndex::default();
+    fn build_index(range: std::ops::Range<u64>) -> OpIdIndex {
+        let mut index = OpIdIndex::default();
         for (entry, id) in ids(range) {
             index.insert(entry, id);
         }
         index
     }
 
-    fn has_candidate(index: &OpIndex, (entry, id): (u64, u128)) -> bool {
+    fn has_candidate(index: &OpIdIndex, (entry, id): (u64, u128)) -> bool {
         index.candidates(id).any(|candidate| candidate == entry)
     }
 
@@ -309,7 +311,7 @@ mod tests {
 
     #[test]
     fn op_id_inserted_at_two_distant_indexes_is_found_in_both_segments() {
-        let mut index = OpIndex::default();
+        let mut index = OpIdIndex::default();
         let far = 7 + (1 << 40);
         for entry in [7, far] {
             index.insert(entry, 1);
@@ -319,6 +321,6 @@ mod tests {
 
     #[test]
     fn empty_index_has_no_candidates() {
-        assert_eq!(OpIndex::default().candidates(0).count(), 0);
+        assert_eq!(OpIdIndex::default().candidates(0).count(), 0);
     }
 }

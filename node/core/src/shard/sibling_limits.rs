@@ -6,26 +6,26 @@
 use meridian_causal::{CausalContext, Content, Sibling, SiblingSet};
 
 use super::applier::Applier;
-use crate::api::write::SiblingOverflow;
+use crate::api::write::KeyLimitExceeded;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX, SIBLINGS_BYTES_MAX, SIBLINGS_MAX};
 
-impl From<SiblingOverflow> for Error {
-    fn from(overflow: SiblingOverflow) -> Self {
+impl From<KeyLimitExceeded> for Error {
+    fn from(overflow: KeyLimitExceeded) -> Self {
         match overflow {
-            SiblingOverflow::Number(siblings) => Self::TooManySiblings {
+            KeyLimitExceeded::SiblingCount(siblings) => Self::TooManySiblings {
                 siblings,
                 limit: SIBLINGS_MAX,
             },
-            SiblingOverflow::Bytes(bytes) => Self::SiblingsTooLarge {
+            KeyLimitExceeded::SiblingBytes(bytes) => Self::SiblingsTooLarge {
                 bytes,
                 limit: SIBLINGS_BYTES_MAX,
             },
-            SiblingOverflow::Fields(fields) => {
+            KeyLimitExceeded::Fields(fields) => {
                 Self::too_large("the number of fields in the map", fields, MAP_FIELDS_MAX)
             }
-            SiblingOverflow::FieldBytes(bytes) => {
+            KeyLimitExceeded::FieldBytes(bytes) => {
                 Self::too_large("the size of the map in bytes", bytes, MAP_BYTES_MAX)
             }
         }
@@ -40,20 +40,20 @@ impl Applier<'_, '_, '_> {
         set: &SiblingSet,
         replaced: &CausalContext,
         content: &Content,
-    ) -> Option<SiblingOverflow> {
+    ) -> Option<KeyLimitExceeded> {
         let (removed, remaining): (Vec<&Sibling>, Vec<&Sibling>) = set
             .siblings()
             .iter()
             .partition(|sibling| replaced.covers(sibling.dot));
         if removed.is_empty() && remaining.len() >= SIBLINGS_MAX {
-            return Some(SiblingOverflow::Number(remaining.len()));
+            return Some(KeyLimitExceeded::SiblingCount(remaining.len()));
         }
         let added = content.size_bytes();
         let bytes = total_bytes(&remaining).saturating_add(added);
         let grows = !remaining.is_empty() && added > total_bytes(&removed);
         let has_size_limit = self.meta.feature_level >= FeatureLevel::SIBLING_BYTES;
         (has_size_limit && grows && bytes > SIBLINGS_BYTES_MAX)
-            .then_some(SiblingOverflow::Bytes(bytes))
+            .then_some(KeyLimitExceeded::SiblingBytes(bytes))
     }
 }
 

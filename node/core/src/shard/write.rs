@@ -5,14 +5,14 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, Dot, Replace, Sibling, SiblingSet, UpdateError, parse_integer,
+    CausalContext, Content, Dot, ReplaceMode, Sibling, SiblingSet, UpdateError, parse_integer,
     put_context,
 };
 
-use super::applier::{Applier, KeyState};
+use super::applier::{Applier, LoadedKey};
 use super::records::damaged_values::needs_value;
 use super::records::versions;
-use crate::api::write::{Effect, SiblingOverflow, WriteIntent};
+use crate::api::write::{Effect, KeyLimitExceeded, WriteIntent};
 use crate::error::Error;
 use crate::log::command::{WriteOp, WriteOutcome};
 use crate::store::txn_records::IntentWrite;
@@ -72,7 +72,7 @@ impl Applier<'_, '_, '_> {
         &mut self,
         op: &WriteOp,
         replaced: CausalContext,
-        state: KeyState,
+        state: LoadedKey,
     ) -> Result<WriteResult, Error> {
         let effect = Effect {
             op_id: Some(op.op_id),
@@ -93,7 +93,7 @@ impl Applier<'_, '_, '_> {
     pub(super) fn plan_write(
         &self,
         key: &Bytes,
-        state: &KeyState,
+        state: &LoadedKey,
         intent: &WriteIntent,
         content: &Content,
     ) -> Result<Result<CausalContext, WriteRejection>, Error> {
@@ -128,7 +128,8 @@ impl Applier<'_, '_, '_> {
         } else {
             self.implied_context(intent, &visible)
         };
-        let replaced = self.fit_sibling_limits(set, self.with_dropped(replaced, set), content);
+        let replaced =
+            self.fit_sibling_limits(set, self.extend_to_tombstones(replaced, set), content);
         let replaced = replaced.map_err(WriteRejection::Overflow)?;
         let resolved = set.resolve_write(content, &replaced, self.peek_dot());
         resolved.map_err(WriteRejection::InvalidUpdate)?;
@@ -192,14 +193,14 @@ impl Applier<'_, '_, '_> {
             WriteIntent::Blind
                 if self.injected_bugs.dedup_by_length.is_on() && has_equal_lengths(set) =>
             {
-                Replace::All
+                ReplaceMode::All
             }
-            WriteIntent::Blind => Replace::Newest,
+            WriteIntent::Blind => ReplaceMode::Newest,
             WriteIntent::Overwrite | WriteIntent::IfAbsent | WriteIntent::IfValue(_) => {
-                Replace::All
+                ReplaceMode::All
             }
             WriteIntent::Context(context) | WriteIntent::IfContext(context) => {
-                Replace::Exactly(context.clone())
+                ReplaceMode::Exactly(context.clone())
             }
         };
         let zone = self.meta.incarnation.zone();
@@ -211,7 +212,7 @@ impl Applier<'_, '_, '_> {
     ///
     /// The write then replaces the key's tombstones in all zones. This includes tombstones that
     /// were already dropped here, which other zones may still have.
-    pub(super) fn with_dropped(
+    pub(super) fn extend_to_tombstones(
         &self,
         mut replaced: CausalContext,
         set: &SiblingSet,
@@ -250,14 +251,14 @@ impl Applier<'_, '_, '_> {
         &mut self,
         dot: Dot,
         effect: Effect,
-        mut state: KeyState,
+        mut state: LoadedKey,
     ) -> Result<CausalContext, Error> {
         state.set.apply(
             to_sibling(dot, &effect),
             &effect.replaced,
             &self.meta.received,
         );
-        state.damaged.equalize(&mut state.set);
+        state.damaged.match_intact_siblings(&mut state.set);
         let visible = self.meta.conflict_policy.without_losers(&state.set);
         let context = visible.condense_context(put_context(&effect.replaced, dot));
         if self.injected_bugs.lose_sibling_in_merge.is_on()
@@ -271,7 +272,7 @@ impl Applier<'_, '_, '_> {
     }
 }
 
-impl KeyState {
+impl LoadedKey {
     /// Returns whether the key has subkeys (stored map fields or a map expiry time), or whether the
     /// `requested` write changes map fields.
     pub(super) fn involves_subkeys(&self, requested: &Content) -> bool {
@@ -306,7 +307,7 @@ pub(super) enum WriteRejection {
         found: CausalContext,
     },
     /// The write would exceed a limit on the key's siblings or map fields.
-    Overflow(SiblingOverflow),
+    Overflow(KeyLimitExceeded),
     /// An update, such as an increment or a TTL change, cannot be applied to the key's current
     /// value.
     InvalidUpdate(UpdateError),

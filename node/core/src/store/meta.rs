@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::{CausalContext, Hlc, Incarnation, SiblingDedup, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::recovered_writes::RecoveredCounts;
+use crate::api::recovered_writes::RecoveredWriteCounts;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 
@@ -95,7 +95,7 @@ pub struct ShardMeta {
     pub degraded_zones: BTreeSet<ZoneId>,
     /// Set if the shard was created by promoting a mirror of a `snapshot` keyspace to be its home
     /// zone.
-    pub promotion_base: Option<PromotionBase>,
+    pub promotion_base: Option<PromotedMirrorState>,
     /// The feature level (the version number that enables new formats after an upgrade), according
     /// to the group's log. It is encoded separately, and is absent from the oldest record format
     /// (`store::keys::shard_meta`).
@@ -153,12 +153,12 @@ pub struct DeletionLogState {
 /// missing have since been recovered from the former home zone
 /// (`shard::replication::recovered_writes`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PromotionBase {
+pub struct PromotedMirrorState {
     /// The writes that the mirror had received when it was promoted.
     pub received: VersionVector,
     /// The counts of the writes that have been recovered from the former home zone since the
     /// promotion.
-    pub counts: RecoveredCounts,
+    pub counts: RecoveredWriteCounts,
 }
 
 /// The bytes that have entered and left a shard's outbox (its replication backlog) since the group

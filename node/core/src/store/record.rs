@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 /// Identifies the log entry that last wrote a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Header {
+pub struct RecordHeader {
     /// The log index of the entry that wrote the record, or 0 if no log entry wrote it.
     pub index: u64,
     /// The hybrid logical clock timestamp of the log entry that wrote the record.
@@ -60,7 +60,7 @@ const FRAME_BYTES_MAX: usize = 1 + 10 + 8;
 
 /// Starts a record: returns a buffer that contains `format` and `header`, and has capacity for a
 /// body of `body_bytes`.
-pub fn begin(format: u8, header: Header, body_bytes: usize) -> Vec<u8> {
+pub fn begin(format: u8, header: RecordHeader, body_bytes: usize) -> Vec<u8> {
     let mut record = Vec::with_capacity(FRAME_BYTES_MAX + body_bytes);
     record.push(format);
     let mut rest = header.index;
@@ -80,7 +80,7 @@ fn low_bits(value: u64) -> u8 {
 
 /// Splits a record into its header and its undecoded body. Fails if the record's format number is
 /// not `known`.
-pub fn parse_frame(record: &[u8], known: u8) -> Result<(Header, &[u8]), RecordError> {
+pub fn parse_frame(record: &[u8], known: u8) -> Result<(RecordHeader, &[u8]), RecordError> {
     let truncated = || RecordError::Truncated { len: record.len() };
     let (&found, rest) = record.split_first().ok_or_else(truncated)?;
     if found != known {
@@ -89,7 +89,7 @@ pub fn parse_frame(record: &[u8], known: u8) -> Result<(Header, &[u8]), RecordEr
     let (index, rest) = read_varint(rest).ok_or_else(truncated)?;
     let (hlc, body) = rest.split_first_chunk().ok_or_else(truncated)?;
     Ok((
-        Header {
+        RecordHeader {
             index,
             hlc: Hlc(u64::from_be_bytes(*hlc)),
         },
@@ -116,7 +116,12 @@ fn read_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
 }
 
 /// Encodes a record whose body is `body` in postcard. `body_bytes` is a capacity hint.
-pub fn encode<T: Serialize>(format: u8, header: Header, body: &T, body_bytes: usize) -> Bytes {
+pub fn encode<T: Serialize>(
+    format: u8,
+    header: RecordHeader,
+    body: &T,
+    body_bytes: usize,
+) -> Bytes {
     Bytes::from(append(begin(format, header, body_bytes), body))
 }
 
@@ -131,7 +136,10 @@ pub fn append<T: Serialize>(record: Vec<u8>, body: &T) -> Vec<u8> {
 }
 
 /// Decodes a record that [`encode`] produced.
-pub fn decode<T: DeserializeOwned>(record: &[u8], known: u8) -> Result<(Header, T), RecordError> {
+pub fn decode<T: DeserializeOwned>(
+    record: &[u8],
+    known: u8,
+) -> Result<(RecordHeader, T), RecordError> {
     let (header, body) = parse_frame(record, known)?;
     Ok((header, decode_body(body)?))
 }
@@ -157,14 +165,14 @@ mod tests {
     proptest! {
         #[test]
         fn record_round_trips(index: u64, hlc: u64, body: Vec<u8>) {
-            let header = Header { index, hlc: Hlc(hlc) };
+            let header = RecordHeader { index, hlc: Hlc(hlc) };
             let record = encode(3, header, &body, body.len());
             prop_assert_eq!(decode(&record, 3), Ok((header, body)));
         }
 
         #[test]
         fn truncated_record_is_an_error(index: u64, body in prop::collection::vec(any::<u8>(), 1..40)) {
-            let record = encode(3, Header { index, hlc: Hlc(5) }, &body, body.len());
+            let record = encode(3, RecordHeader { index, hlc: Hlc(5) }, &body, body.len());
             for end in 0..record.len() {
                 prop_assert!(decode::<Vec<u8>>(&record[..end], 3).is_err());
             }
@@ -178,7 +186,7 @@ mod tests {
 
     #[test]
     fn unknown_format_is_rejected_with_its_number() {
-        let record = encode(4, Header::default(), &0_u8, 1);
+        let record = encode(4, RecordHeader::default(), &0_u8, 1);
         assert_eq!(
             decode::<u8>(&record, 3),
             Err(RecordError::Format { found: 4, known: 3 })

@@ -15,7 +15,9 @@
 //! * The cache never exceeds its configured size.
 
 use bytes::Bytes;
-use meridian_storage::{Batch, Op, PartialRecord, PartialVisitor, Read, StorageError, Visitor};
+use meridian_storage::{
+    Batch, Op, PartialRecord, PartialScanCallback, Read, ScanCallback, StorageError,
+};
 
 use crate::limits::{CACHED_RECORD_BYTES_MAX, RECORD_CACHE_SLOT_BYTES};
 use crate::store::keys::RecordKind;
@@ -24,26 +26,26 @@ use crate::store::keys::RecordKind;
 /// of one set.
 const WAYS: usize = 4;
 /// The size of a slot, excluding its key and record.
-const SLOT_BYTES: usize = size_of::<Slot>();
+const SLOT_BYTES: usize = size_of::<CacheSlot>();
 
 /// A cached key and its record. The tag is a part of the key's hash and is compared first, because
 /// reading the key itself almost always causes a CPU cache miss.
 #[derive(Debug)]
-struct Entry {
+struct CachedRecord {
     tag: u32,
     key_bytes: u32,
     /// The key, followed by the record.
     bytes: Box<[u8]>,
 }
 
-type Slot = Option<Entry>;
+type CacheSlot = Option<CachedRecord>;
 
 /// A bounded cache of the version records (the stored siblings of a key) that a core has recently
 /// written.
 #[derive(Debug, Default)]
 pub(crate) struct RecordCache {
     /// The sets of this set-associative cache. Their number is a power of two, or zero.
-    sets: Vec<[Slot; WAYS]>,
+    sets: Vec<[CacheSlot; WAYS]>,
     bytes: usize,
     bytes_max: usize,
     /// The position at which the next eviction starts.
@@ -57,7 +59,7 @@ impl RecordCache {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let max_sets = bytes_max / (WAYS * RECORD_CACHE_SLOT_BYTES);
         let count = max_sets.checked_ilog2().map_or(0, |log| 1_usize << log);
-        let sets: Vec<[Slot; WAYS]> = (0..count).map(|_| [const { None }; WAYS]).collect();
+        let sets: Vec<[CacheSlot; WAYS]> = (0..count).map(|_| [const { None }; WAYS]).collect();
         Self {
             bytes: count * WAYS * SLOT_BYTES,
             sets,
@@ -124,7 +126,7 @@ impl RecordCache {
         self.clear_slot(set, way);
         self.evict_until_fits(entry_bytes);
         if let Some(slot) = self.sets.get_mut(set).and_then(|set| set.get_mut(way)) {
-            *slot = Some(Entry {
+            *slot = Some(CachedRecord {
                 tag,
                 key_bytes,
                 bytes: [key, record].concat().into_boxed_slice(),
@@ -164,7 +166,7 @@ impl RecordCache {
     }
 
     fn find_way(&self, set: usize, tag: u32, key: &[u8]) -> Option<usize> {
-        let holds_key = |slot: &Slot| {
+        let holds_key = |slot: &CacheSlot| {
             let entry = slot.as_ref().filter(|entry| entry.tag == tag);
             entry.is_some_and(|entry| entry.record_for(key).is_some())
         };
@@ -180,7 +182,7 @@ impl RecordCache {
     }
 }
 
-impl Entry {
+impl CachedRecord {
     fn record_for(&self, key: &[u8]) -> Option<&[u8]> {
         let (cached_key, record) = self.bytes.split_at_checked(self.key_len())?;
         (cached_key == key).then_some(record)
@@ -207,7 +209,7 @@ fn key_len_if_cacheable(key: &[u8], record: &[u8]) -> Option<u32> {
     key_bytes.filter(|_| total <= CACHED_RECORD_BYTES_MAX)
 }
 
-fn free_way(set: &[Slot; WAYS]) -> Option<usize> {
+fn free_way(set: &[CacheSlot; WAYS]) -> Option<usize> {
     set.iter().position(Option::is_none)
 }
 
@@ -282,12 +284,17 @@ impl Read for CachedReader<'_> {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut PartialVisitor<'_>,
+        visit: &mut PartialScanCallback<'_>,
     ) -> Result<(), StorageError> {
         self.engine.scan_partial(from, to, visit)
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
         self.engine.scan(from, to, visit)
     }
 
@@ -295,7 +302,7 @@ impl Read for CachedReader<'_> {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         self.engine.scan_back(from, to, visit)
     }
@@ -313,7 +320,7 @@ mod tests {
     }
 
     #[derive(Clone, Debug)]
-    enum Change {
+    enum TestBatchOp {
         /// Puts a record with the given key number, length and fill byte.
         Put(u8, usize, u8),
         Delete(u8),
@@ -321,27 +328,27 @@ mod tests {
         Other(u8),
     }
 
-    fn any_batches() -> impl Strategy<Value = Vec<Vec<Change>>> {
+    fn any_batches() -> impl Strategy<Value = Vec<Vec<TestBatchOp>>> {
         let change = prop_oneof![
-            4 => (any::<u8>(), 0..400_usize, any::<u8>()).prop_map(|(key, len, fill)| Change::Put(key, len, fill)),
+            4 => (any::<u8>(), 0..400_usize, any::<u8>()).prop_map(|(key, len, fill)| TestBatchOp::Put(key, len, fill)),
             // An overwritten record usually keeps its length.
-            4 => (any::<u8>(), any::<u8>()).prop_map(|(key, fill)| Change::Put(key, 100, fill)),
-            1 => any::<u8>().prop_map(|key| Change::Put(key, CACHED_RECORD_BYTES_MAX, 0)),
-            3 => any::<u8>().prop_map(Change::Delete),
-            1 => (any::<u8>(), any::<u8>()).prop_map(|(a, b)| Change::DeleteRange(a, b)),
-            1 => any::<u8>().prop_map(Change::Other),
+            4 => (any::<u8>(), any::<u8>()).prop_map(|(key, fill)| TestBatchOp::Put(key, 100, fill)),
+            1 => any::<u8>().prop_map(|key| TestBatchOp::Put(key, CACHED_RECORD_BYTES_MAX, 0)),
+            3 => any::<u8>().prop_map(TestBatchOp::Delete),
+            1 => (any::<u8>(), any::<u8>()).prop_map(|(a, b)| TestBatchOp::DeleteRange(a, b)),
+            1 => any::<u8>().prop_map(TestBatchOp::Other),
         ];
         prop::collection::vec(prop::collection::vec(change, 0..40), 0..12)
     }
 
-    fn batch(changes: &[Change]) -> Batch {
+    fn batch(changes: &[TestBatchOp]) -> Batch {
         let mut batch = Batch::new();
         for change in changes {
             match change {
-                Change::Put(number, len, fill) => batch.put(key(*number), vec![*fill; *len]),
-                Change::Delete(number) => batch.delete(key(*number)),
-                Change::DeleteRange(from, to) => batch.delete_range(key(*from), key(*to)),
-                Change::Other(number) => {
+                TestBatchOp::Put(number, len, fill) => batch.put(key(*number), vec![*fill; *len]),
+                TestBatchOp::Delete(number) => batch.delete(key(*number)),
+                TestBatchOp::DeleteRange(from, to) => batch.delete_range(key(*from), key(*to)),
+                TestBatchOp::Other(number) => {
                     batch.put(vec![RecordKind::OpOrder as u8, *number], vec![1]);
                 }
             }
@@ -349,7 +356,7 @@ mod tests {
         batch
     }
 
-    fn apply_changes(cache: &mut RecordCache, changes: &[Change]) {
+    fn apply_changes(cache: &mut RecordCache, changes: &[TestBatchOp]) {
         cache.apply_batch(&batch(changes));
     }
 
@@ -373,9 +380,15 @@ mod tests {
     #[test]
     fn written_record_is_cached_until_it_is_deleted() {
         let mut cache = RecordCache::with_capacity(1 << 20);
-        apply_changes(&mut cache, &[Change::Put(1, 3, 0), Change::Put(2, 4, 0)]);
+        apply_changes(
+            &mut cache,
+            &[TestBatchOp::Put(1, 3, 0), TestBatchOp::Put(2, 4, 0)],
+        );
         assert_eq!(cache.get(&key(1)).map(<[u8]>::len), Some(3));
-        apply_changes(&mut cache, &[Change::Put(1, 5, 0), Change::Delete(2)]);
+        apply_changes(
+            &mut cache,
+            &[TestBatchOp::Put(1, 5, 0), TestBatchOp::Delete(2)],
+        );
         assert_eq!(cache.get(&key(1)).map(<[u8]>::len), Some(5));
         assert_eq!(cache.get(&key(2)), None);
     }
@@ -383,9 +396,12 @@ mod tests {
     #[test]
     fn record_of_equal_length_is_overwritten_in_place() {
         let mut cache = RecordCache::with_capacity(1 << 20);
-        apply_changes(&mut cache, &[Change::Put(1, 3, 7), Change::Put(2, 3, 7)]);
+        apply_changes(
+            &mut cache,
+            &[TestBatchOp::Put(1, 3, 7), TestBatchOp::Put(2, 3, 7)],
+        );
         let bytes = cache.bytes;
-        apply_changes(&mut cache, &[Change::Put(1, 3, 8)]);
+        apply_changes(&mut cache, &[TestBatchOp::Put(1, 3, 8)]);
         assert_eq!(cache.get(&key(1)), Some(&[8; 3][..]));
         assert_eq!(cache.get(&key(2)), Some(&[7; 3][..]));
         assert_eq!(cache.bytes, bytes);
@@ -394,7 +410,7 @@ mod tests {
     #[test]
     fn range_delete_clears_the_cache_only_if_it_covers_versions() {
         let mut cache = RecordCache::with_capacity(1 << 20);
-        apply_changes(&mut cache, &[Change::Put(1, 3, 0)]);
+        apply_changes(&mut cache, &[TestBatchOp::Put(1, 3, 0)]);
         let mut trim = Batch::new();
         trim.delete_range(
             vec![RecordKind::Outbox as u8],
@@ -402,15 +418,18 @@ mod tests {
         );
         cache.apply_batch(&trim);
         assert!(cache.get(&key(1)).is_some());
-        apply_changes(&mut cache, &[Change::DeleteRange(0, 2)]);
+        apply_changes(&mut cache, &[TestBatchOp::DeleteRange(0, 2)]);
         assert_eq!(cache.get(&key(1)), None);
     }
 
     #[test]
     fn large_record_is_not_cached_and_evicts_its_predecessor() {
         let mut cache = RecordCache::with_capacity(1 << 20);
-        apply_changes(&mut cache, &[Change::Put(1, 3, 0)]);
-        apply_changes(&mut cache, &[Change::Put(1, CACHED_RECORD_BYTES_MAX, 0)]);
+        apply_changes(&mut cache, &[TestBatchOp::Put(1, 3, 0)]);
+        apply_changes(
+            &mut cache,
+            &[TestBatchOp::Put(1, CACHED_RECORD_BYTES_MAX, 0)],
+        );
         assert_eq!(cache.get(&key(1)), None);
     }
 
@@ -418,7 +437,7 @@ mod tests {
     fn cache_stays_within_capacity_and_keeps_the_latest_record() {
         let mut cache = RecordCache::with_capacity(8_192);
         for number in 0..=u8::MAX {
-            apply_changes(&mut cache, &[Change::Put(number, 900, 0)]);
+            apply_changes(&mut cache, &[TestBatchOp::Put(number, 900, 0)]);
             assert!(cache.get(&key(number)).is_some());
         }
         assert!(cache.bytes <= 8_192);
@@ -427,7 +446,7 @@ mod tests {
     #[test]
     fn undersized_cache_stores_nothing() {
         let mut cache = RecordCache::with_capacity(100);
-        apply_changes(&mut cache, &[Change::Put(1, 3, 0)]);
+        apply_changes(&mut cache, &[TestBatchOp::Put(1, 3, 0)]);
         assert_eq!(cache.get(&key(1)), None);
     }
 }

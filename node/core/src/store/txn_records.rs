@@ -10,7 +10,7 @@ use crate::ids::ShardId;
 /// The stored record of one shard's part of a multi-shard transaction, from the prepare phase until
 /// the transaction commits or aborts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Intent {
+pub struct TransactionIntent {
     /// The timestamp in the transaction's op id (its idempotency key).
     pub stamp_ms: u64,
     /// Identifies the transaction in the versions that it writes.
@@ -61,7 +61,7 @@ pub struct CommitDecision {
     pub others: Vec<ShardId>,
 }
 
-impl Intent {
+impl TransactionIntent {
     /// Returns the writes of the `then` branch if `succeeded` (all comparisons held), and those of
     /// the `otherwise` branch if not.
     pub fn writes(&self, succeeded: bool) -> &[IntentWrite] {

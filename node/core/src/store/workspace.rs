@@ -22,7 +22,7 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use meridian_storage::{
-    Batch, DamagedValue, Op, PartialRecord, PartialVisitor, Read, StorageError,
+    Batch, DamagedValue, Op, PartialRecord, PartialScanCallback, Read, StorageError,
 };
 
 /// The callback that a scan calls with each key and record.
@@ -30,7 +30,7 @@ type ScanVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
 /// Buffers the writes of one turn (iteration of the event loop) until they go to the storage engine
 /// as one batch. Reads see these writes on top of the engine's contents.
-pub struct Workspace<'a> {
+pub struct WriteWorkspace<'a> {
     engine: &'a dyn Read,
     /// The new record of each written key, or `None` if the key is deleted.
     pending: BTreeMap<Bytes, Option<Bytes>>,
@@ -40,11 +40,11 @@ pub struct Workspace<'a> {
     has_read_damage: Cell<bool>,
     /// The disjoint ranges to delete from the engine, as a map from start to exclusive end.
     deleted_ranges: BTreeMap<Bytes, Bytes>,
-    hash: Option<EntryHash>,
+    hash: Option<LogEntryWriteHash>,
     size_bytes: usize,
 }
 
-impl<'a> Workspace<'a> {
+impl<'a> WriteWorkspace<'a> {
     /// Creates an empty write buffer over `engine`. If `observe` is set, it hashes the writes of
     /// each log entry, so that checkers can compare replicas.
     pub fn new(engine: &'a dyn Read, observe: bool) -> Self {
@@ -54,7 +54,7 @@ impl<'a> Workspace<'a> {
             damaged: BTreeMap::new(),
             has_read_damage: Cell::new(false),
             deleted_ranges: BTreeMap::new(),
-            hash: observe.then(EntryHash::new),
+            hash: observe.then(LogEntryWriteHash::new),
             size_bytes: 0,
         }
     }
@@ -187,7 +187,7 @@ impl<'a> Workspace<'a> {
     /// writes from this point on.
     pub fn begin_entry(&mut self) {
         if let Some(hash) = &mut self.hash {
-            *hash = EntryHash::new();
+            *hash = LogEntryWriteHash::new();
         }
     }
 
@@ -298,7 +298,7 @@ fn visit_pending(
     written.map_or(ControlFlow::Continue(()), |value| visit(key, value))
 }
 
-impl Read for Workspace<'_> {
+impl Read for WriteWorkspace<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         match self.pending.get(key) {
             Some(written) => self.check_intact(key).map(|()| written.clone()),
@@ -364,7 +364,7 @@ impl Read for Workspace<'_> {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut PartialVisitor<'_>,
+        visit: &mut PartialScanCallback<'_>,
     ) -> Result<(), StorageError> {
         if from >= to {
             return Ok(());
@@ -392,12 +392,12 @@ impl Read for Workspace<'_> {
 
 /// A running hash of the writes that one log entry makes. It is fast and stable, because its
 /// constants are fixed, but does not resist deliberate collisions.
-struct EntryHash {
+struct LogEntryWriteHash {
     state: u64,
     keys: BTreeSet<Bytes>,
 }
 
-impl EntryHash {
+impl LogEntryWriteHash {
     const fn new() -> Self {
         Self {
             state: 0xcbf2_9ce4_8422_2325,
@@ -431,50 +431,50 @@ mod tests {
     use proptest::prelude::*;
 
     #[derive(Clone, Debug)]
-    enum Change {
+    enum TestWrite {
         Put(u8, u8),
         Delete(u8),
         DeleteRange(u8, u8),
     }
 
-    fn any_changes() -> impl Strategy<Value = Vec<Change>> {
+    fn any_changes() -> impl Strategy<Value = Vec<TestWrite>> {
         let key = || 0..24_u8;
         let change = prop_oneof![
-            4 => (key(), any::<u8>()).prop_map(|(key, value)| Change::Put(key, value)),
-            2 => key().prop_map(Change::Delete),
-            1 => (key(), key()).prop_map(|(from, to)| Change::DeleteRange(from, to)),
+            4 => (key(), any::<u8>()).prop_map(|(key, value)| TestWrite::Put(key, value)),
+            2 => key().prop_map(TestWrite::Delete),
+            1 => (key(), key()).prop_map(|(from, to)| TestWrite::DeleteRange(from, to)),
         ];
         prop::collection::vec(change, 0..40)
     }
 
-    fn apply_changes(work: &mut Workspace<'_>, changes: &[Change]) {
+    fn apply_changes(work: &mut WriteWorkspace<'_>, changes: &[TestWrite]) {
         for change in changes {
             match change {
-                Change::Put(key, value) => work.put(vec![*key], vec![*value]),
-                Change::Delete(key) => work.delete(vec![*key]),
-                Change::DeleteRange(from, to) => work.delete_range(vec![*from], vec![*to]),
+                TestWrite::Put(key, value) => work.put(vec![*key], vec![*value]),
+                TestWrite::Delete(key) => work.delete(vec![*key]),
+                TestWrite::DeleteRange(from, to) => work.delete_range(vec![*from], vec![*to]),
             }
         }
     }
 
-    fn apply_to_model(map: &mut BTreeMap<u8, u8>, changes: &[Change]) {
+    fn apply_to_model(map: &mut BTreeMap<u8, u8>, changes: &[TestWrite]) {
         for change in changes {
             match change {
-                Change::Put(key, value) => {
+                TestWrite::Put(key, value) => {
                     map.insert(*key, *value);
                 }
-                Change::Delete(key) => {
+                TestWrite::Delete(key) => {
                     map.remove(key);
                 }
-                Change::DeleteRange(from, to) => map.retain(|key, _| key < from || key >= to),
+                TestWrite::DeleteRange(from, to) => map.retain(|key, _| key < from || key >= to),
             }
         }
     }
 
-    fn engine_with(changes: &[Change]) -> MemoryEngine {
+    fn engine_with(changes: &[TestWrite]) -> MemoryEngine {
         let engine = MemoryEngine::new();
         let empty = MemoryEngine::new();
-        let mut work = Workspace::new(&empty, false);
+        let mut work = WriteWorkspace::new(&empty, false);
         apply_changes(&mut work, changes);
         engine
             .write(&work.into_batch(), Durability::Buffered)
@@ -516,7 +516,7 @@ mod tests {
             apply_to_model(&mut expected, &before);
             apply_to_model(&mut expected, &changes);
             let engine = engine_with(&before);
-            let mut work = Workspace::new(&engine, false);
+            let mut work = WriteWorkspace::new(&engine, false);
             apply_changes(&mut work, &changes);
             let range: Vec<_> =
                 expected.iter().map(|(k, v)| (*k, *v)).filter(|(k, _)| (from..to).contains(k)).collect();
@@ -540,7 +540,7 @@ mod tests {
     #[test]
     fn writes_to_one_record_are_coalesced() {
         let engine = MemoryEngine::new();
-        let mut work = Workspace::new(&engine, false);
+        let mut work = WriteWorkspace::new(&engine, false);
         assert!(work.is_empty());
         for n in 0..9_u8 {
             work.put(&b"k"[..], vec![n]);
@@ -552,14 +552,14 @@ mod tests {
     #[test]
     fn entry_hash_covers_keys_values_kind_and_order_of_its_own_writes() {
         let engine = MemoryEngine::new();
-        let hash = |action: &dyn Fn(&mut Workspace<'_>)| {
-            let mut work = Workspace::new(&engine, true);
+        let hash = |action: &dyn Fn(&mut WriteWorkspace<'_>)| {
+            let mut work = WriteWorkspace::new(&engine, true);
             work.put(&b"earlier"[..], &b"entry"[..]);
             work.begin_entry();
             action(&mut work);
             work.entry_hash()
         };
-        let actions: [&dyn Fn(&mut Workspace<'_>); 7] = [
+        let actions: [&dyn Fn(&mut WriteWorkspace<'_>); 7] = [
             &|_| {},
             &|work| work.put(&b"a"[..], &b"b"[..]),
             &|work| work.put(&b"ab"[..], &b""[..]),
@@ -585,16 +585,16 @@ mod tests {
         hashes.sort_unstable();
         hashes.dedup();
         assert_eq!(hashes.len(), actions.len());
-        let mut unobserved = Workspace::new(&engine, false);
+        let mut unobserved = WriteWorkspace::new(&engine, false);
         unobserved.put(&b"a"[..], &b"b"[..]);
         assert_eq!(unobserved.entry_hash(), 0);
     }
 
     #[test]
     fn engine_error_fails_the_read() {
-        let engine = engine_with(&[Change::Put(1, 1)]);
+        let engine = engine_with(&[TestWrite::Put(1, 1)]);
         engine.corrupt(&[1]);
-        let work = Workspace::new(&engine, false);
+        let work = WriteWorkspace::new(&engine, false);
         assert!(work.get(&[1]).is_err());
         assert!(
             work.scan(&[0], &[9], &mut |_, _| ControlFlow::Continue(()))

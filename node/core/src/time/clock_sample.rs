@@ -11,7 +11,7 @@
 use crate::time::MS;
 
 /// The milliseconds to add to the monotonic clock to get the time of a wall clock.
-pub(super) type Offset = i64;
+pub(super) type ClockOffset = i64;
 
 /// The largest accepted wall-clock time, in the year 3084. Log timestamps can represent three times
 /// this value.
@@ -50,8 +50,8 @@ pub(super) struct ClockSample {
     received_ns: u64,
     /// The highest clock offset reported in the current sampling window. `previous_highest` is that
     /// of the previous window.
-    highest: Offset,
-    previous_highest: Offset,
+    highest: ClockOffset,
+    previous_highest: ClockOffset,
     window_start_ns: u64,
 }
 
@@ -95,7 +95,7 @@ impl ClockSample {
         }
     }
 
-    pub(super) fn estimated_offset(&self) -> Offset {
+    pub(super) fn estimated_offset(&self) -> ClockOffset {
         self.highest.max(self.previous_highest)
     }
 
@@ -116,7 +116,7 @@ impl ClockSample {
     }
 }
 
-pub(super) fn offset(mono_ns: u64, wall_ms: u64) -> Offset {
+pub(super) fn offset(mono_ns: u64, wall_ms: u64) -> ClockOffset {
     let [wall_ms, mono_ms] =
         [wall_ms.min(WALL_MS_MAX), mono_ns / MS].map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
     wall_ms.saturating_sub(mono_ms)

@@ -20,7 +20,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::clock_sample::{CLOCK_TOLERANCE_MS, ClockReport, ClockSample, Offset, offset};
+use super::clock_sample::{CLOCK_TOLERANCE_MS, ClockOffset, ClockReport, ClockSample, offset};
 use crate::ids::NodeId;
 use crate::time::{MS, Now};
 
@@ -50,7 +50,7 @@ pub struct ClusterClock {
     peers: BTreeMap<NodeId, Option<ClockSample>>,
     /// The wall time on which a majority of clocks last agreed, as an offset from this node's
     /// monotonic clock.
-    agreed_offset: Option<Offset>,
+    agreed_offset: Option<ClockOffset>,
     /// Whether `agreed_offset` was adopted from the reports of peers, and this node has not
     /// computed it itself since. While this is set, the node keeps the highest reported value,
     /// because message delay makes every report too low.
@@ -157,7 +157,7 @@ impl ClusterClock {
 
     /// Returns the median offset of the clocks that were reported recently and not set recently, if
     /// more than half of all clocks are close to it.
-    fn majority_offset(&self, now_ns: u64) -> Option<Offset> {
+    fn majority_offset(&self, now_ns: u64) -> Option<ClockOffset> {
         let is_eligible = |clock: &ClockSample| {
             // Before the first agreement all nodes may have just started, so a clock that was never
             // set counts immediately.
@@ -166,7 +166,7 @@ impl ClusterClock {
                 && (is_first || clock.stable_ms() >= STABLE_MS_MIN)
         };
         let eligible = self.samples().map(|(_, clock)| clock).filter(is_eligible);
-        let offsets: Vec<Offset> = eligible.map(|clock| clock.estimated_offset()).collect();
+        let offsets: Vec<ClockOffset> = eligible.map(|clock| clock.estimated_offset()).collect();
         let median_offset = median(
             offsets.clone(),
             self.agreed_offset.unwrap_or_else(|| self.local_offset()),
@@ -179,13 +179,13 @@ impl ClusterClock {
         (near.count().saturating_mul(2) > reporting).then_some(median_offset)
     }
 
-    fn local_offset(&self) -> Offset {
+    fn local_offset(&self) -> ClockOffset {
         self.local.map_or(0, |own| own.estimated_offset())
     }
 
     /// Returns the clock offset on which a majority last agreed. Before the first agreement,
     /// returns the median of all samples as an estimate.
-    fn agreed_or_estimate(&self) -> Offset {
+    fn agreed_or_estimate(&self) -> ClockOffset {
         let all = self.samples().map(|(_, clock)| clock.estimated_offset());
         let guess = || median(all.collect(), self.local_offset()).unwrap_or_default();
         self.agreed_offset.unwrap_or_else(guess)
@@ -193,7 +193,7 @@ impl ClusterClock {
 
     /// Returns the wall clock offset that this node uses: that of its own clock if it is close to
     /// the majority's, and otherwise the majority's.
-    fn effective_offset(&self) -> Offset {
+    fn effective_offset(&self) -> ClockOffset {
         let (local, agreed) = (self.local_offset(), self.agreed_or_estimate());
         if local.abs_diff(agreed) <= CLOCK_TOLERANCE_MS {
             local
@@ -223,7 +223,7 @@ impl ClusterClock {
 
 /// Returns the median. For an even number of offsets, returns the middle one that is closer to
 /// `reference`.
-fn median(mut all: Vec<Offset>, reference: Offset) -> Option<Offset> {
+fn median(mut all: Vec<ClockOffset>, reference: ClockOffset) -> Option<ClockOffset> {
     all.sort_unstable();
     let indexes = [all.len().saturating_sub(1) / 2, all.len() / 2];
     let candidates = indexes

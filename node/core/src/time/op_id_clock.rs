@@ -39,7 +39,7 @@ pub struct OpIdClock {
 /// The current time, together with the timestamp that new op ids (idempotency keys) get at that
 /// time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StampTime {
+pub(crate) struct OpIdClockReading {
     pub(crate) now: Now,
     /// The timestamp that new op ids (idempotency keys) currently get.
     pub(crate) stamp_ms: u64,

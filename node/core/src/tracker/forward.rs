@@ -14,7 +14,7 @@
 //! leader.
 
 use crate::api::message::PeerMessage;
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::api::request::{ReadLevel, Request, Response};
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, RequestId};
@@ -23,7 +23,7 @@ use crate::node_context::NodeContext;
 use crate::time::{MS, Now};
 use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::waiters::Waiter;
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 /// A request that was sent to the presumed leader of a group.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ pub(crate) struct ForwardedRequest {
 impl RequestTracker {
     /// Forwards a request to the leader of its group. An eventual read of a multi-zone group goes
     /// to the nearest replica instead.
-    pub(crate) fn forward(&mut self, node: &NodeContext, routed: &Routed, request: Request) {
+    pub(crate) fn forward(&mut self, node: &NodeContext, routed: &RoutedRequest, request: Request) {
         if routed.group.spans_zones() && is_eventual(&request) {
             let this_node = node.config.node;
             let nearest = node.nearest_voter(routed.group, |other| *other != this_node);
@@ -53,7 +53,7 @@ impl RequestTracker {
     pub(crate) fn forward_to_leader(
         &mut self,
         node: &NodeContext,
-        routed: &Routed,
+        routed: &RoutedRequest,
         reason: WaitReason,
         mut request: Request,
     ) {
@@ -79,7 +79,7 @@ impl RequestTracker {
     pub(crate) fn forward_to(
         &mut self,
         node: &NodeContext,
-        routed: &Routed,
+        routed: &RoutedRequest,
         to: Option<NodeId>,
         mut request: Request,
     ) {
@@ -201,14 +201,18 @@ impl NodeContext {
     /// and decides the client's error itself.
     pub(crate) fn not_leader_error(
         group: GroupId,
-        origin: Origin,
+        origin: RequestOrigin,
         leader: Option<NodeId>,
     ) -> Error {
         match (leader, origin) {
-            (None, Origin::Driver(_)) if group.spans_zones() => Error::NoQuorum,
-            (_, Origin::Driver(_) | Origin::Peer(..) | Origin::Core | Origin::Internal(_)) => {
-                Error::NotLeader { leader }
-            }
+            (None, RequestOrigin::Driver(_)) if group.spans_zones() => Error::NoQuorum,
+            (
+                _,
+                RequestOrigin::Driver(_)
+                | RequestOrigin::Peer(..)
+                | RequestOrigin::Core
+                | RequestOrigin::Internal(_),
+            ) => Error::NotLeader { leader },
         }
     }
 
@@ -224,31 +228,35 @@ impl NodeContext {
 /// Returns whether a request may be forwarded. Only the node that first received it may do so. The
 /// `Reincarnate` and `AlterReport` requests, which may be sent to any node, get one more hop, which
 /// this function records in `request`.
-fn claim_forward_hop(origin: Origin, request: &mut Request) -> bool {
+fn claim_forward_hop(origin: RequestOrigin, request: &mut Request) -> bool {
     match (origin, request) {
-        (Origin::Driver(_) | Origin::Core, _) => true,
+        (RequestOrigin::Driver(_) | RequestOrigin::Core, _) => true,
         (
-            Origin::Peer(..),
+            RequestOrigin::Peer(..),
             Request::Reincarnate {
                 forwarded: was_forwarded,
                 ..
             }
-            | Request::AlterReport {
+            | Request::GroupReport {
                 forwarded: was_forwarded,
                 ..
             },
         ) => !std::mem::replace(was_forwarded, true),
-        (Origin::Peer(..) | Origin::Internal(_), _) => false,
+        (RequestOrigin::Peer(..) | RequestOrigin::Internal(_), _) => false,
     }
 }
 
 /// Returns the error for a request that cannot be forwarded.
-const fn cannot_forward_error(routed: &Routed, leader: Option<NodeId>) -> Error {
+const fn cannot_forward_error(routed: &RoutedRequest, leader: Option<NodeId>) -> Error {
     match (leader, routed.origin) {
-        (None, Origin::Driver(_)) => Error::NoQuorum,
-        (_, Origin::Driver(_) | Origin::Peer(..) | Origin::Core | Origin::Internal(_)) => {
-            Error::NotLeader { leader }
-        }
+        (None, RequestOrigin::Driver(_)) => Error::NoQuorum,
+        (
+            _,
+            RequestOrigin::Driver(_)
+            | RequestOrigin::Peer(..)
+            | RequestOrigin::Core
+            | RequestOrigin::Internal(_),
+        ) => Error::NotLeader { leader },
     }
 }
 
@@ -262,7 +270,7 @@ fn no_response_error(request: &Request) -> Error {
         Request::LeaseAcquire(acquire) => Some(acquire.op_id),
         Request::KeyspaceCreate(_)
         | Request::KeyspaceAlter(_)
-        | Request::AlterReport { .. }
+        | Request::GroupReport { .. }
         | Request::KeyspaceDelete { .. }
         | Request::UpgradeFinish
         | Request::Nodes(_)
@@ -282,7 +290,7 @@ fn no_response_error(request: &Request) -> Error {
         | Request::ReplicaHealth
         | Request::ViewOpen { .. }
         | Request::ViewClose { .. }
-        | Request::AtHome(_)
+        | Request::ForwardToHome(_)
         | Request::Internal(_) => None,
     };
     let effect = EffectStatus::None;

@@ -20,8 +20,8 @@ use waiters::{ForwardDedup, Waiter, WaiterTable};
 
 use crate::api::internal::InternalRequest;
 use crate::api::message::PeerMessage;
-use crate::api::origin::Origin;
-use crate::api::output::{Observation, Outputs, PinnedState, Stage};
+use crate::api::origin::RequestOrigin;
+use crate::api::output::{CrashPoint, Observation, Outputs, PinnedSnapshot};
 use crate::api::request::{Read, Request, Response};
 use crate::api::transaction::TransactionId;
 use crate::error::Error;
@@ -42,8 +42,8 @@ pub(crate) struct RequestTracker {
 }
 
 /// The sender, deadline and target Raft group of a request that has been routed.
-pub(crate) struct Routed {
-    pub(crate) origin: Origin,
+pub(crate) struct RoutedRequest {
+    pub(crate) origin: RequestOrigin,
     pub(crate) deadline_ns: u64,
     /// Whether the core has shortened the client's deadline. See [`Waiter::deadline_capped`].
     pub(crate) deadline_capped: bool,
@@ -52,7 +52,7 @@ pub(crate) struct Routed {
 
 /// A read that is ready to be served: its sender, the read, the store snapshot to read from if it
 /// needs one, and the applied index of its group (0 if it reads from a keyspace-wide view).
-pub(crate) type ReadyRead = (Origin, Read, (Option<PinnedState>, u64));
+pub(crate) type ReadyRead = (RequestOrigin, Read, (Option<PinnedSnapshot>, u64));
 
 /// A request that the core sends on its own behalf rather than for a client, such as a two-phase
 /// commit message.
@@ -110,12 +110,12 @@ impl RequestTracker {
     }
 
     /// Sends the result of a request to its sender: a client, another node, or this core itself.
-    pub(crate) fn respond(&mut self, origin: Origin, result: Result<Response, Error>) {
+    pub(crate) fn respond(&mut self, origin: RequestOrigin, result: Result<Response, Error>) {
         match origin {
-            Origin::Driver(id) => self.out.replies.push((id, result)),
-            Origin::Core => {}
-            Origin::Internal(ticket) => self.internal_responses.push((ticket, result)),
-            Origin::Peer(node, id) => {
+            RequestOrigin::Driver(id) => self.out.replies.push((id, result)),
+            RequestOrigin::Core => {}
+            RequestOrigin::Internal(ticket) => self.internal_responses.push((ticket, result)),
+            RequestOrigin::Peer(node, id) => {
                 let result = Box::new(result.map(Response::into_wire_form));
                 let message = PeerMessage::ForwardResponse { id, result };
                 self.out.messages.push((node, message));
@@ -139,7 +139,7 @@ impl RequestTracker {
 
     pub(crate) fn register_request(
         &mut self,
-        routed: &Routed,
+        routed: &RoutedRequest,
         reason: WaitReason,
     ) -> Option<RequestId> {
         self.register_waiter(Waiter::for_request(routed, reason))
@@ -169,10 +169,12 @@ impl RequestTracker {
         &mut self,
         node: &NodeContext,
         id: TransactionId,
-        stage: Stage,
+        stage: CrashPoint,
     ) {
         if node.config.observe {
-            self.out.observations.push(Observation::Stage { id, stage });
+            self.out
+                .observations
+                .push(Observation::CrashPointReached { id, stage });
         }
     }
 

@@ -47,7 +47,7 @@ pub(crate) enum WaitReason {
     /// The response of another shard about the state of its leases.
     LeaseCheck(Box<LeaseCheck>),
     /// A replica that is recent enough for a request's consistency level.
-    Level(Box<LevelWait>),
+    Level(Box<ReadLevelWait>),
     /// Waits until every mirror serves a snapshot of the home zone that was taken after the request
     /// arrived.
     MirrorCut,
@@ -112,7 +112,7 @@ pub(crate) enum InternalWait {
     Inquiry { group: GroupId, id: TransactionId },
     /// A shard leader's response to the request to take its snapshot for a view (a keyspace-wide
     /// read snapshot).
-    ViewPin(PinTarget),
+    ViewPin(ViewPinTarget),
     /// A shard leader's confirmation that the snapshot that it took for a view (a keyspace-wide
     /// read snapshot) is valid.
     ViewConfirm { view: u64, shard: ShardId },
@@ -134,7 +134,7 @@ pub(crate) enum InternalWait {
 /// The shard replica that was asked to take (pin) its snapshot for a view, a read snapshot of the
 /// entire keyspace.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PinTarget {
+pub(crate) struct ViewPinTarget {
     pub(crate) view: u64,
     pub(crate) shard: ShardId,
     /// The node that is believed to lead the shard.
@@ -143,7 +143,7 @@ pub(crate) struct PinTarget {
 
 /// The reason why a read waits on this node before it can meet its consistency level.
 #[derive(Clone, Debug)]
-pub(crate) enum LevelWait {
+pub(crate) enum ReadLevelWait {
     /// A read waits for the local replica of a group to catch up.
     Read(GroupId, Box<Read>),
     /// A request for this node's state of a key waits until the group has applied the given log
@@ -153,7 +153,7 @@ pub(crate) enum LevelWait {
     Forwarded(GroupId),
 }
 
-impl LevelWait {
+impl ReadLevelWait {
     /// Returns the group whose replica has to catch up.
     pub(crate) const fn group(&self) -> GroupId {
         match self {
@@ -214,14 +214,14 @@ pub(crate) struct ZoneReadCall {
     /// The zone that the request was sent to.
     pub(crate) zone: ZoneId,
     /// The recipient in that zone.
-    pub(crate) target: ZoneTarget,
+    pub(crate) target: ZoneReadTarget,
     /// The number of attempts so far.
     pub(crate) attempts: u32,
 }
 
 /// The recipient of a multi-zone read within one zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ZoneTarget {
+pub(crate) enum ZoneReadTarget {
     /// The leader of a group, which returns the group's latest state.
     Leader(GroupId),
     /// A node with a replica or mirror of a shard, which returns the state of that copy.

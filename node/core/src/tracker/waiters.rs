@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::api::lease::LeaseAcquire;
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, RequestId};
 use crate::limits::WAITERS_MAX;
 use crate::time::Now;
-use crate::tracker::Routed;
+use crate::tracker::RoutedRequest;
 use crate::tracker::forward::ForwardedRequest;
 use crate::tracker::wait_reason::{InternalWait, WaitReason};
 
@@ -23,7 +23,7 @@ const FIRST_TICKET_BITS: u32 = 55;
 /// A request that waits for an event.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiter {
-    pub(crate) origin: Origin,
+    pub(crate) origin: RequestOrigin,
     pub(crate) deadline_ns: u64,
     /// Whether the core has set a deadline earlier than the client's. A read that misses such a
     /// deadline fails with `NO_QUORUM`.
@@ -35,7 +35,7 @@ pub(crate) struct Waiter {
 
 impl Waiter {
     /// Creates a waiter for a routed request.
-    pub(crate) const fn for_request(routed: &Routed, reason: WaitReason) -> Self {
+    pub(crate) const fn for_request(routed: &RoutedRequest, reason: WaitReason) -> Self {
         Self {
             origin: routed.origin,
             deadline_ns: routed.deadline_ns,
@@ -48,7 +48,7 @@ impl Waiter {
     /// Creates a waiter for an operation that the core started on its own behalf.
     pub(crate) const fn internal(wait: InternalWait, deadline_ns: u64) -> Self {
         Self {
-            origin: Origin::Core,
+            origin: RequestOrigin::Core,
             deadline_ns,
             deadline_capped: false,
             reason: WaitReason::Internal(wait),
@@ -158,9 +158,9 @@ impl WaiterTable {
     /// `this_node` has forwarded.
     pub(crate) fn take_client_requests(&mut self, this_node: NodeId) -> Vec<Waiter> {
         self.extract(|waiter| match waiter.origin {
-            Origin::Driver(_) => true,
-            Origin::Peer(node, _) => node != this_node,
-            Origin::Core | Origin::Internal(_) => false,
+            RequestOrigin::Driver(_) => true,
+            RequestOrigin::Peer(node, _) => node != this_node,
+            RequestOrigin::Core | RequestOrigin::Internal(_) => false,
         })
     }
 

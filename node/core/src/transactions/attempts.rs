@@ -2,41 +2,41 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::origin::Origin;
-use crate::api::transaction::{Transaction, TransactionId, TransactionPart, Vote};
+use crate::api::origin::RequestOrigin;
+use crate::api::transaction::{PrepareVote, Transaction, TransactionId, TransactionPart};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
 /// The coordinator's state for one attempt of a transaction over several shards.
 #[derive(Debug)]
-pub(crate) struct Coordination {
+pub(crate) struct CoordinatedAttempt {
     /// The senders that wait for the result: that of the client's request, and those of any retries
     /// that arrived during the attempt.
-    pub(super) origins: Vec<Origin>,
+    pub(super) origins: Vec<RequestOrigin>,
     /// The time at which the client stops waiting.
     pub(super) deadline_ns: u64,
     pub(super) anchor: GroupId,
     pub(super) term: u64,
     pub(super) transaction: Transaction,
     pub(super) parts: BTreeMap<ShardId, TransactionPart>,
-    pub(super) votes: BTreeMap<ShardId, Vote>,
+    pub(super) votes: BTreeMap<ShardId, PrepareVote>,
     pub(super) is_deciding: bool,
 }
 
 /// The transaction attempts that this core coordinates. There is one table per core rather than per
 /// group, because the attempts are reported and limited together.
 #[derive(Default)]
-pub(crate) struct Coordinations {
-    pub(super) open: BTreeMap<TransactionId, Coordination>,
+pub(crate) struct CoordinatedAttempts {
+    pub(super) open: BTreeMap<TransactionId, CoordinatedAttempt>,
     pub(super) by_op_id: BTreeMap<(KeyspaceId, u128), TransactionId>,
 }
 
-impl Coordinations {
+impl CoordinatedAttempts {
     pub(crate) fn contains(&self, id: TransactionId) -> bool {
         self.open.contains_key(&id)
     }
 
     /// Removes a transaction attempt from the table, and returns its state.
-    pub(super) fn close(&mut self, id: TransactionId) -> Option<Coordination> {
+    pub(super) fn close(&mut self, id: TransactionId) -> Option<CoordinatedAttempt> {
         let attempt = self.open.remove(&id)?;
         let transaction = &attempt.transaction;
         self.by_op_id
@@ -46,13 +46,13 @@ impl Coordinations {
 
     /// Removes all transaction attempts after a store failure, and returns the request senders that
     /// wait for their results.
-    pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
+    pub(crate) fn take_origins(&mut self) -> Vec<RequestOrigin> {
         let attempts = std::mem::take(self).open.into_values();
         attempts.flat_map(|attempt| attempt.origins).collect()
     }
 }
 
-impl Coordination {
+impl CoordinatedAttempt {
     pub(super) fn participants(&self) -> Vec<ShardId> {
         let shards = self.parts.keys().copied();
         shards.filter(|shard| *shard != self.anchor.shard).collect()

@@ -26,9 +26,9 @@ use std::collections::BTreeMap;
 use meridian_causal::OpId;
 use rand::Rng;
 
-use crate::api::internal::{InternalRequest, InternalResponse, Prepare};
+use crate::api::internal::{InternalRequest, InternalResponse, PrepareRequest};
 use crate::api::node_condition::needs_disk_space;
-use crate::api::output::Stage;
+use crate::api::output::CrashPoint;
 use crate::api::request::Response;
 use crate::api::transaction::{
     ActionResult, Transaction, TransactionId, TransactionPart, TransactionResult, TxnDecision,
@@ -38,7 +38,7 @@ use crate::consensus::Group;
 use crate::core::Core;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, ShardId};
-use crate::leader::zone_progress::ZoneProgress;
+use crate::leader::zone_progress::ZoneReplicationProgress;
 use crate::limits::{COORDINATIONS_MAX, PREPARE_MS_MAX};
 use crate::log::command::Op;
 use crate::log::two_phase::{DecideOp, TransactOp};
@@ -47,8 +47,8 @@ use crate::requests::validate_write::admit_transaction;
 use crate::shard::action_results;
 use crate::tracker::wait_reason::{InternalWait, WaitReason};
 use crate::tracker::waiters::Waiter;
-use crate::tracker::{CallTarget, InternalCall, RequestTracker, Routed};
-use crate::transactions::attempts::Coordination;
+use crate::tracker::{CallTarget, InternalCall, RequestTracker, RoutedRequest};
+use crate::transactions::attempts::CoordinatedAttempt;
 
 /// The maximum number of times that a `Prepare` is redirected to a participant's new leader.
 const PREPARE_REDIRECTS_MAX: u32 = 3;
@@ -56,7 +56,7 @@ const PREPARE_REDIRECTS_MAX: u32 = 3;
 impl Core {
     /// Handles a transaction at the leader of the shard that coordinates it (its anchor shard). A
     /// single-shard transaction is proposed as one log entry; any other starts a two-phase commit.
-    pub(crate) fn handle_transaction(&mut self, routed: Routed, transaction: Transaction) {
+    pub(crate) fn handle_transaction(&mut self, routed: RoutedRequest, transaction: Transaction) {
         let needs_space = needs_disk_space(transaction.then.iter().chain(&transaction.otherwise));
         let can_begin = self.with_group(routed.group, |replica, node, tracker| {
             admit_transaction(&replica.group, node, tracker, &routed, needs_space)
@@ -104,7 +104,7 @@ impl Core {
 
     fn start_coordination(
         &mut self,
-        routed: Routed,
+        routed: RoutedRequest,
         transaction: Transaction,
         parts: BTreeMap<ShardId, TransactionPart>,
     ) {
@@ -127,7 +127,7 @@ impl Core {
         }
         let id = TransactionId::new(routed.group, self.rng.random());
         self.coordinations.by_op_id.insert(op_key, id);
-        let coordination = Coordination {
+        let coordination = CoordinatedAttempt {
             origins: vec![routed.origin],
             deadline_ns: routed.deadline_ns,
             anchor: routed.group,
@@ -139,7 +139,8 @@ impl Core {
         };
         let participants = coordination.participants();
         self.coordinations.open.insert(id, coordination);
-        self.tracker.observe_txn_stage(&self.node, id, Stage::Began);
+        self.tracker
+            .observe_txn_stage(&self.node, id, CrashPoint::Began);
         for shard in participants {
             self.send_prepare(id, shard, 0);
         }
@@ -150,7 +151,7 @@ impl Core {
             return;
         };
         let keyspace = attempt.transaction.keyspace;
-        let prepare = Prepare {
+        let prepare = PrepareRequest {
             keyspace,
             shard,
             id,
@@ -197,7 +198,8 @@ impl Core {
                     attempt.votes.insert(shard, vote);
                 }
                 if attempt.votes.len() + 1 < attempt.parts.len() {
-                    self.tracker.observe_txn_stage(&self.node, id, Stage::Voted);
+                    self.tracker
+                        .observe_txn_stage(&self.node, id, CrashPoint::Voted);
                 } else {
                     self.propose_decision(id);
                 }
@@ -230,7 +232,7 @@ impl Core {
     /// transaction.
     fn propose_decision(&mut self, id: TransactionId) {
         self.tracker
-            .observe_txn_stage(&self.node, id, Stage::Deciding);
+            .observe_txn_stage(&self.node, id, CrashPoint::Deciding);
         let Some(attempt) = self.coordinations.open.get(&id) else {
             return;
         };
@@ -300,7 +302,7 @@ impl Core {
                     transacted.results =
                         merge_results(&attempt, &transacted, |key| shard_of(key, shards));
                     self.tracker
-                        .observe_txn_stage(&self.node, id, Stage::Announced);
+                        .observe_txn_stage(&self.node, id, CrashPoint::DecisionAnnounced);
                     let calls = self.with_group(group, |replica, node, _| {
                         replica
                             .leader_state
@@ -312,7 +314,8 @@ impl Core {
                 let origins = std::mem::take(&mut attempt.origins);
                 let response = Response::Transacted(transacted);
                 self.with_group(group, |replica, node, tracker| {
-                    let progress = ZoneProgress::new(node, &replica.group, &replica.replication);
+                    let progress =
+                        ZoneReplicationProgress::new(node, &replica.group, &replica.replication);
                     let acks = &mut replica.leader_state.zone_acks;
                     acks.respond_to_transaction(
                         &progress,
@@ -360,16 +363,21 @@ impl Core {
     fn finish_aborted_attempt(
         &mut self,
         id: TransactionId,
-        mut attempt: Coordination,
+        mut attempt: CoordinatedAttempt,
         error: Error,
     ) {
         self.tracker
-            .observe_txn_stage(&self.node, id, Stage::Aborted);
+            .observe_txn_stage(&self.node, id, CrashPoint::Aborted);
         self.send_verdict(id, &attempt, TxnDecision::Aborted);
         respond_once(&mut attempt, Err(error), &mut self.tracker);
     }
 
-    fn send_verdict(&mut self, id: TransactionId, attempt: &Coordination, verdict: TxnDecision) {
+    fn send_verdict(
+        &mut self,
+        id: TransactionId,
+        attempt: &CoordinatedAttempt,
+        verdict: TxnDecision,
+    ) {
         let keyspace = attempt.transaction.keyspace;
         for shard in attempt.participants() {
             if let Some(group) = self.node.serving_group(keyspace, shard) {
@@ -424,7 +432,7 @@ impl Core {
 }
 
 fn respond_once(
-    attempt: &mut Coordination,
+    attempt: &mut CoordinatedAttempt,
     result: Result<Response, Error>,
     tracker: &mut RequestTracker,
 ) {
@@ -442,7 +450,7 @@ fn shard_timeout_error() -> Error {
 /// Merges a transaction's results from all shards, in the order of the actions in the branch that
 /// was executed (`then` or `otherwise`).
 fn merge_results(
-    attempt: &Coordination,
+    attempt: &CoordinatedAttempt,
     anchor: &TransactionResult,
     shard_of: impl Fn(&[u8]) -> ShardId,
 ) -> Vec<ActionResult> {

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::api::fields::{check_fields, check_unreserved};
 use crate::api::put_then_add::check_repeated_writes;
-use crate::api::transaction::{Action, Compare, Transaction, TransactionPart};
+use crate::api::transaction::{
+    Transaction, TransactionAction, TransactionComparison, TransactionPart,
+};
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::limits::{
@@ -21,16 +23,27 @@ impl NodeContext {
             operations,
             TRANSACTION_OPERATIONS_MAX,
         )?;
-        let compared: usize = transaction.compare.iter().map(Compare::encoded_bytes).sum();
+        let compared: usize = transaction
+            .compare
+            .iter()
+            .map(TransactionComparison::encoded_bytes)
+            .sum();
         let actions = transaction.then.iter().chain(&transaction.otherwise);
-        let bytes = compared + actions.clone().map(Action::encoded_bytes).sum::<usize>();
+        let bytes = compared
+            + actions
+                .clone()
+                .map(TransactionAction::encoded_bytes)
+                .sum::<usize>();
         check_limit(
             "the transaction size in bytes",
             bytes,
             TRANSACTION_BYTES_MAX,
         )?;
-        let compared = transaction.compare.iter().filter_map(Compare::key);
-        for key in compared.chain(actions.clone().map(Action::key)) {
+        let compared = transaction
+            .compare
+            .iter()
+            .filter_map(TransactionComparison::key);
+        for key in compared.chain(actions.clone().map(TransactionAction::key)) {
             if key.is_empty() {
                 let message = "the key must not be empty".to_owned();
                 return Err(Error::InvalidArgument { message });
@@ -39,7 +52,7 @@ impl NodeContext {
             check_unreserved(key)?;
         }
         for action in actions {
-            if let Action::Write { content, .. } = action {
+            if let TransactionAction::Write { content, .. } = action {
                 check_fields(content)?;
                 let bytes = content.size_bytes();
                 check_limit("the value size in bytes", bytes, VALUE_SIZE_BYTES_MAX)?;
@@ -62,12 +75,12 @@ impl NodeContext {
         let mut parts: BTreeMap<ShardId, TransactionPart> = BTreeMap::new();
         for compare in &transaction.compare {
             let shard = match compare {
-                Compare::RangeUnchanged { shard, .. } => *shard,
-                Compare::Unchanged { key, .. }
-                | Compare::Absent { key }
-                | Compare::Exists { key }
-                | Compare::Value { key, .. }
-                | Compare::Context { key, .. } => keyspace.shard_of(key),
+                TransactionComparison::RangeUnchanged { shard, .. } => *shard,
+                TransactionComparison::Unchanged { key, .. }
+                | TransactionComparison::Absent { key }
+                | TransactionComparison::Exists { key }
+                | TransactionComparison::Value { key, .. }
+                | TransactionComparison::Context { key, .. } => keyspace.shard_of(key),
             };
             if shard.0 >= keyspace.shards {
                 let message = format!("the keyspace has no shard {}", shard.0);

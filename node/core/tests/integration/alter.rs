@@ -4,13 +4,13 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::request::{AlterRequest, KeyspaceAlter, Request, Response};
+use meridian_core::api::request::{AlterAction, KeyspaceAlter, Request, Response};
 use meridian_core::catalog::{Mode, PolicyChange};
 use meridian_core::ids::KeyspaceId;
 use meridian_core::store::keys::MirrorPointerKey;
 use meridian_storage::Read as _;
 
-use crate::three_zones::{TICK_MS, World, ZONES};
+use crate::three_zones::{SimulatedZones, TICK_MS, ZONES};
 
 /// The keys of the acknowledged writes, all of which must exist at the end of a test.
 #[derive(Default)]
@@ -19,7 +19,7 @@ struct AckedWrites(Vec<String>);
 impl AckedWrites {
     /// Writes one new key in each zone and records the acknowledged keys. A write that is rejected
     /// with `KeyspaceMoving`, because an alter is switching over, is not recorded.
-    fn write_in_each_zone(&mut self, world: &mut World) {
+    fn write_in_each_zone(&mut self, world: &mut SimulatedZones) {
         for zone in 0..ZONES {
             let key = format!("z{zone}-{}", self.0.len());
             match world.write(zone, &key, &key) {
@@ -30,14 +30,14 @@ impl AckedWrites {
         }
     }
 
-    fn assert_all_present(&self, world: &World) {
+    fn assert_all_present(&self, world: &SimulatedZones) {
         for key in &self.0 {
             assert_eq!(world.converged_values(key), [key.as_str()]);
         }
     }
 }
 
-fn request_alter(world: &mut World, action: AlterRequest) -> Result<Response, Error> {
+fn request_alter(world: &mut SimulatedZones, action: AlterAction) -> Result<Response, Error> {
     let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
         name: "default".to_owned(),
         request: action,
@@ -46,14 +46,14 @@ fn request_alter(world: &mut World, action: AlterRequest) -> Result<Response, Er
     world.request(0, request).unwrap()
 }
 
-fn change_to(mode: Mode) -> AlterRequest {
-    AlterRequest::Change(PolicyChange {
+fn change_to(mode: Mode) -> AlterAction {
+    AlterAction::Change(PolicyChange {
         mode: Some(mode),
         ..PolicyChange::default()
     })
 }
 
-fn mode_at(world: &World, node: usize) -> Mode {
+fn mode_at(world: &SimulatedZones, node: usize) -> Mode {
     let core = world.nodes[node].core.as_ref().unwrap();
     let catalog = core.catalog();
     let keyspace = catalog.keyspace_named("default").unwrap();
@@ -62,7 +62,7 @@ fn mode_at(world: &World, node: usize) -> Mode {
 
 /// Runs the cluster, with clients writing, until the keyspace has the mode `target` in every node's
 /// catalog.
-fn run_until_mode(world: &mut World, target: Mode, acked: &mut AckedWrites) {
+fn run_until_mode(world: &mut SimulatedZones, target: Mode, acked: &mut AckedWrites) {
     for _ in 0..400 {
         world.run(50);
         acked.write_in_each_zone(world);
@@ -82,7 +82,7 @@ fn run_until_mode(world: &mut World, target: Mode, acked: &mut AckedWrites) {
 
 #[test]
 fn no_acknowledged_write_is_lost_when_altering_to_sync_and_back() {
-    let mut world = World::new(2);
+    let mut world = SimulatedZones::new(2);
     let mut acked = AckedWrites::default();
     for _ in 0..30 {
         acked.write_in_each_zone(&mut world);
@@ -104,7 +104,7 @@ fn no_acknowledged_write_is_lost_when_altering_to_sync_and_back() {
 }
 
 /// Overwrites ten keys repeatedly for more than a minute.
-fn overwrite_keys(world: &mut World) {
+fn overwrite_keys(world: &mut SimulatedZones) {
     let value = "v".repeat(8 << 10);
     for n in 0..1_500 {
         world
@@ -118,7 +118,7 @@ fn overwrite_keys(world: &mut World) {
 /// keyspace nor the one that replaces it accepts their writes must be very short.
 #[test]
 fn alter_does_not_wait_for_overwritten_versions() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     overwrite_keys(&mut world);
     request_alter(&mut world, change_to(Mode::Sync)).unwrap();
     let (mut ticks, mut rejected) = (0, 0);
@@ -136,7 +136,7 @@ fn alter_does_not_wait_for_overwritten_versions() {
 
 #[test]
 fn siblings_and_deletes_survive_an_alter() {
-    let mut world = World::new(2);
+    let mut world = SimulatedZones::new(2);
     world.write(0, "deleted", "once").unwrap();
     world.write(0, "both", "first").unwrap();
     world.run(1_000);
@@ -157,7 +157,7 @@ fn siblings_and_deletes_survive_an_alter() {
 /// Runs until an alter begins to stop writes to (seal) the old keyspace, then isolates the last
 /// zone so that the replacement keyspace cannot take over the name. Returns the id of the old
 /// keyspace.
-fn isolate_zone_while_sealing(world: &mut World) -> KeyspaceId {
+fn isolate_zone_while_sealing(world: &mut SimulatedZones) -> KeyspaceId {
     for _ in 0..400 {
         world.run(TICK_MS);
         let catalog = world.nodes[0].core.as_ref().unwrap().catalog();
@@ -173,12 +173,12 @@ fn isolate_zone_while_sealing(world: &mut World) -> KeyspaceId {
 
 #[test]
 fn sealed_group_rejects_writes_and_views_until_the_round_is_abandoned() {
-    let mut world = World::new(2);
+    let mut world = SimulatedZones::new(2);
     let mut acked = AckedWrites::default();
     acked.write_in_each_zone(&mut world);
     request_alter(&mut world, change_to(Mode::Sync)).unwrap();
     let keyspace = isolate_zone_while_sealing(&mut world);
-    let open_view = |world: &mut World| world.request(0, Request::ViewOpen { keyspace });
+    let open_view = |world: &mut SimulatedZones| world.request(0, Request::ViewOpen { keyspace });
     assert_eq!(open_view(&mut world), Some(Err(Error::KeyspaceMoving)));
     let rejected = world.write(0, "k", "v");
     assert_eq!(rejected, Err(Error::KeyspaceMoving));
@@ -196,7 +196,7 @@ fn sealed_group_rejects_writes_and_views_until_the_round_is_abandoned() {
 /// may serve it.
 #[test]
 fn mirror_does_not_serve_a_successor_before_it_takes_over() {
-    let mut world = World::new(2);
+    let mut world = SimulatedZones::new(2);
     let mut acked = AckedWrites::default();
     acked.write_in_each_zone(&mut world);
     world.isolated[2] = true;
@@ -205,8 +205,8 @@ fn mirror_does_not_serve_a_successor_before_it_takes_over() {
         interval_ms: Some(500),
         ..PolicyChange::default()
     };
-    request_alter(&mut world, AlterRequest::Change(snapshot)).unwrap();
-    let has_mirror = |world: &World| {
+    request_alter(&mut world, AlterAction::Change(snapshot)).unwrap();
+    let has_mirror = |world: &SimulatedZones| {
         let core = world.nodes[0].core.as_ref().unwrap();
         let newest = core.catalog().keyspaces.keys().copied().max();
         let pointer = MirrorPointerKey::encode(newest.unwrap());
@@ -222,7 +222,7 @@ fn mirror_does_not_serve_a_successor_before_it_takes_over() {
 
 #[test]
 fn isolated_zone_blocks_an_alter_but_not_clients_and_the_alter_can_be_cancelled() {
-    let mut world = World::new(2);
+    let mut world = SimulatedZones::new(2);
     let mut acked = AckedWrites::default();
     acked.write_in_each_zone(&mut world);
     world.run(1_000);
@@ -235,7 +235,7 @@ fn isolated_zone_blocks_an_alter_but_not_clients_and_the_alter_can_be_cancelled(
         acked.0.push(key);
     }
     assert_eq!(mode_at(&world, 0), Mode::Async);
-    request_alter(&mut world, AlterRequest::Cancel).unwrap();
+    request_alter(&mut world, AlterAction::Cancel).unwrap();
     world.isolated[2] = false;
     world.run(10_000);
     assert!(
@@ -246,6 +246,6 @@ fn isolated_zone_blocks_an_alter_but_not_clients_and_the_alter_can_be_cancelled(
         "nothing is left of the successor"
     );
     acked.assert_all_present(&world);
-    let again = request_alter(&mut world, AlterRequest::Cancel).unwrap_err();
+    let again = request_alter(&mut world, AlterAction::Cancel).unwrap_err();
     assert!(matches!(again, Error::InvalidArgument { .. }), "{again}");
 }

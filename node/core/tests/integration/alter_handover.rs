@@ -7,11 +7,11 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::request::{
-    AlterRequest, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
+    AlterAction, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
 };
-use meridian_core::api::transaction::{Action, Transaction};
+use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
-use meridian_core::catalog::{Alter, Mode, Policy, PolicyChange};
+use meridian_core::catalog::{KeyspaceReplacement, Mode, Policy, PolicyChange};
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::{
     ANTI_ENTROPY_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX, LEASE_NAME_BYTES_MAX,
@@ -19,7 +19,7 @@ use meridian_core::limits::{
 use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 use meridian_core::{Error, Input};
 
-use crate::three_zones::{TICK_MS, World, ZONES};
+use crate::three_zones::{SimulatedZones, TICK_MS, ZONES};
 
 const SHARDS: u16 = 2;
 const TTL_MS: u64 = 20_000;
@@ -44,8 +44,8 @@ fn policy(mode: Mode) -> Policy {
     }
 }
 
-fn cluster(mode: Mode) -> World {
-    let mut world = World::with_policy(SHARDS, policy(mode));
+fn cluster(mode: Mode) -> SimulatedZones {
+    let mut world = SimulatedZones::with_policy(SHARDS, policy(mode));
     world.finish_upgrade();
     world
 }
@@ -75,12 +75,12 @@ fn all_mode_changes() -> impl Iterator<Item = (Mode, Mode)> {
     pairs.filter(|(from, to)| from != to || *from == Mode::Snapshot)
 }
 
-impl World {
+impl SimulatedZones {
     fn request_at_home(&mut self, node: usize, request: Request) -> Result<Response, Error> {
-        self.request_within(node, Request::AtHome(Box::new(request)), 2_000)
+        self.request_within(node, Request::ForwardToHome(Box::new(request)), 2_000)
     }
 
-    fn start_alter(&mut self, action: AlterRequest) {
+    fn start_alter(&mut self, action: AlterAction) {
         let alter = KeyspaceAlter {
             name: "default".to_owned(),
             request: action,
@@ -107,11 +107,11 @@ impl World {
     }
 
     fn alter(&mut self, change: PolicyChange) {
-        self.start_alter(AlterRequest::Change(change));
+        self.start_alter(AlterAction::Change(change));
         self.finish_alter();
     }
 
-    fn alter_state(&self) -> Option<Alter> {
+    fn alter_state(&self) -> Option<KeyspaceReplacement> {
         let catalog = self.nodes[0].core.as_ref().unwrap().catalog();
         catalog.keyspace_named("default").unwrap().alter.clone()
     }
@@ -177,7 +177,7 @@ impl World {
         keys: &[&str],
         value: &str,
     ) -> Result<bool, Error> {
-        let write = |key: &&str| Action::Write {
+        let write = |key: &&str| TransactionAction::Write {
             key: to_bytes(key),
             content: Content::Value(to_bytes(value)),
             intent: WriteIntent::Overwrite,
@@ -208,7 +208,7 @@ impl World {
 fn transaction_that_commits_during_an_alter_is_not_applied_again_after_it() {
     for (from, to) in all_mode_changes() {
         let mut world = cluster(from);
-        world.start_alter(AlterRequest::Change(to_mode(to)));
+        world.start_alter(AlterAction::Change(to_mode(to)));
         let old = world.keyspace(0);
         let mut committed = Vec::new();
         for id in 0.. {
@@ -242,7 +242,7 @@ fn transaction_that_commits_during_an_alter_is_not_applied_again_after_it() {
 
 #[test]
 fn handover_transfers_all_op_ids_and_leases_across_several_pages() {
-    let mut world = World::with_policy(1, policy(Mode::Snapshot));
+    let mut world = SimulatedZones::with_policy(1, policy(Mode::Snapshot));
     world.finish_upgrade();
     let names: Vec<String> = (0..=HANDOVER_LEASE_BYTES_MAX / LEASE_NAME_BYTES_MAX)
         .map(|n| format!("{n:LEASE_NAME_BYTES_MAX$}"))
@@ -251,7 +251,7 @@ fn handover_transfers_all_op_ids_and_leases_across_several_pages() {
         .iter()
         .map(|name| world.acquire(0, name, 1).unwrap())
         .collect();
-    world.start_alter(AlterRequest::Change(to_mode(Mode::Sync)));
+    world.start_alter(AlterAction::Change(to_mode(Mode::Sync)));
     // The successor's first anti-entropy round copies the op ids that exist by then, so these
     // commit after it.
     world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
@@ -273,7 +273,7 @@ fn handover_transfers_all_op_ids_and_leases_across_several_pages() {
 fn transaction_in_a_promoted_cut_does_not_run_again_even_if_stamps_are_ahead_of_the_clock() {
     for ahead_ms in [0, 3_600_000] {
         let mut world = cluster(Mode::Snapshot);
-        let stamped = |world: &World, id| OpId {
+        let stamped = |world: &SimulatedZones, id| OpId {
             stamp_ms: world.now().wall_ms + ahead_ms,
             id,
         };
@@ -284,7 +284,7 @@ fn transaction_in_a_promoted_cut_does_not_run_again_even_if_stamps_are_ahead_of_
         for node in &mut world.nodes {
             node.core.as_mut().unwrap().set_op_id_stamp(issued_ms);
         }
-        world.start_alter(AlterRequest::Promote {
+        world.start_alter(AlterAction::Promote {
             zone: ZoneId(2),
             force: true,
         });
@@ -376,7 +376,7 @@ fn sealed_group_renews_nothing_and_an_abandoned_round_leaves_no_leases_behind() 
     let mut world = cluster(Mode::Async);
     let released = world.acquire(0, "released", 1).unwrap();
     world.attach(0, &released, KEYS[0]);
-    world.start_alter(AlterRequest::Change(to_zones(&[1, 2])));
+    world.start_alter(AlterAction::Change(to_zones(&[1, 2])));
     world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
     // The third zone cannot seal, so the round is abandoned after the first zone has adopted its
     // own leases.
@@ -395,9 +395,9 @@ fn sealed_group_renews_nothing_and_an_abandoned_round_leaves_no_leases_behind() 
 
 #[test]
 fn sealing_round_started_before_the_upgrade_finished_restarts_with_the_handover() {
-    let mut world = World::with_policy(SHARDS, policy(Mode::Async));
+    let mut world = SimulatedZones::with_policy(SHARDS, policy(Mode::Async));
     world.acquire(0, "job", 1).unwrap();
-    world.start_alter(AlterRequest::Change(to_mode(Mode::Sync)));
+    world.start_alter(AlterAction::Change(to_mode(Mode::Sync)));
     world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
     let (old, round) = (world.keyspace(0), world.alter_state().unwrap().sealing);
     world.announce_release();
@@ -411,7 +411,10 @@ fn sealing_round_started_before_the_upgrade_finished_restarts_with_the_handover(
 
 /// Delivers messages one at a time until a node satisfies `predicate`, and returns that node. Ticks
 /// whenever no message is left.
-fn step_until(world: &mut World, predicate: impl Fn(&World, usize) -> bool) -> usize {
+fn step_until(
+    world: &mut SimulatedZones,
+    predicate: impl Fn(&SimulatedZones, usize) -> bool,
+) -> usize {
     for _ in 0..100_000 {
         if let Some(node) = (0..ZONES).find(|node| predicate(world, *node)) {
             return node;
@@ -428,10 +431,10 @@ fn step_until(world: &mut World, predicate: impl Fn(&World, usize) -> bool) -> u
 
 #[test]
 fn new_leader_rejects_a_read_if_it_applies_a_seal_after_the_read_arrived() {
-    let mut world = World::with_policy(1, policy(Mode::Sync));
+    let mut world = SimulatedZones::with_policy(1, policy(Mode::Sync));
     world.finish_upgrade();
     let keyspace = world.keyspace(0);
-    world.start_alter(AlterRequest::Change(to_mode(Mode::Async)));
+    world.start_alter(AlterAction::Change(to_mode(Mode::Async)));
     // The leader has committed the `Seal`, and is partitioned before its followers learn of the
     // commit.
     let leader = step_until(&mut world, |world, node| world.is_sealed(node, keyspace, 0));
@@ -458,7 +461,7 @@ fn new_leader_rejects_a_read_if_it_applies_a_seal_after_the_read_arrived() {
 fn successor_grants_no_lease_until_its_own_catalog_has_opened_it() {
     let mut world = cluster(Mode::Snapshot);
     world.acquire(0, "lock", 1).unwrap();
-    world.start_alter(AlterRequest::Promote {
+    world.start_alter(AlterAction::Promote {
         zone: ZoneId(2),
         force: true,
     });

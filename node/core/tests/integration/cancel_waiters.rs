@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 use meridian_core::Error;
-use meridian_core::api::levels::Session;
+use meridian_core::api::levels::ShardSession;
 use meridian_core::api::request::{KeyspaceCreate, Query, Read, ReadLevel, Request};
 use meridian_core::catalog::Policy;
-use meridian_core::catalog::policy::OnBreach;
+use meridian_core::catalog::policy::OnLagExceeded;
 
-use crate::three_zones::World;
+use crate::three_zones::SimulatedZones;
 
 /// A period that is much shorter than any request deadline.
 const SHORT_WAIT_MS: u64 = 500;
@@ -17,12 +17,16 @@ const SHORT_WAIT_MS: u64 = 500;
 fn throttling_policy() -> Policy {
     Policy {
         max_lag_ms: Some(1_000),
-        on_breach: OnBreach::Throttle,
+        on_breach: OnLagExceeded::Throttle,
         ..Policy::default()
     }
 }
 
-fn read_request(world: &World, level: ReadLevel, session: Option<Session>) -> Request {
+fn read_request(
+    world: &SimulatedZones,
+    level: ReadLevel,
+    session: Option<ShardSession>,
+) -> Request {
     Request::Read(Read {
         keyspace: world.keyspace(0),
         level,
@@ -34,19 +38,21 @@ fn read_request(world: &World, level: ReadLevel, session: Option<Session>) -> Re
 }
 
 /// Returns a session that has seen writes that no node of this cluster has.
-fn future_session() -> Session {
+fn future_session() -> ShardSession {
     let mut after = VersionVector::new();
     after.advance(Incarnation::new(ZoneId(3), 77), 5);
-    Session {
+    ShardSession {
         after,
-        ..Session::default()
+        ..ShardSession::default()
     }
 }
 
 /// Submits a request that has to wait because zone 3 is isolated, deletes the keyspace, and returns
 /// the request's result.
-fn result_after_deletion(request: impl FnOnce(&mut World) -> Request) -> Result<(), Error> {
-    let mut world = World::with_policy(1, throttling_policy());
+fn result_after_deletion(
+    request: impl FnOnce(&mut SimulatedZones) -> Request,
+) -> Result<(), Error> {
+    let mut world = SimulatedZones::with_policy(1, throttling_policy());
     world.isolated[2] = true;
     world.write(0, "k", "v").unwrap();
     world.run(3_000);
@@ -94,7 +100,7 @@ fn read_waiting_for_an_isolated_zone_fails_when_its_keyspace_is_deleted() {
 
 #[test]
 fn shard_with_bounded_reads_among_many_idle_shards_knows_its_staleness_when_isolated() {
-    let mut world = World::with_policy(1, Policy::default());
+    let mut world = SimulatedZones::with_policy(1, Policy::default());
     for name in ["a", "b", "c", "d"] {
         let create = KeyspaceCreate {
             name: name.to_owned(),

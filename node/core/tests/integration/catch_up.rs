@@ -5,7 +5,7 @@
 
 use meridian_core::limits::MERGE_TURN_BYTES;
 
-use crate::three_zones::World;
+use crate::three_zones::SimulatedZones;
 
 /// The number of writes that the isolated zone misses. They fill several replication messages, and
 /// exceed the sender's in-memory cache of recent writes.
@@ -17,8 +17,8 @@ const WRITE_AMPLIFICATION_MAX: usize = 8;
 
 /// Returns a cluster in which zone 3 was isolated while the other zones wrote, and has just been
 /// reconnected.
-fn cluster_with_backlog() -> World {
-    let mut world = World::new(1);
+fn cluster_with_backlog() -> SimulatedZones {
+    let mut world = SimulatedZones::new(1);
     world.isolated[2] = true;
     let value = "v".repeat(600);
     for n in 0..MISSED_WRITES {
@@ -66,7 +66,7 @@ fn zone_accepts_and_replicates_writes_while_it_catches_up() {
 /// proposes it, so there is no work to defer to a later turn. See the `single_replica` tests.
 #[test]
 fn local_write_and_replicated_write_that_arrive_together_share_one_turn() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     let turns = world.write_during_merge((0, "theirs"), (2, "own"));
     assert_eq!(turns.first(), Some(&(true, true)), "{turns:?}");
     world.run(10_000);

@@ -20,7 +20,7 @@ const ERROR_MS_MAX: u64 = 6_000;
 /// The interval at which nodes check their clocks, as in the server.
 const STEP_MS: u64 = 100;
 
-struct Machine {
+struct SimulatedMachine {
     cluster_clock: ClusterClock,
     agreed: AgreedClock,
     offset_ms: i64,
@@ -32,16 +32,16 @@ struct Machine {
 /// A clock report in flight: arrival time, sender, receiver and report.
 type InFlightReport = (u64, usize, usize, ClockReport);
 
-struct World {
+struct ClockSimulation {
     rng: StdRng,
     now_ms: u64,
-    machines: Vec<Machine>,
+    machines: Vec<SimulatedMachine>,
     in_flight: Vec<InFlightReport>,
     /// The node whose clock is faulty, and the time at which the fault ends.
     clock_fault: (usize, u64),
 }
 
-impl World {
+impl ClockSimulation {
     fn new(seed: u64, nodes: usize) -> Self {
         let mut world = Self {
             rng: StdRng::seed_from_u64(seed),
@@ -58,8 +58,8 @@ impl World {
         world
     }
 
-    fn new_machine(&mut self, node: usize, nodes: usize) -> Machine {
-        Machine {
+    fn new_machine(&mut self, node: usize, nodes: usize) -> SimulatedMachine {
+        SimulatedMachine {
             cluster_clock: ClusterClock::new(NodeId(u64::try_from(node).unwrap() + 1), nodes),
             agreed: AgreedClock::default(),
             offset_ms: 0,
@@ -122,7 +122,7 @@ impl World {
                 self.machines[node].offset_ms,
                 self.rng.random_range(0..20_000),
             );
-            self.machines[node] = Machine {
+            self.machines[node] = SimulatedMachine {
                 offset_ms,
                 down_until_ms: self.now_ms + downtime_ms,
                 ..machine
@@ -190,7 +190,7 @@ impl World {
 fn node_that_is_certain_has_the_correct_time_with_one_faulty_clock_at_a_time() {
     for nodes in [2, 3, 5, 9] {
         for seed in 0..6 {
-            let mut world = World::new(seed, nodes);
+            let mut world = ClockSimulation::new(seed, nodes);
             let (mut certain, mut steps) = (0, 0);
             for _ in 0..2_000 {
                 world.step();

@@ -10,20 +10,20 @@ use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::NodeId;
 use meridian_core::{Error, Input};
 
-use crate::three_zones::World;
+use crate::three_zones::SimulatedZones;
 
 /// The zone whose disk fills up. `OTHER` is a zone with free space.
 const FULL: usize = 0;
 const OTHER: usize = 1;
 
-fn set_condition(world: &mut World, condition: NodeCondition) {
+fn set_condition(world: &mut SimulatedZones, condition: NodeCondition) {
     let node = NodeId(u64::try_from(FULL).unwrap() + 1);
     world.input(FULL, Input::NodeCondition { node, condition });
 }
 
 /// Resolves a conflict in the zone whose disk fills up, by replacing all siblings of `key` with
 /// `value`.
-fn resolve(world: &mut World, key: &str, value: &str) -> Result<Response, Error> {
+fn resolve(world: &mut SimulatedZones, key: &str, value: &str) -> Result<Response, Error> {
     let key = Bytes::copy_from_slice(key.as_bytes());
     let query = Query::Get { key: key.clone() };
     let engine = &*world.nodes[FULL].engine;
@@ -47,7 +47,7 @@ fn resolve(world: &mut World, key: &str, value: &str) -> Result<Response, Error>
 
 #[test]
 fn zone_low_on_space_accepts_only_deletes_and_conflict_resolutions_that_shrink_a_key() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     world.isolated[FULL] = true;
     world.write(FULL, "k", "here").unwrap();
     world.write(OTHER, "k", "there").unwrap();
@@ -69,7 +69,7 @@ fn zone_low_on_space_accepts_only_deletes_and_conflict_resolutions_that_shrink_a
 
 #[test]
 fn replication_pauses_only_when_the_disk_is_full_and_resumes_once_space_is_free() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     set_condition(&mut world, NodeCondition::DiskLow);
     world.write(OTHER, "k", "1").unwrap();
     world.run(5_000);

@@ -7,15 +7,17 @@ use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::api::node::NodeRequest;
 use meridian_core::api::replica_health::is_fully_replicated;
 use meridian_core::api::request::{
-    AlterRequest, KeyspaceAlter, ReadLevel, Request, Response, Write,
+    AlterAction, KeyspaceAlter, ReadLevel, Request, Response, Write,
 };
 use meridian_core::api::write::WriteIntent;
-use meridian_core::catalog::{Divergence, Mode, Policy, PolicyChange, RecoveryStatus};
+use meridian_core::catalog::{
+    Mode, Policy, PolicyChange, PromotionDivergence, WriteRecoveryStatus,
+};
 use meridian_core::ids::NodeId;
 use meridian_core::{Core, Error};
 use meridian_storage::MemoryEngine;
 
-use crate::three_zones::{TICK_MS, World};
+use crate::three_zones::{SimulatedZones, TICK_MS};
 
 const KEYS: usize = 300;
 
@@ -24,8 +26,8 @@ const LOST: usize = 0;
 const OTHER: usize = 1;
 const THIRD: usize = 2;
 
-fn cluster_with_keys(policy: Policy) -> World {
-    let mut world = World::with_policy(1, policy);
+fn cluster_with_keys(policy: Policy) -> SimulatedZones {
+    let mut world = SimulatedZones::with_policy(1, policy);
     for n in 0..KEYS {
         world.write(LOST, &format!("k{n}"), "before").unwrap();
     }
@@ -33,7 +35,7 @@ fn cluster_with_keys(policy: Policy) -> World {
     world
 }
 
-fn mirrored_cluster() -> World {
+fn mirrored_cluster() -> SimulatedZones {
     cluster_with_keys(Policy {
         mode: Mode::Snapshot,
         home: Some(ZoneId(1)),
@@ -42,7 +44,7 @@ fn mirrored_cluster() -> World {
     })
 }
 
-fn put_if_absent(world: &mut World, node: usize, key: &str) -> Result<Response, Error> {
+fn put_if_absent(world: &mut SimulatedZones, node: usize, key: &str) -> Result<Response, Error> {
     let write = Write {
         keyspace: world.keyspace(node),
         key: Bytes::copy_from_slice(key.as_bytes()),
@@ -61,7 +63,7 @@ fn put_if_absent(world: &mut World, node: usize, key: &str) -> Result<Response, 
 
 /// Runs until the cluster accepts the wiped node as a member again, at which point reads in its
 /// zone fail with `DiskLost`.
-fn run_until_admitted(world: &mut World) {
+fn run_until_admitted(world: &mut SimulatedZones) {
     for _ in 0..1_000 {
         world.run(TICK_MS);
         if world.get(LOST, "k0", ReadLevel::Linearizable) == Err(Error::DiskLost) {
@@ -71,7 +73,7 @@ fn run_until_admitted(world: &mut World) {
     panic!("never admitted, or it serves what it does not have");
 }
 
-fn divergence(world: &World) -> Option<Divergence> {
+fn divergence(world: &SimulatedZones) -> Option<PromotionDivergence> {
     let core = world.nodes[OTHER].core.as_ref().unwrap();
     let catalog = core.catalog();
     catalog
@@ -81,7 +83,7 @@ fn divergence(world: &World) -> Option<Divergence> {
         .clone()
 }
 
-fn request_alter(world: &mut World, action: AlterRequest) -> Result<Response, Error> {
+fn request_alter(world: &mut SimulatedZones, action: AlterAction) -> Result<Response, Error> {
     let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
         name: "default".to_owned(),
         request: action,
@@ -90,15 +92,15 @@ fn request_alter(world: &mut World, action: AlterRequest) -> Result<Response, Er
     world.request(OTHER, request).unwrap()
 }
 
-fn failover() -> AlterRequest {
-    AlterRequest::Change(PolicyChange {
+fn failover() -> AlterAction {
+    AlterAction::Change(PolicyChange {
         home: Some(ZoneId(2)),
         ..PolicyChange::default()
     })
 }
 
-fn promote() -> AlterRequest {
-    AlterRequest::Promote {
+fn promote() -> AlterAction {
+    AlterAction::Promote {
         zone: ZoneId(2),
         force: true,
     }
@@ -139,7 +141,7 @@ fn wiped_zone_never_reports_a_key_as_absent_that_other_zones_have() {
 #[test]
 fn two_node_zone_loses_no_data_with_one_disk() {
     for lost in [0, 1] {
-        let mut world = World::with_zone_size(2, 1, Policy::default());
+        let mut world = SimulatedZones::with_zone_size(2, 1, Policy::default());
         world.finish_upgrade();
         world.isolated = vec![false, false, true, true, true, true];
         world.write(0, "own", "before").unwrap();
@@ -158,7 +160,7 @@ fn two_node_zone_loses_no_data_with_one_disk() {
 }
 
 /// Returns whether a disk can be replaced safely, using the same check as `kv node settle`.
-fn can_replace_a_disk(world: &World) -> bool {
+fn can_replace_a_disk(world: &SimulatedZones) -> bool {
     let cores = world.nodes.iter().filter_map(|node| node.core.as_ref());
     let reports = (1..)
         .map(NodeId)
@@ -173,7 +175,7 @@ fn can_replace_a_disk(world: &World) -> bool {
 #[test]
 fn two_node_zone_survives_each_disk_replacement_reported_as_safe_at_any_feature_level() {
     for lost in [0, 1] {
-        let mut world = World::with_zone_size(2, 1, Policy::default());
+        let mut world = SimulatedZones::with_zone_size(2, 1, Policy::default());
         assert!(can_replace_a_disk(&world));
         world.isolated = vec![false, false, true, true, true, true];
         world.write(0, "own", "before").unwrap();
@@ -202,10 +204,10 @@ fn two_node_zone_survives_each_disk_replacement_reported_as_safe_at_any_feature_
 #[test]
 fn permanently_lost_node_of_a_two_node_zone_can_be_drained() {
     for lost in [0, 1] {
-        let mut world = World::with_zone_size(2, 4, Policy::default());
+        let mut world = SimulatedZones::with_zone_size(2, 4, Policy::default());
         world.finish_upgrade();
         world.write(0, "own", "before").unwrap();
-        let change = |world: &mut World, action| {
+        let change = |world: &mut SimulatedZones, action| {
             let changed = world.request(2, Request::Nodes(Box::new(action)));
             assert!(matches!(changed, Some(Ok(_))), "{changed:?}");
         };
@@ -225,7 +227,7 @@ fn permanently_lost_node_of_a_two_node_zone_can_be_drained() {
 /// one back to the group.
 #[test]
 fn two_node_zone_recovers_all_data_after_losing_both_disks() {
-    let mut world = World::with_zone_size(2, 1, Policy::default());
+    let mut world = SimulatedZones::with_zone_size(2, 1, Policy::default());
     world.finish_upgrade();
     for n in 0..KEYS {
         world.write(0, &format!("k{n}"), "before").unwrap();
@@ -269,7 +271,7 @@ fn repeated_disk_losses_do_not_slow_down_recovery() {
 /// node has 120 groups to recover.
 #[test]
 fn node_with_many_groups_recovers_all_of_them_quickly() {
-    let mut world = World::with_policy(120, sync_policy());
+    let mut world = SimulatedZones::with_policy(120, sync_policy());
     for n in 0..KEYS {
         world.write(OTHER, &format!("k{n}"), "before").unwrap();
     }
@@ -282,7 +284,7 @@ fn node_with_many_groups_recovers_all_of_them_quickly() {
 
 /// Returns a cluster in which the last write before the disk loss reached only the third zone. That
 /// zone's replication is stalled when the disk is replaced.
-fn lose_disk_with_last_write_in_third_zone() -> World {
+fn lose_disk_with_last_write_in_third_zone() -> SimulatedZones {
     let mut world = cluster_with_keys(Policy::default());
     world.finish_upgrade();
     world.isolated[OTHER] = true;
@@ -365,14 +367,14 @@ fn mirrors_keep_the_data_of_a_wiped_home_zone_and_can_be_promoted() {
     let recovery = divergence(&world).unwrap().recovery;
     assert_eq!(
         recovery,
-        RecoveryStatus::Pending,
+        WriteRecoveryStatus::Pending,
         "what is lost has not come back"
     );
-    request_alter(&mut world, AlterRequest::AbandonRecovery).unwrap();
+    request_alter(&mut world, AlterAction::AbandonRecovery).unwrap();
     world.run(20_000);
     assert_eq!(
         divergence(&world).unwrap().recovery,
-        RecoveryStatus::Abandoned
+        WriteRecoveryStatus::Abandoned
     );
     for n in 1..KEYS {
         let mirror = world.get(LOST, &format!("k{n}"), ReadLevel::Eventual);
@@ -394,7 +396,7 @@ fn home_zone_wiped_during_a_failover_does_not_hand_over_an_empty_keyspace() {
     world.run(30_000);
     let mirror = world.get(OTHER, "k1", ReadLevel::Eventual);
     assert_eq!(mirror.unwrap(), ["before"], "the name has not moved");
-    request_alter(&mut world, AlterRequest::Cancel).unwrap();
+    request_alter(&mut world, AlterAction::Cancel).unwrap();
     request_alter(&mut world, promote()).unwrap();
     world.run(20_000);
     for n in 0..KEYS {

@@ -6,14 +6,14 @@
 use meridian_causal::Sibling;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
-use crate::three_zones::{World, ZONES};
+use crate::three_zones::{SimulatedZones, ZONES};
 
 const HOUR_MS: u64 = 3_600_000;
 
 /// Returns a cluster in which a key with a TTL of one hour expired in two zones after three
 /// seconds, and is still live in the third.
-fn cluster_with_early_expiry(is_upgraded: bool) -> World {
-    let mut world = World::new(1);
+fn cluster_with_early_expiry(is_upgraded: bool) -> SimulatedZones {
+    let mut world = SimulatedZones::new(1);
     if is_upgraded {
         world.finish_upgrade();
     }
@@ -69,15 +69,15 @@ fn key_expired_early_is_not_revived_after_its_expiry_time() {
 const SESSIONS: usize = 1_500;
 
 /// Returns how many of the test's `session-N` keys a node has a record for, whether live or not.
-fn record_count(world: &World, node: usize) -> usize {
+fn record_count(world: &SimulatedZones, node: usize) -> usize {
     let all = (0..SESSIONS).map(|number| world.siblings(node, &format!("session-{number}")));
     all.filter(|siblings| !siblings.is_empty()).count()
 }
 
 /// Returns a cluster in which all `session-N` keys have expired, while the third zone is isolated
 /// and so may still consider them live.
-fn cluster_with_expired_keys(injected_bugs: InjectedBugs) -> World {
-    let mut world = World::new(1);
+fn cluster_with_expired_keys(injected_bugs: InjectedBugs) -> SimulatedZones {
+    let mut world = SimulatedZones::new(1);
     world.injected_bugs = injected_bugs;
     (0..ZONES).for_each(|node| world.restart(node));
     world.run(5_000);
@@ -125,8 +125,8 @@ fn early_expiry_is_not_repaired_until_the_upgrade_is_finished() {
 
 /// Returns a cluster in which two zones incremented a rate-limit counter. One zone set a TTL on the
 /// counter while the other was isolated.
-fn cluster_with_rate_limit(injected_bugs: InjectedBugs) -> World {
-    let mut world = World::new(1);
+fn cluster_with_rate_limit(injected_bugs: InjectedBugs) -> SimulatedZones {
+    let mut world = SimulatedZones::new(1);
     world.finish_upgrade();
     world.injected_bugs = injected_bugs;
     (0..ZONES).for_each(|node| world.restart(node));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::message::PeerMessage;
-use meridian_core::api::output::Notice;
+use meridian_core::api::output::OperatorNotice;
 use meridian_core::api::request::{Query, ReadResult, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
@@ -25,9 +25,9 @@ const NODES: usize = 3;
 const SHARDS: u16 = 4;
 const TICK_MS: u64 = 50;
 
-type Outcome = Result<Response, Error>;
+type RequestResult = Result<Response, Error>;
 
-struct World {
+struct LeaseCluster {
     engines: Vec<Arc<MemoryEngine>>,
     cores: Vec<Option<Core>>,
     ms: u64,
@@ -35,7 +35,7 @@ struct World {
     requests: u64,
     messages: VecDeque<(usize, usize, PeerMessage)>,
     isolated: [bool; NODES],
-    responses: BTreeMap<u64, Outcome>,
+    responses: BTreeMap<u64, RequestResult>,
     /// The reports of corrupt data that nodes have made. `None` if the test expects none.
     damage_reports: Option<Vec<String>>,
 }
@@ -59,7 +59,7 @@ fn attempt(name: &str, owner: u128, number: u64, wait: bool) -> LeaseAcquire {
     }
 }
 
-impl World {
+impl LeaseCluster {
     fn new() -> Self {
         let mut world = Self {
             engines: (0..NODES).map(|_| Arc::new(MemoryEngine::new())).collect(),
@@ -109,7 +109,7 @@ impl World {
             }
         }
         for notice in &out.notices {
-            if let Notice::Damaged { detail } = notice {
+            if let OperatorNotice::Damaged { detail } = notice {
                 let reports = self.damage_reports.as_mut();
                 reports.expect(detail).push(detail.clone());
             }
@@ -180,7 +180,7 @@ impl World {
 
     /// Withdraws an acquire attempt, as the node that received it does when its client stops
     /// waiting.
-    fn withdraw(&mut self, node: usize, attempt: LeaseAcquire) -> Outcome {
+    fn withdraw(&mut self, node: usize, attempt: LeaseAcquire) -> RequestResult {
         let request = Request::LeaseAcquire(attempt.into_cancellation());
         let id = self.send(node, request, 1_000);
         self.take_response(id).unwrap()
@@ -194,7 +194,7 @@ impl World {
         self.send(node, request, 1_000)
     }
 
-    fn take_response(&mut self, id: u64) -> Option<Outcome> {
+    fn take_response(&mut self, id: u64) -> Option<RequestResult> {
         self.responses.remove(&id)
     }
 
@@ -211,7 +211,7 @@ impl World {
         self.expect_granted(id)
     }
 
-    fn put(&mut self, lease: &LeaseRef, key: &str) -> Outcome {
+    fn put(&mut self, lease: &LeaseRef, key: &str) -> RequestResult {
         let node = self.leader(key);
         let write = Write {
             keyspace: KeyspaceId::DEFAULT,
@@ -247,7 +247,7 @@ impl World {
 
 #[test]
 fn unrenewed_lease_expires_and_the_next_holder_gets_a_greater_token() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let first = world.acquire_now("a", 1);
     world.run(900);
     let node = world.leader("a");
@@ -262,7 +262,7 @@ fn unrenewed_lease_expires_and_the_next_holder_gets_a_greater_token() {
 
 #[test]
 fn lease_stays_held_while_it_is_renewed() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let lease = world.acquire_now("a", 1);
     let node = world.leader("a");
     for _ in 0..10 {
@@ -276,7 +276,7 @@ fn lease_stays_held_while_it_is_renewed() {
 
 #[test]
 fn any_node_accepts_lease_requests() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let other = (world.leader("a") + 1) % NODES;
     let id = world.acquire(other, "a", 1, 0);
     let lease = world.expect_granted(id);
@@ -286,7 +286,7 @@ fn any_node_accepts_lease_requests() {
 
 #[test]
 fn waiters_get_the_lease_in_arrival_order() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let mut holder = world.acquire_now("a", 1);
     let node = world.leader("a");
     let waiting: Vec<u64> = (2..5)
@@ -303,7 +303,7 @@ fn waiters_get_the_lease_in_arrival_order() {
 
 #[test]
 fn waiter_that_times_out_is_rejected_without_effect() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let lease = world.acquire_now("a", 1);
     let node = world.leader("a");
     let waiting = world.acquire(node, "a", 2, 1_000);
@@ -315,7 +315,7 @@ fn waiter_that_times_out_is_rejected_without_effect() {
 
 #[test]
 fn withdrawn_request_leaves_the_queue_and_the_next_waiter_gets_the_lease() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let holder = world.acquire_now("a", 1);
     let node = (world.leader("a") + 1) % NODES;
     let abandoned = world.acquire(node, "a", 2, 20_000);
@@ -329,7 +329,7 @@ fn withdrawn_request_leaves_the_queue_and_the_next_waiter_gets_the_lease() {
 
 #[test]
 fn withdrawal_releases_a_lease_that_no_client_has_received() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     for node in 0..NODES {
         // The lease is granted, but its client disconnects before the response arrives.
         let undelivered = world.acquire(node, "a", 2, 0);
@@ -345,7 +345,7 @@ fn withdrawal_releases_a_lease_that_no_client_has_received() {
 
 #[test]
 fn withdrawal_keeps_a_lease_that_a_later_attempt_has_received() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let node = world.leader("a");
     let undelivered = world.acquire(node, "a", 2, 0);
     let lease = world.expect_granted(undelivered);
@@ -362,7 +362,7 @@ fn withdrawal_keeps_a_lease_that_a_later_attempt_has_received() {
 
 #[test]
 fn retry_of_a_waiting_request_takes_over_its_queue_position() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let holder = world.acquire_now("a", 1);
     let node = world.leader("a");
     let first = world.acquire(node, "a", 2, 20_000);
@@ -377,7 +377,7 @@ fn retry_of_a_waiting_request_takes_over_its_queue_position() {
 
 #[test]
 fn leader_without_a_quorum_cannot_renew_and_a_new_leader_restarts_every_ttl() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let lease = world.acquire_now("a", 1);
     world.run(400);
     let old = world.leader("a");
@@ -401,7 +401,7 @@ fn leader_without_a_quorum_cannot_renew_and_a_new_leader_restarts_every_ttl() {
 
 #[test]
 fn waiters_get_an_error_when_their_leader_steps_down() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     world.acquire_now("a", 1);
     let old = world.leader("a");
     let waiting = world.acquire(old, "a", 2, 60_000);
@@ -419,7 +419,7 @@ fn waiters_get_an_error_when_their_leader_steps_down() {
 
 #[test]
 fn attached_keys_in_every_shard_are_deleted_when_their_lease_expires() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let lease = world.acquire_now("a", 1);
     let keys: Vec<String> = (0..20).map(|n| format!("k{n}")).collect();
     for key in &keys {
@@ -441,7 +441,7 @@ fn attached_keys_in_every_shard_are_deleted_when_their_lease_expires() {
 
 #[test]
 fn version_with_a_ttl_expires_on_every_node() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     let node = world.leader("k");
     let write = Write {
         keyspace: KeyspaceId::DEFAULT,
@@ -467,7 +467,7 @@ fn version_with_a_ttl_expires_on_every_node() {
 
 #[test]
 fn acquire_with_an_invalid_name_or_ttl_is_rejected_immediately() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     for (name, ttl_ms) in [
         ("a".to_owned(), 1),
         ("a".to_owned(), u64::MAX),
@@ -496,7 +496,7 @@ fn acquire_with_an_invalid_name_or_ttl_is_rejected_immediately() {
 
 #[test]
 fn new_leader_reports_an_unreadable_lease_record() {
-    let mut world = World::new();
+    let mut world = LeaseCluster::new();
     world.acquire_now("a", 1);
     world.run(200);
     let prefix = ShardPrefix {

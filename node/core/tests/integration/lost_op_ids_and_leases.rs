@@ -9,7 +9,7 @@ use meridian_causal::{Content, CounterState, OpId, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::request::{
-    AlterRequest, KeyspaceAlter, KeyspaceCreate, ReadLevel, Request, Response, Write,
+    AlterAction, KeyspaceAlter, KeyspaceCreate, ReadLevel, Request, Response, Write,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Mode, Policy, PolicyChange};
@@ -17,21 +17,21 @@ use meridian_core::ids::KeyspaceId;
 use meridian_core::limits::LEASE_TTL_MS_MAX;
 use meridian_storage::MemoryEngine;
 
-use crate::three_zones::{TICK_MS, World};
+use crate::three_zones::{SimulatedZones, TICK_MS};
 
 /// The zone that loses its disk. `OTHER` is a zone that keeps its disk.
 const LOST: usize = 0;
 const OTHER: usize = 1;
 
-type Outcome = Result<Response, Error>;
+type RequestResult = Result<Response, Error>;
 
-fn upgraded_cluster(policy: Policy) -> World {
-    let mut world = World::with_policy(1, policy);
+fn upgraded_cluster(policy: Policy) -> SimulatedZones {
+    let mut world = SimulatedZones::with_policy(1, policy);
     world.finish_upgrade();
     world
 }
 
-fn build_write(world: &World, key: &'static str, content: Content, id: u128) -> Write {
+fn build_write(world: &SimulatedZones, key: &'static str, content: Content, id: u128) -> Write {
     Write {
         keyspace: world.keyspace(LOST),
         key: Bytes::from_static(key.as_bytes()),
@@ -45,17 +45,17 @@ fn build_write(world: &World, key: &'static str, content: Content, id: u128) -> 
     }
 }
 
-fn build_increment(world: &World, id: u128) -> Write {
+fn build_increment(world: &SimulatedZones, id: u128) -> Write {
     build_write(world, "count", Content::Add(1), id)
 }
 
-fn send_write(world: &mut World, write: &Write) -> Outcome {
+fn send_write(world: &mut SimulatedZones, write: &Write) -> RequestResult {
     let response = world.request(LOST, Request::Write(write.clone()));
     response.unwrap_or(Err(Error::NoQuorum))
 }
 
 /// Sends `write` until the zone returns a final result, retrying while the zone is unavailable.
-fn send_with_retries(world: &mut World, write: &Write) -> Outcome {
+fn send_with_retries(world: &mut SimulatedZones, write: &Write) -> RequestResult {
     for _ in 0..1_000 {
         match send_write(world, write) {
             Err(
@@ -71,11 +71,16 @@ fn send_with_retries(world: &mut World, write: &Write) -> Outcome {
     panic!("never judged");
 }
 
-fn is_repeated(outcome: &Outcome) -> bool {
+fn is_repeated(outcome: &RequestResult) -> bool {
     matches!(outcome, Ok(Response::Written(receipt)) if receipt.repeated)
 }
 
-fn acquire_request(world: &World, keyspace: KeyspaceId, owner: u128, wait: bool) -> Request {
+fn acquire_request(
+    world: &SimulatedZones,
+    keyspace: KeyspaceId,
+    owner: u128,
+    wait: bool,
+) -> Request {
     Request::LeaseAcquire(LeaseAcquire {
         keyspace,
         name: Bytes::from_static(b"job"),
@@ -88,7 +93,7 @@ fn acquire_request(world: &World, keyspace: KeyspaceId, owner: u128, wait: bool)
     })
 }
 
-fn lock(world: &mut World, owner: u128) -> Result<LeaseRef, Error> {
+fn lock(world: &mut SimulatedZones, owner: u128) -> Result<LeaseRef, Error> {
     let request = acquire_request(world, world.keyspace(LOST), owner, false);
     let response = world.request_within(LOST, request, 2_000)?;
     let Response::LeaseHeld(holding) = response else {
@@ -109,17 +114,17 @@ fn expect_grace_period(rejected: Result<LeaseRef, Error>) -> u64 {
     }
 }
 
-fn free_leases(world: &mut World, zone: Option<ZoneId>) -> Outcome {
+fn free_leases(world: &mut SimulatedZones, zone: Option<ZoneId>) -> RequestResult {
     let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
         name: "default".to_owned(),
-        request: AlterRequest::FreeLeases { zone },
+        request: AlterAction::FreeLeases { zone },
         local_zone: ZoneId(2),
     }));
     world.request_within(OTHER, request, 2_000)
 }
 
 /// Runs until the zone has rebuilt its data from the other zones.
-fn run_until_rebuilt(world: &mut World) {
+fn run_until_rebuilt(world: &mut SimulatedZones) {
     for _ in 0..1_000 {
         world.run(TICK_MS);
         if world.get(LOST, "count", ReadLevel::Linearizable).is_ok() {
@@ -129,7 +134,7 @@ fn run_until_rebuilt(world: &mut World) {
     panic!("it never has everything back");
 }
 
-fn counter_value(world: &World, node: usize) -> i64 {
+fn counter_value(world: &SimulatedZones, node: usize) -> i64 {
     CounterState::from_siblings(&world.siblings(node, "count")).number()
 }
 
@@ -325,7 +330,7 @@ fn home_zone_on_an_old_store_copy_rejects_reads_and_leaves_its_mirrors_unchanged
         if !is_snapshot_in_copy {
             let alter = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
                 name: "default".to_owned(),
-                request: AlterRequest::Change(PolicyChange {
+                request: AlterAction::Change(PolicyChange {
                     mode: Some(Mode::Snapshot),
                     home: Some(ZoneId(1)),
                     interval_ms: Some(500),
@@ -347,7 +352,7 @@ fn home_zone_on_an_old_store_copy_rejects_reads_and_leaves_its_mirrors_unchanged
     }
 }
 
-fn create_keyspace(world: &mut World, name: &str) -> KeyspaceId {
+fn create_keyspace(world: &mut SimulatedZones, name: &str) -> KeyspaceId {
     let create = KeyspaceCreate {
         name: name.to_owned(),
         shards: Some(1),
@@ -410,13 +415,13 @@ fn snapshot_policy() -> Policy {
 }
 
 /// Lets the mirrors catch up, isolates the home zone, and promotes another zone in its place.
-fn promote(world: &mut World) {
+fn promote(world: &mut SimulatedZones) {
     world.run(3_000);
     world.isolated[LOST] = true;
     world.run(10_000);
     let promote = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
         name: "default".to_owned(),
-        request: AlterRequest::Promote {
+        request: AlterAction::Promote {
             zone: ZoneId(2),
             force: true,
         },
@@ -429,7 +434,7 @@ fn promote(world: &mut World) {
 #[test]
 fn retried_put_from_before_a_promotion_does_not_overwrite_a_later_put() {
     let mut world = upgraded_cluster(snapshot_policy());
-    let put = |world: &World, text: &'static str, id| {
+    let put = |world: &SimulatedZones, text: &'static str, id| {
         build_write(
             world,
             "k",
@@ -443,7 +448,7 @@ fn retried_put_from_before_a_promotion_does_not_overwrite_a_later_put() {
     let second = put(&world, "second", 2_002);
     assert!(send_write(&mut world, &second).is_ok());
     promote(&mut world);
-    let retry = |world: &mut World, write: Write| {
+    let retry = |world: &mut SimulatedZones, write: Write| {
         let keyspace = world.keyspace(OTHER);
         let write = Write { keyspace, ..write };
         world.request_within(OTHER, Request::Write(write), 2_000)

@@ -3,19 +3,19 @@
 //!
 //! A loser is kept for the configured period, counted from the time at which it lost the conflict.
 
-use meridian_core::api::request::{KeyspaceConflicts, Request};
+use meridian_core::api::request::{ConflictPolicyRequest, Request};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
-use crate::three_zones::{World, ZONES};
+use crate::three_zones::{SimulatedZones, ZONES};
 
 const KEEP_MS: u64 = 20_000;
 
 /// Enough time for every zone to receive the winning version and to scan its conflicts.
 const CONVERGE_MS: u64 = 8_000;
 
-fn enable_lww(world: &mut World) {
-    let change = KeyspaceConflicts {
+fn enable_lww(world: &mut SimulatedZones) {
+    let change = ConflictPolicyRequest {
         name: "default".to_owned(),
         conflicts: ConflictPolicy::Newest { keep_ms: KEEP_MS },
         combined_with: None,
@@ -26,7 +26,7 @@ fn enable_lww(world: &mut World) {
 
 /// Creates a conflict: two zones write the same key during a partition, which heals `partition_ms`
 /// after the second write.
-fn create_conflict(world: &mut World, partition_ms: u64) {
+fn create_conflict(world: &mut SimulatedZones, partition_ms: u64) {
     world.isolated[0] = true;
     world.write(0, "k", "older").unwrap();
     world.run(1_000);
@@ -35,8 +35,8 @@ fn create_conflict(world: &mut World, partition_ms: u64) {
     world.isolated[0] = false;
 }
 
-fn upgraded_cluster(injected_bugs: InjectedBugs) -> World {
-    let mut world = World::new(1);
+fn upgraded_cluster(injected_bugs: InjectedBugs) -> SimulatedZones {
+    let mut world = SimulatedZones::new(1);
     world.finish_upgrade();
     world.injected_bugs = injected_bugs;
     (0..ZONES).for_each(|node| world.restart(node));
@@ -44,14 +44,14 @@ fn upgraded_cluster(injected_bugs: InjectedBugs) -> World {
     world
 }
 
-fn assert_loser_kept_then_removed(world: &mut World) {
+fn assert_loser_kept_then_removed(world: &mut SimulatedZones) {
     world.run(CONVERGE_MS);
     assert_eq!(world.converged_values("k"), ["newer", "older"]);
     world.run(KEEP_MS + CONVERGE_MS);
     assert_eq!(world.converged_values("k"), ["newer"]);
 }
 
-fn conflict_before_lww(injected_bugs: InjectedBugs) -> World {
+fn conflict_before_lww(injected_bugs: InjectedBugs) -> SimulatedZones {
     let mut world = upgraded_cluster(injected_bugs);
     create_conflict(&mut world, 1_000);
     world.run(3 * KEEP_MS);
@@ -59,7 +59,7 @@ fn conflict_before_lww(injected_bugs: InjectedBugs) -> World {
     world
 }
 
-fn conflict_after_long_partition(injected_bugs: InjectedBugs) -> World {
+fn conflict_after_long_partition(injected_bugs: InjectedBugs) -> SimulatedZones {
     let mut world = upgraded_cluster(injected_bugs);
     enable_lww(&mut world);
     create_conflict(&mut world, 3 * KEEP_MS);

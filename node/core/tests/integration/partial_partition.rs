@@ -12,7 +12,7 @@ use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId};
 use meridian_storage::MemoryEngine;
 
-use crate::three_zones::{TICK_MS, World, ZONES};
+use crate::three_zones::{SimulatedZones, TICK_MS, ZONES};
 
 const PER_ZONE: usize = 3;
 
@@ -20,10 +20,10 @@ const PER_ZONE: usize = 3;
 const RECOVERY_MS: u64 = 8_000;
 
 /// A set of directed links, each as `(from, to)`.
-type Links = BTreeSet<(usize, usize)>;
+type DirectedLinks = BTreeSet<(usize, usize)>;
 
-fn new_cluster(policy: Policy) -> World {
-    let mut world = World::with_zone_size(PER_ZONE, 4, policy);
+fn new_cluster(policy: Policy) -> SimulatedZones {
+    let mut world = SimulatedZones::with_zone_size(PER_ZONE, 4, policy);
     world.finish_upgrade();
     world
 }
@@ -48,17 +48,17 @@ fn nodes_of(zone: usize) -> std::ops::Range<usize> {
 }
 
 /// Returns the links from each of `nodes` to every node of `zone`.
-fn links_to_zone(nodes: impl IntoIterator<Item = usize>, zone: usize) -> Links {
+fn links_to_zone(nodes: impl IntoIterator<Item = usize>, zone: usize) -> DirectedLinks {
     let links = |node| nodes_of(zone).map(move |other| (node, other));
     nodes.into_iter().flat_map(links).collect()
 }
 
-fn reversed(links: &Links) -> Links {
+fn reversed(links: &DirectedLinks) -> DirectedLinks {
     links.iter().map(|(from, to)| (*to, *from)).collect()
 }
 
 /// Returns each data group with its leader, as reported by the leaders themselves.
-fn leaders(world: &mut World) -> BTreeSet<(GroupId, usize)> {
+fn leaders(world: &mut SimulatedZones) -> BTreeSet<(GroupId, usize)> {
     let mut found = BTreeSet::new();
     for node in 0..ZONES * PER_ZONE {
         let Some(Ok(Response::Groups(groups))) = world.request(node, Request::Groups) else {
@@ -72,7 +72,7 @@ fn leaders(world: &mut World) -> BTreeSet<(GroupId, usize)> {
 }
 
 /// Writes several keys per shard through a node of the first zone, and returns the keys.
-fn write_keys(world: &mut World, round: usize) -> Vec<String> {
+fn write_keys(world: &mut SimulatedZones, round: usize) -> Vec<String> {
     let keys: Vec<String> = (0..12).map(|n| format!("{round}-{n}")).collect();
     for key in &keys {
         world.write(1, key, "v").unwrap();
@@ -80,7 +80,7 @@ fn write_keys(world: &mut World, round: usize) -> Vec<String> {
     keys
 }
 
-fn missing_keys(world: &mut World, zone: usize, keys: &[String]) -> Vec<String> {
+fn missing_keys(world: &mut SimulatedZones, zone: usize, keys: &[String]) -> Vec<String> {
     let node = zone * PER_ZONE + 1;
     let is_missing = |key: &&String| {
         let read = world.get(node, key, ReadLevel::Eventual);
@@ -91,7 +91,7 @@ fn missing_keys(world: &mut World, zone: usize, keys: &[String]) -> Vec<String> 
 
 /// Blocks the given links, then asserts that new writes reach every zone within `RECOVERY_MS` and
 /// that no leader changes.
-fn assert_replicates_despite(world: &mut World, blocked: &Links) {
+fn assert_replicates_despite(world: &mut SimulatedZones, blocked: &DirectedLinks) {
     let before = leaders(world);
     world.blocked_links.clone_from(blocked);
     for round in 0..2 {
@@ -112,7 +112,7 @@ fn assert_replicates_despite(world: &mut World, blocked: &Links) {
 #[test]
 fn writes_of_a_partitioned_node_reach_every_zone_through_relays() {
     for node in nodes_of(0) {
-        let outbound: Links = (1..ZONES)
+        let outbound: DirectedLinks = (1..ZONES)
             .flat_map(|zone| links_to_zone([node], zone))
             .collect();
         let both = outbound.union(&reversed(&outbound)).copied().collect();
@@ -131,14 +131,14 @@ fn writes_of_a_partitioned_node_reach_every_zone_through_relays() {
 /// be relayed by another node in each zone.
 #[test]
 fn two_partitioned_nodes_in_different_zones_reach_each_other() {
-    let partition = |node, zones: [usize; 2]| -> Links {
-        let outbound: Links = zones
+    let partition = |node, zones: [usize; 2]| -> DirectedLinks {
+        let outbound: DirectedLinks = zones
             .into_iter()
             .flat_map(|zone| links_to_zone([node], zone))
             .collect();
         outbound.union(&reversed(&outbound)).copied().collect()
     };
-    let both: Links = partition(0, [1, 2])
+    let both: DirectedLinks = partition(0, [1, 2])
         .union(&partition(3, [0, 2]))
         .copied()
         .collect();
@@ -149,7 +149,7 @@ fn two_partitioned_nodes_in_different_zones_reach_each_other() {
 fn mirroring_continues_when_a_home_or_mirror_node_is_partitioned() {
     for node in [0, 4] {
         let zones = (0..ZONES).filter(|zone| !nodes_of(*zone).contains(&node));
-        let outbound: Links = zones.flat_map(|zone| links_to_zone([node], zone)).collect();
+        let outbound: DirectedLinks = zones.flat_map(|zone| links_to_zone([node], zone)).collect();
         let blocked = outbound.union(&reversed(&outbound)).copied().collect();
         assert_replicates_despite(&mut new_cluster(policy_for(Mode::Snapshot)), &blocked);
     }
@@ -162,7 +162,7 @@ fn sync_writes_reach_all_zones_whichever_node_is_partitioned() {
     for node in 0..ZONES * PER_ZONE {
         let mut world = new_cluster(policy_for(Mode::Sync));
         let zones = (0..ZONES).filter(|zone| !nodes_of(*zone).contains(&node));
-        let outbound: Links = zones.flat_map(|zone| links_to_zone([node], zone)).collect();
+        let outbound: DirectedLinks = zones.flat_map(|zone| links_to_zone([node], zone)).collect();
         world.blocked_links = outbound.union(&reversed(&outbound)).copied().collect();
         world.run(RECOVERY_MS);
         let keys = write_keys(&mut world, 0);
@@ -181,7 +181,7 @@ fn sync_writes_reach_all_zones_whichever_node_is_partitioned() {
 fn fully_partitioned_zone_stays_isolated_and_keeps_its_leaders() {
     let mut world = new_cluster(policy_for(Mode::Async));
     let before = leaders(&mut world);
-    let outbound: Links = (1..ZONES)
+    let outbound: DirectedLinks = (1..ZONES)
         .flat_map(|zone| links_to_zone(nodes_of(0), zone))
         .collect();
     world.blocked_links = outbound.union(&reversed(&outbound)).copied().collect();
@@ -203,7 +203,7 @@ fn partitioned_node_with_an_empty_disk_recovers_all_data() {
         world.is_joining = joins;
         let keys = write_keys(&mut world, 0);
         world.run(RECOVERY_MS);
-        let outbound: Links = (1..ZONES)
+        let outbound: DirectedLinks = (1..ZONES)
             .flat_map(|zone| links_to_zone([node], zone))
             .collect();
         world.blocked_links = outbound.union(&reversed(&outbound)).copied().collect();
@@ -232,14 +232,14 @@ fn third_zone_does_not_relay_between_two_partitioned_zones() {
 fn flapping_link_neither_moves_leaders_nor_stalls_replication() {
     let mut world = new_cluster(policy_for(Mode::Async));
     let before = leaders(&mut world);
-    let outbound: Links = (1..ZONES)
+    let outbound: DirectedLinks = (1..ZONES)
         .flat_map(|zone| links_to_zone([0], zone))
         .collect();
-    let blocked: Links = outbound.union(&reversed(&outbound)).copied().collect();
+    let blocked: DirectedLinks = outbound.union(&reversed(&outbound)).copied().collect();
     let mut keys = Vec::new();
     for second in 0..40 {
         world.blocked_links = if second % 4 == 0 {
-            Links::new()
+            DirectedLinks::new()
         } else {
             blocked.clone()
         };

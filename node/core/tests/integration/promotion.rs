@@ -5,16 +5,18 @@
 use bytes::Bytes;
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::recovered_writes::RecoveryOutcome;
+use meridian_core::api::recovered_writes::RecoveredWriteOutcome;
 use meridian_core::api::request::{
-    AlterRequest, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
+    AlterAction, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
 };
-use meridian_core::catalog::{Divergence, Mode, Policy, PolicyChange, RecoveryStatus, shard_of};
+use meridian_core::catalog::{
+    Mode, Policy, PolicyChange, PromotionDivergence, WriteRecoveryStatus, shard_of,
+};
 use meridian_core::config::{BugSwitch, InjectedBugs};
 use meridian_core::ids::ShardId;
 use meridian_core::reads::serve;
 
-use crate::three_zones::{World, ZONES};
+use crate::three_zones::{SimulatedZones, ZONES};
 
 const SHARDS: u16 = 2;
 
@@ -23,17 +25,21 @@ const OLD: usize = 0;
 const NEW: usize = 1;
 const THIRD: usize = 2;
 
-fn mirrored_cluster() -> World {
+fn mirrored_cluster() -> SimulatedZones {
     let policy = Policy {
         mode: Mode::Snapshot,
         home: Some(ZoneId(1)),
         interval_ms: 500,
         ..Policy::default()
     };
-    World::with_policy(SHARDS, policy)
+    SimulatedZones::with_policy(SHARDS, policy)
 }
 
-fn request_alter(world: &mut World, node: usize, action: AlterRequest) -> Result<Response, Error> {
+fn request_alter(
+    world: &mut SimulatedZones,
+    node: usize,
+    action: AlterAction,
+) -> Result<Response, Error> {
     let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
         name: "default".to_owned(),
         request: action,
@@ -42,29 +48,29 @@ fn request_alter(world: &mut World, node: usize, action: AlterRequest) -> Result
     world.request(node, request).unwrap()
 }
 
-fn promote(world: &mut World) {
-    let promote = AlterRequest::Promote {
+fn promote(world: &mut SimulatedZones) {
+    let promote = AlterAction::Promote {
         zone: ZoneId(2),
         force: true,
     };
     request_alter(world, NEW, promote).unwrap();
 }
 
-fn home(world: &World, node: usize) -> Option<ZoneId> {
+fn home(world: &SimulatedZones, node: usize) -> Option<ZoneId> {
     let core = world.nodes[node].core.as_ref().unwrap();
     let catalog = core.catalog();
     let keyspace = catalog.keyspace_named("default").unwrap();
     keyspace.policy.home
 }
 
-fn divergence(world: &World, node: usize) -> Divergence {
+fn divergence(world: &SimulatedZones, node: usize) -> PromotionDivergence {
     let core = world.nodes[node].core.as_ref().unwrap();
     let catalog = core.catalog();
     let keyspace = catalog.keyspace_named("default").unwrap();
     keyspace.divergence.clone().unwrap()
 }
 
-fn run_until_home(world: &mut World, node: usize, zone: u16) {
+fn run_until_home(world: &mut SimulatedZones, node: usize, zone: u16) {
     for _ in 0..200 {
         if home(world, node) == Some(ZoneId(zone)) {
             return;
@@ -75,9 +81,9 @@ fn run_until_home(world: &mut World, node: usize, zone: u16) {
     panic!("never home: {:?}", core.catalog().keyspaces);
 }
 
-fn run_until_recovered(world: &mut World) {
+fn run_until_recovered(world: &mut SimulatedZones) {
     for _ in 0..400 {
-        if divergence(world, NEW).recovery == RecoveryStatus::Complete {
+        if divergence(world, NEW).recovery == WriteRecoveryStatus::Complete {
             return;
         }
         world.run(50);
@@ -86,7 +92,7 @@ fn run_until_recovered(world: &mut World) {
     panic!("never whole: {:?}", core.catalog().keyspaces);
 }
 
-fn values(world: &World, node: usize, key: &str) -> Vec<String> {
+fn values(world: &SimulatedZones, node: usize, key: &str) -> Vec<String> {
     let siblings = world.siblings(node, key);
     let mut values: Vec<String> = siblings
         .iter()
@@ -99,7 +105,7 @@ fn values(world: &World, node: usize, key: &str) -> Vec<String> {
 
 /// Returns the values of `key` that a client reads from a mirror. The mirror must already have
 /// received a snapshot.
-fn mirrored_values(world: &mut World, node: usize, key: &str) -> Vec<String> {
+fn mirrored_values(world: &mut SimulatedZones, node: usize, key: &str) -> Vec<String> {
     let read = Request::Read(Read {
         keyspace: world.keyspace(node),
         level: ReadLevel::Eventual,
@@ -123,7 +129,10 @@ fn mirrored_values(world: &mut World, node: usize, key: &str) -> Vec<String> {
 
 /// Returns the keys that have writes recovered from the old home zone, each with the outcomes of
 /// those writes.
-fn recovered_writes(world: &World, node: usize) -> Vec<(String, Vec<RecoveryOutcome>)> {
+fn recovered_writes(
+    world: &SimulatedZones,
+    node: usize,
+) -> Vec<(String, Vec<RecoveredWriteOutcome>)> {
     let mut keys = Vec::new();
     for shard in (0..SHARDS).map(ShardId) {
         let query = Query::RecoveredWrites {
@@ -151,7 +160,7 @@ fn recovered_writes(world: &World, node: usize) -> Vec<(String, Vec<RecoveryOutc
 
 /// Returns a cluster whose home zone is isolated and has accepted writes since the last snapshot
 /// that it sent to its mirrors.
-fn cluster_with_lost_home() -> World {
+fn cluster_with_lost_home() -> SimulatedZones {
     let mut world = mirrored_cluster();
     for key in [
         "changed by both",
@@ -193,7 +202,7 @@ fn promoted_mirror_contains_exactly_the_last_cut() {
         ["new"]
     );
     let divergence = divergence(&world, NEW);
-    assert_eq!(divergence.recovery, RecoveryStatus::Pending);
+    assert_eq!(divergence.recovery, WriteRecoveryStatus::Pending);
     assert!(divergence.point.last_contact_ms >= divergence.point.cut_ms);
     assert_eq!(world.damage_reports, [""; 0]);
 }
@@ -218,16 +227,19 @@ fn old_home_writes_after_the_cut_are_recovered_as_siblings_or_newest_and_are_lis
     };
     assert_eq!(
         outcome_of("changed by both"),
-        Some(RecoveryOutcome::Sibling)
+        Some(RecoveredWriteOutcome::Sibling)
     );
     assert_eq!(
         outcome_of("changed by the old"),
-        Some(RecoveryOutcome::Newest)
+        Some(RecoveredWriteOutcome::Newest)
     );
-    assert_eq!(outcome_of("new of the old"), Some(RecoveryOutcome::Newest));
+    assert_eq!(
+        outcome_of("new of the old"),
+        Some(RecoveredWriteOutcome::Newest)
+    );
     assert_eq!(
         outcome_of("deleted by the old"),
-        Some(RecoveryOutcome::Unseen)
+        Some(RecoveredWriteOutcome::Unseen)
     );
     assert_eq!(outcome_of("kept"), None);
     world.run(5_000);
@@ -276,7 +288,7 @@ fn count_acked_and_lost_writes(injected_bugs: InjectedBugs) -> (usize, usize) {
     let keys: Vec<String> = (0..10).map(|number| format!("late {number}")).collect();
     let acknowledged = keys.iter().filter(|key| world.write(OLD, key, key).is_ok());
     let acknowledged: Vec<&String> = acknowledged.collect();
-    let failover = AlterRequest::Change(PolicyChange {
+    let failover = AlterAction::Change(PolicyChange {
         home: Some(ZoneId(3)),
         ..PolicyChange::default()
     });
@@ -314,7 +326,7 @@ fn injected_bug_that_leaves_the_old_home_unfenced_loses_acknowledged_writes() {
 fn promotion_while_the_home_zone_is_running_loses_no_write() {
     let mut world = mirrored_cluster();
     let mut acknowledged = Vec::new();
-    let write = |world: &mut World, acknowledged: &mut Vec<String>| {
+    let write = |world: &mut SimulatedZones, acknowledged: &mut Vec<String>| {
         for node in 0..ZONES {
             let key = format!("key {}", acknowledged.len());
             match world.write(node, &key, &key) {
@@ -359,11 +371,14 @@ fn abandoning_recovery_keeps_the_cut_and_discards_later_writes_of_the_old_home()
     let mut world = cluster_with_lost_home();
     promote(&mut world);
     run_until_home(&mut world, NEW, 2);
-    request_alter(&mut world, NEW, AlterRequest::AbandonRecovery).unwrap();
+    request_alter(&mut world, NEW, AlterAction::AbandonRecovery).unwrap();
     world.isolated[OLD] = false;
     world.run(10_000);
     assert_eq!(values(&world, NEW, "changed by the old"), ["cut"]);
-    assert_eq!(divergence(&world, NEW).recovery, RecoveryStatus::Abandoned);
+    assert_eq!(
+        divergence(&world, NEW).recovery,
+        WriteRecoveryStatus::Abandoned
+    );
     assert_eq!(recovered_writes(&world, NEW), []);
     assert_eq!(mirrored_values(&mut world, OLD, "kept"), ["cut"]);
 }
@@ -372,7 +387,7 @@ fn abandoning_recovery_keeps_the_cut_and_discards_later_writes_of_the_old_home()
 /// these keys.
 ///
 /// Returns the number of bytes that it takes to send all the keys to one zone.
-fn write_many_keys(world: &mut World) -> usize {
+fn write_many_keys(world: &mut SimulatedZones) -> usize {
     for number in 0..6_000 {
         world.write(OLD, &format!("key {number}"), "cut").unwrap();
     }
@@ -387,7 +402,7 @@ fn planned_failover_sends_only_the_data_that_mirrors_are_missing() {
     let mut world = mirrored_cluster();
     let full_bytes = write_many_keys(&mut world);
     world.write(OLD, "key 7", "later").unwrap();
-    let failover = AlterRequest::Change(PolicyChange {
+    let failover = AlterAction::Change(PolicyChange {
         home: Some(ZoneId(2)),
         ..PolicyChange::default()
     });
@@ -423,7 +438,7 @@ fn failback_to_a_returned_old_home_sends_only_differences() {
     world.run(5_000);
     assert_eq!(mirrored_values(&mut world, OLD, "key 9"), ["new"]);
     assert_eq!(mirrored_values(&mut world, OLD, "key 7"), ["old"]);
-    let failback = AlterRequest::Change(PolicyChange {
+    let failback = AlterAction::Change(PolicyChange {
         home: Some(ZoneId(1)),
         ..PolicyChange::default()
     });
@@ -443,8 +458,8 @@ fn failback_to_a_returned_old_home_sends_only_differences() {
 
 #[test]
 fn promotion_is_rejected_without_a_mirror_or_without_force() {
-    let mut world = World::new(SHARDS);
-    let promote = |zone, force| AlterRequest::Promote { zone, force };
+    let mut world = SimulatedZones::new(SHARDS);
+    let promote = |zone, force| AlterAction::Promote { zone, force };
     let rejected = request_alter(&mut world, NEW, promote(ZoneId(2), true)).unwrap_err();
     assert!(
         matches!(rejected, Error::InvalidArgument { .. }),

@@ -6,12 +6,12 @@
 use meridian_core::ids::NodeId;
 use meridian_core::{Error, Input};
 
-use crate::three_zones::{TICK_MS, World};
+use crate::three_zones::{SimulatedZones, TICK_MS};
 
 /// Returns a cluster in which zone 1 is isolated and has restarted from an old copy of its store.
 /// The copy is missing writes that zone 1 had already replicated to the other zones.
-fn rolled_back_cluster() -> World {
-    let mut world = World::new(1);
+fn rolled_back_cluster() -> SimulatedZones {
+    let mut world = SimulatedZones::new(1);
     for n in 0..5 {
         world.write(0, &format!("old{n}"), "before").unwrap();
     }
@@ -64,7 +64,7 @@ fn rollback_loses_neither_replicated_writes_nor_writes_acknowledged_afterwards()
 #[test]
 fn old_copy_that_is_missing_only_remote_writes_receives_them_again() {
     for extra_writes in [0, 200] {
-        let mut world = World::new(1);
+        let mut world = SimulatedZones::new(1);
         world.write(1, "old", "before").unwrap();
         world.run(1_000);
         let image = world.nodes[0].engine.durable_copy();
@@ -144,7 +144,7 @@ fn quarantine_survives_a_restart() {
 
 #[test]
 fn ordinary_restart_does_not_cause_a_quarantine() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     world.write(0, "k", "1").unwrap();
     world.isolated[0] = true;
     world.write(0, "k", "2").unwrap();
@@ -162,7 +162,7 @@ fn ordinary_restart_does_not_cause_a_quarantine() {
 
 #[test]
 fn unreachable_zone_delays_replication_after_a_restart_only_briefly() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     world.isolated[2] = true;
     let image = world.nodes[0].engine.durable_copy();
     world.replace_disk(0, image);

@@ -5,19 +5,19 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::message::{PeerMessage, Replication};
+use meridian_core::api::message::{PeerMessage, ReplicationMessage};
 use meridian_core::api::request::{Request, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::limits::REPLICATION_INTERVAL_MS;
 
-use crate::three_zones::World;
+use crate::three_zones::SimulatedZones;
 
 const SHARDS: u16 = 4;
 
 /// Returns an idle cluster in which zone 1 has just written a key and replicated it to the other
 /// zones.
-fn cluster_after_one_write(shards: u16) -> World {
-    let mut world = World::new(shards);
+fn cluster_after_one_write(shards: u16) -> SimulatedZones {
+    let mut world = SimulatedZones::new(shards);
     world.write(0, "first", "v").unwrap();
     assert_eq!(world.converged_values("first"), ["v"]);
     world
@@ -25,12 +25,12 @@ fn cluster_after_one_write(shards: u16) -> World {
 
 /// Lets zone 1 do its pending work without a new input. Returns the number of queued messages that
 /// replicate writes, and the number of writes in them.
-fn count_sent(world: &mut World) -> (usize, usize) {
+fn count_sent(world: &mut SimulatedZones) -> (usize, usize) {
     world.run_turns(0, None);
     let mut counts = (0, 0);
     for (_, _, message) in &world.messages {
         if let PeerMessage::Replication { body, .. } = message
-            && let Replication::Effects { effects, .. } = body
+            && let ReplicationMessage::Effects { effects, .. } = body
         {
             counts = (counts.0 + 1, counts.1 + effects.len());
         }

@@ -8,14 +8,14 @@ use meridian_causal::{CausalContext, Content, Hlc, Incarnation, OpId, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::backup::{BackupRequest, RestoreBatch, RestoreProgress};
 use meridian_core::api::request::{
-    KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest, ReadLevel, Request, Response, Write,
+    ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, ReadLevel, Request, Response, Write,
 };
 use meridian_core::api::write::{Effect, WriteIntent};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-use crate::three_zones::{World, ZONES};
+use crate::three_zones::{SimulatedZones, ZONES};
 
 fn keyspace_spec(name: &str, mode: Mode) -> KeyspaceCreate {
     KeyspaceCreate {
@@ -29,7 +29,7 @@ fn keyspace_spec(name: &str, mode: Mode) -> KeyspaceCreate {
     }
 }
 
-fn begin_restore(world: &mut World, name: &str, mode: Mode) -> Result<KeyspaceId, Error> {
+fn begin_restore(world: &mut SimulatedZones, name: &str, mode: Mode) -> Result<KeyspaceId, Error> {
     let request = BackupRequest::RestoreBegin(Box::new(keyspace_spec(name, mode)));
     let response = world.request(0, Request::Backup(request)).unwrap()?;
     let Response::KeyspaceCreated(id) = response else {
@@ -39,7 +39,11 @@ fn begin_restore(world: &mut World, name: &str, mode: Mode) -> Result<KeyspaceId
     Ok(id)
 }
 
-fn end_restore(world: &mut World, keyspace: KeyspaceId, abandon: bool) -> Result<Response, Error> {
+fn end_restore(
+    world: &mut SimulatedZones,
+    keyspace: KeyspaceId,
+    abandon: bool,
+) -> Result<Response, Error> {
     let request = BackupRequest::RestoreEnd {
         keyspace,
         abort: abandon,
@@ -63,7 +67,7 @@ fn version(key: &str, value: Option<&str>, written_ms: u64) -> Effect {
 }
 
 fn send_batch(
-    world: &mut World,
+    world: &mut SimulatedZones,
     node: usize,
     keyspace: KeyspaceId,
     zone: u16,
@@ -90,7 +94,7 @@ fn send_batch(
 /// Sends the backed-up writes `effects` twice to every zone, and returns the sequence number up to
 /// which each zone has received them.
 fn load_versions(
-    world: &mut World,
+    world: &mut SimulatedZones,
     keyspace: KeyspaceId,
     zone: u16,
     effects: &[Effect],
@@ -104,7 +108,11 @@ fn load_versions(
 
 /// Returns the stored versions of the key `k`, each as its zone, its write time and whether it is
 /// live.
-fn stored_versions(world: &World, node: usize, keyspace: KeyspaceId) -> Vec<(u16, u64, bool)> {
+fn stored_versions(
+    world: &SimulatedZones,
+    node: usize,
+    keyspace: KeyspaceId,
+) -> Vec<(u16, u64, bool)> {
     let engine = &*world.nodes[node].engine;
     let shard = ShardId(0);
     let prefix = meridian_core::store::keys::ShardPrefix { keyspace, shard };
@@ -116,7 +124,7 @@ fn stored_versions(world: &World, node: usize, keyspace: KeyspaceId) -> Vec<(u16
     versions.collect()
 }
 
-fn keyspace_named(world: &World, name: &str) -> Option<KeyspaceId> {
+fn keyspace_named(world: &SimulatedZones, name: &str) -> Option<KeyspaceId> {
     let core = world.nodes[2].core.as_ref().unwrap();
     core.catalog().keyspace_named(name).map(|found| found.id)
 }
@@ -124,7 +132,7 @@ fn keyspace_named(world: &World, name: &str) -> Option<KeyspaceId> {
 #[test]
 fn restore_keeps_zone_and_time_of_siblings_and_names_the_keyspace_at_the_end() {
     for mode in [Mode::Async, Mode::Sync] {
-        let mut world = World::new(1);
+        let mut world = SimulatedZones::new(1);
         world.finish_upgrade();
         let id = begin_restore(&mut world, "monday", mode).unwrap();
         let versions = [version("k", Some("one"), 5), version("l", Some("l"), 6)];
@@ -148,7 +156,7 @@ fn restore_keeps_zone_and_time_of_siblings_and_names_the_keyspace_at_the_end() {
 /// Returns a keyspace's conflict policy as recorded in a node's catalog and in that node's shard
 /// metadata.
 fn conflict_policies(
-    world: &World,
+    world: &SimulatedZones,
     node: usize,
     id: KeyspaceId,
 ) -> (ConflictPolicy, ConflictPolicy) {
@@ -170,10 +178,10 @@ fn conflict_policies(
 
 #[test]
 fn restored_lww_keyspace_has_its_policy_from_the_start_and_keeps_its_losers() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     world.finish_upgrade();
     let conflicts = ConflictPolicy::Newest { keep_ms: 10_000 };
-    let request = KeyspaceConflicts {
+    let request = ConflictPolicyRequest {
         name: "monday".to_owned(),
         conflicts,
         combined_with: Some(KeyspaceRequest::Restore(keyspace_spec(
@@ -219,7 +227,7 @@ fn restored_lww_keyspace_has_its_policy_from_the_start_and_keeps_its_losers() {
 
 #[test]
 fn retry_from_before_the_restore_gets_outcome_unknown() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     world.finish_upgrade();
     let id = begin_restore(&mut world, "monday", Mode::Async).unwrap();
     let floor = world.now().wall_ms;
@@ -248,7 +256,7 @@ fn retry_from_before_the_restore_gets_outcome_unknown() {
 
 #[test]
 fn restarted_or_abandoned_restore_leaves_no_keyspace_behind() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     world.finish_upgrade();
     let first = begin_restore(&mut world, "monday", Mode::Async).unwrap();
     let second = begin_restore(&mut world, "monday", Mode::Async).unwrap();
@@ -268,7 +276,7 @@ fn restarted_or_abandoned_restore_leaves_no_keyspace_behind() {
 
 #[test]
 fn restore_neither_takes_an_existing_name_nor_changes_a_live_keyspace() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     world.finish_upgrade();
     let id = begin_restore(&mut world, "default", Mode::Async).unwrap();
     assert_eq!(
@@ -293,7 +301,7 @@ fn restore_neither_takes_an_existing_name_nor_changes_a_live_keyspace() {
 
 #[test]
 fn restore_is_rejected_below_its_feature_level() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     let rejected = begin_restore(&mut world, "monday", Mode::Async);
     assert!(
         matches!(rejected, Err(Error::NodesBehind { .. })),

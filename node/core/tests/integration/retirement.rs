@@ -4,29 +4,29 @@
 use bytes::Bytes;
 use meridian_causal::{Dot, VersionVector};
 use meridian_core::Error;
-use meridian_core::api::levels::{OnBehind, Session};
+use meridian_core::api::levels::{OnReplicaBehind, ShardSession};
 use meridian_core::api::node::NodeRequest;
 use meridian_core::api::request::{
-    AlterRequest, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
+    AlterAction, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
 };
 use meridian_core::catalog::PolicyChange;
 use meridian_core::ids::GroupId;
 
-use crate::three_zones::{World, ZONES};
+use crate::three_zones::{SimulatedZones, ZONES};
 
 /// The version vector counter with which the older release `9b32469` marked a retired (permanently
 /// removed) zone in session tokens.
 const RETIRED_MARKER: u64 = 1 << 48;
 
-fn healthy_cluster() -> World {
-    let mut world = World::new(1);
+fn healthy_cluster() -> SimulatedZones {
+    let mut world = SimulatedZones::new(1);
     world.finish_upgrade();
     world
 }
 
 /// Returns the leader of the control group (the Raft group for cluster metadata), followed by the
 /// two other nodes. Each node is a zone of its own.
-fn nodes_leader_first(world: &mut World) -> [usize; ZONES] {
+fn nodes_leader_first(world: &mut SimulatedZones) -> [usize; ZONES] {
     let Some(Ok(Response::Groups(groups))) = world.request(0, Request::Groups) else {
         panic!("a node reports its groups")
     };
@@ -37,13 +37,18 @@ fn nodes_leader_first(world: &mut World) -> [usize; ZONES] {
     [0, 1, 2].map(|offset| (leader + offset) % ZONES)
 }
 
-fn retire(world: &mut World, via: usize, zone: usize, force: bool) -> Result<Response, Error> {
+fn retire(
+    world: &mut SimulatedZones,
+    via: usize,
+    zone: usize,
+    force: bool,
+) -> Result<Response, Error> {
     let name = format!("z{}", zone + 1);
     let request = Request::Nodes(Box::new(NodeRequest::ZoneRetire { name, force }));
     world.request_within(via, request, 3_000)
 }
 
-fn assert_rejected(world: &mut World, via: usize, zone: usize) {
+fn assert_rejected(world: &mut SimulatedZones, via: usize, zone: usize) {
     let message = retire(world, via, zone, false).unwrap_err().to_string();
     assert!(message.contains("is still running"), "{message}");
 }
@@ -99,7 +104,7 @@ fn failed_zone_can_be_retired_after_five_seconds() {
 
 /// Returns a cluster whose third zone is retired (permanently removed), with the ids of that zone's
 /// last surviving write and of a write that was lost with the zone.
-fn cluster_with_retired_zone() -> (World, Dot, Dot) {
+fn cluster_with_retired_zone() -> (SimulatedZones, Dot, Dot) {
     let mut world = healthy_cluster();
     let kept = world.write(2, "kept", "1").unwrap().dot;
     world.run(1_000);
@@ -116,18 +121,18 @@ fn cluster_with_retired_zone() -> (World, Dot, Dot) {
 /// Reads an absent key in a session that has seen `after`, and returns the version vector that the
 /// read adds to the session token.
 fn session_read(
-    world: &mut World,
+    world: &mut SimulatedZones,
     node: usize,
     after: VersionVector,
 ) -> Result<VersionVector, Error> {
-    let behind = OnBehind::Fail;
+    let behind = OnReplicaBehind::Fail;
     let read = Read {
         keyspace: world.keyspace(node),
         level: ReadLevel::Session,
         query: Query::Get {
             key: Bytes::from_static(b"absent"),
         },
-        session: Some(Box::new(Session {
+        session: Some(Box::new(ShardSession {
             after,
             on_behind: behind,
         })),
@@ -174,7 +179,7 @@ fn sessions_continue_when_the_keyspace_is_altered_after_a_retirement() {
     };
     let alter = KeyspaceAlter {
         name: "default".to_owned(),
-        request: AlterRequest::Change(change),
+        request: AlterAction::Change(change),
         local_zone: near,
     };
     let before = world.keyspace(0);

@@ -5,15 +5,15 @@
 
 use std::ops::ControlFlow;
 
-use meridian_core::api::output::Notice;
+use meridian_core::api::output::OperatorNotice;
 use meridian_core::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
 use meridian_core::{Input, Outputs};
 use meridian_storage::{Durability, Engine, Op, Read};
 
-use crate::three_zones::World;
+use crate::three_zones::SimulatedZones;
 
 /// Returns the number of Raft log entries that a node stores for its zone's group.
-fn log_entry_count(world: &World, node: usize) -> usize {
+fn log_entry_count(world: &SimulatedZones, node: usize) -> usize {
     let (from, to) = RaftEntryKey::all(world.group(node));
     let mut count = 0;
     let engine = &world.nodes[node].engine;
@@ -28,7 +28,7 @@ fn log_entry_count(world: &World, node: usize) -> usize {
 
 #[test]
 fn write_takes_one_synced_turn_and_stores_no_log_entry() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     for n in 0..50 {
         world.write(0, &format!("k{n}"), "v").unwrap();
     }
@@ -50,7 +50,7 @@ fn write_takes_one_synced_turn_and_stores_no_log_entry() {
 
 #[test]
 fn write_that_is_not_persisted_before_a_crash_leaves_no_trace() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     let before = world.write(0, "k", "first").unwrap().dot;
     world.begin_write(0, "k", "lost");
     world.restart(0);
@@ -69,7 +69,7 @@ fn write_that_is_not_persisted_before_a_crash_leaves_no_trace() {
 
 #[test]
 fn persisted_write_survives_a_crash_even_if_it_was_not_acknowledged() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     let before = world.write(0, "k", "first").unwrap().dot;
     let turn = world.begin_write(0, "k", "untold");
     let engine = &world.nodes[0].engine;
@@ -90,7 +90,7 @@ fn persisted_write_survives_a_crash_even_if_it_was_not_acknowledged() {
 
 #[test]
 fn group_continues_its_dot_counter_across_many_restarts() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     let mut last = 0;
     for n in 0..5 {
         for _ in 0..3 {
@@ -107,7 +107,7 @@ fn group_continues_its_dot_counter_across_many_restarts() {
 
 #[test]
 fn failed_disk_write_is_neither_acknowledged_nor_replicated() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     world.begin_write(0, "k", "failed");
     let now = world.now();
     let core = world.nodes[0].core.as_mut().unwrap();
@@ -116,6 +116,6 @@ fn failed_disk_write_is_neither_acknowledged_nor_replicated() {
     assert!(out.replies.iter().all(|(_, result)| result.is_err()));
     core.step(now, Input::Tick, &mut out);
     assert!(out.messages.is_empty());
-    let is_damaged = |notice: &Notice| matches!(notice, Notice::Damaged { .. });
+    let is_damaged = |notice: &OperatorNotice| matches!(notice, OperatorNotice::Damaged { .. });
     assert!(!out.notices.iter().any(is_damaged));
 }

@@ -3,7 +3,7 @@
 //!
 //! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
-use meridian_core::api::message::{Admission, PeerMessage};
+use meridian_core::api::message::{AdmissionMessage, PeerMessage};
 use meridian_core::api::request::ReadLevel;
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Policy;
@@ -11,20 +11,20 @@ use meridian_core::ids::NodeId;
 use meridian_core::{Error, Input};
 use meridian_storage::MemoryEngine;
 
-use crate::three_zones::{TICK_MS, World};
+use crate::three_zones::{SimulatedZones, TICK_MS};
 
 const REJECTED: StoreValidity = StoreValidity::Rejected(StoreRejection::Replaced);
 
 const LEVELS: [ReadLevel; 2] = [ReadLevel::Linearizable, ReadLevel::Eventual];
 
-fn store_validity(world: &World) -> StoreValidity {
+fn store_validity(world: &SimulatedZones) -> StoreValidity {
     world.nodes[0].core.as_ref().unwrap().store_validity()
 }
 
 /// Returns a cluster whose first node has continued on an empty disk, and that node's original disk
 /// as it was when it was removed.
-fn cluster_with_replaced_disk(per_zone: usize) -> (World, MemoryEngine) {
-    let mut world = World::with_zone_size(per_zone, 1, Policy::default());
+fn cluster_with_replaced_disk(per_zone: usize) -> (SimulatedZones, MemoryEngine) {
+    let mut world = SimulatedZones::with_zone_size(per_zone, 1, Policy::default());
     world.write(0, "k", "before").unwrap();
     world.run(1_000);
     let old = world.nodes[0].engine.durable_copy();
@@ -37,7 +37,7 @@ fn cluster_with_replaced_disk(per_zone: usize) -> (World, MemoryEngine) {
 
 /// Asserts at every tick for `ms` that the first node, which has the stale disk, rejects reads and
 /// writes.
-fn assert_not_admitted(world: &mut World, ms: u64) {
+fn assert_not_admitted(world: &mut SimulatedZones, ms: u64) {
     for _ in 0..ms / TICK_MS {
         for level in LEVELS {
             assert_eq!(world.get(0, "k", level), Err(Error::NotAdmitted));
@@ -107,7 +107,7 @@ fn rejection_of_a_stale_disk_survives_a_restart_in_isolation() {
 /// with a new disk.
 #[test]
 fn running_node_stops_serving_when_it_learns_that_it_was_replaced() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     world.write(0, "k", "before").unwrap();
     world.run(1_000);
     let empty = MemoryEngine::new();
@@ -128,7 +128,7 @@ fn running_node_stops_serving_when_it_learns_that_it_was_replaced() {
 
 #[test]
 fn isolated_node_that_restarts_on_its_current_disk_serves_again() {
-    let mut world = World::new(1);
+    let mut world = SimulatedZones::new(1);
     world.write(0, "k", "v").unwrap();
     world.isolated[0] = true;
     world.restart(0);
@@ -148,7 +148,7 @@ fn isolated_node_that_restarts_on_its_current_disk_serves_again() {
 
 #[test]
 fn nodes_that_restart_together_validate_each_others_stores() {
-    let mut world = World::with_zone_size(3, 1, Policy::default());
+    let mut world = SimulatedZones::with_zone_size(3, 1, Policy::default());
     world.write(0, "k", "v").unwrap();
     (0..9).for_each(|node| world.restart(node));
     world.run(TICK_MS);
@@ -164,7 +164,7 @@ fn stale_disk_is_detected_from_a_response_of_the_previous_release() {
     world.ms += TICK_MS;
     world.input(0, Input::Tick);
     let store = |message: PeerMessage| {
-        if let PeerMessage::Admission(Admission::Hello { store, .. }) = message {
+        if let PeerMessage::Admission(AdmissionMessage::Hello { store, .. }) = message {
             Some(store)
         } else {
             None
@@ -172,7 +172,7 @@ fn stale_disk_is_detected_from_a_response_of_the_previous_release() {
     };
     let sent = std::mem::take(&mut world.messages).into_iter();
     let mut stores = sent.filter_map(|(_, _, message)| store(message));
-    let response = Admission::HelloResponse {
+    let response = AdmissionMessage::HelloResponse {
         run: 0,
         earlier_progress: 0,
         store: stores.next().unwrap(),

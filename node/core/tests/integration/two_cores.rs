@@ -24,7 +24,7 @@ const CORES: usize = 2;
 const SHARDS: u16 = 4;
 const TICK_MS: u64 = 50;
 
-struct Node {
+struct TwoCoreNode {
     engine: Arc<MemoryEngine>,
     cores: Vec<Core>,
     ms: u64,
@@ -32,7 +32,7 @@ struct Node {
     responses: Vec<Response>,
 }
 
-impl Node {
+impl TwoCoreNode {
     fn start() -> Self {
         let engine = Arc::new(MemoryEngine::new());
         let open = |index: usize| {
@@ -154,7 +154,7 @@ impl Node {
 
 #[test]
 fn attached_keys_are_deleted_when_a_lease_on_the_other_core_expires() {
-    let mut node = Node::start();
+    let mut node = TwoCoreNode::start();
     let lease = node.acquire("a");
     let keys: Vec<String> = (0..16).map(|n| format!("k{n}")).collect();
     for (key, id) in keys.iter().zip(2..) {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use meridian_causal::Content;
 use meridian_core::api::put_then_add::check_repeated_writes;
-use meridian_core::api::transaction::{Action, Compare};
+use meridian_core::api::transaction::{TransactionAction, TransactionComparison};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
@@ -13,33 +13,37 @@ use super::stamps;
 use crate::convert::failure::ApiError;
 use crate::convert::maps;
 use crate::convert::operations::{check_key, check_value, increment_content};
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     pub(super) fn comparisons_from_wire(
         &self,
         wire: Vec<kv::Compare>,
-    ) -> Result<Vec<Compare>, ApiError> {
+    ) -> Result<Vec<TransactionComparison>, ApiError> {
         wire.into_iter()
             .map(|item| self.compare_from_wire(item))
             .collect()
     }
 
-    fn compare_from_wire(&self, wire: kv::Compare) -> Result<Compare, ApiError> {
+    fn compare_from_wire(&self, wire: kv::Compare) -> Result<TransactionComparison, ApiError> {
         use kv::compare::Compare as Wire;
         let compare = match wire.compare {
-            Some(Wire::Unchanged(kv::Unchanged { key, stamp })) => Compare::Unchanged {
-                stamp: stamps::key_from_wire(
-                    &stamp,
-                    self.log_incarnation(self.keyspace.shard_of(&key)),
-                )?,
-                key,
-            },
+            Some(Wire::Unchanged(kv::Unchanged { key, stamp })) => {
+                TransactionComparison::Unchanged {
+                    stamp: stamps::key_from_wire(
+                        &stamp,
+                        self.log_incarnation(self.keyspace.shard_of(&key)),
+                    )?,
+                    key,
+                }
+            }
             Some(Wire::RangeUnchanged(range)) => return self.range_compare(range),
-            Some(Wire::Absent(key)) => Compare::Absent { key },
-            Some(Wire::Exists(key)) => Compare::Exists { key },
-            Some(Wire::Value(kv::ValueIs { key, value })) => Compare::Value { key, value },
-            Some(Wire::Context(kv::ContextIs { key, context })) => Compare::Context {
+            Some(Wire::Absent(key)) => TransactionComparison::Absent { key },
+            Some(Wire::Exists(key)) => TransactionComparison::Exists { key },
+            Some(Wire::Value(kv::ValueIs { key, value })) => {
+                TransactionComparison::Value { key, value }
+            }
+            Some(Wire::Context(kv::ContextIs { key, context })) => TransactionComparison::Context {
                 context: self.open_context(&key, &context)?,
                 key,
             },
@@ -49,7 +53,7 @@ impl Scope<'_> {
         Ok(compare)
     }
 
-    fn range_compare(&self, range: kv::RangeStamp) -> Result<Compare, ApiError> {
+    fn range_compare(&self, range: kv::RangeStamp) -> Result<TransactionComparison, ApiError> {
         let shards = self.keyspace.shards;
         let shard = u16::try_from(range.shard)
             .ok()
@@ -63,7 +67,7 @@ impl Scope<'_> {
         };
         check_bound(&range.from)?;
         check_bound(&range.to)?;
-        Ok(Compare::RangeUnchanged {
+        Ok(TransactionComparison::RangeUnchanged {
             shard: ShardId(shard),
             stamp: stamps::range_from_wire(&range.stamp, self.log_incarnation(ShardId(shard)))?,
             from: range.from,
@@ -72,8 +76,11 @@ impl Scope<'_> {
     }
 
     /// Converts a list of actions. Each action must be valid, and no key may be written twice.
-    pub(super) fn actions_from_wire(&self, wire: Vec<kv::Action>) -> Result<Vec<Action>, ApiError> {
-        let actions: Vec<Action> = wire
+    pub(super) fn actions_from_wire(
+        &self,
+        wire: Vec<kv::Action>,
+    ) -> Result<Vec<TransactionAction>, ApiError> {
+        let actions: Vec<TransactionAction> = wire
             .into_iter()
             .map(|item| self.action_from_wire(item))
             .collect::<Result<_, _>>()?;
@@ -81,12 +88,12 @@ impl Scope<'_> {
         Ok(actions)
     }
 
-    fn action_from_wire(&self, wire: kv::Action) -> Result<Action, ApiError> {
+    fn action_from_wire(&self, wire: kv::Action) -> Result<TransactionAction, ApiError> {
         use kv::action::Action as Wire;
         match wire.action {
             Some(Wire::Get(get)) => {
                 check_key(&get.key)?;
-                Ok(Action::Get { key: get.key })
+                Ok(TransactionAction::Get { key: get.key })
             }
             Some(Wire::Put(put)) => self.put_action(put),
             Some(Wire::Delete(delete)) => self.delete_action(delete),
@@ -107,9 +114,9 @@ impl Scope<'_> {
         }
     }
 
-    fn fields_action(&self, change: kv::ChangeFields) -> Result<Action, ApiError> {
+    fn fields_action(&self, change: kv::ChangeFields) -> Result<TransactionAction, ApiError> {
         check_key(&change.key)?;
-        Ok(Action::Write {
+        Ok(TransactionAction::Write {
             intent: self.intent_from_wire(
                 &change.key,
                 change.intent,
@@ -122,7 +129,7 @@ impl Scope<'_> {
         })
     }
 
-    fn put_action(&self, put: kv::Put) -> Result<Action, ApiError> {
+    fn put_action(&self, put: kv::Put) -> Result<TransactionAction, ApiError> {
         check_key(&put.key)?;
         check_value(&put.value)?;
         if put.lease.is_some() {
@@ -130,7 +137,7 @@ impl Scope<'_> {
             return Err(ApiError::invalid("INVALID_ARGUMENT", message));
         }
         let intent = self.intent_from_wire(&put.key, put.intent, &put.context, &put.expected)?;
-        Ok(Action::Write {
+        Ok(TransactionAction::Write {
             key: put.key,
             content: Content::Value(put.value),
             intent,
@@ -138,11 +145,11 @@ impl Scope<'_> {
         })
     }
 
-    fn delete_action(&self, delete: kv::Delete) -> Result<Action, ApiError> {
+    fn delete_action(&self, delete: kv::Delete) -> Result<TransactionAction, ApiError> {
         check_key(&delete.key)?;
         let (intent, expected) = (delete.intent, &delete.expected);
         let intent = self.intent_from_wire(&delete.key, intent, &delete.context, expected)?;
-        Ok(Action::Write {
+        Ok(TransactionAction::Write {
             key: delete.key,
             content: Content::Tombstone,
             intent,
@@ -209,9 +216,9 @@ fn blind_action(
     key: Bytes,
     content: Content,
     expires_at_ms: Option<u64>,
-) -> Result<Action, ApiError> {
+) -> Result<TransactionAction, ApiError> {
     check_key(&key)?;
-    Ok(Action::Write {
+    Ok(TransactionAction::Write {
         key,
         content,
         intent: WriteIntent::Blind,

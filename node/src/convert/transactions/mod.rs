@@ -21,32 +21,32 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_core::api::request::{Query, Read, ReadLevel, Request};
-use meridian_core::api::transaction::{Action, Compare, Transaction};
+use meridian_core::api::transaction::{Transaction, TransactionAction, TransactionComparison};
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use meridian_proto::kv::v1 as kv;
 
 use super::failure::ApiError;
-use super::scope::{ActionKeys, Prepared, Scope};
-use crate::access::Resource;
+use super::scope::{ActionKeys, PreparedRequest, RequestScope};
+use crate::access::ProtectedResource;
 
 /// One shard's share of the comparisons in a validation request, which checks that a transaction's
 /// reads are still current.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct ShardCompare {
+pub(crate) struct ShardComparisons {
     pub(crate) shard: ShardId,
-    pub(crate) compare: Vec<Compare>,
+    pub(crate) compare: Vec<TransactionComparison>,
 }
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     /// Validates and authorizes a transaction. `new_id` generates the op id (idempotency key) if
     /// the client sent none.
     pub(crate) fn prepare_transaction(
         &self,
         transact: kv::Transact,
         new_id: impl FnOnce() -> u128,
-    ) -> Result<Prepared, ApiError> {
+    ) -> Result<PreparedRequest, ApiError> {
         let operations = transact.compare.len() + transact.then.len() + transact.otherwise.len();
         if operations == 0 {
             let message = "a transaction must contain at least one comparison or action";
@@ -65,7 +65,7 @@ impl Scope<'_> {
         let accesses = self.compare_accesses(&transaction.compare);
         let accesses = accesses.chain(actions.flat_map(|action| self.action_accesses(action)));
         let authorized = self.permissions.authorize_all(accesses)?;
-        Ok(Prepared {
+        Ok(PreparedRequest {
             authorized,
             shard: transaction.anchor(|key| self.keyspace.shard_of(key)),
             action_keys: Some(Box::new(action_keys(&transaction))),
@@ -83,28 +83,28 @@ impl Scope<'_> {
     pub(crate) fn split_validation(
         &self,
         validate: kv::Validate,
-    ) -> Result<Vec<ShardCompare>, ApiError> {
+    ) -> Result<Vec<ShardComparisons>, ApiError> {
         let bytes = clauses::comparisons_size(&validate.compare);
         check_size(validate.compare.len(), bytes)?;
-        let mut by_shard: BTreeMap<ShardId, Vec<Compare>> = BTreeMap::new();
+        let mut by_shard: BTreeMap<ShardId, Vec<TransactionComparison>> = BTreeMap::new();
         for compare in self.comparisons_from_wire(validate.compare)? {
             let shard = self.shard_for_compare(&compare);
             by_shard.entry(shard).or_default().push(compare);
         }
         let shards = by_shard.into_iter();
         Ok(shards
-            .map(|(shard, compare)| ShardCompare { shard, compare })
+            .map(|(shard, compare)| ShardComparisons { shard, compare })
             .collect())
     }
 
-    fn shard_for_compare(&self, compare: &Compare) -> ShardId {
+    fn shard_for_compare(&self, compare: &TransactionComparison) -> ShardId {
         match compare {
-            Compare::RangeUnchanged { shard, .. } => *shard,
-            Compare::Unchanged { key, .. }
-            | Compare::Absent { key }
-            | Compare::Exists { key }
-            | Compare::Value { key, .. }
-            | Compare::Context { key, .. } => self.keyspace.shard_of(key),
+            TransactionComparison::RangeUnchanged { shard, .. } => *shard,
+            TransactionComparison::Unchanged { key, .. }
+            | TransactionComparison::Absent { key }
+            | TransactionComparison::Exists { key }
+            | TransactionComparison::Value { key, .. }
+            | TransactionComparison::Context { key, .. } => self.keyspace.shard_of(key),
         }
     }
 
@@ -112,18 +112,20 @@ impl Scope<'_> {
     /// reveal the state of their keys and ranges.
     fn compare_accesses<'b>(
         &'b self,
-        compare: &'b [Compare],
-    ) -> impl Iterator<Item = (Permission, Resource<'b>)> + 'b {
-        let resource = |comparison: &'b Compare| match comparison {
-            Compare::RangeUnchanged { from, to, .. } => {
+        compare: &'b [TransactionComparison],
+    ) -> impl Iterator<Item = (Permission, ProtectedResource<'b>)> + 'b {
+        let resource = |comparison: &'b TransactionComparison| match comparison {
+            TransactionComparison::RangeUnchanged { from, to, .. } => {
                 let to = Some(&to[..]).filter(|to| !to.is_empty());
-                Resource::Range(self.keyspace, (from, to))
+                ProtectedResource::Range(self.keyspace, (from, to))
             }
-            Compare::Unchanged { key, .. }
-            | Compare::Absent { key }
-            | Compare::Exists { key }
-            | Compare::Value { key, .. }
-            | Compare::Context { key, .. } => Resource::Key(self.keyspace, key),
+            TransactionComparison::Unchanged { key, .. }
+            | TransactionComparison::Absent { key }
+            | TransactionComparison::Exists { key }
+            | TransactionComparison::Value { key, .. }
+            | TransactionComparison::Context { key, .. } => {
+                ProtectedResource::Key(self.keyspace, key)
+            }
         };
         compare
             .iter()
@@ -134,27 +136,30 @@ impl Scope<'_> {
     /// or depends on the current value reveals that value, so it also needs the read permission.
     fn action_accesses<'b>(
         &'b self,
-        action: &'b Action,
-    ) -> impl Iterator<Item = (Permission, Resource<'b>)> + 'b {
+        action: &'b TransactionAction,
+    ) -> impl Iterator<Item = (Permission, ProtectedResource<'b>)> + 'b {
         let (writes, reads) = match action {
-            Action::Get { .. } => (false, true),
-            Action::Write {
+            TransactionAction::Get { .. } => (false, true),
+            TransactionAction::Write {
                 intent, content, ..
             } => (true, intent.is_conditional() || content.is_update()),
         };
-        let resource = Resource::Key(self.keyspace, action.key());
+        let resource = ProtectedResource::Key(self.keyspace, action.key());
         let permissions = [(Permission::Write, writes), (Permission::Read, reads)].into_iter();
         permissions.filter_map(move |(permission, needed)| needed.then_some((permission, resource)))
     }
 
     /// Authorizes and builds the read that checks whether a transaction's comparisons on one shard
     /// hold.
-    pub(crate) fn prepare_validation(&self, part: ShardCompare) -> Result<Prepared, ApiError> {
-        let ShardCompare { shard, compare } = part;
+    pub(crate) fn prepare_validation(
+        &self,
+        part: ShardComparisons,
+    ) -> Result<PreparedRequest, ApiError> {
+        let ShardComparisons { shard, compare } = part;
         let authorized = self
             .permissions
             .authorize_all(self.compare_accesses(&compare))?;
-        Ok(Prepared {
+        Ok(PreparedRequest {
             authorized,
             shard,
             request: Request::Read(Read {
@@ -195,7 +200,8 @@ fn check_size(operations: usize, bytes: usize) -> Result<(), ApiError> {
 }
 
 fn action_keys(transaction: &Transaction) -> ActionKeys {
-    let keys = |actions: &[Action]| actions.iter().map(|action| action.key().clone()).collect();
+    let keys =
+        |actions: &[TransactionAction]| actions.iter().map(|action| action.key().clone()).collect();
     ActionKeys {
         then: keys(&transaction.then),
         otherwise: keys(&transaction.otherwise),
@@ -211,21 +217,21 @@ pub(crate) fn size_bytes(transaction: &Transaction) -> usize {
 
 /// Returns the size of the keys and values in comparisons, in bytes. The estimate is accurate
 /// enough for bounding queues.
-pub(crate) fn compare_bytes(compare: &[Compare]) -> usize {
-    let size = |comparison: &Compare| match comparison {
-        Compare::Unchanged { key, .. }
-        | Compare::Absent { key }
-        | Compare::Exists { key }
-        | Compare::Context { key, .. } => key.len(),
-        Compare::RangeUnchanged { from, to, .. } => from.len() + to.len(),
-        Compare::Value { key, value } => key.len() + value.len(),
+pub(crate) fn compare_bytes(compare: &[TransactionComparison]) -> usize {
+    let size = |comparison: &TransactionComparison| match comparison {
+        TransactionComparison::Unchanged { key, .. }
+        | TransactionComparison::Absent { key }
+        | TransactionComparison::Exists { key }
+        | TransactionComparison::Context { key, .. } => key.len(),
+        TransactionComparison::RangeUnchanged { from, to, .. } => from.len() + to.len(),
+        TransactionComparison::Value { key, value } => key.len() + value.len(),
     };
     compare.iter().map(size).sum()
 }
 
-fn action_bytes(action: &Action) -> usize {
+fn action_bytes(action: &TransactionAction) -> usize {
     match action {
-        Action::Get { key } => key.len(),
-        Action::Write { key, content, .. } => key.len() + content.size_bytes(),
+        TransactionAction::Get { key } => key.len(),
+        TransactionAction::Write { key, content, .. } => key.len() + content.size_bytes(),
     }
 }

@@ -9,9 +9,9 @@ use meridian_proto::kv::v1 as kv;
 
 use crate::convert::failure::{ApiError, op_id_to_wire};
 use crate::convert::responses::ResponseMeta;
-use crate::convert::scope::{ActionKeys, Scope};
+use crate::convert::scope::{ActionKeys, RequestScope};
 
-impl Scope<'_> {
+impl RequestScope<'_> {
     /// Builds the response to a transaction. `keys` are the keys of its actions.
     ///
     /// Fails if read results are missing, which means that another node omitted them because they

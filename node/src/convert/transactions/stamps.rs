@@ -12,19 +12,19 @@
 
 use bytes::Bytes;
 use meridian_causal::Incarnation;
-use meridian_core::api::transaction::Stamp;
+use meridian_core::api::transaction::KeyChangeIndex;
 use meridian_core::ids::ShardId;
 use meridian_proto::kv::v1 as kv;
 
 use super::super::failure::ApiError;
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
 
 /// Encodes a key's stamp (the log index of its last change), XORed with `log`, the id of the Raft
 /// log that issued it.
-pub(crate) fn key_to_wire(stamp: Stamp, log: Incarnation) -> Bytes {
+pub(crate) fn key_to_wire(stamp: KeyChangeIndex, log: Incarnation) -> Bytes {
     let Some(index) = stamp else {
         return Bytes::from_static(&[ABSENT]);
     };
@@ -42,7 +42,7 @@ pub(crate) fn key_to_wire(stamp: Stamp, log: Incarnation) -> Bytes {
 pub(crate) fn span_to_wire(
     shard: ShardId,
     log: Incarnation,
-    stamp: Stamp,
+    stamp: KeyChangeIndex,
     through: u64,
 ) -> Option<kv::HeldSpan> {
     let shard = u32::from(shard.0);
@@ -64,7 +64,7 @@ pub(crate) fn range_to_wire(stamp: u128, log: Incarnation) -> Bytes {
 
 /// Decodes a key's stamp (the log index of its last change). The result is the original stamp only
 /// if the Raft log with the id `log` issued it.
-pub(super) fn key_from_wire(bytes: &[u8], log: Incarnation) -> Result<Stamp, ApiError> {
+pub(super) fn key_from_wire(bytes: &[u8], log: Incarnation) -> Result<KeyChangeIndex, ApiError> {
     match bytes.split_first() {
         Some((&ABSENT, [])) => Ok(None),
         Some((&PRESENT, index)) => match <[u8; 8]>::try_from(index) {
@@ -93,14 +93,14 @@ fn bad_stamp(kind: &str) -> ApiError {
         ),
     )
 }
-impl Scope<'_> {
+impl RequestScope<'_> {
     /// Adds a key's stamp (the log index of its last change) to a read response, together with the
     /// range of log indexes during which the key was unchanged.
     pub(crate) fn add_stamp(
         &self,
         get: kv::GetResponse,
         shard: ShardId,
-        stamp: Stamp,
+        stamp: KeyChangeIndex,
         unchanged_through: u64,
     ) -> kv::GetResponse {
         let log = self.log_incarnation(shard);

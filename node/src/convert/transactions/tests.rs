@@ -1,5 +1,7 @@
 use meridian_causal::{CausalContext, Content, Dot, Incarnation, OpId, SiblingSet, ZoneId, token};
-use meridian_core::api::transaction::{ActionResult, Compare, Stamp, TransactionResult};
+use meridian_core::api::transaction::{
+    ActionResult, KeyChangeIndex, TransactionComparison, TransactionResult,
+};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Catalog, GroupRecord, Keyspace, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
@@ -21,10 +23,10 @@ fn catalog() -> Catalog {
     }
 }
 
-fn with_scope<T>(check: impl FnOnce(Scope<'_>) -> T) -> T {
+fn with_scope<T>(check: impl FnOnce(RequestScope<'_>) -> T) -> T {
     let catalog = catalog();
     check(
-        Scope::find(&catalog, "", ZoneId(1), 0)
+        RequestScope::find(&catalog, "", ZoneId(1), 0)
             .unwrap()
             .with_permissions(Permissions::all()),
     )
@@ -131,31 +133,34 @@ fn transaction_converts_with_all_comparisons_and_actions() {
     assert_eq!(
         converted.compare,
         [
-            Compare::Unchanged {
+            TransactionComparison::Unchanged {
                 key: key("a"),
                 stamp: None
             },
-            Compare::Unchanged {
+            TransactionComparison::Unchanged {
                 key: key("b"),
                 stamp: Some(9)
             },
-            Compare::RangeUnchanged {
+            TransactionComparison::RangeUnchanged {
                 shard: ShardId(3),
                 from: key("a"),
                 to: Bytes::new(),
                 stamp: u128::from_be_bytes([7; 16]),
             },
-            Compare::Absent { key: key("d") },
+            TransactionComparison::Absent { key: key("d") },
         ]
     );
-    let write = |name: &str, content, intent| Action::Write {
+    let write = |name: &str, content, intent| TransactionAction::Write {
         key: key(name),
         content,
         intent,
         expires_at_ms: None,
     };
     let put = write("b", Content::Value(key("v")), WriteIntent::Blind);
-    assert_eq!(converted.then, [Action::Get { key: key("a") }, put]);
+    assert_eq!(
+        converted.then,
+        [TransactionAction::Get { key: key("a") }, put]
+    );
     let delete = write("c", Content::Tombstone, WriteIntent::IfValue(key("old")));
     assert_eq!(converted.otherwise, [delete]);
 }
@@ -212,9 +217,9 @@ fn catalog_with_nonce(nonce: u64) -> Catalog {
 
 /// Encodes a key's version stamp (index 40) and a range's (77) for the Raft logs in the catalog
 /// `issuer`, and returns the values that they decode to for the logs in `receiver`.
-fn decode_stamps(issuer: &Catalog, receiver: &Catalog) -> (Stamp, u128) {
+fn decode_stamps(issuer: &Catalog, receiver: &Catalog) -> (KeyChangeIndex, u128) {
     let scope = |catalog| {
-        Scope::find(catalog, "", ZoneId(1), 0)
+        RequestScope::find(catalog, "", ZoneId(1), 0)
             .unwrap()
             .with_permissions(Permissions::all())
     };
@@ -235,8 +240,8 @@ fn decode_stamps(issuer: &Catalog, receiver: &Catalog) -> (Stamp, u128) {
         .comparisons_from_wire(wire.map(compare).into())
         .unwrap();
     let [
-        Compare::Unchanged { stamp, .. },
-        Compare::RangeUnchanged { stamp: range, .. },
+        TransactionComparison::Unchanged { stamp, .. },
+        TransactionComparison::RangeUnchanged { stamp: range, .. },
     ] = &compares[..]
     else {
         panic!("other comparisons: {compares:?}")
@@ -374,7 +379,7 @@ fn context_token_is_valid_only_for_its_own_key() {
     let key = key("a");
     assert_eq!(
         transaction(good).unwrap().compare,
-        [Compare::Context { key, context }]
+        [TransactionComparison::Context { key, context }]
     );
     assert_eq!(compare_rejection_reason(covers("b")), "BAD_TOKEN");
 }
@@ -390,7 +395,8 @@ fn validation_is_split_by_shard() {
     let mut seen = 0;
     for part in &parts {
         seen += part.compare.len();
-        let is_in_shard = |one: &Compare| one.key().is_some_and(|key| shard_of(key) == part.shard);
+        let is_in_shard =
+            |one: &TransactionComparison| one.key().is_some_and(|key| shard_of(key) == part.shard);
         assert!(part.compare.iter().all(is_in_shard));
     }
     assert_eq!(seen, keys.len());

@@ -26,7 +26,7 @@ pub(in crate::redis) struct ScanPosition {
 
 /// The positions of the recent scans on this node, by cursor.
 #[derive(Debug)]
-pub(in crate::redis) struct Cursors(Mutex<CursorTable>);
+pub(in crate::redis) struct ScanCursors(Mutex<CursorTable>);
 
 #[derive(Debug)]
 struct CursorTable {
@@ -34,7 +34,7 @@ struct CursorTable {
     positions: BTreeMap<u64, ScanPosition>,
 }
 
-impl Cursors {
+impl ScanCursors {
     /// Creates an empty table whose cursors start at a random number. Two nodes, or one node before
     /// and after a restart, are therefore very unlikely to issue the same cursor.
     pub(in crate::redis) fn new(entropy: u64) -> Self {
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn only_the_last_page_of_a_scan_can_be_repeated() {
-        let cursors = Cursors::new(u64::MAX);
+        let cursors = ScanCursors::new(u64::MAX);
         let first = cursors.register(position_after(None));
         let second = cursors.register(position_after(Some(first)));
         assert!(cursors.find(first).is_some());
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn oldest_cursor_is_evicted_when_the_table_is_full() {
-        let cursors = Cursors::new(0);
+        let cursors = ScanCursors::new(0);
         let issued: Vec<u64> = (0..=REDIS_CURSORS_MAX)
             .map(|_| cursors.register(position_after(None)))
             .collect();

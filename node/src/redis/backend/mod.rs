@@ -31,8 +31,8 @@ use crate::access::Permissions;
 use crate::convert::ApiError;
 use crate::service::CallContext;
 use crate::service::{KvService, ShardOp, WireResponse};
-use pipeline::PipelineReplies;
-use retries::{Retries, retry_delay};
+use pipeline::ResultReorderBuffer;
+use retries::{OperationRetries, retry_delay};
 
 /// The result of one operation that was sent to the `KvService`.
 pub(super) type OpResult = Result<WireResponse, Box<kv::Error>>;
@@ -40,7 +40,7 @@ pub(super) type OpResult = Result<WireResponse, Box<kv::Error>>;
 /// A handle for calling the `KvService` on behalf of a Redis client. It holds the keyspace, the
 /// client's permissions, and the deadline of the current commands.
 #[derive(Debug)]
-pub(super) struct Backend<'a> {
+pub(super) struct KeyspaceClient<'a> {
     pub(super) service: &'a KvService,
     pub(super) keyspace: &'a str,
     pub(super) permissions: Arc<Permissions>,
@@ -48,7 +48,7 @@ pub(super) struct Backend<'a> {
     deadline: Instant,
 }
 
-impl<'a> Backend<'a> {
+impl<'a> KeyspaceClient<'a> {
     pub(super) fn new(
         service: &'a KvService,
         keyspace: &'a str,
@@ -111,10 +111,10 @@ impl<'a> Backend<'a> {
         ops: &[ShardOp],
         on_result: impl FnMut(OpResult) + Send,
     ) {
-        let mut pipeline = PipelineReplies::new(ops.len(), on_result);
+        let mut pipeline = ResultReorderBuffer::new(ops.len(), on_result);
         let mut indexes: Vec<usize> = (0..ops.len()).collect();
         let mut pending = ops.to_vec();
-        let mut retries: BTreeMap<usize, Retries> = BTreeMap::new();
+        let mut retries: BTreeMap<usize, OperationRetries> = BTreeMap::new();
         loop {
             let record = |nth: usize, mut result: OpResult| {
                 let Some(&index) = indexes.get(nth) else {

@@ -4,7 +4,7 @@
 use super::OpResult;
 
 /// A reorder buffer for the results of one batch of operations.
-pub(in crate::redis) struct PipelineReplies<F> {
+pub(in crate::redis) struct ResultReorderBuffer<F> {
     /// The undelivered results, by operation index. An entry is `None` until its result arrives,
     /// and again after delivery.
     results: Vec<Option<OpResult>>,
@@ -12,7 +12,7 @@ pub(in crate::redis) struct PipelineReplies<F> {
     on_result: F,
 }
 
-impl<F: FnMut(OpResult)> PipelineReplies<F> {
+impl<F: FnMut(OpResult)> ResultReorderBuffer<F> {
     pub(in crate::redis) fn new(count: usize, on_result: F) -> Self {
         Self {
             results: (0..count).map(|_| None).collect(),
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn result_waits_for_earlier_results_but_not_for_later_ones() {
         let mut delivered = Vec::new();
-        let mut pipeline = PipelineReplies::new(4, |result| delivered.push(number(&result)));
+        let mut pipeline = ResultReorderBuffer::new(4, |result| delivered.push(number(&result)));
         let rejected = || Err(Box::new(kv::Error::default()));
         pipeline.record(0, Ok(sum(0)), Result::is_err);
         pipeline.record(2, Ok(sum(2)), Result::is_err);

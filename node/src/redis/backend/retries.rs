@@ -14,13 +14,13 @@ const DRAINING: &str = "DRAINING";
 
 /// The failed attempts of one operation.
 #[derive(Clone, Debug, Default)]
-pub(in crate::redis) struct Retries {
+pub(in crate::redis) struct OperationRetries {
     attempts: Attempts,
     /// The op id (idempotency key) of the first attempt that was assigned one.
     op_id: Option<kv::OpId>,
 }
 
-impl Retries {
+impl OperationRetries {
     /// Records a failed attempt, and rewrites its error so that it describes all attempts so far.
     pub(in crate::redis) fn record(&mut self, error: &mut kv::Error, is_write: bool) {
         if !is_write {
@@ -77,7 +77,7 @@ mod tests {
     /// Returns the Redis error code that the client receives after attempts that failed with
     /// `errors`, and whether the operation is retried.
     fn outcome_after(errors: Vec<kv::Error>, is_write: bool) -> (String, bool) {
-        let mut retries = Retries::default();
+        let mut retries = OperationRetries::default();
         let mut last = kv::Error::default();
         for error in errors {
             last = error;
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn op_id_is_kept_when_a_later_attempt_is_rejected_without_one() {
-        let mut retries = Retries::default();
+        let mut retries = OperationRetries::default();
         retries.record(&mut timeout(), true);
         let mut rejection = error("NOT_ADMITTED", kv::Effect::None, true);
         retries.record(&mut rejection, true);

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use meridian_core::api::script_keys::{self, is_script_key};
 use meridian_proto::kv::v1 as kv;
 
-use super::cursors::{Cursors, ScanPosition};
-use super::{Backend, OpResult};
+use super::cursors::{ScanCursors, ScanPosition};
+use super::{KeyspaceClient, OpResult};
 use crate::convert::ApiError;
 use crate::glob;
 use crate::redis::protocol::arguments::{self, is_keyword};
@@ -79,13 +79,13 @@ impl ScanArgs {
 
 /// The result of `KEYS`, or one page of `SCAN`.
 #[derive(Clone, Debug, Default)]
-pub(in crate::redis) struct Listing {
+pub(in crate::redis) struct KeyListing {
     pub(in crate::redis) keys: Vec<Bytes>,
     /// The cursor of the next page, or 0 if this is the last page.
     pub(in crate::redis) cursor: u64,
 }
 
-impl Listing {
+impl KeyListing {
     pub(in crate::redis) fn into_keys_reply(self) -> Reply {
         Reply::List(self.keys.into_iter().map(Reply::Bulk).collect())
     }
@@ -115,7 +115,7 @@ fn scan_request(pattern: Option<&Bytes>) -> kv::Scan {
     }
 }
 
-impl Backend<'_> {
+impl KeyspaceClient<'_> {
     /// Reads one page of keys, without the reserved keys that store scripts.
     async fn client_keys_page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
         let mut page = self.scan_page(scan).await?;
@@ -171,9 +171,9 @@ impl Backend<'_> {
     pub(in crate::redis) async fn scan(
         &self,
         args: &[Bytes],
-        cursors: &Cursors,
+        cursors: &ScanCursors,
         keys_min: u32,
-    ) -> Result<Listing, Reply> {
+    ) -> Result<KeyListing, Reply> {
         let request = ScanArgs::parse(args)?;
         let resumed = match request.cursor {
             0 => None,
@@ -222,7 +222,7 @@ impl Backend<'_> {
                 previous: Some(request.cursor).filter(|number| *number > 0),
             })
         };
-        Ok(Listing { keys, cursor })
+        Ok(KeyListing { keys, cursor })
     }
 
     /// Returns all keys that match `pattern`, or an error if their total size exceeds `bytes_max`.
@@ -230,7 +230,7 @@ impl Backend<'_> {
         &self,
         pattern: &Bytes,
         bytes_max: usize,
-    ) -> Result<Listing, Reply> {
+    ) -> Result<KeyListing, Reply> {
         let pattern = arguments::check_pattern(pattern)?;
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let mut scan = scan_request(Some(pattern));
@@ -247,7 +247,7 @@ impl Backend<'_> {
             }
             scan.page_token = page.next_page_token;
             if scan.page_token.is_empty() {
-                return Ok(Listing { keys, cursor: 0 });
+                return Ok(KeyListing { keys, cursor: 0 });
             }
         }
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use meridian_proto::kv::v1 as kv;
 
-use super::{Backend, OpResult};
+use super::{KeyspaceClient, OpResult};
 use crate::limits::DEADLINE_MAX;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
@@ -56,7 +56,7 @@ pub(in crate::redis) fn parse_timeout(ms: i64) -> Result<Duration, Reply> {
     })
 }
 
-impl Backend<'_> {
+impl KeyspaceClient<'_> {
     /// Waits until `min_zones` other zones have the connection's last write or until the timeout,
     /// and returns the number of other zones that have it.
     pub(in crate::redis) async fn wait(

@@ -3,7 +3,7 @@
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one form")]
 
 use super::args::{CommandArgs, KeySpec};
-use super::set::{Condition, parse_condition};
+use super::set::{SetCondition, parse_condition};
 use crate::redis::overlay::{StoredValue, TxnOverlay};
 use crate::redis::protocol::arguments::is_keyword;
 use crate::redis::protocol::errors;
@@ -37,9 +37,9 @@ pub(super) fn delex(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<R
     let condition = parse_condition(option, &mut options).filter(|_| options.next().is_none());
     let found = overlay.string_value(args.key())?;
     let is_met = match (condition, &found) {
-        (Some(Condition::IfEqual(value)), Some(found)) => found.bytes == value,
-        (Some(Condition::IfNotEqual(value)), Some(found)) => found.bytes != value,
-        (Some(Condition::IfEqual(_) | Condition::IfNotEqual(_)), None) => false,
+        (Some(SetCondition::IfEqual(value)), Some(found)) => found.bytes == value,
+        (Some(SetCondition::IfNotEqual(value)), Some(found)) => found.bytes != value,
+        (Some(SetCondition::IfEqual(_) | SetCondition::IfNotEqual(_)), None) => false,
         _ => return Err(errors::syntax()),
     };
     Ok(Reply::flag(is_met && overlay.delete(args.key())))

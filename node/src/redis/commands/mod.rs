@@ -21,7 +21,7 @@ use crate::pubsub::TopicKind;
 
 pub(super) use args::{CommandArgs, KeySpec};
 pub(super) use hashes::field_pairs;
-pub(super) use set::{Condition, SetOptions};
+pub(super) use set::{SetCondition, SetOptions};
 
 /// The implementation of a command that reads or writes keys. It accesses them through the
 /// transaction's private copy, the `TxnOverlay`.
@@ -29,7 +29,7 @@ pub(super) type CommandFn = fn(&mut TxnOverlay, CommandArgs<'_>) -> Result<Reply
 
 /// Specifies which part of the Redis front end executes a command.
 #[derive(Clone, Copy)]
-pub(super) enum Handler {
+pub(super) enum CommandHandler {
     /// A data command, whose outcome depends on the values of its keys: its key positions and its
     /// implementation.
     Data(KeySpec, CommandFn),
@@ -132,18 +132,18 @@ pub(super) struct CommandSpec {
     /// The number of arguments, including the command name. A negative number `-n` means at least
     /// `n`.
     pub(super) arity: i64,
-    pub(super) handler: Handler,
+    pub(super) handler: CommandHandler,
 }
 
 const fn data(name: &'static str, arity: i64, keys: KeySpec, run: CommandFn) -> CommandSpec {
     CommandSpec {
         name,
         arity,
-        handler: Handler::Data(keys, run),
+        handler: CommandHandler::Data(keys, run),
     }
 }
 
-const fn other(name: &'static str, arity: i64, handler: Handler) -> CommandSpec {
+const fn other(name: &'static str, arity: i64, handler: CommandHandler) -> CommandSpec {
     CommandSpec {
         name,
         arity,
@@ -154,23 +154,43 @@ const fn other(name: &'static str, arity: i64, handler: Handler) -> CommandSpec 
 /// All supported commands, sorted by name.
 pub(super) static ALL: &[CommandSpec] = &[
     data("append", 3, KeySpec::First, strings::append),
-    other("auth", -2, Handler::Standalone(StandaloneCommand::Auth)),
-    other("client", -2, Handler::Local(LocalCommand::Client)),
-    other("command", -1, Handler::Local(LocalCommand::Command)),
-    other("config", -2, Handler::Local(LocalCommand::Config)),
+    other(
+        "auth",
+        -2,
+        CommandHandler::Standalone(StandaloneCommand::Auth),
+    ),
+    other("client", -2, CommandHandler::Local(LocalCommand::Client)),
+    other("command", -1, CommandHandler::Local(LocalCommand::Command)),
+    other("config", -2, CommandHandler::Local(LocalCommand::Config)),
     data("copy", -3, KeySpec::FirstTwo, keys::copy),
-    other("dbsize", 1, Handler::Standalone(StandaloneCommand::Dbsize)),
+    other(
+        "dbsize",
+        1,
+        CommandHandler::Standalone(StandaloneCommand::Dbsize),
+    ),
     data("decr", 2, KeySpec::First, counters::decr),
     data("decrby", 3, KeySpec::First, counters::decrby),
     data("del", -2, KeySpec::All, keys::del),
     data("delex", -2, KeySpec::First, keys::delex),
-    other("discard", 1, Handler::Multi(MultiCommand::Discard)),
-    other("echo", 2, Handler::Local(LocalCommand::Echo)),
-    other("eval", -3, Handler::Script(ScriptCommand::EVAL)),
-    other("eval_ro", -3, Handler::Script(ScriptCommand::EVAL_RO)),
-    other("evalsha", -3, Handler::Script(ScriptCommand::EVALSHA)),
-    other("evalsha_ro", -3, Handler::Script(ScriptCommand::EVALSHA_RO)),
-    other("exec", 1, Handler::Multi(MultiCommand::Exec)),
+    other("discard", 1, CommandHandler::Multi(MultiCommand::Discard)),
+    other("echo", 2, CommandHandler::Local(LocalCommand::Echo)),
+    other("eval", -3, CommandHandler::Script(ScriptCommand::EVAL)),
+    other(
+        "eval_ro",
+        -3,
+        CommandHandler::Script(ScriptCommand::EVAL_RO),
+    ),
+    other(
+        "evalsha",
+        -3,
+        CommandHandler::Script(ScriptCommand::EVALSHA),
+    ),
+    other(
+        "evalsha_ro",
+        -3,
+        CommandHandler::Script(ScriptCommand::EVALSHA_RO),
+    ),
+    other("exec", 1, CommandHandler::Multi(MultiCommand::Exec)),
     data("exists", -2, KeySpec::All, keys::exists),
     data("expire", -3, KeySpec::First, expiry::expire),
     data("expireat", -3, KeySpec::First, expiry::expireat),
@@ -178,12 +198,12 @@ pub(super) static ALL: &[CommandSpec] = &[
     other(
         "flushall",
         -1,
-        Handler::Standalone(StandaloneCommand::Flushall),
+        CommandHandler::Standalone(StandaloneCommand::Flushall),
     ),
     other(
         "flushdb",
         -1,
-        Handler::Standalone(StandaloneCommand::Flushdb),
+        CommandHandler::Standalone(StandaloneCommand::Flushdb),
     ),
     data("get", 2, KeySpec::First, strings::get),
     data("getdel", 2, KeySpec::First, strings::getdel),
@@ -191,7 +211,11 @@ pub(super) static ALL: &[CommandSpec] = &[
     data("getrange", 4, KeySpec::First, strings::getrange),
     data("getset", 3, KeySpec::First, strings::getset),
     data("hdel", -3, KeySpec::First, hashes::hdel),
-    other("hello", -1, Handler::Standalone(StandaloneCommand::Hello)),
+    other(
+        "hello",
+        -1,
+        CommandHandler::Standalone(StandaloneCommand::Hello),
+    ),
     data("hexists", 3, KeySpec::First, hashes::hexists),
     data("hget", 3, KeySpec::First, hashes::hget),
     data("hgetall", 2, KeySpec::First, hashes::hgetall),
@@ -207,40 +231,60 @@ pub(super) static ALL: &[CommandSpec] = &[
     data("hvals", 2, KeySpec::First, hashes::hvals),
     data("incr", 2, KeySpec::First, counters::incr),
     data("incrby", 3, KeySpec::First, counters::incrby),
-    other("info", -1, Handler::Local(LocalCommand::Info)),
-    other("keys", 2, Handler::Standalone(StandaloneCommand::Keys)),
+    other("info", -1, CommandHandler::Local(LocalCommand::Info)),
+    other(
+        "keys",
+        2,
+        CommandHandler::Standalone(StandaloneCommand::Keys),
+    ),
     data("mget", -2, KeySpec::All, strings::mget),
     data("mset", -3, KeySpec::Pairs, strings::mset),
     data("msetnx", -3, KeySpec::Pairs, strings::msetnx),
-    other("multi", 1, Handler::Multi(MultiCommand::Multi)),
+    other("multi", 1, CommandHandler::Multi(MultiCommand::Multi)),
     data("persist", 2, KeySpec::First, expiry::persist),
     data("pexpire", -3, KeySpec::First, expiry::pexpire),
     data("pexpireat", -3, KeySpec::First, expiry::pexpireat),
     data("pexpiretime", 2, KeySpec::First, expiry::pexpiretime),
-    other("ping", -1, Handler::Local(LocalCommand::Ping)),
+    other("ping", -1, CommandHandler::Local(LocalCommand::Ping)),
     data("psetex", 4, KeySpec::First, set::set),
     other(
         "psubscribe",
         -2,
-        Handler::Subscribe(SubscribeCommand::Add, TopicKind::Pattern),
+        CommandHandler::Subscribe(SubscribeCommand::Add, TopicKind::Pattern),
     ),
     data("pttl", 2, KeySpec::First, expiry::pttl),
     data("publish", 3, KeySpec::None, |view, words| {
         view.publish(words.at(1), words.at(2))
     }),
-    other("pubsub", -2, Handler::Local(LocalCommand::Pubsub)),
+    other("pubsub", -2, CommandHandler::Local(LocalCommand::Pubsub)),
     other(
         "punsubscribe",
         -1,
-        Handler::Subscribe(SubscribeCommand::Remove, TopicKind::Pattern),
+        CommandHandler::Subscribe(SubscribeCommand::Remove, TopicKind::Pattern),
     ),
-    other("quit", -1, Handler::Standalone(StandaloneCommand::Quit)),
+    other(
+        "quit",
+        -1,
+        CommandHandler::Standalone(StandaloneCommand::Quit),
+    ),
     data("rename", 3, KeySpec::FirstTwo, keys::rename),
     data("renamenx", 3, KeySpec::FirstTwo, keys::renamenx),
-    other("reset", 1, Handler::Standalone(StandaloneCommand::Reset)),
-    other("scan", -2, Handler::Standalone(StandaloneCommand::Scan)),
-    other("script", -2, Handler::Script(ScriptCommand::Manage)),
-    other("select", 2, Handler::Standalone(StandaloneCommand::Select)),
+    other(
+        "reset",
+        1,
+        CommandHandler::Standalone(StandaloneCommand::Reset),
+    ),
+    other(
+        "scan",
+        -2,
+        CommandHandler::Standalone(StandaloneCommand::Scan),
+    ),
+    other("script", -2, CommandHandler::Script(ScriptCommand::Manage)),
+    other(
+        "select",
+        2,
+        CommandHandler::Standalone(StandaloneCommand::Select),
+    ),
     data("set", -3, KeySpec::First, set::set),
     data("setex", 4, KeySpec::First, set::set),
     data("setnx", 3, KeySpec::First, set::setnx),
@@ -249,10 +293,10 @@ pub(super) static ALL: &[CommandSpec] = &[
     other(
         "subscribe",
         -2,
-        Handler::Subscribe(SubscribeCommand::Add, TopicKind::Channel),
+        CommandHandler::Subscribe(SubscribeCommand::Add, TopicKind::Channel),
     ),
     data("substr", 4, KeySpec::First, strings::getrange),
-    other("time", 1, Handler::Local(LocalCommand::Time)),
+    other("time", 1, CommandHandler::Local(LocalCommand::Time)),
     data("touch", -2, KeySpec::All, keys::exists),
     data("ttl", 2, KeySpec::First, expiry::ttl),
     data("type", 2, KeySpec::First, keys::key_type),
@@ -260,11 +304,15 @@ pub(super) static ALL: &[CommandSpec] = &[
     other(
         "unsubscribe",
         -1,
-        Handler::Subscribe(SubscribeCommand::Remove, TopicKind::Channel),
+        CommandHandler::Subscribe(SubscribeCommand::Remove, TopicKind::Channel),
     ),
-    other("unwatch", 1, Handler::Multi(MultiCommand::Unwatch)),
-    other("wait", 3, Handler::Standalone(StandaloneCommand::Wait)),
-    other("watch", -2, Handler::Multi(MultiCommand::Watch)),
+    other("unwatch", 1, CommandHandler::Multi(MultiCommand::Unwatch)),
+    other(
+        "wait",
+        3,
+        CommandHandler::Standalone(StandaloneCommand::Wait),
+    ),
+    other("watch", -2, CommandHandler::Multi(MultiCommand::Watch)),
 ];
 
 /// The commands that never modify data: those that read keys, sorted by name, then `ping` and

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 
 use super::args::CommandArgs;
-use crate::redis::overlay::{TxnOverlay, Value};
+use crate::redis::overlay::{RedisValue, TxnOverlay};
 use crate::redis::protocol::arguments::{ExpiryUnit, is_keyword};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 
 /// The condition under which `SET` writes its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::redis) enum Condition {
+pub(in crate::redis) enum SetCondition {
     Always,
     IfAbsent,
     IfPresent,
@@ -23,7 +23,7 @@ pub(in crate::redis) enum Condition {
 /// The parsed options of a `SET` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::redis) struct SetOptions {
-    pub(in crate::redis) condition: Condition,
+    pub(in crate::redis) condition: SetCondition,
     /// The expiry time, which may be in the past.
     pub(in crate::redis) expires_at_ms: Option<u64>,
     pub(in crate::redis) keeps_ttl: bool,
@@ -33,7 +33,7 @@ pub(in crate::redis) struct SetOptions {
 
 impl SetOptions {
     const DEFAULT: Self = Self {
-        condition: Condition::Always,
+        condition: SetCondition::Always,
         expires_at_ms: None,
         keeps_ttl: false,
         returns_old: false,
@@ -62,7 +62,7 @@ impl SetOptions {
         }
         if is_keyword(name, "setnx") {
             let parsed = Self {
-                condition: Condition::IfAbsent,
+                condition: SetCondition::IfAbsent,
                 ..Self::DEFAULT
             };
             return Ok((parsed, args.at(2)));
@@ -86,7 +86,7 @@ impl SetOptions {
             } else {
                 let condition = parse_condition(option, &mut options).ok_or_else(errors::syntax)?;
                 let conflicts =
-                    parsed.condition != Condition::Always && parsed.condition != condition;
+                    parsed.condition != SetCondition::Always && parsed.condition != condition;
                 if conflicts {
                     return Err(errors::syntax());
                 }
@@ -102,14 +102,14 @@ impl SetOptions {
         Ok(parsed)
     }
 
-    fn is_condition_met(&self, found: Option<&Value>) -> bool {
+    fn is_condition_met(&self, found: Option<&RedisValue>) -> bool {
         let is_value = |value: &Bytes| found.is_some_and(|found| found.bytes == *value);
         match &self.condition {
-            Condition::Always => true,
-            Condition::IfAbsent => found.is_none(),
-            Condition::IfPresent => found.is_some(),
-            Condition::IfEqual(value) => is_value(value),
-            Condition::IfNotEqual(value) => !is_value(value),
+            SetCondition::Always => true,
+            SetCondition::IfAbsent => found.is_none(),
+            SetCondition::IfPresent => found.is_some(),
+            SetCondition::IfEqual(value) => is_value(value),
+            SetCondition::IfNotEqual(value) => !is_value(value),
         }
     }
 }
@@ -118,15 +118,15 @@ impl SetOptions {
 pub(super) fn parse_condition<'a>(
     option: &Bytes,
     rest: &mut impl Iterator<Item = &'a Bytes>,
-) -> Option<Condition> {
+) -> Option<SetCondition> {
     if is_keyword(option, "NX") {
-        Some(Condition::IfAbsent)
+        Some(SetCondition::IfAbsent)
     } else if is_keyword(option, "XX") {
-        Some(Condition::IfPresent)
+        Some(SetCondition::IfPresent)
     } else if is_keyword(option, "IFEQ") {
-        rest.next().cloned().map(Condition::IfEqual)
+        rest.next().cloned().map(SetCondition::IfEqual)
     } else if is_keyword(option, "IFNE") {
-        rest.next().cloned().map(Condition::IfNotEqual)
+        rest.next().cloned().map(SetCondition::IfNotEqual)
     } else {
         None
     }
@@ -153,14 +153,14 @@ pub(super) fn set(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Rep
     let (parsed, value) = SetOptions::parse(args, overlay.now_ms)?;
     let key = args.key();
     let needs_read =
-        parsed.condition != Condition::Always || parsed.returns_old || parsed.keeps_ttl;
+        parsed.condition != SetCondition::Always || parsed.returns_old || parsed.keeps_ttl;
     if !needs_read {
         overlay.put(key, value.clone(), parsed.expires_at_ms);
         return Ok(Reply::OK);
     }
     let compares = matches!(
         parsed.condition,
-        Condition::IfEqual(_) | Condition::IfNotEqual(_)
+        SetCondition::IfEqual(_) | SetCondition::IfNotEqual(_)
     );
     let found = if parsed.returns_old || compares {
         overlay.string_value(key)?

@@ -7,12 +7,12 @@ use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 
 use super::args::{CommandArgs, KeySpec};
 use super::set;
-use crate::redis::overlay::{TxnOverlay, Value};
+use crate::redis::overlay::{RedisValue, TxnOverlay};
 use crate::redis::protocol::arguments::{ExpiryUnit, is_keyword, parse_integer};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 
-fn bulk_or_null(found: Option<Value>) -> Reply {
+fn bulk_or_null(found: Option<RedisValue>) -> Reply {
     found.map_or(Reply::Null, |found| Reply::Bulk(found.bytes))
 }
 
@@ -63,7 +63,8 @@ pub(super) fn getex(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<R
 }
 
 pub(super) fn mget(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
-    let text = |found: Option<Value>| bulk_or_null(found.filter(|found| found.fields.is_none()));
+    let text =
+        |found: Option<RedisValue>| bulk_or_null(found.filter(|found| found.fields.is_none()));
     let values = KeySpec::All
         .extract(args.0)
         .map(|key| overlay.any_value(key).map(text));

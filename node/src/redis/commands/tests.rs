@@ -6,23 +6,23 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::args::CommandArgs;
-use super::{ALL, Handler, lookup};
-use crate::redis::overlay::{StoredValue, TxnOverlay, Value};
+use super::{ALL, CommandHandler, lookup};
+use crate::redis::overlay::{RedisValue, StoredValue, TxnOverlay};
 use crate::redis::protocol::inline;
 use crate::redis::protocol::reply::Reply;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
 /// Runs a sequence of commands in one in-memory transaction, starting from given key values.
-struct Fixture {
+struct CommandFixture {
     stored: BTreeMap<Bytes, StoredValue>,
     overlay: TxnOverlay,
 }
 
-impl Fixture {
+impl CommandFixture {
     fn new(values: &[(&'static str, &'static str)]) -> Self {
         let stored = values.iter().map(|(key, value)| {
-            let value = Value::string(Bytes::from_static(value.as_bytes()), None);
+            let value = RedisValue::string(Bytes::from_static(value.as_bytes()), None);
             (
                 Bytes::from_static(key.as_bytes()),
                 StoredValue::Present(value),
@@ -40,14 +40,14 @@ impl Fixture {
         let spec = lookup(&args[0]).unwrap();
         assert!(spec.accepts_arg_count(args.len()), "{line}");
         match spec.handler {
-            Handler::Data(_, run) => {
+            CommandHandler::Data(_, run) => {
                 run(&mut self.overlay, CommandArgs(&args)).unwrap_or_else(|error| error)
             }
-            Handler::Subscribe(..)
-            | Handler::Local(_)
-            | Handler::Multi(_)
-            | Handler::Script(_)
-            | Handler::Standalone(_) => {
+            CommandHandler::Subscribe(..)
+            | CommandHandler::Local(_)
+            | CommandHandler::Multi(_)
+            | CommandHandler::Script(_)
+            | CommandHandler::Standalone(_) => {
                 panic!("{line} is not about data")
             }
         }
@@ -75,7 +75,7 @@ fn command_table_is_sorted_and_lookup_ignores_case() {
 #[test]
 fn set_applies_its_options() {
     let ok = || Reply::OK;
-    Fixture::new(&[("a", "1")]).expect(&[
+    CommandFixture::new(&[("a", "1")]).expect(&[
         ("set a 2 nx", Reply::Null),
         ("set b 2 xx", Reply::Null),
         ("set b 2 nx ex 10", ok()),
@@ -106,13 +106,13 @@ fn set_rejects_invalid_option_combinations() {
         "nx ifeq 1",
         "what",
     ] {
-        let reply = Fixture::new(&[]).run(&format!("set a 1 {options}"));
+        let reply = CommandFixture::new(&[]).run(&format!("set a 1 {options}"));
         assert_eq!(reply, Reply::error("ERR syntax error"), "{options}");
     }
     let invalid = Reply::error("ERR invalid expire time in 'set' command");
     for time in ["0", "-1", "9223372036854775807"] {
         assert_eq!(
-            Fixture::new(&[]).run(&format!("set a 1 ex {time}")),
+            CommandFixture::new(&[]).run(&format!("set a 1 ex {time}")),
             invalid
         );
     }
@@ -123,7 +123,7 @@ fn only_integer_values_can_be_incremented() {
     let limit = i64::MAX.to_string();
     let not_a_number = || Reply::error("ERR value is not an integer or out of range");
     let overflow = || Reply::error("ERR increment or decrement would overflow");
-    let mut fixture = Fixture::new(&[("a", "10"), ("text", "ten"), ("spaced", " 1")]);
+    let mut fixture = CommandFixture::new(&[("a", "10"), ("text", "ten"), ("spaced", " 1")]);
     fixture.expect(&[
         ("incr a", Reply::Number(11)),
         ("decrby a 5", Reply::Number(6)),
@@ -138,7 +138,7 @@ fn only_integer_values_can_be_incremented() {
 
 #[test]
 fn increments_and_ttl_are_committed_as_one_action() {
-    let mut fixture = Fixture::new(&[("hits", "4")]);
+    let mut fixture = CommandFixture::new(&[("hits", "4")]);
     fixture.expect(&[
         ("incr hits", Reply::Number(5)),
         ("expire hits 60", Reply::Number(1)),
@@ -159,7 +159,7 @@ fn increments_and_ttl_are_committed_as_one_action() {
 
 #[test]
 fn string_ranges_can_be_read_and_written() {
-    Fixture::new(&[("a", "Hello")]).expect(&[
+    CommandFixture::new(&[("a", "Hello")]).expect(&[
         ("getrange a 1 3", text("ell")),
         ("getrange a -3 -1", text("llo")),
         ("getrange a 0 99", text("Hello")),
@@ -189,7 +189,7 @@ fn several_keys_are_set_together_or_not_at_all() {
             "ERR wrong number of arguments for '{name}' command"
         ))
     };
-    Fixture::new(&[("a", "1")]).expect(&[
+    CommandFixture::new(&[("a", "1")]).expect(&[
         ("msetnx b 1 a 2", Reply::Number(0)),
         ("exists a b a", Reply::Number(2)),
         ("msetnx b 1 c 2", Reply::Number(1)),
@@ -207,7 +207,7 @@ fn several_keys_are_set_together_or_not_at_all() {
 
 #[test]
 fn expire_applies_its_conditions() {
-    let mut fixture = Fixture::new(&[("a", "1")]);
+    let mut fixture = CommandFixture::new(&[("a", "1")]);
     fixture.expect(&[
         ("ttl a", Reply::Number(-1)),
         ("ttl none", Reply::Number(-2)),
@@ -246,7 +246,7 @@ fn expire_applies_its_conditions() {
 
 #[test]
 fn rename_keeps_the_ttl_and_overwrites_the_target() {
-    Fixture::new(&[("a", "1"), ("b", "2")]).expect(&[
+    CommandFixture::new(&[("a", "1"), ("b", "2")]).expect(&[
         ("expire a 100", Reply::Number(1)),
         ("renamenx a b", Reply::Number(0)),
         ("rename a b", Reply::OK),
@@ -262,7 +262,7 @@ fn rename_keeps_the_ttl_and_overwrites_the_target() {
 
 #[test]
 fn reading_a_conflicted_key_fails_until_it_is_overwritten() {
-    let mut fixture = Fixture::new(&[]);
+    let mut fixture = CommandFixture::new(&[]);
     fixture
         .stored
         .insert(Bytes::from_static(b"a"), StoredValue::Conflict(2));
@@ -282,7 +282,7 @@ fn reading_a_conflicted_key_fails_until_it_is_overwritten() {
 
 #[test]
 fn only_keys_that_affect_the_outcome_become_dependencies() {
-    let mut fixture = Fixture::new(&[("a", "1")]);
+    let mut fixture = CommandFixture::new(&[("a", "1")]);
     fixture.run("mset x 1 y 2");
     fixture.run("get x");
     assert!(fixture.overlay.dependencies().is_empty());
@@ -299,7 +299,7 @@ fn only_keys_that_affect_the_outcome_become_dependencies() {
 
 #[test]
 fn blind_increment_creates_no_dependency() {
-    let mut fixture = Fixture::new(&[]);
+    let mut fixture = CommandFixture::new(&[]);
     fixture.overlay.allows_blind_adds = true;
     fixture.expect(&[
         ("incr hits", Reply::Number(1)),
@@ -312,7 +312,7 @@ fn blind_increment_creates_no_dependency() {
         Some(Bytes::from_static(b"hits"))
     );
     for line in ["get hits", "expire hits 5 gt", "del hits", "incr hits"] {
-        let mut fixture = Fixture::new(&[]);
+        let mut fixture = CommandFixture::new(&[]);
         fixture.overlay.allows_blind_adds = line != "incr hits";
         fixture.run("incr hits");
         fixture.run(line);
@@ -324,7 +324,7 @@ fn blind_increment_creates_no_dependency() {
 fn hash_fields_can_be_changed_and_deleting_the_last_deletes_the_key() {
     let number = Reply::Number;
     let all = Reply::Fields(vec![("a".into(), "3".into()), ("n".into(), "-2".into())]);
-    Fixture::new(&[]).expect(&[
+    CommandFixture::new(&[]).expect(&[
         ("HSET h a 1 b 2 a 3", number(2)),
         ("HSETNX h b 9", number(0)),
         ("HINCRBY h n -2", number(-2)),
@@ -349,7 +349,7 @@ fn hash_fields_can_be_changed_and_deleting_the_last_deletes_the_key() {
 #[test]
 fn hash_and_string_commands_reject_the_other_type() {
     let wrong_type = crate::redis::protocol::errors::wrong_type;
-    Fixture::new(&[("text", "1")]).expect(&[
+    CommandFixture::new(&[("text", "1")]).expect(&[
         ("HSET h a x", Reply::Number(1)),
         (
             "HSET h a 1 b",
@@ -376,11 +376,11 @@ fn only_changed_fields_are_written_and_increments_are_committed_as_adds() {
     use crate::redis::overlay::{FieldChange, change_fields_op};
     use meridian_proto::kv::v1 as kv;
     let fields = [("kept", "1"), ("n", "5")].map(|(name, value)| (name.into(), value.into()));
-    let hash = Value {
+    let hash = RedisValue {
         fields: Some(std::sync::Arc::new(fields.into())),
-        ..Value::string(Bytes::new(), None)
+        ..RedisValue::string(Bytes::new(), None)
     };
-    let mut fixture = Fixture::new(&[]);
+    let mut fixture = CommandFixture::new(&[]);
     fixture.overlay = TxnOverlay::new(NOW_MS, [("h".into(), StoredValue::Present(hash))].into());
     for line in [
         "HINCRBY h n 1",
@@ -407,7 +407,7 @@ fn only_changed_fields_are_written_and_increments_are_committed_as_adds() {
 /// of each write that its commit would send.
 fn commit_actions(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
     use meridian_proto::kv::v1::action::Action;
-    let mut fixture = Fixture::new(&[]);
+    let mut fixture = CommandFixture::new(&[]);
     for line in lines {
         assert!(!matches!(fixture.run(line), Reply::Error(_)), "{line}");
     }
@@ -479,9 +479,9 @@ fn overwritten_or_too_large_increment_is_committed_as_a_put() {
 #[test]
 fn only_commands_that_use_a_value_request_it() {
     let requests_value = |line: &str| {
-        let stored = StoredValue::Present(Value::string("text".into(), None))
+        let stored = StoredValue::Present(RedisValue::string("text".into(), None))
             .omit_content(|_| Some(1 << 20));
-        let mut fixture = Fixture::new(&[]);
+        let mut fixture = CommandFixture::new(&[]);
         fixture.overlay = TxnOverlay::new(NOW_MS, BTreeMap::from([("k".into(), stored)]));
         fixture.run(line);
         !fixture.overlay.missing_values().is_empty()

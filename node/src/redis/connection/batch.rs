@@ -6,12 +6,12 @@ use crate::service::ShardOp;
 
 /// Operations that can be executed concurrently, each with the format of its reply.
 #[derive(Default)]
-pub(in crate::redis) struct Batch {
+pub(in crate::redis) struct FastPathBatch {
     pub(in crate::redis) ops: Vec<ShardOp>,
     pub(super) formats: Vec<ReplyFormat>,
 }
 
-impl Batch {
+impl FastPathBatch {
     /// Returns whether `next` has to wait until this batch is complete.
     ///
     /// The `KvService` preserves order only between writes to the same key. Any other pair of
@@ -37,8 +37,8 @@ mod tests {
     use super::*;
     use meridian_proto::kv::v1 as kv;
 
-    fn batch(ops: Vec<ShardOp>) -> Batch {
-        Batch {
+    fn batch(ops: Vec<ShardOp>) -> FastPathBatch {
+        FastPathBatch {
             ops,
             formats: Vec::new(),
         }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
 use crate::redis::backend::OpResult;
-use crate::redis::commands::{CommandArgs, Condition, SetOptions, field_pairs};
+use crate::redis::commands::{CommandArgs, SetCondition, SetOptions, field_pairs};
 use crate::redis::overlay::{FieldChange, StoredValue, change_fields_op};
 use crate::redis::protocol::arguments::{ExpiryUnit, is_keyword, parse_integer};
 use crate::redis::protocol::errors;
@@ -25,7 +25,7 @@ pub(in crate::redis) enum ReplyFormat {
     /// `OK` if the write's condition held, and null otherwise.
     OkOrNull,
     /// 1 if the write's condition held, and 0 otherwise.
-    Flag,
+    ConditionHeld,
     Sum,
     /// The new value of an incremented hash field.
     FieldSum,
@@ -33,12 +33,12 @@ pub(in crate::redis) enum ReplyFormat {
     ChangedFields,
     /// 1 if the comparison of the transaction that implements the command held (for `DEL`, if the
     /// key existed), and 0 otherwise.
-    Compared,
+    ComparisonHeld,
 }
 
 /// A command that has been translated into a single operation, with the format of its reply.
 #[derive(Debug)]
-pub(in crate::redis) struct FastCommand {
+pub(in crate::redis) struct FastPathCommand {
     pub(in crate::redis) op: ShardOp,
     pub(in crate::redis) format: ReplyFormat,
 }
@@ -49,10 +49,10 @@ pub(super) fn translate(
     args: &[Bytes],
     now_ms: u64,
     level: Option<kv::ReadLevel>,
-) -> Option<FastCommand> {
+) -> Option<FastPathCommand> {
     let (name, args) = (args.first()?, CommandArgs(args));
     let key = args.key().clone();
-    let fast = |op, format| Some(FastCommand { op, format });
+    let fast = |op, format| Some(FastPathCommand { op, format });
     let add = |by| fast(ShardOp::Add(add_op(key.clone(), by)), ReplyFormat::Sum);
     match args.0.len() {
         2 if is_keyword(name, "get") => {
@@ -68,7 +68,7 @@ pub(super) fn translate(
         3 if is_keyword(name, "incrby") => add(parse_integer(args.at(2)).ok()?),
         3 if is_keyword(name, "decrby") => add(parse_integer(args.at(2)).ok()?.checked_neg()?),
         2 if is_keyword(name, "del") || is_keyword(name, "unlink") => {
-            fast(delete_op(key), ReplyFormat::Compared)
+            fast(delete_op(key), ReplyFormat::ComparisonHeld)
         }
         3 if is_keyword(name, "expire") => translate_expire(key, args, ExpiryUnit::SECONDS, now_ms),
         3 if is_keyword(name, "pexpire") => {
@@ -87,7 +87,7 @@ pub(super) fn translate(
 
 /// Translates a command that writes hash fields. These writes read nothing first, so they cost the
 /// same in a large hash as in a small one.
-fn translate_hash_write(key: Bytes, args: CommandArgs<'_>) -> Option<FastCommand> {
+fn translate_hash_write(key: Bytes, args: CommandArgs<'_>) -> Option<FastPathCommand> {
     let (name, field) = (args.at(0), args.at(2).clone());
     let (changes, format): (BTreeMap<Bytes, FieldChange>, _) = match args.0.len() {
         4.. if is_keyword(name, "hset") || is_keyword(name, "hmset") => {
@@ -104,7 +104,7 @@ fn translate_hash_write(key: Bytes, args: CommandArgs<'_>) -> Option<FastCommand
         }
         4 if is_keyword(name, "hsetnx") => (
             [(field, FieldChange::PutIfAbsent(args.at(3).clone()))].into(),
-            ReplyFormat::Flag,
+            ReplyFormat::ConditionHeld,
         ),
         4 if is_keyword(name, "hincrby") => (
             [(field, FieldChange::Add(parse_integer(args.at(3)).ok()?))].into(),
@@ -122,7 +122,7 @@ fn translate_hash_write(key: Bytes, args: CommandArgs<'_>) -> Option<FastCommand
         _ => return None,
     };
     let op = ShardOp::ChangeFields(change_fields_op(key, changes));
-    Some(FastCommand { op, format })
+    Some(FastPathCommand { op, format })
 }
 
 fn add_op(key: Bytes, by: i64) -> kv::Add {
@@ -164,24 +164,26 @@ fn translate_expire(
     args: CommandArgs<'_>,
     unit: ExpiryUnit,
     now_ms: u64,
-) -> Option<FastCommand> {
+) -> Option<FastPathCommand> {
     let expires_at_ms = u64::try_from(unit.to_unix_ms(args.at(2), now_ms).ok()??).ok()?;
-    (expires_at_ms > now_ms).then(|| FastCommand {
+    (expires_at_ms > now_ms).then(|| FastPathCommand {
         op: ShardOp::Expire(kv::Expire {
             key,
             expires_at_ms,
             ..kv::Expire::default()
         }),
-        format: ReplyFormat::Flag,
+        format: ReplyFormat::ConditionHeld,
     })
 }
 
-fn translate_set(key: Bytes, args: CommandArgs<'_>, now_ms: u64) -> Option<FastCommand> {
+fn translate_set(key: Bytes, args: CommandArgs<'_>, now_ms: u64) -> Option<FastPathCommand> {
     let (options, value) = SetOptions::parse(args, now_ms).ok()?;
     let intent = match options.condition {
-        Condition::Always => kv::Intent::Overwrite,
-        Condition::IfAbsent => kv::Intent::IfAbsent,
-        Condition::IfPresent | Condition::IfEqual(_) | Condition::IfNotEqual(_) => return None,
+        SetCondition::Always => kv::Intent::Overwrite,
+        SetCondition::IfAbsent => kv::Intent::IfAbsent,
+        SetCondition::IfPresent | SetCondition::IfEqual(_) | SetCondition::IfNotEqual(_) => {
+            return None;
+        }
     };
     if options.returns_old || options.keeps_ttl {
         return None;
@@ -192,7 +194,7 @@ fn translate_set(key: Bytes, args: CommandArgs<'_>, now_ms: u64) -> Option<FastC
     let format = if intent == kv::Intent::Overwrite {
         ReplyFormat::StatusOk
     } else if is_keyword(args.at(0), "setnx") {
-        ReplyFormat::Flag
+        ReplyFormat::ConditionHeld
     } else {
         ReplyFormat::OkOrNull
     };
@@ -203,7 +205,7 @@ fn translate_set(key: Bytes, args: CommandArgs<'_>, now_ms: u64) -> Option<FastC
         expires_at_ms: options.expires_at_ms.unwrap_or(0),
         ..kv::Put::default()
     };
-    Some(FastCommand {
+    Some(FastPathCommand {
         op: ShardOp::Put(put),
         format,
     })
@@ -224,19 +226,19 @@ impl ReplyFormat {
                 StoredValue::Conflict(versions) => errors::conflict(versions),
             },
             (Self::StatusOk | Self::OkOrNull, WireResponse::Write(_)) => Reply::OK,
-            (Self::Flag, WireResponse::Write(_)) => Reply::flag(true),
+            (Self::ConditionHeld, WireResponse::Write(_)) => Reply::flag(true),
             (Self::Sum | Self::FieldSum | Self::ChangedFields, WireResponse::Write(write)) => {
                 match write.number {
                     Some(sum) => Reply::Number(sum),
                     None => unexpected_response(),
                 }
             }
-            (Self::Compared, WireResponse::Transact(txn)) if !txn.repeated => {
+            (Self::ComparisonHeld, WireResponse::Transact(txn)) if !txn.repeated => {
                 Reply::flag(txn.succeeded)
             }
             // A retry found that the transaction had already taken effect. The result of its
             // comparison is no longer known.
-            (Self::Compared, WireResponse::Transact(_)) => Reply::flag(true),
+            (Self::ComparisonHeld, WireResponse::Transact(_)) => Reply::flag(true),
             _ => unexpected_response(),
         }
     }
@@ -246,7 +248,7 @@ impl ReplyFormat {
     fn error_to_reply(self, error: &kv::Error) -> Reply {
         match (self, error.reason.as_str()) {
             (Self::OkOrNull, "VERSION_MISMATCH") => Reply::Null,
-            (Self::Flag, "VERSION_MISMATCH" | "KEY_NOT_FOUND") => Reply::flag(false),
+            (Self::ConditionHeld, "VERSION_MISMATCH" | "KEY_NOT_FOUND") => Reply::flag(false),
             (Self::FieldSum, "NOT_A_NUMBER") => errors::field_not_a_number(),
             _ => errors::from_service(error),
         }

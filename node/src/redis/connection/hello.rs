@@ -3,17 +3,17 @@
 
 use bytes::Bytes;
 
-use super::session::Session;
+use super::session::RedisSession;
 use crate::access::log_in_with_password;
 use crate::redis::introspection::server_commands;
 use crate::redis::protocol::arguments::{is_keyword, parse_integer};
 use crate::redis::protocol::errors;
-use crate::redis::protocol::reply::{Protocol, Reply};
+use crate::redis::protocol::reply::{Reply, RespVersion};
 
 /// The user that `AUTH` logs in as if the client sends only a password.
 const DEFAULT_USER: &str = "default";
 
-impl Session {
+impl RedisSession {
     /// Handles `AUTH [user] password`.
     pub(super) async fn log_in(&mut self, args: &[Bytes]) -> Result<(), Reply> {
         let text = |arg: &Bytes| String::from_utf8(arg.to_vec());
@@ -43,8 +43,8 @@ impl Session {
         let mut protocol = self.protocol;
         if let [version, options @ ..] = rest {
             protocol = match parse_integer(version) {
-                Ok(2) => Protocol::Resp2,
-                Ok(3) => Protocol::Resp3,
+                Ok(2) => RespVersion::Resp2,
+                Ok(3) => RespVersion::Resp3,
                 Ok(_) => return Err(Reply::error("NOPROTO unsupported protocol version")),
                 Err(_) => {
                     let message = "ERR Protocol version is not an integer or out of range";
@@ -83,8 +83,8 @@ impl Session {
 
     const fn protocol_version(&self) -> i64 {
         match self.protocol {
-            Protocol::Resp2 => 2,
-            Protocol::Resp3 => 3,
+            RespVersion::Resp2 => 2,
+            RespVersion::Resp3 => 3,
         }
     }
 

@@ -40,12 +40,12 @@ use tokio::time::timeout;
 
 use super::RedisFrontend;
 use super::protocol::reply::Reply;
-use super::protocol::resp_parser::{Command, ParseLimits, ProtocolError, RespParser};
+use super::protocol::resp_parser::{ParseLimits, ParsedCommand, ProtocolError, RespParser};
 use crate::connections::{Connection, wait_for_shutdown};
 use crate::limits::{
     REDIS_COMMANDS_MAX, REDIS_READ_AHEAD_BYTES_MAX, REDIS_REPLIES_BYTES_MAX, REQUEST_BYTES_MAX,
 };
-use session::Session;
+use session::RedisSession;
 
 /// How long input is still drained after the last reply, so that a client that is still sending can
 /// read its replies. Closing a socket with unread input resets the connection, which loses replies.
@@ -78,7 +78,7 @@ pub(super) async fn serve_connection(
     frontend: Arc<RedisFrontend>,
     shutdown: watch::Receiver<bool>,
 ) {
-    let session = Session::new(&frontend, connection.remote().clone());
+    let session = RedisSession::new(&frontend, connection.remote().clone());
     let (replies, may_be_idle) = (Arc::clone(&session.replies), connection.idle_allowed_flag());
     let (mut input, mut output) = split(connection);
     let writer_done = Notify::new();
@@ -105,7 +105,7 @@ pub(super) async fn serve_connection(
 
 /// The half of a connection that reads and executes commands.
 struct CommandLoop<'a> {
-    session: Session,
+    session: RedisSession,
     /// The read half of the socket, or `None` after the client has sent its last byte.
     input: Option<&'a mut ReadHalf<Connection>>,
     parser: RespParser,
@@ -141,7 +141,7 @@ impl CommandLoop<'_> {
                 Break(())
             };
         }
-        let http = commands.iter().position(Command::is_http);
+        let http = commands.iter().position(ParsedCommand::is_http);
         commands.truncate(http.unwrap_or(commands.len()));
         while !commands.is_empty() {
             self.wait_for_capacity().await?;
@@ -163,7 +163,7 @@ impl CommandLoop<'_> {
 
     /// Parses the received commands, up to the limit for one batch. After a protocol error, the
     /// commands before the error are still returned for execution.
-    fn parse_commands(&mut self) -> (VecDeque<Command>, Option<ProtocolError>) {
+    fn parse_commands(&mut self) -> (VecDeque<ParsedCommand>, Option<ProtocolError>) {
         // An unauthenticated client's commands are parsed one at a time, because each may log in
         // and so change the limits.
         let (limits, commands_max) = if self.session.is_authenticated() {

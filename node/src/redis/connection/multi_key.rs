@@ -14,7 +14,7 @@ const CHUNK_KEYS_MAX: usize = 1_000;
 
 /// The commands whose keys may be split into several transactions, each with a flag that is true if
 /// the command writes.
-const SPLITTABLE: [(&str, bool); 5] = [
+const SPLITTABLE_COMMANDS: [(&str, bool); 5] = [
     ("del", true),
     ("exists", false),
     ("mget", false),
@@ -26,7 +26,9 @@ const SPLITTABLE: [(&str, bool); 5] = [
 /// `None` if the command cannot or need not be split.
 pub(super) fn split_into_chunks(name: &str, args: &[Bytes]) -> Option<Vec<Vec<Bytes>>> {
     let (command, keys) = args.split_first()?;
-    let is_splittable = SPLITTABLE.iter().any(|(splittable, _)| *splittable == name);
+    let is_splittable = SPLITTABLE_COMMANDS
+        .iter()
+        .any(|(splittable, _)| *splittable == name);
     let chunk = |keys: &[Bytes]| std::iter::once(command).chain(keys).cloned().collect();
     (is_splittable && keys.len() > CHUNK_KEYS_MAX)
         .then(|| keys.chunks(CHUNK_KEYS_MAX).map(chunk).collect())
@@ -56,7 +58,7 @@ pub(super) fn merge_replies(replies: Vec<Reply>) -> Reply {
 /// Returns the reply for a command of which one chunk failed with `error`. If earlier chunks have
 /// already deleted keys, the reply reports that.
 pub(super) fn chunk_error(name: &str, chunks_done: usize, error: Reply) -> Reply {
-    let writes = SPLITTABLE
+    let writes = SPLITTABLE_COMMANDS
         .iter()
         .any(|(splittable, writes)| *splittable == name && *writes);
     let Reply::Error(cause) = &error else {

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use crate::limits::{REDIS_UNREAD_BYTES_MAX, SUBSCRIBER_BYTES_MAX};
 use crate::redis::protocol::output_buffer::OutputBuffer;
-use crate::redis::protocol::reply::{Protocol, Reply};
+use crate::redis::protocol::reply::{Reply, RespVersion};
 
 /// A client that reads nothing for this many seconds is disconnected.
 const STALLED_SECONDS_MAX: u32 = 60;
@@ -28,7 +28,7 @@ const STALLED_SECONDS_MAX: u32 = 60;
 /// task both drains the queue and waits for free capacity in it.
 #[derive(Debug, Default)]
 pub(in crate::redis) struct ReplyQueue {
-    inner: Mutex<Inner>,
+    inner: Mutex<ReplyQueueState>,
     pushed: Notify,
     drained: Notify,
     /// The total size of all reply queues on this node.
@@ -36,13 +36,13 @@ pub(in crate::redis) struct ReplyQueue {
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct ReplyQueueState {
     buffer: OutputBuffer,
-    state: State,
+    state: ReplyQueueStatus,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
+enum ReplyQueueStatus {
     #[default]
     Open,
     /// No more replies are accepted, but the queued ones are still sent.
@@ -58,9 +58,9 @@ impl ReplyQueue {
         }
     }
 
-    pub(in crate::redis) fn push(&self, reply: &Reply, protocol: Protocol) {
+    pub(in crate::redis) fn push(&self, reply: &Reply, protocol: RespVersion) {
         let mut inner = self.lock();
-        if inner.state == State::Open {
+        if inner.state == ReplyQueueStatus::Open {
             let before = inner.buffer.len();
             reply.encode(protocol, &mut inner.buffer);
             self.unsent_bytes
@@ -71,7 +71,7 @@ impl ReplyQueue {
 
     /// Queues a pub/sub message. A publisher cannot wait for free capacity, so the connection is
     /// aborted if the queue is already too large.
-    pub(in crate::redis) fn push_message(&self, reply: &Reply, protocol: Protocol) {
+    pub(in crate::redis) fn push_message(&self, reply: &Reply, protocol: RespVersion) {
         if self.size_bytes() > SUBSCRIBER_BYTES_MAX {
             self.abort();
         }
@@ -93,14 +93,14 @@ impl ReplyQueue {
     /// discarded.
     pub(super) fn close(&self) {
         let mut inner = self.lock();
-        if inner.state == State::Open {
-            inner.state = State::Closed;
+        if inner.state == ReplyQueueStatus::Open {
+            inner.state = ReplyQueueStatus::Closed;
         }
         self.pushed.notify_one();
     }
 
     pub(in crate::redis) fn is_aborted(&self) -> bool {
-        self.lock().state == State::Aborted
+        self.lock().state == ReplyQueueStatus::Aborted
     }
 
     /// Writes the queue to `client` until the queue is closed and empty, or the connection is
@@ -144,7 +144,7 @@ impl ReplyQueue {
                     self.release_bytes(bytes.remaining());
                     return Some(bytes);
                 }
-                if inner.state != State::Open {
+                if inner.state != ReplyQueueStatus::Open {
                     return None;
                 }
             }
@@ -154,7 +154,7 @@ impl ReplyQueue {
 
     fn abort(&self) {
         let mut inner = self.lock();
-        inner.state = State::Aborted;
+        inner.state = ReplyQueueStatus::Aborted;
         self.release_bytes(std::mem::take(&mut inner.buffer).len());
         self.pushed.notify_one();
     }
@@ -164,7 +164,7 @@ impl ReplyQueue {
         self.drained.notify_one();
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, ReplyQueueState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -183,11 +183,11 @@ mod tests {
     #[tokio::test]
     async fn reply_is_sent_immediately_and_nothing_is_queued_after_close() {
         let (queue, mut sent) = (ReplyQueue::default(), Vec::new());
-        queue.push(&Reply::OK, Protocol::Resp2);
+        queue.push(&Reply::OK, RespVersion::Resp2);
         assert_eq!(queue.next_chunks().await.unwrap().chunk(), b"+OK\r\n");
-        queue.push(&Reply::Number(1), Protocol::Resp2);
+        queue.push(&Reply::Number(1), RespVersion::Resp2);
         queue.close();
-        queue.push(&Reply::Number(2), Protocol::Resp2);
+        queue.push(&Reply::Number(2), RespVersion::Resp2);
         queue.send_to(&mut sent).await;
         assert_eq!(sent, b":1\r\n");
     }
@@ -196,7 +196,7 @@ mod tests {
     async fn stalled_client_is_disconnected_and_sooner_under_memory_pressure() {
         for (size, seconds) in [(1, 60), ((REDIS_UNREAD_BYTES_MAX >> 20) + 1, 1)] {
             let (queue, (mut client, _idle_peer)) = (ReplyQueue::default(), duplex(8));
-            queue.push(&mebibytes(size), Protocol::Resp2);
+            queue.push(&mebibytes(size), RespVersion::Resp2);
             let started = Instant::now();
             queue.send_to(&mut client).await;
             assert_eq!(started.elapsed().as_secs(), seconds);

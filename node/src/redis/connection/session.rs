@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 
-use super::batch::Batch;
+use super::batch::FastPathBatch;
 use super::reply_queue::ReplyQueue;
 use super::{fast_path, multi_key};
 use crate::access::Principal;
@@ -16,31 +16,31 @@ use crate::connections::RemoteInfo;
 use crate::limits::REDIS_REPLIES_BYTES_MAX;
 use crate::redis::RedisFrontend;
 use crate::redis::backend::wait::LastWrite;
-use crate::redis::backend::{Backend, OpResult};
+use crate::redis::backend::{KeyspaceClient, OpResult};
 use crate::redis::commands::{
-    self, CommandFn, CommandSpec, Handler, KeySpec, LocalCommand, StandaloneCommand,
+    self, CommandFn, CommandHandler, CommandSpec, KeySpec, LocalCommand, StandaloneCommand,
 };
 use crate::redis::introspection::server_commands;
 use crate::redis::protocol::errors;
-use crate::redis::protocol::reply::{Protocol, Reply};
-use crate::redis::protocol::resp_parser::Command;
+use crate::redis::protocol::reply::{Reply, RespVersion};
+use crate::redis::protocol::resp_parser::ParsedCommand;
 use crate::redis::pubsub::SessionSubscriptions;
 use crate::redis::transactions::read_set::WatchedKeys;
-use crate::redis::transactions::steps::{QueuedTransaction, Step};
+use crate::redis::transactions::steps::{QueuedTransaction, TxnStep};
 
 /// The maximum length of the name that a client sets with `SETNAME`.
 const NAME_BYTES_MAX: usize = 256;
 
 /// The state of one connection: its user, selected database, protocol version, subscriptions and
 /// queued transaction.
-pub(in crate::redis) struct Session {
+pub(in crate::redis) struct RedisSession {
     pub(in crate::redis) frontend: Arc<RedisFrontend>,
     pub(in crate::redis) remote: RemoteInfo,
     pub(in crate::redis) id: u64,
     /// The user that has logged in, or else the identity that the connection itself provides, such
     /// as that of its client certificate.
     pub(in crate::redis) principal: Principal,
-    pub(in crate::redis) protocol: Protocol,
+    pub(in crate::redis) protocol: RespVersion,
     pub(in crate::redis) name: Bytes,
     pub(in crate::redis) database: usize,
     pub(in crate::redis) queued: Option<QueuedTransaction>,
@@ -56,7 +56,7 @@ pub(in crate::redis) struct Session {
     pub(super) has_quit: bool,
 }
 
-impl Session {
+impl RedisSession {
     pub(in crate::redis) fn new(frontend: &Arc<RedisFrontend>, remote: RemoteInfo) -> Self {
         Self {
             principal: remote
@@ -65,7 +65,7 @@ impl Session {
             frontend: Arc::clone(frontend),
             id: frontend.allocate_client_id(),
             remote,
-            protocol: Protocol::default(),
+            protocol: RespVersion::default(),
             name: Bytes::new(),
             database: 0,
             queued: None,
@@ -83,9 +83,9 @@ impl Session {
         !self.principal.permissions().is_denied()
     }
 
-    pub(in crate::redis) fn backend(&self) -> Backend<'_> {
+    pub(in crate::redis) fn backend(&self) -> KeyspaceClient<'_> {
         let keyspace = self.frontend.keyspace(self.database).unwrap_or_default();
-        Backend::new(
+        KeyspaceClient::new(
             &self.frontend.service,
             keyspace,
             self.principal.permissions(),
@@ -101,7 +101,7 @@ impl Session {
     /// batch, and queues their replies. Returns `Break` if the client has sent `QUIT`.
     pub(super) async fn execute_next(
         &mut self,
-        commands: &mut VecDeque<Command>,
+        commands: &mut VecDeque<ParsedCommand>,
     ) -> ControlFlow<()> {
         let batch = self.take_batch(commands);
         self.frontend
@@ -119,8 +119,8 @@ impl Session {
         }
     }
 
-    fn take_batch(&self, commands: &mut VecDeque<Command>) -> Batch {
-        let mut batch = Batch::default();
+    fn take_batch(&self, commands: &mut VecDeque<ParsedCommand>) -> FastPathBatch {
+        let mut batch = FastPathBatch::default();
         if !self.is_authenticated() || self.queued.is_some() || self.is_in_subscriber_mode() {
             return batch;
         }
@@ -141,7 +141,7 @@ impl Session {
         batch
     }
 
-    async fn execute_batch(&mut self, batch: Batch) {
+    async fn execute_batch(&mut self, batch: FastPathBatch) {
         let (mut last_write, mut bytes) = (None, 0);
         let mut pending = batch.ops.iter().zip(&batch.formats);
         let on_result = |result: OpResult| {
@@ -161,7 +161,7 @@ impl Session {
         self.last_write = last_write.or(self.last_write.take());
     }
 
-    async fn execute_command(&mut self, command: Command) {
+    async fn execute_command(&mut self, command: ParsedCommand) {
         let result = match self.validate_command(&command) {
             Ok(spec) => self.dispatch(spec, command.args).await,
             Err(error) => Err(error),
@@ -176,7 +176,7 @@ impl Session {
 
     /// Looks up a command, and checks that it is well-formed and allowed in the session's current
     /// state.
-    fn validate_command(&self, command: &Command) -> Result<&'static CommandSpec, Reply> {
+    fn validate_command(&self, command: &ParsedCommand) -> Result<&'static CommandSpec, Reply> {
         let args = &command.args;
         let name = args.first().cloned().unwrap_or_default();
         let pre_auth = [
@@ -187,7 +187,7 @@ impl Session {
         ];
         let spec = commands::lookup(&name);
         let is_pre_auth = spec
-            .is_some_and(|spec| matches!(spec.handler, Handler::Standalone(standalone) if pre_auth.contains(&standalone)));
+            .is_some_and(|spec| matches!(spec.handler, CommandHandler::Standalone(standalone) if pre_auth.contains(&standalone)));
         if !is_pre_auth && !self.is_authenticated() {
             return Err(errors::not_logged_in());
         }
@@ -213,7 +213,7 @@ impl Session {
     ) -> Result<Option<Reply>, Reply> {
         let not_in_multi = || Reply::error("ERR Command not allowed inside a transaction");
         let step = match spec.handler {
-            Handler::Data(keys, run) => {
+            CommandHandler::Data(keys, run) => {
                 if self.queued.is_none()
                     && let Some(chunks) = multi_key::split_into_chunks(spec.name, &args)
                 {
@@ -222,25 +222,27 @@ impl Session {
                         .await
                         .map(Some);
                 }
-                Step::Data { args, keys, run }
+                TxnStep::Data { args, keys, run }
             }
-            Handler::Local(command) => Step::Precomputed(self.run_local(command, &args).await?),
-            Handler::Script(scripts) => self.script_step(scripts, &args).await?,
-            Handler::Multi(gathers) => {
+            CommandHandler::Local(command) => {
+                TxnStep::Precomputed(self.run_local(command, &args).await?)
+            }
+            CommandHandler::Script(scripts) => self.script_step(scripts, &args).await?,
+            CommandHandler::Multi(gathers) => {
                 return self.run_multi_command(gathers, &args).await.map(Some);
             }
-            Handler::Subscribe(..) if self.queued.is_some() => return Err(not_in_multi()),
-            Handler::Subscribe(listens, topic) => {
+            CommandHandler::Subscribe(..) if self.queued.is_some() => return Err(not_in_multi()),
+            CommandHandler::Subscribe(listens, topic) => {
                 return self
                     .change_subscriptions(listens, topic, &args)
                     .map(|()| None);
             }
-            Handler::Standalone(standalone)
+            CommandHandler::Standalone(standalone)
                 if self.queued.is_some() && !standalone.resets_session() =>
             {
                 return Err(not_in_multi());
             }
-            Handler::Standalone(standalone) => {
+            CommandHandler::Standalone(standalone) => {
                 let reply = self.run_standalone(standalone, &args).await;
                 self.update_listener_login();
                 return reply.map(Some);
@@ -249,11 +251,11 @@ impl Session {
         self.queue_or_run(step).await.map(Some)
     }
 
-    async fn queue_or_run(&mut self, step: Step) -> Result<Reply, Reply> {
+    async fn queue_or_run(&mut self, step: TxnStep) -> Result<Reply, Reply> {
         if let Some(queued) = &mut self.queued {
             return queued.enqueue(step);
         }
-        if let Step::Precomputed(precomputed) = step {
+        if let TxnStep::Precomputed(precomputed) = step {
             return Ok(precomputed);
         }
         let result = self.transact(vec![step], &WatchedKeys::new()).await?;
@@ -270,7 +272,7 @@ impl Session {
     ) -> Result<Reply, Reply> {
         let mut replies = Vec::with_capacity(chunks.len());
         for args in chunks {
-            let step = Step::Data { args, keys, run };
+            let step = TxnStep::Data { args, keys, run };
             let result = self.transact(vec![step], &WatchedKeys::new()).await;
             let result =
                 result.map_err(|error| multi_key::chunk_error(name, replies.len(), error))?;

@@ -5,16 +5,16 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::session::Session;
+use super::session::RedisSession;
 use crate::limits::REDIS_KEYS_BYTES_MAX;
-use crate::redis::backend::Backend;
-use crate::redis::backend::scan::Listing;
+use crate::redis::backend::KeyspaceClient;
+use crate::redis::backend::scan::KeyListing;
 use crate::redis::backend::wait::{self, LastWrite};
 use crate::redis::commands::StandaloneCommand;
-use crate::redis::protocol::reply::{Protocol, Reply};
+use crate::redis::protocol::reply::{Reply, RespVersion};
 use crate::redis::protocol::{arguments, errors};
 
-impl Session {
+impl RedisSession {
     pub(super) async fn run_standalone(
         &mut self,
         command: StandaloneCommand,
@@ -30,11 +30,11 @@ impl Session {
             StandaloneCommand::Hello => return self.hello(args).await,
             StandaloneCommand::Scan => {
                 let page = self.backend().scan(args, &self.frontend.cursors, 1).await;
-                return page.map(Listing::into_scan_reply);
+                return page.map(KeyListing::into_scan_reply);
             }
             StandaloneCommand::Keys => {
                 let keys = self.backend().keys(arg(1), REDIS_KEYS_BYTES_MAX).await;
-                return keys.map(Listing::into_keys_reply);
+                return keys.map(KeyListing::into_keys_reply);
             }
             StandaloneCommand::Dbsize => {
                 return self.backend().count_keys().await.map(Reply::count);
@@ -97,7 +97,7 @@ impl Session {
             return Err(Reply::error(message));
         }
         for (flushed, name) in databases.into_iter().enumerate() {
-            let backend = Backend::new(
+            let backend = KeyspaceClient::new(
                 service,
                 name,
                 self.principal.permissions(),
@@ -117,7 +117,7 @@ impl Session {
         self.subscriptions = None;
         self.watched.clear();
         self.last_write = None;
-        (self.database, self.protocol, self.name) = (0, Protocol::default(), Bytes::new());
+        (self.database, self.protocol, self.name) = (0, RespVersion::default(), Bytes::new());
         let (principals, caller) = (&self.remote.principals, &self.remote.caller);
         self.principal = principals.connection_principal(caller, &self.frontend.users);
         Reply::Status("RESET")

@@ -10,17 +10,17 @@ use meridian_core::catalog::users::Permission;
 
 use super::key_count_cache::KeyCounts;
 use super::server_commands::REDIS_VERSION;
-use crate::access::{Permissions, Resource};
+use crate::access::{Permissions, ProtectedResource};
 use crate::memory::resident_bytes;
 use crate::redis::RedisFrontend;
-use crate::redis::backend::Backend;
-use crate::redis::connection::session::Session;
+use crate::redis::backend::KeyspaceClient;
+use crate::redis::connection::session::RedisSession;
 use crate::redis::protocol::arguments::is_keyword;
 use crate::redis::protocol::reply::Reply;
 
-type SectionFn = fn(&RedisFrontend) -> Vec<String>;
+type InfoSectionFn = fn(&RedisFrontend) -> Vec<String>;
 
-const SECTIONS: [(&str, SectionFn); 7] = [
+const SECTIONS: [(&str, InfoSectionFn); 7] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -32,7 +32,7 @@ const SECTIONS: [(&str, SectionFn); 7] = [
     ("Cluster", |_| vec!["cluster_enabled:0".into()]),
 ];
 
-impl Session {
+impl RedisSession {
     /// Handles `INFO [section …]`.
     pub(in crate::redis) async fn info(&self, args: &[Bytes]) -> Reply {
         let requested = args.get(1..).unwrap_or_default();
@@ -69,7 +69,7 @@ impl Session {
             self.principal.permissions(),
         );
         let resource =
-            Resource::Keyspace(catalog.keyspace_named(self.frontend.keyspace(database)?)?);
+            ProtectedResource::Keyspace(catalog.keyspace_named(self.frontend.keyspace(database)?)?);
         permissions
             .find_grant(Permission::Read, resource)
             .or_else(|| permissions.find_grant(Permission::Metrics, resource))?;
@@ -88,7 +88,7 @@ impl Session {
 }
 
 async fn count(frontend: Arc<RedisFrontend>, database: usize) -> Option<KeyCounts> {
-    let backend = Backend::new(
+    let backend = KeyspaceClient::new(
         &frontend.service,
         frontend.keyspace(database)?,
         Arc::new(Permissions::all().clone()),

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::glob;
-use crate::redis::commands::{self, Handler, KeySpec};
+use crate::redis::commands::{self, CommandHandler, KeySpec};
 use crate::redis::protocol::arguments::is_keyword;
 use crate::redis::protocol::reply::Reply;
 
@@ -107,18 +107,17 @@ pub(in crate::redis) fn subcommand_error(
 /// last, step).
 fn describe_command(spec: &commands::CommandSpec) -> Reply {
     let (first, last, step) = match spec.handler {
-        Handler::Data(KeySpec::First, _) => (1, 1, 1),
-        Handler::Data(KeySpec::FirstTwo, _) => (1, 2, 1),
-        Handler::Data(KeySpec::All, _) | Handler::Multi(commands::MultiCommand::Watch) => {
-            (1, -1, 1)
-        }
-        Handler::Data(KeySpec::Pairs, _) => (1, -1, 2),
-        Handler::Data(KeySpec::None, _)
-        | Handler::Subscribe(..)
-        | Handler::Local(_)
-        | Handler::Multi(_)
-        | Handler::Script(_)
-        | Handler::Standalone(_) => (0, 0, 0),
+        CommandHandler::Data(KeySpec::First, _) => (1, 1, 1),
+        CommandHandler::Data(KeySpec::FirstTwo, _) => (1, 2, 1),
+        CommandHandler::Data(KeySpec::All, _)
+        | CommandHandler::Multi(commands::MultiCommand::Watch) => (1, -1, 1),
+        CommandHandler::Data(KeySpec::Pairs, _) => (1, -1, 2),
+        CommandHandler::Data(KeySpec::None, _)
+        | CommandHandler::Subscribe(..)
+        | CommandHandler::Local(_)
+        | CommandHandler::Multi(_)
+        | CommandHandler::Script(_)
+        | CommandHandler::Standalone(_) => (0, 0, 0),
     };
     Reply::List(vec![
         Reply::text(spec.name),

@@ -9,9 +9,9 @@ const AHEAD_US_MAX: u64 = 100_000;
 
 /// An allocator of distinct timestamps, which stores the next unused microsecond.
 #[derive(Debug, Default)]
-pub(in crate::redis) struct UniqueTimes(AtomicU64);
+pub(in crate::redis) struct UniqueTimestamps(AtomicU64);
 
-impl UniqueTimes {
+impl UniqueTimestamps {
     /// Reserves `count` consecutive microseconds at or shortly after `now_us`, and returns the
     /// first.
     pub(in crate::redis) fn reserve(&self, now_us: u64, count: u64) -> u64 {
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn reservations_at_one_moment_do_not_overlap() {
-        let times = UniqueTimes::default();
+        let times = UniqueTimestamps::default();
         let firsts =
             [(500, 3), (500, 1), (499, 1), (900, 1)].map(|(now, count)| times.reserve(now, count));
         assert_eq!(firsts, [500, 503, 504, 900]);
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn times_follow_a_clock_that_is_set_back() {
-        let times = UniqueTimes::default();
+        let times = UniqueTimestamps::default();
         times.reserve(3_600_000_000, 1);
         assert_eq!(times.reserve(7, 1), 7);
     }

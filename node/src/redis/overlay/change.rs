@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
-use super::stored::Value;
+use super::stored::RedisValue;
 
 pub(in crate::redis) type FieldChange = kv::field_change::Change;
 
@@ -20,8 +20,8 @@ pub(super) enum TtlChange {
 
 /// The combined effect of a transaction's commands on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Change {
-    Put(Value),
+pub(super) enum KeyChange {
+    Put(RedisValue),
     Delete,
     /// An increment. It is committed as an add instead of a put of the sum, so that concurrent
     /// increments from all zones are summed.
@@ -38,7 +38,7 @@ pub(super) enum Change {
     },
 }
 
-impl Change {
+impl KeyChange {
     pub(super) fn value_bytes(&self) -> usize {
         match self {
             Self::Put(value) => value.size_bytes(),
@@ -81,9 +81,9 @@ pub(in crate::redis) fn change_fields_op(
 
 /// Converts a buffered change to `key` into a write of the commit request. Expiry times are
 /// absolute, so the time that a commit takes does not extend them.
-pub(super) fn action(key: Bytes, change: Change) -> kv::action::Action {
+pub(super) fn action(key: Bytes, change: KeyChange) -> kv::action::Action {
     match change {
-        Change::Put(Value {
+        KeyChange::Put(RedisValue {
             fields: Some(fields),
             expires_at_ms,
             ..
@@ -97,31 +97,31 @@ pub(super) fn action(key: Bytes, change: Change) -> kv::action::Action {
                 ..change_fields_op(key, puts)
             })
         }
-        Change::Fields { changes, ttl } => kv::action::Action::ChangeFields(kv::ChangeFields {
+        KeyChange::Fields { changes, ttl } => kv::action::Action::ChangeFields(kv::ChangeFields {
             expires_at_ms: ttl.expires_at_ms(),
             renews: ttl != TtlChange::Keep,
             ..change_fields_op(key, changes)
         }),
-        Change::Put(value) => kv::action::Action::Put(kv::Put {
+        KeyChange::Put(value) => kv::action::Action::Put(kv::Put {
             key,
             value: value.bytes,
             intent: kv::Intent::Overwrite.into(),
             expires_at_ms: value.expires_at_ms.unwrap_or(0),
             ..kv::Put::default()
         }),
-        Change::Delete => kv::action::Action::Delete(kv::Delete {
+        KeyChange::Delete => kv::action::Action::Delete(kv::Delete {
             key,
             intent: kv::Intent::Overwrite.into(),
             ..kv::Delete::default()
         }),
-        Change::Add { by, ttl } => kv::action::Action::Add(kv::Add {
+        KeyChange::Add { by, ttl } => kv::action::Action::Add(kv::Add {
             key,
             by,
             expires_at_ms: ttl.expires_at_ms(),
             renews: ttl != TtlChange::Keep,
             ..kv::Add::default()
         }),
-        Change::Expire(at) => kv::action::Action::Expire(kv::Expire {
+        KeyChange::Expire(at) => kv::action::Action::Expire(kv::Expire {
             key,
             expires_at_ms: at.unwrap_or(0),
             ..kv::Expire::default()

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use meridian_causal::parse_integer;
 
 use super::TxnOverlay;
-use super::change::{Change, FieldChange, TtlChange};
-use super::stored::{Fields, StoredValue, Value};
+use super::change::{FieldChange, KeyChange, TtlChange};
+use super::stored::{HashFields, RedisValue, StoredValue};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 
 impl TxnOverlay {
     /// Returns the fields of a hash, which are empty if the key does not exist.
-    pub(in crate::redis) fn fields(&mut self, key: &Bytes) -> Result<Arc<Fields>, Reply> {
+    pub(in crate::redis) fn fields(&mut self, key: &Bytes) -> Result<Arc<HashFields>, Reply> {
         match self.any_value(key)? {
             Some(found) => found.fields.ok_or_else(errors::wrong_type),
             None => Ok(Arc::default()),
@@ -60,7 +60,7 @@ impl TxnOverlay {
         let text = Bytes::from(sum.to_string());
         fields.insert(name.clone(), text.clone());
         let before = match self.changes.get(key) {
-            Some(Change::Fields { changes, .. }) => changes.get(name),
+            Some(KeyChange::Fields { changes, .. }) => changes.get(name),
             _ => None,
         };
         let change = match before {
@@ -80,7 +80,7 @@ impl TxnOverlay {
     fn change_fields(
         &mut self,
         key: &Bytes,
-        fields: Fields,
+        fields: HashFields,
         mut changes: BTreeMap<Bytes, FieldChange>,
     ) {
         let found = match self.values.get(key) {
@@ -88,34 +88,34 @@ impl TxnOverlay {
             _ => None,
         };
         let is_empty = fields.is_empty();
-        let value = Value {
+        let value = RedisValue {
             fields: Some(Arc::new(fields)),
-            ..Value::string(Bytes::new(), found.flatten())
+            ..RedisValue::string(Bytes::new(), found.flatten())
         };
         let change = match self.changes.get(key) {
-            None => Change::Fields {
+            None => KeyChange::Fields {
                 changes,
                 ttl: TtlChange::Keep,
             },
-            Some(Change::Expire(at)) => Change::Fields {
+            Some(KeyChange::Expire(at)) => KeyChange::Fields {
                 changes,
                 ttl: TtlChange::Set(*at),
             },
-            Some(Change::Fields {
+            Some(KeyChange::Fields {
                 changes: before,
                 ttl: lasts,
             }) if found.is_some() => {
                 let mut all = before.clone();
                 all.append(&mut changes);
-                Change::Fields {
+                KeyChange::Fields {
                     changes: all,
                     ttl: *lasts,
                 }
             }
             // The transaction has already deleted or replaced the stored value, so this is a new
             // hash.
-            Some(_) if is_empty => Change::Delete,
-            Some(_) => Change::Put(value.clone()),
+            Some(_) if is_empty => KeyChange::Delete,
+            Some(_) => KeyChange::Put(value.clone()),
         };
         self.record_change(
             key,

@@ -8,19 +8,19 @@ use bytes::Bytes;
 
 use super::{StoredValue, TxnOverlay};
 use crate::glob;
-use crate::redis::backend::scan::{Listing, ScanArgs};
+use crate::redis::backend::scan::{KeyListing, ScanArgs};
 use crate::redis::commands::CommandArgs;
 use crate::redis::protocol::arguments;
 use crate::redis::protocol::reply::Reply;
 
 /// The store's result for each `KEYS` or `SCAN` command, indexed by the command's arguments.
-pub(in crate::redis) type Listings = BTreeMap<Vec<Bytes>, Result<Listing, Reply>>;
+pub(in crate::redis) type KeyListings = BTreeMap<Vec<Bytes>, Result<KeyListing, Reply>>;
 
 impl TxnOverlay {
-    pub(in crate::redis) fn set_listings(&mut self, listings: Arc<Listings>) {
+    pub(in crate::redis) fn set_listings(&mut self, listings: Arc<KeyListings>) {
         let sizes = listings.iter().map(|(args, listing)| {
             let arg_bytes: usize = args.iter().map(Bytes::len).sum();
-            arg_bytes + listing.as_ref().map_or(0, Listing::size_bytes)
+            arg_bytes + listing.as_ref().map_or(0, KeyListing::size_bytes)
         });
         self.read_bytes += sizes.sum::<usize>();
         self.listings = listings;
@@ -47,10 +47,10 @@ impl TxnOverlay {
         &mut self,
         args: CommandArgs<'_>,
         is_listed: impl Fn(&[u8], bool) -> bool,
-    ) -> Result<Listing, Reply> {
+    ) -> Result<KeyListing, Reply> {
         let Some(stored) = self.listings.get(args.0) else {
             self.missing_listing.get_or_insert_with(|| args.0.to_vec());
-            return Ok(Listing::default());
+            return Ok(KeyListing::default());
         };
         let mut listing = stored.clone()?;
         listing.keys.retain(|key| !self.changes.contains_key(key));

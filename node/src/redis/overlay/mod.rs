@@ -24,11 +24,11 @@ use bytes::Bytes;
 use meridian_causal::parse_integer;
 use meridian_proto::kv::v1 as kv;
 
-use change::{Change, TtlChange, action};
 pub(super) use change::{FieldChange, change_fields_op};
-use increments::Increments;
-pub(super) use listings::Listings;
-pub(super) use stored::{StoredValue, Value};
+use change::{KeyChange, TtlChange, action};
+use increments::IncrementsAfterPut;
+pub(super) use listings::KeyListings;
+pub(super) use stored::{RedisValue, StoredValue};
 
 use super::protocol::errors;
 use super::protocol::reply::Reply;
@@ -45,11 +45,11 @@ pub(super) struct TxnOverlay {
     dependencies: BTreeSet<Bytes>,
     /// The keys whose values a command needed but that have not been fetched from the store.
     missing_values: BTreeSet<Bytes>,
-    changes: BTreeMap<Bytes, Change>,
-    increments: Increments,
+    changes: BTreeMap<Bytes, KeyChange>,
+    increments: IncrementsAfterPut,
     /// The results that were fetched from the store for the `KEYS` and `SCAN` calls of the
     /// transaction's Lua scripts.
-    listings: Arc<Listings>,
+    listings: Arc<KeyListings>,
     /// The `KEYS` or `SCAN` command that a script has called and whose result has not been fetched
     /// yet.
     pub(super) missing_listing: Option<Vec<Bytes>>,
@@ -103,9 +103,9 @@ impl TxnOverlay {
     }
 
     /// Returns the key's value if it is a string. Fails if it is a hash.
-    pub(super) fn string_value(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
+    pub(super) fn string_value(&mut self, key: &Bytes) -> Result<Option<RedisValue>, Reply> {
         match self.any_value(key)? {
-            Some(Value {
+            Some(RedisValue {
                 fields: Some(_), ..
             }) => Err(errors::wrong_type()),
             found => Ok(found),
@@ -114,7 +114,7 @@ impl TxnOverlay {
 
     /// Returns the key's value, of either type. Fails if the key has conflicting versions, which
     /// the application must resolve.
-    pub(super) fn any_value(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
+    pub(super) fn any_value(&mut self, key: &Bytes) -> Result<Option<RedisValue>, Reply> {
         let stored = self
             .values
             .get(key)
@@ -128,7 +128,7 @@ impl TxnOverlay {
 
     /// Like [`TxnOverlay::any_value`], but for a command that does not use the value's content,
     /// which may therefore be omitted.
-    pub(super) fn metadata(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
+    pub(super) fn metadata(&mut self, key: &Bytes) -> Result<Option<RedisValue>, Reply> {
         match self.lookup(key) {
             StoredValue::Absent => Ok(None),
             StoredValue::Present(value) => Ok(Some(value.clone())),
@@ -137,30 +137,34 @@ impl TxnOverlay {
     }
 
     pub(super) fn put(&mut self, key: &Bytes, bytes: Bytes, expires_at_ms: Option<u64>) {
-        self.put_value(key, Value::string(bytes, expires_at_ms));
+        self.put_value(key, RedisValue::string(bytes, expires_at_ms));
     }
 
     /// Writes a value of either type. If its expiry time has passed, the key is deleted instead.
-    pub(super) fn put_value(&mut self, key: &Bytes, value: Value) {
+    pub(super) fn put_value(&mut self, key: &Bytes, value: RedisValue) {
         self.increments.forget_key(key);
         if value.expires_at_ms.is_some_and(|at| at <= self.now_ms) {
-            return self.record_change(key, StoredValue::Absent, Change::Delete);
+            return self.record_change(key, StoredValue::Absent, KeyChange::Delete);
         }
-        self.record_change(key, StoredValue::Present(value.clone()), Change::Put(value));
+        self.record_change(
+            key,
+            StoredValue::Present(value.clone()),
+            KeyChange::Put(value),
+        );
     }
 
     /// Deletes the key, and returns whether it existed.
     pub(super) fn delete(&mut self, key: &Bytes) -> bool {
         let exists = self.exists(key);
         if exists {
-            self.record_change(key, StoredValue::Absent, Change::Delete);
+            self.record_change(key, StoredValue::Absent, KeyChange::Delete);
         }
         exists
     }
 
     /// If the key was incremented without reading its stored value (blindly), returns the sum of
     /// those increments as a value.
-    pub(super) fn blind_value(&self, key: &Bytes) -> Option<Value> {
+    pub(super) fn blind_value(&self, key: &Bytes) -> Option<RedisValue> {
         match self.values.get(key) {
             Some(StoredValue::Present(value)) if self.blind_keys.contains(key) => {
                 Some(value.clone())
@@ -195,27 +199,27 @@ impl TxnOverlay {
             .map_or(Some(0), |found| parse_integer(&found.bytes));
         let number = number.ok_or_else(errors::not_a_number)?;
         let sum = number.checked_add(by).ok_or_else(errors::overflow)?;
-        let value = Value::string(
+        let value = RedisValue::string(
             sum.to_string().into(),
             found.and_then(|found| found.expires_at_ms),
         );
         let change = match self.changes.get(key) {
-            None => Change::Add {
+            None => KeyChange::Add {
                 by,
                 ttl: TtlChange::Keep,
             },
-            Some(Change::Expire(at)) => Change::Add {
+            Some(KeyChange::Expire(at)) => KeyChange::Add {
                 by,
                 ttl: TtlChange::Set(*at),
             },
             // The combined increments may overflow the range of a single add operation.
-            Some(Change::Add { by: before, ttl }) => match before.checked_add(by) {
-                Some(by) => Change::Add { by, ttl: *ttl },
+            Some(KeyChange::Add { by: before, ttl }) => match before.checked_add(by) {
+                Some(by) => KeyChange::Add { by, ttl: *ttl },
                 None => return Err(errors::overflow()),
             },
-            Some(Change::Put(_) | Change::Delete | Change::Fields { .. }) => {
+            Some(KeyChange::Put(_) | KeyChange::Delete | KeyChange::Fields { .. }) => {
                 self.increments.record(key, None, number);
-                Change::Put(value.clone())
+                KeyChange::Put(value.clone())
             }
         };
         self.record_change(key, StoredValue::Present(value), change);
@@ -224,30 +228,32 @@ impl TxnOverlay {
 
     /// Changes the expiry time of a key whose current value is `found`. A time that has passed
     /// deletes the key.
-    pub(super) fn expire(&mut self, key: &Bytes, found: Value, expires_at_ms: Option<u64>) {
+    pub(super) fn expire(&mut self, key: &Bytes, found: RedisValue, expires_at_ms: Option<u64>) {
         if expires_at_ms.is_some_and(|at| at <= self.now_ms) {
-            return self.record_change(key, StoredValue::Absent, Change::Delete);
+            return self.record_change(key, StoredValue::Absent, KeyChange::Delete);
         }
-        let value = Value {
+        let value = RedisValue {
             expires_at_ms,
             ..found
         };
         let change = match self.changes.get(key) {
-            None | Some(Change::Expire(_) | Change::Delete) => Change::Expire(expires_at_ms),
-            Some(Change::Add { by, .. }) => Change::Add {
+            None | Some(KeyChange::Expire(_) | KeyChange::Delete) => {
+                KeyChange::Expire(expires_at_ms)
+            }
+            Some(KeyChange::Add { by, .. }) => KeyChange::Add {
                 by: *by,
                 ttl: TtlChange::Set(expires_at_ms),
             },
-            Some(Change::Fields { changes, .. }) => Change::Fields {
+            Some(KeyChange::Fields { changes, .. }) => KeyChange::Fields {
                 changes: changes.clone(),
                 ttl: TtlChange::Set(expires_at_ms),
             },
-            Some(Change::Put(_)) => Change::Put(value.clone()),
+            Some(KeyChange::Put(_)) => KeyChange::Put(value.clone()),
         };
         self.record_change(key, StoredValue::Present(value), change);
     }
 
-    fn record_change(&mut self, key: &Bytes, stored: StoredValue, change: Change) {
+    fn record_change(&mut self, key: &Bytes, stored: StoredValue, change: KeyChange) {
         if stored == StoredValue::Absent {
             self.increments.forget_key(key);
         }

@@ -8,14 +8,14 @@ use meridian_core::limits::MAP_BYTES_MAX;
 use meridian_proto::kv::v1 as kv;
 
 /// The fields of a hash, by name.
-pub(in crate::redis) type Fields = BTreeMap<Bytes, Bytes>;
+pub(in crate::redis) type HashFields = BTreeMap<Bytes, Bytes>;
 
 /// The value of an existing key: a string or a hash, with its expiry time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::redis) struct Value {
+pub(in crate::redis) struct RedisValue {
     pub(in crate::redis) bytes: Bytes,
     /// The fields if the value is a hash, or `None` if it is a string.
-    pub(in crate::redis) fields: Option<Arc<Fields>>,
+    pub(in crate::redis) fields: Option<Arc<HashFields>>,
     /// The expiry time in Unix milliseconds, according to the clock that the cluster's nodes agree
     /// on, or `None` if the key has no TTL.
     pub(in crate::redis) expires_at_ms: Option<u64>,
@@ -28,7 +28,7 @@ pub(in crate::redis) struct Value {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::redis) enum StoredValue {
     Absent,
-    Present(Value),
+    Present(RedisValue),
     /// The key has this number of conflicting versions (siblings).
     Conflict(usize),
 }
@@ -41,7 +41,7 @@ impl StoredValue {
         let mut live = live.filter(|sibling| !sibling.deleted && !is_expired(sibling));
         match (live.next(), live.count()) {
             (None, _) => Self::Absent,
-            (Some(sibling), 0) => Self::Present(Value {
+            (Some(sibling), 0) => Self::Present(RedisValue {
                 bytes: if sibling.map.is_some() {
                     Bytes::new()
                 } else {
@@ -88,12 +88,12 @@ impl StoredValue {
     }
 }
 
-fn fields_from_map(map: kv::Map) -> Arc<Fields> {
+fn fields_from_map(map: kv::Map) -> Arc<HashFields> {
     let fields = map.fields.into_iter();
     Arc::new(fields.map(|field| (field.name, field.value)).collect())
 }
 
-impl Value {
+impl RedisValue {
     pub(in crate::redis) const fn string(bytes: Bytes, expires_at_ms: Option<u64>) -> Self {
         Self {
             bytes,

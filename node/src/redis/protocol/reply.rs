@@ -8,7 +8,7 @@ use super::output_buffer::OutputBuffer;
 
 /// The version of the Redis protocol (RESP) that a client has selected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::redis) enum Protocol {
+pub(in crate::redis) enum RespVersion {
     #[default]
     Resp2,
     Resp3,
@@ -67,8 +67,8 @@ impl Reply {
         Self::Number(i64::from(value))
     }
 
-    pub(in crate::redis) fn encode(&self, protocol: Protocol, out: &mut OutputBuffer) {
-        let is_resp3 = protocol == Protocol::Resp3;
+    pub(in crate::redis) fn encode(&self, protocol: RespVersion, out: &mut OutputBuffer) {
+        let is_resp3 = protocol == RespVersion::Resp3;
         match self {
             Self::Status(status) => write_line(out, '+', status),
             Self::ScriptStatus(status) => write_line(out, '+', status.replace(['\r', '\n'], " ")),
@@ -121,7 +121,7 @@ impl Reply {
 /// replies, such as the pairs of a map.
 fn write_aggregate(
     out: &mut OutputBuffer,
-    protocol: Protocol,
+    protocol: RespVersion,
     prefix: char,
     width: usize,
     replies: &[Reply],
@@ -152,7 +152,7 @@ fn write_bulk(out: &mut OutputBuffer, prefix: char, bytes: &Bytes) {
 mod tests {
     use super::*;
 
-    fn encoded(reply: &Reply, protocol: Protocol) -> String {
+    fn encoded(reply: &Reply, protocol: RespVersion) -> String {
         let mut out = OutputBuffer::default();
         reply.encode(protocol, &mut out);
         String::from_utf8(out.pop_chunk().unwrap().to_vec()).unwrap()
@@ -193,14 +193,14 @@ mod tests {
             ),
         ];
         for (reply, resp2, resp3) in cases {
-            assert_eq!(encoded(&reply, Protocol::Resp2), resp2);
-            assert_eq!(encoded(&reply, Protocol::Resp3), resp3);
+            assert_eq!(encoded(&reply, RespVersion::Resp2), resp2);
+            assert_eq!(encoded(&reply, RespVersion::Resp3), resp3);
         }
     }
 
     #[test]
     fn line_breaks_in_an_error_are_replaced() {
         let reply = Reply::error("ERR a\r\n+OK");
-        assert_eq!(encoded(&reply, Protocol::Resp2), "-ERR a  +OK\r\n");
+        assert_eq!(encoded(&reply, RespVersion::Resp2), "-ERR a  +OK\r\n");
     }
 }

@@ -36,14 +36,14 @@ pub(in crate::redis) struct ParseLimits {
 
 /// A parsed command: its name, followed by its arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::redis) struct Command {
+pub(in crate::redis) struct ParsedCommand {
     pub(in crate::redis) args: Vec<Bytes>,
     /// The size of the largest argument that was skipped because of a limit, or 0 if none was
     /// skipped.
     pub(in crate::redis) skipped_bytes: usize,
 }
 
-impl Command {
+impl ParsedCommand {
     /// Returns whether this command is really a line of an HTTP request.
     ///
     /// A web page can make a browser send a request to this port, with lines of the page's choice
@@ -65,7 +65,7 @@ pub(in crate::redis) struct ProtocolError(pub(in crate::redis) String);
 pub(in crate::redis) struct RespParser {
     pub(in crate::redis) buffer: BytesMut,
     /// The command that is being parsed.
-    partial: Command,
+    partial: ParsedCommand,
     stored_bytes: usize,
     /// The number of arguments of `partial` that have not been parsed yet.
     args_left: usize,
@@ -79,7 +79,7 @@ impl RespParser {
     pub(in crate::redis) fn next_command(
         &mut self,
         limits: &ParseLimits,
-    ) -> Result<Option<Command>, ProtocolError> {
+    ) -> Result<Option<ParsedCommand>, ProtocolError> {
         loop {
             if self.args_left == 0 {
                 match self.buffer.first() {
@@ -205,13 +205,13 @@ impl RespParser {
         Ok(Some(line.freeze()))
     }
 
-    fn parse_inline(&mut self) -> Result<Option<Command>, ProtocolError> {
+    fn parse_inline(&mut self) -> Result<Option<ParsedCommand>, ProtocolError> {
         let Some(line) = self.take_line(INLINE_BYTES_MAX, "too big inline request")? else {
             return Ok(None);
         };
         let args = inline::split_args(&line);
         let args = args.ok_or_else(|| ProtocolError("unbalanced quotes in request".to_owned()))?;
-        Ok(Some(Command {
+        Ok(Some(ParsedCommand {
             args,
             skipped_bytes: 0,
         }))
@@ -229,12 +229,12 @@ mod tests {
         command_bytes: 12,
     };
 
-    fn args_of(command: &Command) -> Vec<&[u8]> {
+    fn args_of(command: &ParsedCommand) -> Vec<&[u8]> {
         command.args.iter().map(|arg| &arg[..]).collect()
     }
 
     /// Parses all commands in `text`, which is fed to the parser in pieces of `piece` bytes.
-    fn parse_all(text: &[u8], piece: usize) -> Result<Vec<Command>, ProtocolError> {
+    fn parse_all(text: &[u8], piece: usize) -> Result<Vec<ParsedCommand>, ProtocolError> {
         let mut parser = RespParser::default();
         let mut commands = Vec::new();
         for piece in text.chunks(piece) {
@@ -261,7 +261,7 @@ mod tests {
     fn http_is_detected_before_the_request_body() {
         let text = b"GET /a HTTP/1.1\r\nhost: localhost\r\n\r\nFLUSHALL\r\n";
         let commands = parse_all(text, 1000).unwrap();
-        let http: Vec<bool> = commands.iter().map(Command::is_http).collect();
+        let http: Vec<bool> = commands.iter().map(ParsedCommand::is_http).collect();
         assert_eq!(http, [false, true, false]);
         assert!(parse_all(b"POST / HTTP/1.1\r\n", 9).unwrap()[0].is_http());
         assert!(!parse_all(b"GET post\r\n", 9).unwrap()[0].is_http());

@@ -9,31 +9,31 @@ use meridian_core::catalog::users::Permission;
 use meridian_proto::peer::v1::SubscribedRequest;
 
 use super::permissions;
-use super::subscriptions::{Listener, SessionSubscriptions};
+use super::subscriptions::{SessionSubscriptions, SubscriberHandle};
 use crate::limits::{BATCH_OPERATIONS_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
 use crate::pubsub::TopicKind;
 use crate::redis::commands::{
-    CommandArgs, CommandSpec, Handler, LocalCommand, StandaloneCommand, SubscribeCommand,
+    CommandArgs, CommandHandler, CommandSpec, LocalCommand, StandaloneCommand, SubscribeCommand,
 };
-use crate::redis::connection::session::Session;
+use crate::redis::connection::session::RedisSession;
 use crate::redis::introspection::server_commands;
 use crate::redis::protocol::arguments::is_keyword;
-use crate::redis::protocol::reply::{Protocol, Reply};
+use crate::redis::protocol::reply::{Reply, RespVersion};
 
-impl Session {
+impl RedisSession {
     /// Returns whether the connection is restricted to subscription commands. This applies to a
     /// RESP2 connection with subscriptions, because its client could not distinguish replies from
     /// messages.
     pub(in crate::redis) fn is_in_subscriber_mode(&self) -> bool {
-        self.subscriptions.is_some() && self.protocol == Protocol::Resp2
+        self.subscriptions.is_some() && self.protocol == RespVersion::Resp2
     }
 
     pub(in crate::redis) fn check_subscriber_mode(&self, spec: &CommandSpec) -> Result<(), Reply> {
         let is_always_allowed = matches!(
             spec.handler,
-            Handler::Subscribe(..)
-                | Handler::Local(LocalCommand::Ping)
-                | Handler::Standalone(StandaloneCommand::Quit | StandaloneCommand::Reset)
+            CommandHandler::Subscribe(..)
+                | CommandHandler::Local(LocalCommand::Ping)
+                | CommandHandler::Standalone(StandaloneCommand::Quit | StandaloneCommand::Reset)
         );
         if is_always_allowed || !self.is_in_subscriber_mode() {
             return Ok(());
@@ -80,7 +80,7 @@ impl Session {
     }
 
     fn empty_subscriptions(&self) -> SessionSubscriptions {
-        let listener = Listener {
+        let listener = SubscriberHandle {
             node: Arc::clone(&self.frontend.service.calls.shared),
             replies: Arc::clone(&self.replies),
             login: Mutex::new((self.principal.clone(), self.protocol)),

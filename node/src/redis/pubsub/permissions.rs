@@ -7,7 +7,7 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_storage::prefix_end;
 
-use crate::access::{Permissions, Resource};
+use crate::access::{Permissions, ProtectedResource};
 use crate::convert::ApiError;
 use crate::glob;
 use crate::limits::CHANNEL_BYTES_MAX;
@@ -48,7 +48,7 @@ pub(super) fn authorize(
     let authorized = match (catalog.keyspace_named(keyspace), topic) {
         (None, _) => permissions.authorize_keyspace(&catalog, permission, keyspace),
         (Some(keyspace), TopicKind::Channel) => {
-            permissions.authorize(permission, Resource::Key(keyspace, name))
+            permissions.authorize(permission, ProtectedResource::Key(keyspace, name))
         }
         (Some(keyspace), TopicKind::Pattern) => {
             let from = glob::literal_prefix(name);
@@ -56,7 +56,7 @@ pub(super) fn authorize(
             let to = has_end.then(|| prefix_end(&from));
             permissions.authorize(
                 permission,
-                Resource::Range(keyspace, (&from, to.as_deref())),
+                ProtectedResource::Range(keyspace, (&from, to.as_deref())),
             )
         }
     };

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::permissions;
 use crate::access::Permissions;
 use crate::pubsub::{TopicKind, size_bytes};
-use crate::redis::backend::Backend;
+use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::reply::Reply;
 use crate::service::KvService;
 
@@ -34,7 +34,7 @@ pub(in crate::redis) struct Publisher {
 }
 
 impl Publisher {
-    pub(in crate::redis) fn new(backend: &Backend<'_>) -> Self {
+    pub(in crate::redis) fn new(backend: &KeyspaceClient<'_>) -> Self {
         Self {
             service: backend.service.clone(),
             keyspace: backend.keyspace.to_owned(),

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use meridian_core::catalog::users::Permission;
 use meridian_proto::peer::v1::Published;
 
-use crate::access::{Principal, Resource};
+use crate::access::{Principal, ProtectedResource};
 use crate::node_state::NodeState;
 use crate::pubsub::{Subscriber, TopicKind};
 use crate::redis::connection::reply_queue::ReplyQueue;
-use crate::redis::protocol::reply::{Protocol, Reply};
+use crate::redis::protocol::reply::{Reply, RespVersion};
 
 /// The channels and patterns that one connection is subscribed to. Dropping this value removes the
 /// subscriptions.
@@ -21,7 +21,7 @@ pub(in crate::redis) struct SessionSubscriptions {
     /// The subscribed channels and patterns, each with the number of the Redis database for which
     /// the subscription was authorized.
     pub(super) names: BTreeMap<(TopicKind, Bytes), usize>,
-    pub(super) listener: Arc<Listener>,
+    pub(super) listener: Arc<SubscriberHandle>,
 }
 
 impl Drop for SessionSubscriptions {
@@ -34,20 +34,20 @@ impl Drop for SessionSubscriptions {
 }
 
 /// The handle through which publishers deliver messages to a connection.
-pub(super) struct Listener {
+pub(super) struct SubscriberHandle {
     pub(super) node: Arc<NodeState>,
     pub(super) replies: Arc<ReplyQueue>,
-    pub(super) login: Mutex<(Principal, Protocol)>,
+    pub(super) login: Mutex<(Principal, RespVersion)>,
 }
 
-impl std::fmt::Debug for Listener {
+impl std::fmt::Debug for SubscriberHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Listener")
     }
 }
 
-impl Listener {
-    pub(super) fn login(&self) -> MutexGuard<'_, (Principal, Protocol)> {
+impl SubscriberHandle {
+    pub(super) fn login(&self) -> MutexGuard<'_, (Principal, RespVersion)> {
         self.login.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -57,14 +57,16 @@ impl Listener {
         let permissions = principal.permissions();
         let can_read = |resource| permissions.find_grant(Permission::Read, resource).is_some();
         let catalog = self.node.catalog();
-        can_read(Resource::Cluster)
+        can_read(ProtectedResource::Cluster)
             || catalog
                 .keyspace_named(&message.keyspace)
-                .is_some_and(|keyspace| can_read(Resource::Key(keyspace, &message.channel)))
+                .is_some_and(|keyspace| {
+                    can_read(ProtectedResource::Key(keyspace, &message.channel))
+                })
     }
 }
 
-impl Subscriber for Listener {
+impl Subscriber for SubscriberHandle {
     fn receive(&self, pattern: Option<&Bytes>, message: &Published) {
         let (principal, protocol) = &*self.login();
         if !self.can_receive(principal, message) {

@@ -17,7 +17,7 @@ const QUOTA_PERIOD: Duration = Duration::from_hours(1);
 
 /// The command with which a client sent a script's source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SentBy {
+pub(super) enum ScriptSourceCommand {
     /// The source came with `EVAL`. The client may never call such a script by its SHA-1, so only a
     /// limited number of them are sent to the other nodes in each `QUOTA_PERIOD`.
     Eval,
@@ -109,13 +109,13 @@ impl ScriptCache {
 
     /// Returns whether a script should be stored and sent to peers now. If so, records that it has
     /// been shared.
-    pub(super) fn begin_sharing(&self, name: &str, sent_by: SentBy) -> bool {
+    pub(super) fn begin_sharing(&self, name: &str, sent_by: ScriptSourceCommand) -> bool {
         let (mut state, now) = (self.lock(), Instant::now());
         let shared_at = state.scripts.get(name).and_then(|entry| entry.shared_at);
         if shared_at.is_some_and(|at| now - at < RESHARE_INTERVAL) {
             return false;
         }
-        if sent_by == SentBy::Eval {
+        if sent_by == ScriptSourceCommand::Eval {
             let quota = state.quota.filter(|(since, _)| now - *since < QUOTA_PERIOD);
             let (since, count) = quota.unwrap_or((now, 0));
             if count >= REDIS_SCRIPTS_SHARED_MAX {
@@ -157,10 +157,10 @@ mod tests {
         let (cache, one) = (ScriptCache::default(), script(0, 0));
         cache.add(&one);
         let evals = (0..REDIS_SCRIPTS_SHARED_MAX * 2)
-            .filter(|_| cache.begin_sharing("other", SentBy::Eval));
+            .filter(|_| cache.begin_sharing("other", ScriptSourceCommand::Eval));
         assert_eq!(evals.count(), REDIS_SCRIPTS_SHARED_MAX);
-        assert!(!cache.begin_sharing(&one.name, SentBy::Eval));
-        assert!(cache.begin_sharing(&one.name, SentBy::Load));
-        assert!(!cache.begin_sharing(&one.name, SentBy::Load));
+        assert!(!cache.begin_sharing(&one.name, ScriptSourceCommand::Eval));
+        assert!(cache.begin_sharing(&one.name, ScriptSourceCommand::Load));
+        assert!(!cache.begin_sharing(&one.name, ScriptSourceCommand::Load));
     }
 }

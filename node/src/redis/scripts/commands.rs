@@ -6,27 +6,27 @@ use bytes::Bytes;
 use meridian_core::catalog::users::Permission;
 
 use super::ScriptCall;
-use super::cache::SentBy;
+use super::cache::ScriptSourceCommand;
 use super::source::Script;
 use crate::redis::commands::ScriptCommand;
-use crate::redis::connection::session::Session;
+use crate::redis::connection::session::RedisSession;
 use crate::redis::introspection::server_commands;
 use crate::redis::protocol::arguments::{is_keyword, parse_integer};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
-use crate::redis::transactions::steps::Step;
+use crate::redis::transactions::steps::TxnStep;
 use crate::script_files::{is_script_name, script_name};
 
 fn no_script() -> Reply {
     Reply::error("NOSCRIPT No matching script. Please use EVAL.")
 }
 
-impl Session {
+impl RedisSession {
     pub(in crate::redis) async fn script_step(
         &self,
         command: ScriptCommand,
         args: &[Bytes],
-    ) -> Result<Step, Reply> {
+    ) -> Result<TxnStep, Reply> {
         match command {
             // An error becomes a step too. Inside `MULTI` it is then queued, and returned at its
             // position in the reply to `EXEC`.
@@ -35,9 +35,9 @@ impl Session {
                 may_write,
             } => {
                 let step = self.eval_step(args, (is_named, may_write)).await;
-                Ok(step.unwrap_or_else(Step::Precomputed))
+                Ok(step.unwrap_or_else(TxnStep::Precomputed))
             }
-            ScriptCommand::Manage => self.manage_scripts(args).await.map(Step::Precomputed),
+            ScriptCommand::Manage => self.manage_scripts(args).await.map(TxnStep::Precomputed),
         }
     }
 
@@ -47,7 +47,7 @@ impl Session {
         &self,
         args: &[Bytes],
         (is_named, may_write): (bool, bool),
-    ) -> Result<Step, Reply> {
+    ) -> Result<TxnStep, Reply> {
         let [_, text, count, rest @ ..] = args else {
             return Err(errors::arity("eval"));
         };
@@ -61,12 +61,13 @@ impl Session {
         let script = if is_named {
             match self.script_by_name(text).await? {
                 Some(script) => script,
-                None => return Ok(Step::Precomputed(no_script())),
+                None => return Ok(TxnStep::Precomputed(no_script())),
             }
         } else {
-            self.script_by_source(text, SentBy::Eval).await?
+            self.script_by_source(text, ScriptSourceCommand::Eval)
+                .await?
         };
-        Ok(Step::Script(Arc::new(ScriptCall {
+        Ok(TxnStep::Script(Arc::new(ScriptCall {
             script,
             keys: keys.to_vec(),
             arguments: arguments.to_vec(),
@@ -90,7 +91,11 @@ impl Session {
 
     /// Returns the compiled script for the source `text`, and shares it with the other nodes if it
     /// is new.
-    async fn script_by_source(&self, text: &Bytes, sent_by: SentBy) -> Result<Arc<Script>, Reply> {
+    async fn script_by_source(
+        &self,
+        text: &Bytes,
+        sent_by: ScriptSourceCommand,
+    ) -> Result<Arc<Script>, Reply> {
         let script = match self.cached_script(&script_name(text)) {
             Some(script) => script,
             None => self.compile_script(text.clone()).await?,
@@ -107,7 +112,13 @@ impl Session {
     }
 
     fn cached_script(&self, name: &str) -> Option<Arc<Script>> {
-        let flushes = self.frontend.service.calls.shared.script_files.flushes();
+        let flushes = self
+            .frontend
+            .service
+            .calls
+            .shared
+            .script_files
+            .flush_count();
         self.frontend.scripts.cache.find(name, flushes)
     }
 
@@ -131,7 +142,9 @@ impl Session {
     async fn manage_scripts(&self, args: &[Bytes]) -> Result<Reply, Reply> {
         match args {
             [_, subcommand, text] if is_keyword(subcommand, "LOAD") => {
-                let script = self.script_by_source(text, SentBy::Load).await?;
+                let script = self
+                    .script_by_source(text, ScriptSourceCommand::Load)
+                    .await?;
                 Ok(Reply::text(&script.name))
             }
             [_, subcommand, names @ ..]

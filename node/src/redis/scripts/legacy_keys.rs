@@ -14,7 +14,7 @@ use meridian_proto::kv::v1 as kv;
 
 use crate::access::Permissions;
 use crate::redis::RedisFrontend;
-use crate::redis::backend::Backend;
+use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 use crate::script_files::script_name;
@@ -35,13 +35,13 @@ fn script_key(name: &str) -> Bytes {
 impl RedisFrontend {
     /// Returns a handle with full permissions for each Redis database (keyspace) that accepts
     /// writes in this zone. Scripts that are stored as keys are written to the first one.
-    fn writable_databases(&self) -> impl Iterator<Item = Backend<'_>> {
+    fn writable_databases(&self) -> impl Iterator<Item = KeyspaceClient<'_>> {
         let service = &self.service;
         let names = self.databases.iter();
         let writable =
             names.filter(|name| service.zone_count(name) > 0 && !service.is_mirrored(name));
         writable.map(|name| {
-            Backend::new(
+            KeyspaceClient::new(
                 service,
                 name,
                 Arc::new(Permissions::all().clone()),
@@ -120,7 +120,7 @@ impl RedisFrontend {
         }
     }
 
-    async fn migrate_database(&self, database: &Backend<'_>) -> Result<(), Reply> {
+    async fn migrate_database(&self, database: &KeyspaceClient<'_>) -> Result<(), Reply> {
         let mut scan = kv::Scan {
             prefix: Bytes::from_static(PREFIX),
             ..kv::Scan::default()

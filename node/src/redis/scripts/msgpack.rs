@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
-use super::run_state::{Buffer, ScriptRun};
+use super::run_state::{BudgetedBuffer, ScriptRun};
 use super::values::truncate_to_i64;
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 
@@ -26,7 +26,7 @@ pub(super) fn library(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
         if values.is_empty() {
             return Err(mlua::Error::runtime("MessagePack pack needs input."));
         }
-        let mut out = Buffer::new(lua, &state);
+        let mut out = BudgetedBuffer::new(lua, &state);
         for value in values.iter() {
             write_value(&mut out, value, ENCODE_DEPTH_MAX)?;
         }
@@ -71,7 +71,7 @@ fn write_short_length(out: &mut Vec<u8>, length: usize, marker: u8, max: u8) -> 
     length.is_some()
 }
 
-fn write_value(out: &mut Buffer<'_>, value: &Value, depth: usize) -> mlua::Result<()> {
+fn write_value(out: &mut BudgetedBuffer<'_>, value: &Value, depth: usize) -> mlua::Result<()> {
     out.run.step()?;
     let mut header = Vec::new();
     match value {
@@ -136,7 +136,7 @@ fn write_integer(number: i64, out: &mut Vec<u8>) {
     out.extend(number.to_be_bytes().iter().skip(8 - width));
 }
 
-fn write_table(out: &mut Buffer<'_>, table: &Table, depth: usize) -> mlua::Result<()> {
+fn write_table(out: &mut BudgetedBuffer<'_>, table: &Table, depth: usize) -> mlua::Result<()> {
     // The table is an array if its keys are 1 to `length`: all are positive integers, and the
     // greatest equals the number of keys.
     let (mut length, mut greatest) = (0, Some(0));

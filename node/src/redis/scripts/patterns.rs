@@ -17,7 +17,7 @@ const SPECIALS: &[u8] = b"^$*+?.([%-";
 
 /// Rejects a Lua string search if a single match attempt, which the time limit cannot interrupt,
 /// could take too long.
-pub(super) fn check(
+pub(super) fn check_match_cost(
     _: &Lua,
     (text, pattern, is_find, is_plain): (LuaString, LuaString, bool, bool),
 ) -> mlua::Result<()> {

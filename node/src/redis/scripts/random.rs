@@ -11,9 +11,9 @@ const STATE_MASK: u64 = (1 << 48) - 1;
 
 /// The random number generator behind a script's `math.random`.
 #[derive(Debug, Default)]
-pub(super) struct Random(Cell<u64>);
+pub(super) struct LuaRandom(Cell<u64>);
 
-impl Random {
+impl LuaRandom {
     /// Restarts the sequence from `seed`. As in Redis, only the low 32 bits of the seed are used.
     pub(super) fn seed(&self, seed: i64) {
         self.0

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
-use super::random::Random;
+use super::random::LuaRandom;
 use super::run_state::ScriptRun;
 use super::{bits, json, msgpack, patterns, struct_lib, values};
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
-use crate::redis::commands::{self, CommandArgs, Handler, LocalCommand, StandaloneCommand};
+use crate::redis::commands::{self, CommandArgs, CommandHandler, LocalCommand, StandaloneCommand};
 use crate::redis::introspection::server_commands::{self, REDIS_VERSION};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
@@ -118,7 +118,10 @@ pub(super) fn libraries(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
 pub(super) fn internals(lua: &Lua, run: &Rc<ScriptRun>, seed: i32) -> mlua::Result<Table> {
     let internals = lua.create_table()?;
     internals.raw_set("arguments_max", REDIS_SCRIPT_ARGUMENTS_MAX)?;
-    internals.raw_set("check_pattern", lua.create_function(patterns::check)?)?;
+    internals.raw_set(
+        "check_pattern",
+        lua.create_function(patterns::check_match_cost)?,
+    )?;
     let run = Rc::clone(run);
     let describe = move |lua: &Lua, error: Value| {
         let Value::Error(error) = error else {
@@ -131,7 +134,7 @@ pub(super) fn internals(lua: &Lua, run: &Rc<ScriptRun>, seed: i32) -> mlua::Resu
             .map(Value::String)
     };
     internals.raw_set("describe", lua.create_function(describe)?)?;
-    let random = Rc::new(Random::default());
+    let random = Rc::new(LuaRandom::default());
     random.seed(seed.into());
     let generator = Rc::clone(&random);
     let draw = move |_: &Lua, bounds: Variadic<f64>| generator.draw(&bounds);
@@ -190,7 +193,7 @@ impl ScriptRun {
         }
         let mut overlay = self.overlay.borrow_mut();
         match spec.handler {
-            Handler::Data(_, run) => {
+            CommandHandler::Data(_, run) => {
                 if self.is_read_only && !commands::is_read_only(spec.name.as_bytes()) {
                     return Err(error(
                         "Write commands are not allowed from read-only scripts",
@@ -198,18 +201,20 @@ impl ScriptRun {
                 }
                 run(&mut overlay, CommandArgs(args))
             }
-            Handler::Standalone(StandaloneCommand::Keys) => overlay.keys(CommandArgs(args)),
-            Handler::Standalone(StandaloneCommand::Scan) => overlay.scan(CommandArgs(args)),
-            Handler::Local(LocalCommand::Time) => Ok(server_commands::time(overlay.time_us)),
-            Handler::Local(LocalCommand::Ping | LocalCommand::Echo) => Ok(match args.get(1) {
-                Some(text) => Reply::Bulk(text.clone()),
-                None => Reply::Status("PONG"),
-            }),
-            Handler::Subscribe(..)
-            | Handler::Local(_)
-            | Handler::Multi(_)
-            | Handler::Script(_)
-            | Handler::Standalone(_) => {
+            CommandHandler::Standalone(StandaloneCommand::Keys) => overlay.keys(CommandArgs(args)),
+            CommandHandler::Standalone(StandaloneCommand::Scan) => overlay.scan(CommandArgs(args)),
+            CommandHandler::Local(LocalCommand::Time) => Ok(server_commands::time(overlay.time_us)),
+            CommandHandler::Local(LocalCommand::Ping | LocalCommand::Echo) => {
+                Ok(match args.get(1) {
+                    Some(text) => Reply::Bulk(text.clone()),
+                    None => Reply::Status("PONG"),
+                })
+            }
+            CommandHandler::Subscribe(..)
+            | CommandHandler::Local(_)
+            | CommandHandler::Multi(_)
+            | CommandHandler::Script(_)
+            | CommandHandler::Standalone(_) => {
                 Err(unsupported("This Redis command is not allowed from script"))
             }
         }

@@ -138,13 +138,13 @@ impl ScriptRun {
 
 /// A byte buffer that a library function fills outside of Lua. Its size counts against the script's
 /// memory budget.
-pub(super) struct Buffer<'a> {
+pub(super) struct BudgetedBuffer<'a> {
     pub(super) lua: &'a Lua,
     pub(super) run: &'a ScriptRun,
     bytes: Vec<u8>,
 }
 
-impl<'a> Buffer<'a> {
+impl<'a> BudgetedBuffer<'a> {
     pub(super) const fn new(lua: &'a Lua, run: &'a ScriptRun) -> Self {
         Self {
             lua,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
-use super::run_state::{Buffer, ScriptRun};
+use super::run_state::{BudgetedBuffer, ScriptRun};
 use super::values::truncate_to_i64;
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 
@@ -15,7 +15,7 @@ const WIDTH_MAX: usize = 8;
 
 /// The data type of one item in a format string of `struct.pack` or `struct.unpack`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ItemKind {
+enum FormatItemKind {
     Signed,
     Unsigned,
     Float,
@@ -32,7 +32,7 @@ enum ItemKind {
 /// order and alignment.
 #[derive(Clone, Copy, Debug)]
 struct FormatItem {
-    kind: ItemKind,
+    kind: FormatItemKind,
     /// The width in bytes, or 0 if it depends on the value.
     width: usize,
     is_little_endian: bool,
@@ -43,7 +43,7 @@ impl FormatItem {
     /// Returns the number of padding bytes that are needed before this item at `offset`.
     fn padding(self, offset: usize) -> usize {
         let alignment = self.width.min(self.alignment_max);
-        if self.kind == ItemKind::Fixed || alignment == 0 {
+        if self.kind == FormatItemKind::Fixed || alignment == 0 {
             return 0;
         }
         // Redis uses this formula even for widths that are not a power of two.
@@ -82,20 +82,20 @@ impl<'a> FormatParser<'a> {
         while let Some(letter) = self.rest.split_off_first() {
             self.run.step()?;
             let integer = if letter.is_ascii_lowercase() {
-                ItemKind::Signed
+                FormatItemKind::Signed
             } else {
-                ItemKind::Unsigned
+                FormatItemKind::Unsigned
             };
             let (kind, width) = match letter {
                 b'b' | b'B' => (integer, 1),
                 b'h' | b'H' => (integer, 2),
                 b'l' | b'L' | b'T' => (integer, 8),
                 b'i' | b'I' => (integer, self.parse_integer_width()?),
-                b'f' => (ItemKind::Float, 4),
-                b'd' | b'n' => (ItemKind::Double, 8),
-                b's' => (ItemKind::Terminated, 0),
-                b'c' => (ItemKind::Fixed, self.parse_number(1)?),
-                b'x' => (ItemKind::Padding, 1),
+                b'f' => (FormatItemKind::Float, 4),
+                b'd' | b'n' => (FormatItemKind::Double, 8),
+                b's' => (FormatItemKind::Terminated, 0),
+                b'c' => (FormatItemKind::Fixed, self.parse_number(1)?),
+                b'x' => (FormatItemKind::Padding, 1),
                 option => {
                     self.set_option(*option)?;
                     continue;
@@ -211,22 +211,22 @@ fn pack(
     mut format: FormatParser<'_>,
     values: Variadic<Value>,
 ) -> mlua::Result<LuaString> {
-    let (mut out, mut values) = (Buffer::new(lua, format.run), values.into_iter());
+    let (mut out, mut values) = (BudgetedBuffer::new(lua, format.run), values.into_iter());
     let mut next = || values.next().ok_or_else(|| error("a value is missing"));
     while let Some(item) = format.next_item()? {
         out.push(&vec![0; item.padding(out.len())])?;
         match item.kind {
-            ItemKind::Padding => out.push(&[0])?,
-            ItemKind::Signed | ItemKind::Unsigned => {
+            FormatItemKind::Padding => out.push(&[0])?,
+            FormatItemKind::Signed | FormatItemKind::Unsigned => {
                 out.push(&item.reordered(&integer_bytes(lua.unpack(next()?)?)))?;
             }
-            ItemKind::Float => {
+            FormatItemKind::Float => {
                 out.push(&item.reordered(&lua.unpack::<f32>(next()?)?.to_le_bytes()))?;
             }
-            ItemKind::Double => {
+            FormatItemKind::Double => {
                 out.push(&item.reordered(&lua.unpack::<f64>(next()?)?.to_le_bytes()))?;
             }
-            ItemKind::Terminated | ItemKind::Fixed => {
+            FormatItemKind::Terminated | FormatItemKind::Fixed => {
                 let text: LuaString = lua.unpack(next()?)?;
                 let text = text.as_bytes();
                 let length = if item.width == 0 {
@@ -238,7 +238,7 @@ fn pack(
                     text.get(..length)
                         .ok_or_else(|| error("string too short"))?,
                 )?;
-                if item.kind == ItemKind::Terminated {
+                if item.kind == FormatItemKind::Terminated {
                     out.push(&[0])?;
                 }
             }
@@ -275,11 +275,11 @@ fn unpack(
         offset = offset.saturating_add(item.padding(offset));
         let rest = text.get(offset..).ok_or_else(too_short)?;
         let length = match (item.kind, item.width) {
-            (ItemKind::Terminated, _) => rest
+            (FormatItemKind::Terminated, _) => rest
                 .iter()
                 .position(|byte| *byte == 0)
                 .ok_or_else(too_short)?,
-            (ItemKind::Fixed, 0) => {
+            (FormatItemKind::Fixed, 0) => {
                 let previous = lua.coerce_number(values.pop().unwrap_or(Value::Nil))?;
                 let previous =
                     previous.ok_or_else(|| error("format 'c0' needs a previous size"))?;
@@ -288,23 +288,25 @@ fn unpack(
             (_, width) => width,
         };
         let bytes = rest.get(..length).ok_or_else(too_short)?;
-        offset += length + usize::from(item.kind == ItemKind::Terminated);
+        offset += length + usize::from(item.kind == FormatItemKind::Terminated);
         let bits = || {
             let bytes = item.reordered(bytes).into_iter().rev();
             bytes.fold(0_u64, |bits, byte| bits << 8 | u64::from(byte))
         };
         values.push(match item.kind {
-            ItemKind::Padding => continue,
-            ItemKind::Signed => {
+            FormatItemKind::Padding => continue,
+            FormatItemKind::Signed => {
                 let unused = 64 - 8 * item.width;
                 Value::Number(((bits() << unused).cast_signed() >> unused) as f64)
             }
-            ItemKind::Unsigned => Value::Number(bits() as f64),
-            ItemKind::Float => {
+            FormatItemKind::Unsigned => Value::Number(bits() as f64),
+            FormatItemKind::Float => {
                 Value::Number(f32::from_bits(u32::try_from(bits()).unwrap_or_default()).into())
             }
-            ItemKind::Double => Value::Number(f64::from_bits(bits())),
-            ItemKind::Terminated | ItemKind::Fixed => Value::String(lua.create_string(bytes)?),
+            FormatItemKind::Double => Value::Number(f64::from_bits(bits())),
+            FormatItemKind::Terminated | FormatItemKind::Fixed => {
+                Value::String(lua.create_string(bytes)?)
+            }
         });
     }
     values.push(Value::Number(offset as f64 + 1.0));

@@ -10,14 +10,14 @@ use meridian_proto::kv::v1 as kv;
 use super::pool::STACK_BYTES;
 use super::source::Script;
 use super::{ScriptCall, vm};
-use crate::redis::overlay::{StoredValue, TxnOverlay, Value};
+use crate::redis::overlay::{RedisValue, StoredValue, TxnOverlay};
 use crate::redis::protocol::reply::Reply;
 
 const NOW_MS: u64 = 1_700_000_000_123;
 
 fn stored_values(values: &[(&'static str, &'static str)]) -> BTreeMap<Bytes, StoredValue> {
     let held = |(key, value): &(&'static str, &'static str)| {
-        let value = Value::string(Bytes::from_static(value.as_bytes()), None);
+        let value = RedisValue::string(Bytes::from_static(value.as_bytes()), None);
         (
             Bytes::from_static(key.as_bytes()),
             StoredValue::Present(value),

@@ -10,7 +10,7 @@ use meridian_proto::kv::v1 as kv;
 
 use super::read_set::{ReadSet, WatchedKeys};
 use crate::convert::ApiError;
-use crate::redis::backend::Backend;
+use crate::redis::backend::KeyspaceClient;
 use crate::redis::overlay::{StoredValue, TxnOverlay};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
@@ -29,7 +29,7 @@ pub(in crate::redis) enum CommitOutcome {
     BlindAddFailed,
 }
 
-impl Backend<'_> {
+impl KeyspaceClient<'_> {
     pub(in crate::redis) async fn commit(
         &self,
         overlay: &TxnOverlay,

@@ -19,12 +19,12 @@ use meridian_core::limits::{KEY_SIZE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use super::commit::CommitOutcome;
 use super::key_latches::LatchGuard;
 use super::read_set::{ReadSet, WatchedKeys};
-use super::steps::{self, Execution, Step};
+use super::steps::{self, TxnStep, UncommittedResult};
 use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_SCAN_KEYS_MIN};
 use crate::redis::RedisFrontend;
-use crate::redis::backend::Backend;
+use crate::redis::backend::KeyspaceClient;
 use crate::redis::commands::CommandArgs;
-use crate::redis::overlay::{Listings, TxnOverlay};
+use crate::redis::overlay::{KeyListings, TxnOverlay};
 use crate::redis::protocol::arguments::is_keyword;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::pubsub::Publisher;
@@ -54,10 +54,10 @@ impl KeysToRead {
 }
 
 /// The state of one transaction across its attempts.
-struct Transaction<'a> {
-    backend: &'a Backend<'a>,
+struct OptimisticTransaction<'a> {
+    backend: &'a KeyspaceClient<'a>,
     frontend: &'a RedisFrontend,
-    steps: Arc<[Step]>,
+    steps: Arc<[TxnStep]>,
     watched: &'a WatchedKeys,
     /// The keys that the transaction's commands name in their arguments, except for invalid ones
     /// (empty, too long or reserved). An invalid key is an error only if a command uses it.
@@ -69,15 +69,15 @@ struct Transaction<'a> {
     allows_blind_adds: bool,
 }
 
-impl Backend<'_> {
+impl KeyspaceClient<'_> {
     pub(in crate::redis) async fn transact(
         &self,
-        steps: Vec<Step>,
+        steps: Vec<TxnStep>,
         watched: &WatchedKeys,
         frontend: &RedisFrontend,
     ) -> Result<TxnOutcome, Reply> {
-        let has_script = steps.iter().any(Step::is_script);
-        let mut txn = Transaction {
+        let has_script = steps.iter().any(TxnStep::is_script);
+        let mut txn = OptimisticTransaction {
             backend: self,
             frontend,
             declared_keys: valid_keys(steps.iter()),
@@ -101,11 +101,11 @@ impl Backend<'_> {
     }
 }
 
-impl<'a> Transaction<'a> {
+impl<'a> OptimisticTransaction<'a> {
     /// Makes one attempt to run and commit the transaction. Returns `None` if it must be retried,
     /// for example because another write has changed a key.
     async fn attempt(&mut self) -> Result<Option<TxnOutcome>, Reply> {
-        let (mut read_set, mut listings) = (ReadSet::default(), Arc::new(Listings::new()));
+        let (mut read_set, mut listings) = (ReadSet::default(), Arc::new(KeyListings::new()));
         let (mut guard, mut time_us) = (None, None);
         let mut to_read = self.initial_keys(&read_set);
         loop {
@@ -166,7 +166,7 @@ impl<'a> Transaction<'a> {
 
     /// Executes a script's `KEYS` or `SCAN` command, and stores the result in `listings`. An error
     /// is stored too, for the script to handle.
-    async fn fetch_listing(&self, listings: &mut Listings, args: Vec<Bytes>) {
+    async fn fetch_listing(&self, listings: &mut KeyListings, args: Vec<Bytes>) {
         let (backend, command) = (self.backend, CommandArgs(&args));
         let listing = if is_keyword(command.at(0), "keys") {
             backend
@@ -182,7 +182,7 @@ impl<'a> Transaction<'a> {
 
     async fn commit(
         &mut self,
-        mut execution: Execution,
+        mut execution: UncommittedResult,
         read_set: &ReadSet,
     ) -> Result<Option<TxnOutcome>, Reply> {
         let overlay = &execution.overlay;
@@ -225,7 +225,7 @@ impl<'a> Transaction<'a> {
         &self,
         keys: &BTreeSet<Bytes>,
     ) -> Result<Option<LatchGuard<'a>>, Reply> {
-        if self.steps.iter().all(Step::is_read_only) {
+        if self.steps.iter().all(TxnStep::is_read_only) {
             return Ok(None);
         }
         let (latches, timeout) = (&self.frontend.latches, self.backend.time_left());
@@ -237,7 +237,7 @@ impl<'a> Transaction<'a> {
 
     /// Runs the transaction's commands against `overlay`, an in-memory copy of the keys. If they
     /// include a script, they run on a dedicated thread, so that they do not block other tasks.
-    async fn run_steps(&self, overlay: TxnOverlay) -> Result<Execution, Reply> {
+    async fn run_steps(&self, overlay: TxnOverlay) -> Result<UncommittedResult, Reply> {
         if !self.has_script {
             return Ok(steps::run_steps(&self.steps, overlay, Instant::now()));
         }
@@ -299,11 +299,11 @@ impl<'a> Transaction<'a> {
 
 /// Returns the distinct keys in the arguments of `steps`, except for those that are empty, too long
 /// or reserved.
-fn valid_keys<'s>(steps: impl Iterator<Item = &'s Step>) -> Vec<Bytes> {
+fn valid_keys<'s>(steps: impl Iterator<Item = &'s TxnStep>) -> Vec<Bytes> {
     let is_valid = |key: &&Bytes| {
         (1..=KEY_SIZE_BYTES_MAX).contains(&key.len()) && check_unreserved(key).is_ok()
     };
-    let keys: BTreeSet<&Bytes> = steps.flat_map(Step::keys).filter(is_valid).collect();
+    let keys: BTreeSet<&Bytes> = steps.flat_map(TxnStep::keys).filter(is_valid).collect();
     keys.into_iter().cloned().collect()
 }
 

@@ -4,13 +4,13 @@
 use bytes::Bytes;
 
 use super::read_set::{ReadSet, WatchedKeys};
-use super::steps::{QueuedTransaction, Step};
+use super::steps::{QueuedTransaction, TxnStep};
 use crate::redis::backend::wait::LastWrite;
 use crate::redis::commands::MultiCommand;
-use crate::redis::connection::session::Session;
+use crate::redis::connection::session::RedisSession;
 use crate::redis::protocol::reply::Reply;
 
-impl Session {
+impl RedisSession {
     pub(in crate::redis) async fn run_multi_command(
         &mut self,
         command: MultiCommand,
@@ -36,7 +36,7 @@ impl Session {
                 Ok(Reply::OK)
             }
             // Inside `MULTI`, `UNWATCH` has no effect: `EXEC` releases the watched keys.
-            MultiCommand::Unwatch => queued.enqueue(Step::Precomputed(Reply::OK)),
+            MultiCommand::Unwatch => queued.enqueue(TxnStep::Precomputed(Reply::OK)),
             // As in Redis, these errors do not abort the transaction, so they are returned as `Ok`.
             MultiCommand::Multi => Ok(Reply::error("ERR MULTI calls can not be nested")),
             MultiCommand::Watch => Ok(Reply::error("ERR WATCH inside MULTI is not allowed")),
@@ -69,11 +69,11 @@ impl Session {
 
     pub(in crate::redis) async fn transact(
         &mut self,
-        steps: Vec<Step>,
+        steps: Vec<TxnStep>,
         watched: &WatchedKeys,
     ) -> Result<Option<Vec<Reply>>, Reply> {
         let backend = self.backend();
-        let (replies, has_written) = if watched.is_empty() && steps.iter().any(Step::is_script) {
+        let (replies, has_written) = if watched.is_empty() && steps.iter().any(TxnStep::is_script) {
             backend.transact_batched(steps, &self.frontend).await?
         } else {
             backend.transact(steps, watched, &self.frontend).await?

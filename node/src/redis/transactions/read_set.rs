@@ -14,7 +14,7 @@ use meridian_proto::kv::v1 as kv;
 
 use crate::convert::ApiError;
 use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_MEMORY_MAX};
-use crate::redis::backend::Backend;
+use crate::redis::backend::KeyspaceClient;
 use crate::redis::overlay::StoredValue;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
@@ -75,7 +75,7 @@ impl ReadSet {
     /// Reads `keys` concurrently, including their values.
     pub(super) async fn read_values(
         &mut self,
-        backend: &Backend<'_>,
+        backend: &KeyspaceClient<'_>,
         keys: &[Bytes],
     ) -> Result<(), Reply> {
         self.0.extend(read_keys(backend, keys, ShardOp::Get).await?);
@@ -86,7 +86,7 @@ impl ReadSet {
     /// script's memory limit.
     pub(super) async fn read_script_values(
         &mut self,
-        backend: &Backend<'_>,
+        backend: &KeyspaceClient<'_>,
         keys: &[Bytes],
     ) -> Result<(), Reply> {
         if self.first_batch(keys).len() < keys.len() {
@@ -123,7 +123,7 @@ impl ReadSet {
     /// Reads those of `keys` that are not in this read set yet, omitting long values.
     pub(super) async fn read_metadata(
         &mut self,
-        backend: &Backend<'_>,
+        backend: &KeyspaceClient<'_>,
         keys: impl Iterator<Item = &Bytes>,
     ) -> Result<(), Reply> {
         let keys: BTreeSet<&Bytes> = keys.filter(|key| !self.contains(key)).collect();
@@ -161,7 +161,7 @@ impl ReadSet {
 /// Reads `keys` concurrently, and returns each key's stored value and its version stamp (a token
 /// with which the commit detects changes).
 async fn read_keys(
-    backend: &Backend<'_>,
+    backend: &KeyspaceClient<'_>,
     keys: &[Bytes],
     operation: fn(kv::Get) -> ShardOp,
 ) -> Result<Vec<(Bytes, (StoredValue, Bytes))>, Reply> {

@@ -21,47 +21,47 @@ use tokio::time::timeout;
 
 use super::execute::{TxnOutcome, contended_error};
 use super::read_set::WatchedKeys;
-use super::steps::Step;
+use super::steps::TxnStep;
 use crate::access::Permissions;
 use crate::limits::REDIS_SCRIPT_BATCH_MAX;
 use crate::redis::RedisFrontend;
-use crate::redis::backend::Backend;
+use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::reply::Reply;
 
 /// Identifies a queue of scripts: the keyspace, and the keys that the scripts declare.
 type QueueKey = (String, BTreeSet<Bytes>);
 
-type Outcome = Result<TxnOutcome, Reply>;
+type BatchedOutcome = Result<TxnOutcome, Reply>;
 
 /// The message that wakes a script request which is queued behind another script on the same keys.
-enum Wakeup {
+enum BatchWakeup {
     /// The woken request must now run the next batch of queued scripts, as its leader.
-    Lead(LeaderGuard),
+    Lead(BatchLeaderGuard),
     /// Another request has run the woken request's scripts as part of a batch, with this outcome.
-    Finished(Outcome),
+    Finished(BatchedOutcome),
 }
 
-struct Waiter {
+struct QueuedScriptRequest {
     id: u64,
-    steps: Vec<Step>,
+    steps: Vec<TxnStep>,
     permissions: Arc<Permissions>,
-    wakeup: oneshot::Sender<Wakeup>,
+    wakeup: oneshot::Sender<BatchWakeup>,
 }
 
 #[derive(Default)]
-struct Queues {
+struct ScriptQueues {
     last_id: u64,
     /// The script requests that wait for each set of keys. A queue exists only while some request
     /// (its leader) is running scripts on those keys.
-    by_key: BTreeMap<QueueKey, VecDeque<Waiter>>,
+    by_key: BTreeMap<QueueKey, VecDeque<QueuedScriptRequest>>,
 }
 
 /// The queues of the scripts that wait to be batched on this node.
 #[derive(Default)]
-pub(in crate::redis) struct ScriptBatcher(Mutex<Queues>);
+pub(in crate::redis) struct ScriptBatcher(Mutex<ScriptQueues>);
 
 impl ScriptBatcher {
-    fn lock(&self) -> MutexGuard<'_, Queues> {
+    fn lock(&self) -> MutexGuard<'_, ScriptQueues> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -71,18 +71,18 @@ impl ScriptBatcher {
     fn enter(
         self: &Arc<Self>,
         place: &QueueKey,
-        steps: &[Step],
+        steps: &[TxnStep],
         permissions: &Arc<Permissions>,
-    ) -> Result<LeaderGuard, (u64, oneshot::Receiver<Wakeup>)> {
+    ) -> Result<BatchLeaderGuard, (u64, oneshot::Receiver<BatchWakeup>)> {
         let mut queues = self.lock();
         queues.last_id += 1;
         let id = queues.last_id;
         let Some(queue) = queues.by_key.get_mut(place) else {
             queues.by_key.insert(place.clone(), VecDeque::new());
-            return Ok(LeaderGuard::new(self, place));
+            return Ok(BatchLeaderGuard::new(self, place));
         };
         let (sender, receiver) = oneshot::channel();
-        queue.push_back(Waiter {
+        queue.push_back(QueuedScriptRequest {
             id,
             steps: steps.to_vec(),
             permissions: Arc::clone(permissions),
@@ -106,13 +106,13 @@ impl ScriptBatcher {
 
 /// The exclusive right to run the next batch of scripts on one set of keys. Dropping the guard
 /// passes this right to the next queued request.
-struct LeaderGuard {
+struct BatchLeaderGuard {
     batcher: Arc<ScriptBatcher>,
     queue_key: QueueKey,
     is_disarmed: bool,
 }
 
-impl LeaderGuard {
+impl BatchLeaderGuard {
     fn new(batcher: &Arc<ScriptBatcher>, queue_key: &QueueKey) -> Self {
         Self {
             batcher: Arc::clone(batcher),
@@ -123,7 +123,7 @@ impl LeaderGuard {
 
     /// Dequeues the requests that will run in one batch with the holder of this guard: a bounded
     /// number of those that have the same `permissions` as the holder.
-    fn take_followers(&self, permissions: &Permissions) -> Vec<Waiter> {
+    fn take_followers(&self, permissions: &Permissions) -> Vec<QueuedScriptRequest> {
         let mut queues = self.batcher.lock();
         let Some(queue) = queues.by_key.get_mut(&self.queue_key) else {
             return Vec::new();
@@ -142,7 +142,7 @@ impl LeaderGuard {
     }
 }
 
-impl Drop for LeaderGuard {
+impl Drop for BatchLeaderGuard {
     fn drop(&mut self) {
         if self.is_disarmed {
             return;
@@ -154,27 +154,27 @@ impl Drop for LeaderGuard {
             .and_then(VecDeque::pop_front)
         {
             let leader = Self::new(&self.batcher, &self.queue_key);
-            match next.wakeup.send(Wakeup::Lead(leader)) {
+            match next.wakeup.send(BatchWakeup::Lead(leader)) {
                 Ok(()) => return,
                 // This waiter has been dropped, so try the next one.
-                Err(Wakeup::Lead(mut leader)) => leader.is_disarmed = true,
-                Err(Wakeup::Finished(_)) => {}
+                Err(BatchWakeup::Lead(mut leader)) => leader.is_disarmed = true,
+                Err(BatchWakeup::Finished(_)) => {}
             }
         }
         queues.by_key.remove(&self.queue_key);
     }
 }
 
-impl Backend<'_> {
+impl KeyspaceClient<'_> {
     /// Runs a transaction that contains scripts, in a batch with concurrent transactions on the
     /// same keys if possible.
     pub(super) async fn transact_batched(
         &self,
-        steps: Vec<Step>,
+        steps: Vec<TxnStep>,
         frontend: &RedisFrontend,
-    ) -> Outcome {
-        let keys: BTreeSet<Bytes> = steps.iter().flat_map(Step::keys).cloned().collect();
-        if keys.is_empty() || steps.iter().all(Step::is_read_only) {
+    ) -> BatchedOutcome {
+        let keys: BTreeSet<Bytes> = steps.iter().flat_map(TxnStep::keys).cloned().collect();
+        if keys.is_empty() || steps.iter().all(TxnStep::is_read_only) {
             return self.transact(steps, &WatchedKeys::new(), frontend).await;
         }
         let queue_key = (self.keyspace.to_owned(), keys);
@@ -192,8 +192,8 @@ impl Backend<'_> {
                     Err(_elapsed) => receiver.await,
                 };
                 match wakeup {
-                    Ok(Wakeup::Lead(leader)) => leader,
-                    Ok(Wakeup::Finished(outcome)) => return outcome,
+                    Ok(BatchWakeup::Lead(leader)) => leader,
+                    Ok(BatchWakeup::Finished(outcome)) => return outcome,
                     Err(_closed) => {
                         let message = "UNKNOWN the script may have been applied: it ran in a batch with other scripts, and the batch returned \
                              no result";
@@ -212,10 +212,10 @@ impl Backend<'_> {
     /// same keys, as one transaction. Sends each follower its replies.
     async fn run_batch(
         &self,
-        own: Vec<Step>,
-        followers: Vec<Waiter>,
+        own: Vec<TxnStep>,
+        followers: Vec<QueuedScriptRequest>,
         frontend: &RedisFrontend,
-    ) -> Outcome {
+    ) -> BatchedOutcome {
         if followers.is_empty() {
             return self.transact(own, &WatchedKeys::new(), frontend).await;
         }
@@ -249,10 +249,10 @@ impl Backend<'_> {
     /// caused by one request does not affect the others.
     async fn run_separately(
         &self,
-        own: Vec<Step>,
-        followers: Vec<Waiter>,
+        own: Vec<TxnStep>,
+        followers: Vec<QueuedScriptRequest>,
         frontend: &RedisFrontend,
-    ) -> Outcome {
+    ) -> BatchedOutcome {
         let run_one = |steps| async {
             let backend = self.with_new_deadline();
             backend.transact(steps, &WatchedKeys::new(), frontend).await
@@ -266,10 +266,10 @@ impl Backend<'_> {
     }
 }
 
-impl Waiter {
-    fn finish(self, outcome: Outcome) {
+impl QueuedScriptRequest {
+    fn finish(self, outcome: BatchedOutcome) {
         // The send fails only if the waiter has been dropped and no longer needs the outcome.
-        let _is_dropped = self.wakeup.send(Wakeup::Finished(outcome)).is_err();
+        let _is_dropped = self.wakeup.send(BatchWakeup::Finished(outcome)).is_err();
     }
 }
 
@@ -283,11 +283,11 @@ mod tests {
 
     fn enter(
         batcher: &Arc<ScriptBatcher>,
-    ) -> Result<LeaderGuard, (u64, oneshot::Receiver<Wakeup>)> {
+    ) -> Result<BatchLeaderGuard, (u64, oneshot::Receiver<BatchWakeup>)> {
         let permissions = Arc::new(Permissions::all().clone());
         batcher.enter(
             &test_queue_key(),
-            &[Step::Precomputed(Reply::OK)],
+            &[TxnStep::Precomputed(Reply::OK)],
             &permissions,
         )
     }
@@ -300,7 +300,7 @@ mod tests {
         assert!(batcher.leave(&test_queue_key(), waiters[1].0));
         drop(first);
         let mut waiters = waiters.into_iter();
-        let Ok(Wakeup::Lead(leader)) = waiters.next().unwrap().1.await else {
+        let Ok(BatchWakeup::Lead(leader)) = waiters.next().unwrap().1.await else {
             panic!("no turn")
         };
         let followers = leader.take_followers(Permissions::all());
@@ -321,7 +321,7 @@ mod tests {
         drop(enter(&batcher).err().unwrap());
         let last = enter(&batcher).err().unwrap();
         drop(first);
-        assert!(matches!(last.1.await, Ok(Wakeup::Lead(_))));
+        assert!(matches!(last.1.await, Ok(BatchWakeup::Lead(_))));
         assert!(enter(&batcher).is_ok());
     }
 }

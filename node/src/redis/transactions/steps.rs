@@ -15,7 +15,7 @@ use crate::redis::scripts::{ScriptCall, vm};
 
 /// One command of a transaction.
 #[derive(Clone, Debug)]
-pub(in crate::redis) enum Step {
+pub(in crate::redis) enum TxnStep {
     Data {
         args: Vec<Bytes>,
         keys: KeySpec,
@@ -26,7 +26,7 @@ pub(in crate::redis) enum Step {
     Precomputed(Reply),
 }
 
-impl Step {
+impl TxnStep {
     fn run(&self, overlay: &mut TxnOverlay, deadline: Instant) -> Reply {
         match self {
             Self::Data { args, run, .. } => {
@@ -71,14 +71,14 @@ impl Step {
 /// The commands that a client has queued between `MULTI` and `EXEC`.
 #[derive(Debug, Default)]
 pub(in crate::redis) struct QueuedTransaction {
-    pub(in crate::redis) steps: Vec<Step>,
+    pub(in crate::redis) steps: Vec<TxnStep>,
     /// Whether a command was rejected while being queued, so that `EXEC` must reject the entire
     /// transaction.
     pub(in crate::redis) is_aborted: bool,
 }
 
 impl QueuedTransaction {
-    pub(in crate::redis) fn enqueue(&mut self, step: Step) -> Result<Reply, Reply> {
+    pub(in crate::redis) fn enqueue(&mut self, step: TxnStep) -> Result<Reply, Reply> {
         if self.steps.len() >= TRANSACTION_OPERATIONS_MAX {
             let limit = TRANSACTION_OPERATIONS_MAX;
             let message = format!("ERR a transaction can contain at most {limit} commands");
@@ -92,7 +92,7 @@ impl QueuedTransaction {
 /// The buffered changes and the replies that a transaction's commands have produced, before the
 /// commit.
 #[derive(Debug)]
-pub(in crate::redis) struct Execution {
+pub(in crate::redis) struct UncommittedResult {
     pub(in crate::redis) overlay: TxnOverlay,
     pub(in crate::redis) replies: Vec<Reply>,
     /// The replies to blind increments (of counters that were not read first), as pairs of reply
@@ -103,7 +103,11 @@ pub(in crate::redis) struct Execution {
 
 /// Runs a transaction's commands in order, buffering their changes in `overlay`. Stops early if a
 /// command aborts the entire transaction.
-pub(super) fn run_steps(steps: &[Step], mut overlay: TxnOverlay, deadline: Instant) -> Execution {
+pub(super) fn run_steps(
+    steps: &[TxnStep],
+    mut overlay: TxnOverlay,
+    deadline: Instant,
+) -> UncommittedResult {
     let mut replies = Vec::with_capacity(steps.len());
     let mut blind_sums = Vec::new();
     for step in steps {
@@ -118,14 +122,14 @@ pub(super) fn run_steps(steps: &[Step], mut overlay: TxnOverlay, deadline: Insta
             break;
         }
     }
-    Execution {
+    UncommittedResult {
         overlay,
         replies,
         blind_sums,
     }
 }
 
-impl Execution {
+impl UncommittedResult {
     /// Returns the final replies. For each counter that was incremented without being read, its
     /// value before the commit (from `previous`) is added to the reply.
     pub(super) fn into_replies(mut self, previous: &BTreeMap<Bytes, i64>) -> Vec<Reply> {

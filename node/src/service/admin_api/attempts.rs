@@ -6,11 +6,11 @@ use meridian_core::error::EffectStatus;
 
 /// Tracks whether any failed attempt to change the cluster metadata may have taken effect.
 #[derive(Default)]
-pub(in crate::service) struct Attempts {
+pub(in crate::service) struct FailedAttempts {
     may_have_effect: bool,
 }
 
-impl Attempts {
+impl FailedAttempts {
     /// Records a failed attempt, and returns the error to report for the change overall.
     ///
     /// If an earlier attempt had an unknown outcome, a later attempt that finds no leader does not
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn unknown_outcome_stays_unknown_until_the_leader_decides() {
         let effect = EffectStatus::Unknown;
-        let mut attempts = Attempts::default();
+        let mut attempts = FailedAttempts::default();
         assert_eq!(attempts.record(Error::NoQuorum), Error::NoQuorum);
         attempts.record(Error::DeadlineExceeded { effect });
         assert_eq!(attempts.record(Error::NoQuorum).effect(), effect);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meridian_core::api::backup::{BackupRequest, RestoreProgress};
 use meridian_core::api::request::{
-    KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadResult,
+    ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadResult,
     Request as CoreRequest, Response as CoreResponse,
 };
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
@@ -22,7 +22,7 @@ use crate::access::Authorized;
 use crate::convert::ApiError;
 use crate::convert::backups as convert;
 use crate::convert::policy::{self, keyspace_to_wire};
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 use crate::convert::views;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
@@ -64,7 +64,7 @@ fn restore_begin_request(
     if conflicts == ConflictPolicy::default() || level < FeatureLevel::AGREED_TIME {
         return CoreRequest::Backup(BackupRequest::RestoreBegin(Box::new(create)));
     }
-    CoreRequest::SetConflictPolicy(Box::new(KeyspaceConflicts {
+    CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
         name: create.name.clone(),
         conflicts,
         combined_with: Some(KeyspaceRequest::Restore(create)),
@@ -78,7 +78,7 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::ChangedResponse, ApiError> {
         let catalog = self.calls.shared.catalog();
-        let scope = Scope::find(
+        let scope = RequestScope::find(
             &catalog,
             &request.keyspace,
             self.calls.shared.zone,
@@ -122,7 +122,7 @@ impl AdminService {
 
     fn keyspace_shards(&self, name: &str) -> Result<(KeyspaceId, u16), ApiError> {
         let catalog = self.calls.shared.catalog();
-        let scope = Scope::find(
+        let scope = RequestScope::find(
             &catalog,
             name,
             self.calls.shared.zone,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_core::api::request::ShardCounts;
+use meridian_core::api::request::ShardKeyStats;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::KeyspaceId;
 use meridian_proto::peer::v1::{Heard, Held, LookResponse};
@@ -51,7 +51,7 @@ impl AdminService {
     }
 
     async fn led_key_counts(&self) -> Vec<Held> {
-        let groups = self.calls.groups(TIMEOUT).await.unwrap_or_default();
+        let groups = self.calls.group_statuses(TIMEOUT).await.unwrap_or_default();
         let led = groups.iter().filter(|group| group.is_leader);
         let led = led.map(|group| (group.group.keyspace, group.counts));
         sum_by_lineage(&self.calls.shared.catalog(), led)
@@ -63,7 +63,7 @@ impl AdminService {
 /// it a new internal id.
 fn sum_by_lineage(
     catalog: &Catalog,
-    led: impl Iterator<Item = (KeyspaceId, ShardCounts)>,
+    led: impl Iterator<Item = (KeyspaceId, ShardKeyStats)>,
 ) -> Vec<Held> {
     let open = catalog.open_keyspaces();
     let lineages: BTreeMap<KeyspaceId, KeyspaceId> =
@@ -104,9 +104,9 @@ mod tests {
             keyspaces: BTreeMap::from([(first, before), (second, after)]),
             ..Catalog::default()
         };
-        let counts = |keys| ShardCounts {
+        let counts = |keys| ShardKeyStats {
             keys,
-            ..ShardCounts::default()
+            ..ShardKeyStats::default()
         };
         let led = [(first, counts(9)), (second, counts(3)), (second, counts(4))];
         let sums = sum_by_lineage(&catalog, led.into_iter());

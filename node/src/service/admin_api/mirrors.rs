@@ -1,7 +1,7 @@
 //! The `Mirror` RPC, which returns the state of a `snapshot` keyspace's read-only mirrors as the
 //! home zone knows it. It can also make the home zone take a new snapshot (a cut) immediately.
 
-use meridian_core::api::mirror::{MirrorRequest, MirrorStatus, ZoneMirror};
+use meridian_core::api::mirror::{MirrorRequest, MirrorStatus, ZoneMirrorStatus};
 use meridian_core::api::request::{Request, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::ShardId;
@@ -75,7 +75,7 @@ fn status_to_wire(catalog: &Catalog, status: &MirrorStatus) -> pb::MirrorRespons
     }
 }
 
-fn zone_to_wire(catalog: &Catalog, mirror: &ZoneMirror) -> pb::ZoneMirror {
+fn zone_to_wire(catalog: &Catalog, mirror: &ZoneMirrorStatus) -> pb::ZoneMirror {
     let report = &mirror.report;
     pb::ZoneMirror {
         zone: catalog.zones.get(&mirror.zone).cloned().unwrap_or_default(),

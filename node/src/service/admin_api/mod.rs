@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{
-    AlterRequest, KeyspaceAlter, KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest,
+    AlterAction, ConflictPolicyRequest, KeyspaceAlter, KeyspaceCreate, KeyspaceRequest,
     Request as CoreRequest, Response as CoreResponse,
 };
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
@@ -39,14 +39,14 @@ use tonic::{Request, Response, Status};
 
 use super::size_limit::PageBudget;
 use super::{AdminService, deadline, permissions_of};
-use crate::access::{Authorized, Principal, Resource};
+use crate::access::{Authorized, Principal, ProtectedResource};
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
 use crate::convert::policy::{self, keyspace_to_wire, keyspaces_to_wire};
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
-use attempts::Attempts;
+use attempts::FailedAttempts;
 
 /// Timeout of an admin call that does not specify one. It is long because the `Digest` RPC reads
 /// and hashes all data.
@@ -79,7 +79,8 @@ pub(super) type AdminCtx = (Authorized, Duration);
 
 /// Checks that the caller has admin permission on the whole cluster.
 pub(super) fn authorize_operator<T>(request: &Request<T>) -> Result<AdminCtx, Status> {
-    let authorized = permissions_of(request).authorize(Permission::Admin, Resource::Cluster);
+    let authorized =
+        permissions_of(request).authorize(Permission::Admin, ProtectedResource::Cluster);
     Ok((
         authorized.map_err(to_status)?,
         call_timeout(request.metadata()),
@@ -110,7 +111,7 @@ impl AdminService {
         // Use `KeyspaceCreate` whenever possible, because nodes of earlier releases do not support
         // `Conflicts` requests.
         let create = match conflicts.filter(|conflicts| *conflicts != ConflictPolicy::default()) {
-            Some(conflicts) => CoreRequest::SetConflictPolicy(Box::new(KeyspaceConflicts {
+            Some(conflicts) => CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
                 name,
                 conflicts,
                 combined_with: Some(KeyspaceRequest::Create(create)),
@@ -218,16 +219,18 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<CoreResponse, ApiError> {
         let deadline = Instant::now() + timeout;
-        let mut attempts = Attempts::default();
+        let mut attempts = FailedAttempts::default();
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
-            let has_changes = alter.request != AlterRequest::Change(PolicyChange::default());
+            let has_changes = alter.request != AlterAction::Change(PolicyChange::default());
             let request = match conflicts {
-                Some(conflicts) => CoreRequest::SetConflictPolicy(Box::new(KeyspaceConflicts {
-                    name: alter.name.clone(),
-                    conflicts,
-                    combined_with: has_changes.then(|| KeyspaceRequest::Alter(alter.clone())),
-                })),
+                Some(conflicts) => {
+                    CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
+                        name: alter.name.clone(),
+                        conflicts,
+                        combined_with: has_changes.then(|| KeyspaceRequest::Alter(alter.clone())),
+                    }))
+                }
                 None => CoreRequest::KeyspaceAlter(Box::new(alter.clone())),
             };
             let call = control_call(request, authorized);

@@ -14,7 +14,7 @@ use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::nodes_server::Nodes;
 use tonic::{Code, Request, Response, Status};
 
-use super::attempts::Attempts;
+use super::attempts::FailedAttempts;
 use super::{AdminCtx, authorize_operator, control_call};
 use crate::config::check_address;
 use crate::convert::ApiError;
@@ -92,7 +92,7 @@ impl AdminService {
     ) -> Result<CoreResponse, Error> {
         let deadline = Instant::now() + timeout;
         let mut validity = self.calls.shared.watch_store_validity();
-        let mut attempts = Attempts::default();
+        let mut attempts = FailedAttempts::default();
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let request = CoreRequest::Nodes(Box::new(change.clone()));

@@ -1,9 +1,9 @@
 //! The `Returned` RPC, which lists the writes recovered from a former home zone after a failover.
 //! Each call returns one page of one shard's list.
 
-use meridian_core::api::recovered_writes::{RecoveredWrite, RecoveryOutcome};
+use meridian_core::api::recovered_writes::{RecoveredWrite, RecoveredWriteOutcome};
 use meridian_core::api::request::{
-    Query, Read, ReadLevel, ReadResult, RecoveredRow, Request, Response,
+    Query, Read, ReadLevel, ReadResult, RecoveredKey, Request, Response,
 };
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::ShardId;
@@ -50,7 +50,7 @@ impl AdminService {
             kind: RequestKind::Admin,
             keyspace: keyspace.id,
             shard,
-            request: Request::AtHome(Box::new(read)),
+            request: Request::ForwardToHome(Box::new(read)),
             authorized,
         };
         let result = self.calls.call(call, timeout).await;
@@ -80,7 +80,7 @@ impl AdminService {
     }
 }
 
-fn row_to_wire(catalog: &Catalog, row: RecoveredRow) -> pb::ReturnedKey {
+fn row_to_wire(catalog: &Catalog, row: RecoveredKey) -> pb::ReturnedKey {
     let writes = row.writes.iter();
     pb::ReturnedKey {
         key: row.key,
@@ -90,9 +90,9 @@ fn row_to_wire(catalog: &Catalog, row: RecoveredRow) -> pb::ReturnedKey {
 
 fn write_to_wire(catalog: &Catalog, write: RecoveredWrite) -> pb::ReturnedWrite {
     let outcome = match write.outcome {
-        RecoveryOutcome::Newest => "newest",
-        RecoveryOutcome::Sibling => "sibling",
-        RecoveryOutcome::Unseen => "unseen",
+        RecoveredWriteOutcome::Newest => "newest",
+        RecoveredWriteOutcome::Sibling => "sibling",
+        RecoveredWriteOutcome::Unseen => "unseen",
     };
     let zone = catalog.zones.get(&write.dot.incarnation.zone());
     pb::ReturnedWrite {

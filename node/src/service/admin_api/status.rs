@@ -13,7 +13,7 @@ use meridian_proto::admin::v1 as pb;
 use super::peer_status;
 use crate::config::LoopbackName;
 use crate::convert::policy::keyspace_to_wire;
-use crate::health::Health;
+use crate::health::NodeHealth;
 use crate::node_state::NodeState;
 use crate::service::AdminService;
 
@@ -22,7 +22,7 @@ impl AdminService {
         let shared = &self.calls.shared;
         let (is_member, catalog) = (shared.is_member(), shared.catalog());
         let (problem, health) = (shared.not_serving_reason(), shared.health());
-        let groups = self.calls.groups(timeout).await;
+        let groups = self.calls.group_statuses(timeout).await;
         let cores_unresponsive = groups.is_none();
         let groups = groups.unwrap_or_default();
         let replicas = self.calls.replica_health(timeout).await;
@@ -137,7 +137,7 @@ const fn disk_state(condition: NodeCondition) -> &'static str {
     }
 }
 
-fn rejections_to_wire(catalog: &Catalog, health: &Health) -> Vec<pb::Refusal> {
+fn rejections_to_wire(catalog: &Catalog, health: &NodeHealth) -> Vec<pb::Refusal> {
     let encoded = health.rejections.iter().filter_map(|rejection| {
         let shards = rejection.shards.iter().map(|shard| u32::from(shard.0));
         Some(pb::Refusal {

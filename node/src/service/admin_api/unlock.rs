@@ -4,7 +4,7 @@
 //! With this RPC, the operator confirms that no client still holds one.
 
 use meridian_causal::ZoneId;
-use meridian_core::api::request::{AlterRequest, KeyspaceAlter, Request, Response};
+use meridian_core::api::request::{AlterAction, KeyspaceAlter, Request, Response};
 use meridian_core::catalog::Catalog;
 use meridian_proto::admin::v1 as pb;
 
@@ -23,7 +23,7 @@ impl AdminService {
         let zone = optional_zone_id(&self.calls.shared.catalog(), &request.zone)?;
         let alter = KeyspaceAlter {
             name: request.name.clone(),
-            request: AlterRequest::FreeLeases { zone },
+            request: AlterAction::FreeLeases { zone },
             local_zone: self.calls.shared.zone,
         };
         let call = control_call(Request::KeyspaceAlter(Box::new(alter)), authorized);

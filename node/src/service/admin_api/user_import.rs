@@ -8,7 +8,7 @@ use meridian_core::api::users::UsersRequest;
 use meridian_core::catalog::users::User;
 use meridian_proto::admin::v1 as pb;
 
-use crate::access::Passwords;
+use crate::access::PasswordService;
 use crate::convert::ApiError;
 
 /// Returns the requests that recreate the `exported` user in this cluster. The list is empty for a
@@ -23,7 +23,7 @@ pub(super) fn import_requests(
     let hash = Some(exported.password_hash).filter(|hash| !hash.is_empty());
     if hash
         .as_ref()
-        .is_some_and(|hash| !Passwords::is_acceptable_hash(hash))
+        .is_some_and(|hash| !PasswordService::is_acceptable_hash(hash))
     {
         return invalid(format!(
             "the password hash of user {user} is not in the format that Meridian exports"

@@ -31,9 +31,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 type RpcResult<T> = Result<Response<T>, Status>;
 
 /// The principal that requests a change to users or roles, and the context of the authorized call.
-type ChangeCtx = (Option<Principal>, AdminCtx);
+type UserChangeCtx = (Option<Principal>, AdminCtx);
 
-fn authorize_change<T>(request: &Request<T>) -> Result<ChangeCtx, Status> {
+fn authorize_change<T>(request: &Request<T>) -> Result<UserChangeCtx, Status> {
     let principal = request.extensions().get::<Principal>().cloned();
     Ok((principal, authorize_operator(request)?))
 }
@@ -122,7 +122,7 @@ impl AdminService {
     async fn change_users(
         &self,
         change: UsersRequest,
-        (principal, ctx): ChangeCtx,
+        (principal, ctx): UserChangeCtx,
     ) -> RpcResult<pb::AccessResponse> {
         let changes = std::slice::from_ref(&change);
         self.check_no_lockout(changes, principal.as_ref())
@@ -410,7 +410,7 @@ mod tests {
             denials: Arc::default(),
         };
         let alice = Identity::new("demo", Role::Operator, "alice").unwrap();
-        let alice = Caller::Certificate(Arc::new(alice.with_life(1)));
+        let alice = Caller::Certificate(Arc::new(alice.with_revocation_number(1)));
         directory.permissions_for(&alice, &after).is_cluster_admin()
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_core::Error;
 use meridian_core::api::levels::AnnotatedRead;
-use meridian_core::api::mirror::MirrorStamp;
+use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{ReadResult, Request, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::NodeId;
@@ -17,10 +17,10 @@ use meridian_proto::kv::v1 as kv;
 
 use crate::access::Permissions;
 use crate::convert::responses::ResponseMeta;
-use crate::convert::scope::{Prepared, Scope};
-use crate::convert::transactions::ShardCompare;
+use crate::convert::scope::{PreparedRequest, RequestScope};
+use crate::convert::transactions::ShardComparisons;
 use crate::convert::{ApiError, sessions};
-use crate::cores::{Completion, RequestKind, ResponseQueue, Submission, Ticket};
+use crate::cores::{CompletedRequest, CoreSubmission, RequestKind, ResponseQueue, ResponseTicket};
 use crate::service::KvService;
 
 /// The result of an operation as a `kv.v1` response message.
@@ -55,7 +55,7 @@ pub(crate) enum ShardOp {
     Transact(kv::Transact),
     /// Checks the conditions of a transaction without writing anything. All their keys belong to
     /// one shard.
-    Validate(ShardCompare),
+    Validate(ShardComparisons),
     /// A write whose kind is missing, or unknown to this node.
     Unknown,
 }
@@ -76,7 +76,7 @@ impl ShardOp {
 }
 
 /// The destination of an operation's result, and the operation's timeout.
-pub(in crate::service) struct ReplySlot<'a> {
+pub(in crate::service) struct ReplyDestination<'a> {
     pub(super) replies: &'a Arc<ResponseQueue>,
     pub(in crate::service) id: u64,
     pub(in crate::service) timeout: Duration,
@@ -107,10 +107,10 @@ impl KvService {
     /// (replica thread) that runs its shard.
     pub(super) fn prepare_submission(
         &self,
-        scope: &Scope<'_>,
+        scope: &RequestScope<'_>,
         op: ShardOp,
-        slot: &ReplySlot<'_>,
-    ) -> Result<Submission, ApiError> {
+        slot: &ReplyDestination<'_>,
+    ) -> Result<CoreSubmission, ApiError> {
         let kind = op.kind();
         let prepared = match op {
             ShardOp::Get(get) => scope.prepare_get(get),
@@ -128,7 +128,7 @@ impl KvService {
             self.calls
                 .record_outcome(scope.keyspace.id, kind, error.reason(), Duration::ZERO);
         })?;
-        let Prepared {
+        let PreparedRequest {
             shard,
             request,
             key,
@@ -139,7 +139,7 @@ impl KvService {
             action_keys,
             authorized,
         } = prepared;
-        let ticket = Ticket {
+        let ticket = ResponseTicket {
             responses: Arc::clone(slot.replies),
             slot: slot.id,
             kind,
@@ -161,21 +161,21 @@ impl KvService {
             authorized,
         };
         let request = if slot.forward {
-            Request::AtHome(Box::new(request))
+            Request::ForwardToHome(Box::new(request))
         } else {
             request
         };
-        Ok(Submission { request, ticket })
+        Ok(CoreSubmission { request, ticket })
     }
 
     /// Encodes the result of a completed operation as a `kv.v1` response message.
     pub(super) fn encode_result(
         &self,
         catalog: &Catalog,
-        done: Completion,
+        done: CompletedRequest,
         mode: ResponseMode,
     ) -> Result<WireResponse, ApiError> {
-        let Completion {
+        let CompletedRequest {
             ticket,
             served_by: server,
             result,
@@ -188,7 +188,7 @@ impl KvService {
             .keyspaces
             .get(&ticket.keyspace)
             .ok_or_else(|| ApiError::from_core(Error::KeyspaceNotFound).with_op_id(op_id))?;
-        let scope = Scope {
+        let scope = RequestScope {
             catalog,
             keyspace,
             zone: self.calls.shared.zone,
@@ -201,7 +201,7 @@ impl KvService {
         self.encode_response(&scope, ticket, response, served, metadata)
     }
 
-    fn record_read(&self, scope: &Scope<'_>, set: &SiblingSet) {
+    fn record_read(&self, scope: &RequestScope<'_>, set: &SiblingSet) {
         let is_conflict = scope.conflict_policy().is_conflict(set);
         let metrics = &self.calls.shared.metrics;
         metrics.record_read(set.siblings().len(), is_conflict);
@@ -209,8 +209,8 @@ impl KvService {
 
     fn encode_response(
         &self,
-        scope: &Scope<'_>,
-        ticket: Ticket,
+        scope: &RequestScope<'_>,
+        ticket: ResponseTicket,
         response: Response,
         served: ResponseMeta,
         metadata: Option<Box<AnnotatedRead>>,
@@ -294,7 +294,7 @@ impl KvService {
         &self,
         server: Option<NodeId>,
         session: Bytes,
-        mirror: Option<MirrorStamp>,
+        mirror: Option<MirrorReadInfo>,
         mode: ResponseMode,
     ) -> ResponseMeta {
         let other = server.and_then(|node| self.calls.shared.served_by_node(node));
@@ -318,8 +318,8 @@ impl KvService {
 /// Returns the client's session token (its record of the writes that it has made or read), updated
 /// with this response. The token is empty if the request had no session.
 fn session_after(
-    scope: &Scope<'_>,
-    ticket: &Ticket,
+    scope: &RequestScope<'_>,
+    ticket: &ResponseTicket,
     response: &Response,
     metadata: Option<&AnnotatedRead>,
 ) -> Bytes {
@@ -334,7 +334,7 @@ fn session_after(
 
 /// Splits the response of a read-only mirror into the read result and a stamp that gives the number
 /// and age of the snapshot that was read. Other responses are returned unchanged.
-fn split_mirror_stamp(response: Response) -> (Response, Option<MirrorStamp>) {
+fn split_mirror_stamp(response: Response) -> (Response, Option<MirrorReadInfo>) {
     if let Response::Read(ReadResult::Mirrored(result, stamp)) = response {
         (Response::Read(*result), Some(stamp))
     } else {

@@ -13,7 +13,7 @@ use super::dispatch::ResponseMode;
 use super::scan::PageOptions;
 use super::transact::validation_call;
 use crate::convert::ApiError;
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 use crate::limits::RESPONSE_BYTES_DEFAULT;
 use crate::service::CallContext;
 use crate::service::{KvService, ShardOp};
@@ -176,7 +176,7 @@ impl KvService {
     ) -> Result<bool, ApiError> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
-        let scope = Scope::find(
+        let scope = RequestScope::find(
             &catalog,
             keyspace,
             self.calls.shared.zone,

@@ -8,9 +8,9 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 
-use crate::access::Resource;
+use crate::access::ProtectedResource;
 use crate::convert::ApiError;
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::CallContext;
@@ -52,9 +52,11 @@ impl KvService {
     ) -> Result<Option<u64>, ApiError> {
         self.admit()?;
         let (shared, catalog) = (&self.calls.shared, self.calls.shared.catalog());
-        let scope = Scope::find(&catalog, name, shared.zone, shared.clock.times())?;
-        let authorized =
-            permissions.authorize(Permission::Read, Resource::Keyspace(scope.keyspace))?;
+        let scope = RequestScope::find(&catalog, name, shared.zone, shared.clock.times())?;
+        let authorized = permissions.authorize(
+            Permission::Read,
+            ProtectedResource::Keyspace(scope.keyspace),
+        )?;
         if catalog.level < FeatureLevel::KEY_COUNTS || self.is_mirrored(name) {
             return Ok(None);
         }

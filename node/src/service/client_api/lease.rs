@@ -15,14 +15,14 @@ use super::lease_acquire::AcquireAttempt;
 use crate::access::{Authorized, Permissions, Principal};
 use crate::convert::ApiError;
 use crate::convert::leases;
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::CallContext;
 use crate::service::KvService;
 
 /// The keyspace and shard that store a lease, and the proof that the caller may access it.
-type LeaseTarget = (KeyspaceId, ShardId, Authorized);
+type LeaseLocation = (KeyspaceId, ShardId, Authorized);
 
 /// Returns the name of the keyspace that a request refers to. An empty name means `default`.
 const fn keyspace_or_default(keyspace: &str) -> &str {
@@ -46,7 +46,7 @@ impl KvService {
                 .as_ref()
                 .map_or_else(Arc::default, Principal::permissions)
         };
-        let acquire = |scope: &Scope<'_>| scope.prepare_lease_acquire(message, fresh_op_id);
+        let acquire = |scope: &RequestScope<'_>| scope.prepare_lease_acquire(message, fresh_op_id);
         let (shard, acquire, authorized) = self.with_scope(&keyspace, &permissions(), acquire)?;
         let op_id = acquire.op_id;
         let attempt = AcquireAttempt::start(&self.calls, shard, acquire, authorized, timeout);
@@ -72,7 +72,7 @@ impl KvService {
         };
         let (keyspace, shard) = (found.id, found.shard_of(&lease.name));
         let target = (keyspace, shard, Authorized::internal());
-        let request = Request::AtHome(Box::new(Request::LeaseEnd { keyspace, lease }));
+        let request = Request::ForwardToHome(Box::new(Request::LeaseEnd { keyspace, lease }));
         // Errors are ignored: the lease expires anyway, because no client renews it.
         drop(self.send_lease_request(target, request, timeout).await);
     }
@@ -95,7 +95,7 @@ impl KvService {
         let keyspace = target.0;
         // A failover can move the home zone away from the holder's zone, so forward the request to
         // the home zone.
-        let request = Request::AtHome(Box::new(Request::LeaseRenew { keyspace, lease }));
+        let request = Request::ForwardToHome(Box::new(Request::LeaseRenew { keyspace, lease }));
         let result = self.send_lease_request(target, request, timeout);
         self.lease_response(result.await?)
     }
@@ -116,7 +116,7 @@ impl KvService {
             &lease.name,
         )?;
         let keyspace = target.0;
-        let request = Request::AtHome(Box::new(Request::LeaseEnd { keyspace, lease }));
+        let request = Request::ForwardToHome(Box::new(Request::LeaseEnd { keyspace, lease }));
         let result = self.send_lease_request(target, request, timeout);
         let Response::LeaseEnded = result.await? else {
             return Err(ApiError::unexpected_response());
@@ -155,7 +155,7 @@ impl KvService {
 
     /// Returns whether the shard has lost its records of leases in a disk failure, while clients
     /// may still hold those leases.
-    fn has_lost_leases(&self, (keyspace, shard, _): LeaseTarget) -> bool {
+    fn has_lost_leases(&self, (keyspace, shard, _): LeaseLocation) -> bool {
         let catalog = self.calls.shared.catalog();
         let group = catalog.serving_group(keyspace, shard, self.calls.shared.zone);
         group.is_some_and(|group| catalog.is_in_lease_grace(group.id))
@@ -179,11 +179,11 @@ impl KvService {
         &self,
         keyspace: &str,
         permissions: &Permissions,
-        act: impl FnOnce(&Scope<'_>) -> Result<T, ApiError>,
+        act: impl FnOnce(&RequestScope<'_>) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
-        act(&Scope::find(
+        act(&RequestScope::find(
             &catalog,
             keyspace,
             self.calls.shared.zone,
@@ -200,7 +200,7 @@ impl KvService {
         permissions: &Permissions,
         permission: Permission,
         name: &[u8],
-    ) -> Result<LeaseTarget, ApiError> {
+    ) -> Result<LeaseLocation, ApiError> {
         self.with_scope(keyspace, permissions, |scope| {
             let authorized = scope.authorize_lease(permission, name)?;
             Ok((scope.keyspace.id, scope.keyspace.shard_of(name), authorized))
@@ -209,7 +209,7 @@ impl KvService {
 
     async fn send_lease_request(
         &self,
-        (keyspace, shard, authorized): LeaseTarget,
+        (keyspace, shard, authorized): LeaseLocation,
         request: Request,
         timeout: Duration,
     ) -> Result<Response, ApiError> {

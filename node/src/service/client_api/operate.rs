@@ -18,14 +18,14 @@ use meridian_proto::kv::v1 as kv;
 use tokio::sync::{Notify, watch};
 use tonic::{Request, Status, Streaming};
 
-use super::dispatch::{ReplySlot, ResponseMode, ShardOp, WireResponse};
+use super::dispatch::{ReplyDestination, ResponseMode, ShardOp, WireResponse};
 use super::scan::PageOptions;
 use super::transact::validation_call;
 use crate::access::{Permissions, Principal};
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
-use crate::convert::scope::Scope;
-use crate::convert::transactions::ShardCompare;
+use crate::convert::scope::RequestScope;
+use crate::convert::transactions::ShardComparisons;
 use crate::core_client::CoreCall;
 use crate::cores::ResponseQueue;
 use crate::limits::{BATCH_OPERATIONS_MAX, STREAM_IN_FLIGHT_MAX};
@@ -39,7 +39,7 @@ pub(in crate::service) type OperateStream =
 /// The state of one `Operate` stream, shared by the task that reads its requests and the side that
 /// sends its responses.
 #[derive(Debug, Default)]
-struct StreamState {
+struct OperateState {
     /// The size in bytes of the largest response that the client accepts.
     size_limit: usize,
     /// Becomes `true` when the connection is about to close.
@@ -61,7 +61,7 @@ struct StreamState {
     input_ended: Mutex<Option<Result<(), Status>>>,
 }
 
-impl StreamState {
+impl OperateState {
     fn is_conn_closing(&self) -> bool {
         self.conn_closing
             .as_ref()
@@ -120,11 +120,11 @@ impl KvService {
         let conn_closing = remote.map(|remote| remote.closing.clone());
         let principal = request.extensions().get::<Principal>().cloned();
         let mut incoming = request.into_inner();
-        let state = Arc::new(StreamState {
+        let state = Arc::new(OperateState {
             size_limit: limit,
             conn_closing: conn_closing.clone(),
             principal,
-            ..StreamState::default()
+            ..OperateState::default()
         });
         let (service, reader_state) = (self.clone(), Arc::clone(&state));
         let reader = tokio::spawn(async move {
@@ -137,7 +137,7 @@ impl KvService {
                 }
             }
         });
-        let responder = Responder {
+        let responder = OperateResponder {
             service: self.clone(),
             state,
             backlog: VecDeque::new(),
@@ -155,7 +155,7 @@ impl KvService {
 
     /// Validates the operations of one request message, and submits them as one batch to the
     /// threads that run their shards.
-    fn accept_message(&self, message: kv::OperateRequest, state: &Arc<StreamState>) {
+    fn accept_message(&self, message: kv::OperateRequest, state: &Arc<OperateState>) {
         let count = message.operations.len();
         if count == 0 {
             state.stamp_needed.store(true, Ordering::Release);
@@ -167,7 +167,7 @@ impl KvService {
         let permissions = state.permissions();
         let admitted = self.admit().and_then(|()| state.admit());
         let scope = admitted.and_then(|()| {
-            Scope::find(
+            RequestScope::find(
                 &catalog,
                 &message.keyspace,
                 self.calls.shared.zone,
@@ -200,13 +200,13 @@ impl KvService {
     /// task instead.
     fn accept_operation(
         &self,
-        scope: &Scope<'_>,
+        scope: &RequestScope<'_>,
         operation: kv::Operation,
-        state: &Arc<StreamState>,
-    ) -> Result<Option<crate::cores::Submission>, ApiError> {
+        state: &Arc<OperateState>,
+    ) -> Result<Option<crate::cores::CoreSubmission>, ApiError> {
         use kv::operation::Operation;
         let timeout = deadline::from_ms(operation.deadline_ms);
-        let slot = ReplySlot {
+        let slot = ReplyDestination {
             replies: &state.replies,
             id: operation.id,
             timeout,
@@ -244,10 +244,10 @@ impl KvService {
     /// of them.
     fn spawn_scan(
         &self,
-        scope: &Scope<'_>,
+        scope: &RequestScope<'_>,
         scan: kv::Scan,
-        slot: &ReplySlot<'_>,
-        state: &Arc<StreamState>,
+        slot: &ReplyDestination<'_>,
+        state: &Arc<OperateState>,
     ) {
         let (service, state, name) = (self.clone(), Arc::clone(state), scope.keyspace.name.clone());
         let (id, timeout) = (slot.id, slot.timeout);
@@ -275,10 +275,10 @@ impl KvService {
     /// shard, because the check has to wait for all its shards, like a scan.
     fn spawn_validation(
         &self,
-        scope: &Scope<'_>,
-        parts: Vec<ShardCompare>,
-        slot: &ReplySlot<'_>,
-        state: &Arc<StreamState>,
+        scope: &RequestScope<'_>,
+        parts: Vec<ShardComparisons>,
+        slot: &ReplyDestination<'_>,
+        state: &Arc<OperateState>,
     ) -> Result<(), ApiError> {
         let forward = slot.forward;
         let requests = parts.into_iter().map(|part| {
@@ -336,9 +336,9 @@ fn batch_too_large(count: usize) -> ApiError {
 }
 
 /// The response side of an `Operate` stream.
-struct Responder {
+struct OperateResponder {
     service: KvService,
-    state: Arc<StreamState>,
+    state: Arc<OperateState>,
     /// Outcomes that did not fit in the previous message, with their encoded sizes.
     backlog: VecDeque<(kv::Outcome, usize)>,
     node_closing: watch::Receiver<bool>,
@@ -351,7 +351,7 @@ struct Responder {
     _reader: AbortOnDrop,
 }
 
-impl Responder {
+impl OperateResponder {
     async fn next(&mut self) -> Option<Result<kv::OperateResponse, Status>> {
         loop {
             if self.finished {

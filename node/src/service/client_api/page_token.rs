@@ -8,7 +8,7 @@ use meridian_proto::kv::v1 as kv;
 
 use crate::convert::ApiError;
 use crate::convert::responses::read_level_to_wire;
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 
 const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
@@ -20,7 +20,7 @@ const DOMAIN: &[u8] = b"meridian page token";
 pub(in crate::service) struct ScanFingerprint(blake3::Hasher);
 
 impl ScanFingerprint {
-    pub(in crate::service) fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Self {
+    pub(in crate::service) fn new(scope: &RequestScope<'_>, scan: &kv::Scan) -> Self {
         let mut hasher = blake3::Hasher::new_keyed(&scope.catalog.token_key);
         hasher.update(DOMAIN);
         hasher.update(&scope.catalog.cluster_id.to_be_bytes());

@@ -11,9 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_causal::{Incarnation, SiblingDedup, SiblingSet, VersionVector};
 use meridian_core::Error;
-use meridian_core::api::mirror::MirrorStamp;
-use meridian_core::api::request::{Filter, Query, Read, ReadLevel, ReadResult, Request, Response};
-use meridian_core::api::transaction::OpenView;
+use meridian_core::api::mirror::MirrorReadInfo;
+use meridian_core::api::request::{
+    Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter,
+};
+use meridian_core::api::transaction::ViewHandle;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
@@ -24,10 +26,10 @@ use prost::Message as _;
 
 use super::dispatch::ResponseMode;
 use super::page_token::ScanFingerprint;
-use crate::access::{Authorized, Permissions, Resource};
+use crate::access::{Authorized, Permissions, ProtectedResource};
 use crate::convert::operations::check_stamped;
 use crate::convert::responses::{mirror_to_wire, read_level_to_wire as level_to_wire};
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 use crate::convert::transactions::stamps;
 use crate::convert::{ApiError, sessions, views};
 use crate::core_client::CoreCall;
@@ -61,7 +63,7 @@ struct ScanPlan {
     to: Option<Bytes>,
     limit: usize,
     source: ScanSource,
-    filter: Filter,
+    filter: ScanFilter,
     keys_only: bool,
     session: Bytes,
     /// The read level (required consistency) as the request specified it, before any default is
@@ -84,11 +86,11 @@ enum ScanSource {
     /// checks that the scanned range has not changed.
     Stamped,
     /// A read-only snapshot of the keyspace (a view) that the client opened earlier.
-    View(OpenView),
+    View(ViewHandle),
 }
 
 impl ScanSource {
-    fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Result<Self, ApiError> {
+    fn new(scope: &RequestScope<'_>, scan: &kv::Scan) -> Result<Self, ApiError> {
         if !scan.view.is_empty() {
             let view = scope.open_view_token(&scan.view)?;
             check_stamped(scan.stamped, views::read_level_for(&view, ShardId(0))?)?;
@@ -130,11 +132,11 @@ struct MergedPage {
 }
 
 impl ScanPlan {
-    fn new(scope: &Scope<'_>, scan: &kv::Scan) -> Result<Self, ApiError> {
+    fn new(scope: &RequestScope<'_>, scan: &kv::Scan) -> Result<Self, ApiError> {
         let fingerprint = ScanFingerprint::new(scope, scan);
         let start = scan.from.clone().max(scan.prefix.clone());
         let to = range_end(&scan.prefix, &scan.to);
-        let range = Resource::Range(scope.keyspace, (&start, to.as_deref()));
+        let range = ProtectedResource::Range(scope.keyspace, (&start, to.as_deref()));
         let authorized = scope.permissions.authorize(Permission::Read, range)?;
         let from = if scan.page_token.is_empty() {
             start
@@ -156,9 +158,9 @@ impl ScanPlan {
             session: scan.session.clone(),
             level: scan.level.filter(|_| scan.view.is_empty()),
             filter: if scan.conflicts_only {
-                Filter::Conflicts
+                ScanFilter::Conflicts
             } else {
-                Filter::Live
+                ScanFilter::Live
             },
             keys_only: scan.keys_only,
             fingerprint,
@@ -170,7 +172,7 @@ impl ScanPlan {
         self.to.as_ref().is_some_and(|to| *to <= self.from)
     }
 
-    fn shard_requests(&self, scope: &Scope<'_>) -> Result<Vec<CoreCall>, ApiError> {
+    fn shard_requests(&self, scope: &RequestScope<'_>) -> Result<Vec<CoreCall>, ApiError> {
         let keyspace = scope.keyspace.id;
         let call = |shard| {
             let shard = ShardId(shard);
@@ -267,9 +269,9 @@ impl ScanPlan {
     /// is older than the read's staleness bound.
     fn pin_generation(
         &mut self,
-        stamp: MirrorStamp,
+        stamp: MirrorReadInfo,
         is_first: bool,
-    ) -> Result<MirrorStamp, ApiError> {
+    ) -> Result<MirrorReadInfo, ApiError> {
         if let ScanSource::Level(ReadLevel::Bounded { max_age_ms }) = self.source
             && stamp.age_ms > max_age_ms
         {
@@ -302,16 +304,16 @@ impl KvService {
     /// the mirror's age.
     async fn pin_to_mirror(
         &self,
-        scope: &Scope<'_>,
+        scope: &RequestScope<'_>,
         plan: &mut ScanPlan,
         is_first: bool,
         timeout: Duration,
-    ) -> Result<Option<MirrorStamp>, ApiError> {
+    ) -> Result<Option<MirrorReadInfo>, ApiError> {
         let mirrored = matches!(
             plan.source,
             ScanSource::Level(ReadLevel::Eventual | ReadLevel::Bounded { .. })
         );
-        if !mirrored || plan.filter == Filter::Conflicts {
+        if !mirrored || plan.filter == ScanFilter::Conflicts {
             return Ok(None);
         }
         let current = self.calls.visible_generation(scope.keyspace, timeout).await;
@@ -332,7 +334,7 @@ impl KvService {
     ) -> Result<kv::ScanResponse, ApiError> {
         let PageOptions { mode, forward, .. } = options;
         let catalog = self.calls.shared.catalog();
-        let scope = Scope::find(
+        let scope = RequestScope::find(
             &catalog,
             keyspace,
             self.calls.shared.zone,
@@ -341,7 +343,7 @@ impl KvService {
         .with_permissions(permissions);
         let mut plan = ScanPlan::new(&scope, &scan)?;
         if let Some(dir_len) = options.dir_len {
-            plan.filter = Filter::Directories {
+            plan.filter = ScanFilter::Directories {
                 prefix_len: dir_len,
             };
         }
@@ -381,7 +383,7 @@ impl KvService {
 
     async fn read_shard_pages(
         &self,
-        scope: &Scope<'_>,
+        scope: &RequestScope<'_>,
         plan: &ScanPlan,
         options: PageOptions,
         timeout: Duration,
@@ -474,7 +476,7 @@ fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
 /// Encodes the keys of a merged page until the size budget is used up. Returns the entries and the
 /// key at which to continue.
 fn encode_entries(
-    scope: &Scope<'_>,
+    scope: &RequestScope<'_>,
     plan: &ScanPlan,
     keys: Vec<(Bytes, SiblingSet)>,
     mut next: Option<Bytes>,
@@ -487,13 +489,13 @@ fn encode_entries(
             (ConflictPolicy::Siblings, _) => Cow::Borrowed(&set),
             // Skip keys without a live LWW loser; a delete that lost is not a conflict. A keys-only
             // scan cannot determine whether the values differ.
-            (ConflictPolicy::Newest { .. }, Filter::Conflicts)
+            (ConflictPolicy::Newest { .. }, ScanFilter::Conflicts)
                 if set.lww_losers(plan.lww_dedup()).is_empty() =>
             {
                 continue;
             }
-            (ConflictPolicy::Newest { .. }, Filter::Conflicts) => Cow::Borrowed(&set),
-            (ConflictPolicy::Newest { .. }, Filter::Live | Filter::Directories { .. }) => {
+            (ConflictPolicy::Newest { .. }, ScanFilter::Conflicts) => Cow::Borrowed(&set),
+            (ConflictPolicy::Newest { .. }, ScanFilter::Live | ScanFilter::Directories { .. }) => {
                 Cow::Owned(policy.read_by(&set, plan.lww_dedup()).into_owned())
             }
         };
@@ -538,7 +540,7 @@ mod tests {
 
     fn plan(catalog: &Catalog, scan: &kv::Scan) -> Result<ScanPlan, ApiError> {
         ScanPlan::new(
-            &Scope::find(catalog, "", meridian_causal::ZoneId(1), 0)
+            &RequestScope::find(catalog, "", meridian_causal::ZoneId(1), 0)
                 .unwrap()
                 .with_permissions(Permissions::all()),
             scan,
@@ -630,7 +632,7 @@ mod tests {
     fn view_scan_reads_each_shard_on_the_node_that_pins_it() {
         let catalog = catalog();
         let nodes = [5, 6, 7, 8].map(meridian_core::ids::NodeId);
-        let view = OpenView {
+        let view = ViewHandle {
             id: 3,
             keyspace: KeyspaceId(1),
             pins: nodes.into(),
@@ -639,7 +641,7 @@ mod tests {
             view: views::seal(&catalog, &view),
             ..scan(b"", b"", b"")
         };
-        let scope = Scope::find(&catalog, "", meridian_causal::ZoneId(1), 0)
+        let scope = RequestScope::find(&catalog, "", meridian_causal::ZoneId(1), 0)
             .unwrap()
             .with_permissions(Permissions::all());
         let requests = plan(&catalog, &view_scan)

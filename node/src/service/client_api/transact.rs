@@ -10,10 +10,10 @@ use meridian_core::limits::VIEW_MS_MAX;
 use meridian_proto::kv::v1 as kv;
 
 use super::dispatch::{ShardOp, WireResponse};
-use crate::access::{Authorized, Resource};
+use crate::access::{Authorized, ProtectedResource};
 use crate::convert::ApiError;
-use crate::convert::scope::Scope;
-use crate::convert::transactions::ShardCompare;
+use crate::convert::scope::RequestScope;
+use crate::convert::transactions::ShardComparisons;
 use crate::convert::views;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
@@ -25,7 +25,10 @@ use crate::service::KvService;
 const CLOSING_CORE: usize = 0;
 
 /// Builds the request that checks whether a transaction's conditions on one shard hold.
-pub(super) fn validation_call(scope: &Scope<'_>, part: ShardCompare) -> Result<CoreCall, ApiError> {
+pub(super) fn validation_call(
+    scope: &RequestScope<'_>,
+    part: ShardComparisons,
+) -> Result<CoreCall, ApiError> {
     let prepared = scope.prepare_validation(part)?;
     Ok(CoreCall {
         kind: RequestKind::Validate,
@@ -88,14 +91,14 @@ impl KvService {
     ) -> Result<kv::ViewOpenResponse, ApiError> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
-        let scope = Scope::find(
+        let scope = RequestScope::find(
             &catalog,
             keyspace,
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?;
         let authorized =
-            permissions.authorize(Permission::Read, Resource::AnyKey(scope.keyspace))?;
+            permissions.authorize(Permission::Read, ProtectedResource::AnyKey(scope.keyspace))?;
         let keyspace = scope.keyspace.id;
         let call = view_call(keyspace, Request::ViewOpen { keyspace }, authorized);
         let core = self.calls.next_core();
@@ -124,7 +127,7 @@ impl KvService {
         let view = views::open(&catalog, token)?;
         let authorized = match catalog.keyspaces.get(&view.keyspace) {
             Some(keyspace) => {
-                permissions.authorize(Permission::Read, Resource::AnyKey(keyspace))?
+                permissions.authorize(Permission::Read, ProtectedResource::AnyKey(keyspace))?
             }
             // The keyspace has been deleted, so the rest of the view is cleaned up without a
             // request.

@@ -8,13 +8,13 @@ use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::kv_server::Kv;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::dispatch::{ReplySlot, ResponseMode, ShardOp, WireResponse};
+use super::dispatch::{ReplyDestination, ResponseMode, ShardOp, WireResponse};
 use super::operate::OperateStream;
 use super::scan::PageOptions;
 use crate::access::Principal;
 use crate::convert::ApiError;
-use crate::convert::scope::Scope;
-use crate::cores::{Completion, ResponseQueue};
+use crate::convert::scope::RequestScope;
+use crate::cores::{CompletedRequest, ResponseQueue};
 use crate::limits::{BATCH_OPERATIONS_MAX, DEADLINE_DEFAULT};
 use crate::service::CallContext;
 use crate::service::watch::WatchStream;
@@ -64,12 +64,13 @@ impl KvService {
         }
         let catalog = self.calls.shared.catalog();
         let (zone, times) = (self.calls.shared.zone, self.calls.shared.clock.times());
-        let scope = Scope::find(&catalog, keyspace, zone, times)?.with_permissions(permissions);
+        let scope =
+            RequestScope::find(&catalog, keyspace, zone, times)?.with_permissions(permissions);
         let replies = ResponseQueue::new();
         let mut batch = Vec::new();
         let mut pending = BTreeMap::new();
         for (position, op) in ops.into_iter().enumerate() {
-            let slot = ReplySlot {
+            let slot = ReplyDestination {
                 replies: &replies,
                 id: u64::try_from(position).unwrap_or(u64::MAX),
                 timeout,
@@ -85,7 +86,7 @@ impl KvService {
         }
         let submitted = batch.len();
         self.calls.cores.submit(batch);
-        let encode = |done: Vec<Completion>| {
+        let encode = |done: Vec<CompletedRequest>| {
             let catalog = self.calls.shared.catalog();
             for done in done {
                 let position = usize::try_from(done.ticket.slot).unwrap_or(usize::MAX);
@@ -99,7 +100,7 @@ impl KvService {
         };
         let gathered = self
             .calls
-            .for_each_batch(&replies, submitted, timeout, encode);
+            .for_each_response_batch(&replies, submitted, timeout, encode);
         gathered.await;
         for (position, op_id) in pending {
             on_result(position, Err(ApiError::no_response(op_id)));

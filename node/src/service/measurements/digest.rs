@@ -6,7 +6,7 @@
 
 use meridian_causal::VersionVector;
 use meridian_core::Error;
-use meridian_core::api::levels::{AnnotatedRead, OnBehind, Session};
+use meridian_core::api::levels::{AnnotatedRead, OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{
     Query, Read, ReadLevel, ReadResult, Request, Response, ShardDigest,
 };
@@ -14,7 +14,7 @@ use meridian_core::catalog::Mode;
 use meridian_core::ids::ShardId;
 use meridian_proto::admin::v1 as pb;
 
-use super::{AdminCtx, AdminService, Target, unexpected_response};
+use super::{AdminCtx, AdminService, MeasuredKeyspace, unexpected_response};
 use crate::convert::ApiError;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
@@ -29,7 +29,7 @@ impl AdminService {
             .await
     }
 
-    async fn keyspace_digest(&self, target: Target) -> Result<Vec<pb::DigestRow>, Error> {
+    async fn keyspace_digest(&self, target: MeasuredKeyspace) -> Result<Vec<pb::DigestRow>, Error> {
         let shared = &self.calls.shared;
         if !target.policy.zones.contains(&shared.zone) {
             return Ok(Vec::new());
@@ -57,7 +57,7 @@ impl AdminService {
 
     /// Builds the reads that hash each shard of an `async` or `snapshot` keyspace. They go to this
     /// zone's shard leaders, or to the current snapshot if this zone has only a mirror.
-    async fn zone_digest_reads(&self, target: &Target) -> Result<Vec<Read>, Error> {
+    async fn zone_digest_reads(&self, target: &MeasuredKeyspace) -> Result<Vec<Read>, Error> {
         let keyspace = target.catalog.keyspaces.get(&target.id);
         let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
         let mirror = self
@@ -73,7 +73,7 @@ impl AdminService {
 
     /// Builds the reads that hash this zone's replicas of a `sync` keyspace. Each read waits until
     /// the replica has all writes that its leader has now.
-    async fn replica_digest_reads(&self, target: &Target) -> Result<Vec<Read>, Error> {
+    async fn replica_digest_reads(&self, target: &MeasuredKeyspace) -> Result<Vec<Read>, Error> {
         let empty_read = |shard| Read {
             keyspace: target.id,
             level: ReadLevel::Linearizable,
@@ -103,7 +103,7 @@ impl AdminService {
     /// Executes one read per shard, and returns the results in shard order.
     async fn read_shards(
         &self,
-        target: &Target,
+        target: &MeasuredKeyspace,
         reads: Vec<Read>,
     ) -> Result<Vec<ReadResult>, Error> {
         let requests = target.shards().zip(reads).map(|(shard, read)| CoreCall {
@@ -150,10 +150,10 @@ impl AdminService {
 }
 
 fn digest_read(
-    target: &Target,
+    target: &MeasuredKeyspace,
     shard: ShardId,
     level: ReadLevel,
-    session: Option<Session>,
+    session: Option<ShardSession>,
 ) -> Read {
     Read {
         keyspace: target.id,
@@ -165,9 +165,9 @@ fn digest_read(
 
 /// Returns a session (a read's requirement on how recent the data must be) that makes the read wait
 /// until the replica has all writes in `after`.
-fn session_waiting_for(after: VersionVector) -> Session {
-    Session {
+fn session_waiting_for(after: VersionVector) -> ShardSession {
+    ShardSession {
         after,
-        on_behind: OnBehind::Wait,
+        on_behind: OnReplicaBehind::Wait,
     }
 }

@@ -9,7 +9,7 @@ use meridian_core::api::request::{Request, Response, ZoneLag};
 use meridian_core::catalog::{Mode, Policy};
 use meridian_proto::admin::v1 as pb;
 
-use super::{AdminCtx, AdminService, Target, unexpected_response};
+use super::{AdminCtx, AdminService, MeasuredKeyspace, unexpected_response};
 use crate::convert::ApiError;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
@@ -28,7 +28,7 @@ impl AdminService {
             .await
     }
 
-    async fn keyspace_lag(&self, target: Target) -> Result<Vec<pb::LagRow>, Error> {
+    async fn keyspace_lag(&self, target: MeasuredKeyspace) -> Result<Vec<pb::LagRow>, Error> {
         let shared = &self.calls.shared;
         if !can_report_lag(&target.policy, shared.zone) {
             return Ok(Vec::new());
@@ -98,7 +98,7 @@ impl LagTotals {
     }
 }
 
-fn lag_row(target: &Target, from: &str, to: ZoneId, lag: &LagTotals) -> pb::LagRow {
+fn lag_row(target: &MeasuredKeyspace, from: &str, to: ZoneId, lag: &LagTotals) -> pb::LagRow {
     let to = target.catalog.zones.get(&to);
     let bound = target.policy.max_lag_ms;
     pb::LagRow {

@@ -34,7 +34,7 @@ const CONCURRENCY: usize = 8;
 
 /// A keyspace whose lag or digest is being measured, with the settings that it had at the start of
 /// the attempt.
-struct Target {
+struct MeasuredKeyspace {
     catalog: Arc<Catalog>,
     id: KeyspaceId,
     name: String,
@@ -44,7 +44,7 @@ struct Target {
     authorized: Authorized,
 }
 
-impl Target {
+impl MeasuredKeyspace {
     fn new(catalog: &Arc<Catalog>, keyspace: &Keyspace, (authorized, timeout): AdminCtx) -> Self {
         Self {
             catalog: Arc::clone(catalog),
@@ -69,7 +69,7 @@ impl AdminService {
         &self,
         name: &str,
         ctx: AdminCtx,
-        measure: impl Fn(Target) -> F,
+        measure: impl Fn(MeasuredKeyspace) -> F,
     ) -> Result<Vec<T>, ApiError>
     where
         F: Future<Output = Result<Vec<T>, Error>>,
@@ -99,7 +99,7 @@ impl AdminService {
         &self,
         name: String,
         (authorized, timeout): AdminCtx,
-        measure: &impl Fn(Target) -> F,
+        measure: &impl Fn(MeasuredKeyspace) -> F,
     ) -> Result<Option<Vec<T>>, ApiError>
     where
         F: Future<Output = Result<Vec<T>, Error>>,
@@ -111,7 +111,12 @@ impl AdminService {
                 return Ok(None);
             };
             let remaining = timeout.saturating_sub(started.elapsed());
-            let measured = measure(Target::new(&catalog, keyspace, (authorized, remaining))).await;
+            let measured = measure(MeasuredKeyspace::new(
+                &catalog,
+                keyspace,
+                (authorized, remaining),
+            ))
+            .await;
             let error = match measured {
                 Ok(rows) => return Ok(Some(rows)),
                 Err(error) => error,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use meridian_core::api::invalidation::{ChangePosition, InvalidatedKeys, Invalidation};
+use meridian_core::api::invalidation::{ChangePosition, InvalidatedKeys, InvalidationQuery};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
@@ -17,11 +17,11 @@ use meridian_core::limits::KEY_SIZE_BYTES_MAX;
 use meridian_proto::kv::v1 as kv;
 use tokio::time::sleep;
 
-use super::reader_call::ReaderCall;
-use crate::access::{Authorized, Resource};
+use super::reader_call::ReadersCallContext;
+use crate::access::{Authorized, ProtectedResource};
 use crate::convert::ApiError;
-use crate::convert::revisions::{self, Positions};
-use crate::convert::scope::Scope;
+use crate::convert::revisions::{self, ShardPositions};
+use crate::convert::scope::RequestScope;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::{
@@ -34,7 +34,7 @@ use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
 
 pub(super) async fn poll_invalidations(
     service: &KvService,
-    ctx: &ReaderCall,
+    ctx: &ReadersCallContext,
     request: &kv::TouchedRequest,
 ) -> Result<kv::TouchedResponse, ApiError> {
     let arrived = Instant::now();
@@ -68,7 +68,7 @@ pub(super) async fn poll_invalidations(
     })
 }
 
-fn authorize_prefix(scope: &Scope<'_>, prefix: &[u8]) -> Result<Authorized, ApiError> {
+fn authorize_prefix(scope: &RequestScope<'_>, prefix: &[u8]) -> Result<Authorized, ApiError> {
     if prefix.len() > KEY_SIZE_BYTES_MAX {
         return Err(ApiError::too_large(
             "KEY_TOO_LARGE",
@@ -78,18 +78,18 @@ fn authorize_prefix(scope: &Scope<'_>, prefix: &[u8]) -> Result<Authorized, ApiE
         ));
     }
     let end = range_end(prefix, &Bytes::new());
-    let range = Resource::Range(scope.keyspace, (prefix, end.as_deref()));
+    let range = ProtectedResource::Range(scope.keyspace, (prefix, end.as_deref()));
     scope.permissions.authorize(Permission::Read, range)
 }
 
-fn shards(scope: &Scope<'_>) -> impl Iterator<Item = ShardId> + use<> {
+fn shards(scope: &RequestScope<'_>) -> impl Iterator<Item = ShardId> + use<> {
     (0..scope.keyspace.shards).map(ShardId)
 }
 
 /// Encodes the token that records up to which change a client's cache is current: one byte for the
 /// keyspace's conflict policy, followed by `positions` in the format of a watch's resume token. A
 /// change of the policy invalidates the token, because it can change the result of reading any key.
-fn encode_revision(scope: &Scope<'_>, positions: &Positions) -> Bytes {
+fn encode_revision(scope: &RequestScope<'_>, positions: &ShardPositions) -> Bytes {
     let policy_byte = [u8::from(scope.conflict_policy().is_lww())];
     [
         &policy_byte[..],
@@ -99,15 +99,15 @@ fn encode_revision(scope: &Scope<'_>, positions: &Positions) -> Bytes {
     .into()
 }
 
-fn decode_revision(scope: &Scope<'_>, revision: &[u8]) -> Option<Positions> {
+fn decode_revision(scope: &RequestScope<'_>, revision: &[u8]) -> Option<ShardPositions> {
     let sealed = revision.strip_prefix(&[u8::from(scope.conflict_policy().is_lww())])?;
     revisions::open(scope, scope.zone, sealed, shards(scope)).ok()
 }
 
 async fn wait_for_change(
     service: &KvService,
-    scope: &Scope<'_>,
-    after: &Positions,
+    scope: &RequestScope<'_>,
+    after: &ShardPositions,
     wait: Duration,
 ) -> Result<(), ApiError> {
     let pause = sleep(wait.min(CACHE_POLL_WAIT_PER_SHARD * u32::from(scope.keyspace.shards)));
@@ -121,7 +121,11 @@ async fn wait_for_change(
 
 /// Waits until a replica on this node has a change later than its shard's entry in `after`. If this
 /// node would not be notified of every change, returns after a short delay instead.
-async fn wait_for_local_change(service: &KvService, scope: &Scope<'_>, after: &Positions) {
+async fn wait_for_local_change(
+    service: &KvService,
+    scope: &RequestScope<'_>,
+    after: &ShardPositions,
+) {
     let (keyspace, all): (_, BTreeSet<ShardId>) = (scope.keyspace.id, shards(scope).collect());
     let groups = service.serving_groups(scope.catalog, keyspace, &all);
     let registration =
@@ -147,14 +151,14 @@ async fn wait_for_local_change(service: &KvService, scope: &Scope<'_>, after: &P
 }
 
 fn shard_requests(
-    scope: &Scope<'_>,
+    scope: &RequestScope<'_>,
     request: &kv::TouchedRequest,
     authorized: Authorized,
 ) -> Vec<CoreCall> {
     let after = decode_revision(scope, &request.revision).unwrap_or_default();
     let keyspace = scope.keyspace.id;
     let call = |shard: ShardId| {
-        let touched = Invalidation {
+        let touched = InvalidationQuery {
             shard,
             prefix: request.prefix.clone(),
             after: after.get(&shard).copied(),
@@ -182,8 +186,8 @@ fn shard_requests(
 /// keys, or the keys do not fit in one message, the response tells the client to discard everything
 /// that it has cached.
 fn merge_results(
-    scope: &Scope<'_>,
-    ctx: &ReaderCall,
+    scope: &RequestScope<'_>,
+    ctx: &ReadersCallContext,
     touched: Vec<InvalidatedKeys>,
 ) -> kv::TouchedResponse {
     let positions = shards(scope).zip(touched.iter().map(|one| one.through));

@@ -21,27 +21,30 @@ use meridian_proto::kv::v1::readers_server::Readers;
 use tonic::{Request, Response, Status};
 
 use super::{KvService, size_limit};
-use rate_limit::RateLimiter;
-use reader_call::ReaderCall;
+use rate_limit::ParallelReadLimiter;
+use reader_call::ReadersCallContext;
 
 /// Implements the `Readers` service of `kv.v1`, which serves parallel scans of a keyspace and the
 /// invalidation of client caches.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadersService {
     kv: KvService,
-    rate_limiter: Arc<RateLimiter>,
+    rate_limiter: Arc<ParallelReadLimiter>,
 }
 
 impl ReadersService {
     /// Creates the service. All parallel reads on this node together are limited to `bytes_per_s`.
     pub(crate) fn new(kv: KvService, bytes_per_s: u64) -> Self {
-        let rate_limiter = Arc::new(RateLimiter::new(bytes_per_s));
+        let rate_limiter = Arc::new(ParallelReadLimiter::new(bytes_per_s));
         Self { kv, rate_limiter }
     }
 
-    fn admit<T>(&self, request: Request<T>) -> Result<(ReaderCall, T), Status> {
+    fn admit<T>(&self, request: Request<T>) -> Result<(ReadersCallContext, T), Status> {
         self.kv.admit().map_err(|error| error.to_status())?;
-        Ok((ReaderCall::from_request(&request), request.into_inner()))
+        Ok((
+            ReadersCallContext::from_request(&request),
+            request.into_inner(),
+        ))
     }
 }
 

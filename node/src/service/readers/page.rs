@@ -3,9 +3,11 @@
 //! writers need.
 
 use bytes::Bytes;
-use meridian_causal::{SiblingDedup, SiblingSet, Version};
+use meridian_causal::{GroupedVersion, SiblingDedup, SiblingSet};
 use meridian_core::Error;
-use meridian_core::api::request::{Filter, Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::api::request::{
+    Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter,
+};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
@@ -13,12 +15,12 @@ use meridian_core::limits::{KEY_SIZE_BYTES_MAX, SCAN_KEYS_MAX};
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
 
-use super::rate_limit::RateLimiter;
+use super::rate_limit::ParallelReadLimiter;
 use super::read_point::read_level_at;
-use super::reader_call::ReaderCall;
-use crate::access::Resource;
+use super::reader_call::ReadersCallContext;
+use crate::access::ProtectedResource;
 use crate::convert::ApiError;
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::PART_ROW_OVERHEAD_BYTES;
@@ -30,8 +32,8 @@ type ScannedKeys = Vec<(Bytes, SiblingSet)>;
 
 pub(super) async fn read_page(
     service: &KvService,
-    limiter: &RateLimiter,
-    ctx: &ReaderCall,
+    limiter: &ParallelReadLimiter,
+    ctx: &ReadersCallContext,
     request: &kv::PartReadRequest,
 ) -> Result<kv::PartReadResponse, ApiError> {
     let catalog = service.calls.shared.catalog();
@@ -60,12 +62,12 @@ pub(super) async fn read_page(
 
 /// Authorizes the read, and builds the request to the shard. Returns `None` if the range is empty.
 fn shard_request(
-    scope: &Scope<'_>,
+    scope: &RequestScope<'_>,
     request: &kv::PartReadRequest,
 ) -> Result<Option<(CoreCall, ReadLevel)>, ApiError> {
     let from = request.from.clone().max(request.prefix.clone());
     let to = range_end(&request.prefix, &request.to);
-    let range = Resource::Range(scope.keyspace, (&from, to.as_deref()));
+    let range = ProtectedResource::Range(scope.keyspace, (&from, to.as_deref()));
     let authorized = scope.permissions.authorize(Permission::Read, range)?;
     let moment = request
         .moment
@@ -81,7 +83,7 @@ fn shard_request(
         from,
         to,
         limit: SCAN_KEYS_MAX,
-        filter: Filter::Live,
+        filter: ScanFilter::Live,
         // Values are needed even for a keys-only read, to determine which siblings are the same
         // version.
         keys_only: false,
@@ -102,7 +104,7 @@ fn shard_request(
     Ok(Some((call, level)))
 }
 
-fn to_api_error(scope: &Scope<'_>, level: ReadLevel, error: Error) -> ApiError {
+fn to_api_error(scope: &RequestScope<'_>, level: ReadLevel, error: Error) -> ApiError {
     if error == Error::ViewLost {
         ApiError::read_point_lost(
             "it was closed, it was not renewed for 30 s, or a node that held it restarted or is low on disk space",
@@ -144,7 +146,7 @@ fn build_page(
 
 fn push_rows(key: &Bytes, set: &SiblingSet, rows: &mut Vec<kv::Row>) {
     let versions = set.versions_by(SiblingDedup::Content);
-    let time = |version: &Version<'_>| {
+    let time = |version: &GroupedVersion<'_>| {
         version
             .newest()
             .map(|newest| (newest.written_at, newest.dot))

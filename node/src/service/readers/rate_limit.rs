@@ -15,7 +15,7 @@ use crate::limits::PART_PAGES_MAX;
 
 /// The concurrency and rate limits that all parallel reads on a node share.
 #[derive(Debug)]
-pub(super) struct RateLimiter {
+pub(super) struct ParallelReadLimiter {
     bytes_per_s: u64,
     pages: Semaphore,
     /// The earliest time at which the next page may be read, given the cost of all previous pages.
@@ -23,13 +23,13 @@ pub(super) struct RateLimiter {
 }
 
 /// A permit from the rate limiter to read one page of a parallel scan.
-pub(super) struct Permit<'a> {
-    limiter: &'a RateLimiter,
+pub(super) struct PagePermit<'a> {
+    limiter: &'a ParallelReadLimiter,
     started: Instant,
     _page: SemaphorePermit<'a>,
 }
 
-impl RateLimiter {
+impl ParallelReadLimiter {
     pub(super) fn new(bytes_per_s: u64) -> Self {
         assert!(bytes_per_s > 0, "parts_bytes_per_s must be positive");
         Self {
@@ -40,7 +40,7 @@ impl RateLimiter {
     }
 
     /// Waits at most `wait` for a permit to read one page. Waiters are served in FIFO order.
-    pub(super) async fn acquire(&self, wait: Duration) -> Result<Permit<'_>, ApiError> {
+    pub(super) async fn acquire(&self, wait: Duration) -> Result<PagePermit<'_>, ApiError> {
         let waited = timeout(wait, async {
             let page = self.pages.acquire().await.ok()?;
             let next_allowed = *self.lock_next_allowed();
@@ -50,7 +50,7 @@ impl RateLimiter {
             Some(page)
         });
         let page = waited.await.ok().flatten();
-        Ok(Permit {
+        Ok(PagePermit {
             _page: page.ok_or_else(|| ApiError::readers_throttled(self.bytes_per_s))?,
             limiter: self,
             started: Instant::now(),
@@ -64,7 +64,7 @@ impl RateLimiter {
     }
 }
 
-impl Permit<'_> {
+impl PagePermit<'_> {
     pub(super) fn charge(self, bytes: usize) {
         let cost = Duration::from_secs_f64(bytes as f64 / self.limiter.bytes_per_s as f64);
         let mut next_allowed = self.limiter.lock_next_allowed();
@@ -80,7 +80,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn readers_share_one_rate_limit_and_idle_time_gives_no_credit() {
-        let limiter = RateLimiter::new(1000);
+        let limiter = ParallelReadLimiter::new(1000);
         tokio::time::advance(MINUTE).await;
         let started = Instant::now();
         let read = async |_| limiter.acquire(MINUTE).await.unwrap().charge(1000);
@@ -91,7 +91,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reader_that_would_wait_too_long_is_rate_limited() {
-        let limiter = RateLimiter::new(1);
+        let limiter = ParallelReadLimiter::new(1);
         limiter.acquire(MINUTE).await.unwrap().charge(100);
         let error = limiter.acquire(MINUTE).await.err().unwrap();
         assert_eq!(error.reason(), "RATE_LIMITED");

@@ -13,9 +13,9 @@ use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 
-use super::reader_call::ReaderCall;
-use crate::access::Resource;
-use crate::convert::scope::Scope;
+use super::reader_call::ReadersCallContext;
+use crate::access::ProtectedResource;
+use crate::convert::scope::RequestScope;
 use crate::convert::{ApiError, views};
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
@@ -24,14 +24,14 @@ use crate::service::KvService;
 
 pub(super) async fn open(
     service: &KvService,
-    ctx: &ReaderCall,
+    ctx: &ReadersCallContext,
     request: &kv::PartsOpenRequest,
 ) -> Result<kv::PartsOpenResponse, ApiError> {
     let catalog = service.calls.shared.catalog();
     let scope = ctx.scope(service, &catalog, &request.keyspace)?;
     scope
         .permissions
-        .authorize(Permission::Read, Resource::AnyKey(scope.keyspace))?;
+        .authorize(Permission::Read, ProtectedResource::AnyKey(scope.keyspace))?;
     let mut moment = kv::Moment {
         zone: scope.zone_name(scope.zone),
         lineage: scope.keyspace.lineage.0,
@@ -58,8 +58,8 @@ pub(super) async fn open(
 
 async fn pin_read_point(
     service: &KvService,
-    ctx: &ReaderCall,
-    scope: &Scope<'_>,
+    ctx: &ReadersCallContext,
+    scope: &RequestScope<'_>,
     moment: &mut kv::Moment,
 ) -> Result<(), ApiError> {
     let mirror = service
@@ -84,7 +84,7 @@ async fn pin_read_point(
 /// if there is one.
 fn nearest_node(
     service: &KvService,
-    scope: &Scope<'_>,
+    scope: &RequestScope<'_>,
     shard: ShardId,
     pinned: Option<NodeId>,
 ) -> Option<String> {
@@ -110,14 +110,14 @@ fn nearest_node(
 /// read, as backups do.
 pub(super) async fn renew(
     service: &KvService,
-    ctx: &ReaderCall,
+    ctx: &ReadersCallContext,
     request: &kv::PartsKeepRequest,
 ) -> Result<kv::PartsKeepResponse, ApiError> {
     let catalog = service.calls.shared.catalog();
     let scope = ctx.scope(service, &catalog, &request.keyspace)?;
     let authorized = scope
         .permissions
-        .authorize(Permission::Read, Resource::AnyKey(scope.keyspace))?;
+        .authorize(Permission::Read, ProtectedResource::AnyKey(scope.keyspace))?;
     let moment = request
         .moment
         .as_ref()
@@ -156,7 +156,7 @@ pub(super) async fn renew(
 /// Returns the read level that reads `shard` as of `moment`, the point in time that was fixed when
 /// the parallel scan began. Fails if `moment` does not match the keyspace or this zone.
 pub(super) fn read_level_at(
-    scope: &Scope<'_>,
+    scope: &RequestScope<'_>,
     moment: &kv::Moment,
     shard: ShardId,
 ) -> Result<ReadLevel, ApiError> {

@@ -8,18 +8,18 @@ use tonic::Request;
 
 use crate::access::Permissions;
 use crate::convert::ApiError;
-use crate::convert::scope::Scope;
+use crate::convert::scope::RequestScope;
 use crate::limits::DEADLINE_DEFAULT;
 use crate::service::{KvService, deadline, permissions_of, size_limit};
 
 /// The caller's permissions, the call's timeout, and the largest response that the caller accepts.
-pub(super) struct ReaderCall {
+pub(super) struct ReadersCallContext {
     pub(super) permissions: Arc<Permissions>,
     pub(super) timeout: Duration,
     pub(super) size_limit: usize,
 }
 
-impl ReaderCall {
+impl ReadersCallContext {
     pub(super) fn from_request<T>(request: &Request<T>) -> Self {
         Self {
             permissions: permissions_of(request),
@@ -35,10 +35,10 @@ impl ReaderCall {
         service: &KvService,
         catalog: &'a Catalog,
         keyspace: &str,
-    ) -> Result<Scope<'a>, ApiError> {
+    ) -> Result<RequestScope<'a>, ApiError> {
         let shared = &service.calls.shared;
         Ok(
-            Scope::find(catalog, keyspace, shared.zone, shared.clock.times())?
+            RequestScope::find(catalog, keyspace, shared.zone, shared.clock.times())?
                 .with_permissions(&self.permissions),
         )
     }

@@ -28,7 +28,7 @@ use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
 use meridian_core::reads::watch::{
-    self, Change, ChangePosition, PageLimits, Selection, WatchResult,
+    self, ChangePosition, WatchPageLimits, WatchResult, WatchSelection, WatchedChange,
 };
 use meridian_proto::kv::v1 as kv;
 use prost::Message as _;
@@ -36,12 +36,12 @@ use tonic::Status;
 
 use super::KvService;
 use super::size_limit::{ENVELOPE_BYTES, PageBudget};
-use crate::access::{Permissions, Principal, Resource, while_authorized};
-use crate::change_notifier::Registration;
+use crate::access::{Permissions, Principal, ProtectedResource, while_authorized};
+use crate::change_notifier::WatcherRegistration;
 use crate::convert::ApiError;
 use crate::convert::operations::check_key;
-use crate::convert::revisions::{self, Positions};
-use crate::convert::scope::Scope;
+use crate::convert::revisions::{self, ShardPositions};
+use crate::convert::scope::RequestScope;
 use crate::limits::{
     PAGE_BYTES_MAX, WATCH_MESSAGES_MAX, WATCH_PAGE_BYTES, WATCH_PAGE_CHANGES,
     WATCH_PROGRESS_INTERVAL, WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,
@@ -53,7 +53,7 @@ pub(super) type WatchStream = Pin<Box<dyn Stream<Item = Result<kv::WatchResponse
 /// Maximum number of shards that are read in one batch. It bounds the memory that one watcher uses.
 const SHARDS_PER_READ: usize = 8;
 
-const PAGE_LIMITS: PageLimits = PageLimits {
+const PAGE_LIMITS: WatchPageLimits = WatchPageLimits {
     changes: WATCH_PAGE_CHANGES,
     bytes: WATCH_PAGE_BYTES,
 };
@@ -64,9 +64,9 @@ struct WatchTask {
     catalog: Arc<Catalog>,
     keyspace: KeyspaceId,
     groups: BTreeMap<ShardId, GroupId>,
-    selection: Selection,
-    positions: Positions,
-    registration: Registration,
+    selection: WatchSelection,
+    positions: ShardPositions,
+    registration: WatcherRegistration,
     sender: EventSender,
     /// The number of changes to unwatched keys since the client was last sent a revision (the token
     /// from which it can resume the watch).
@@ -83,7 +83,7 @@ impl KvService {
         self.admit()?;
         let principal = principal.ok_or_else(ApiError::login_failed)?;
         let catalog = self.calls.shared.catalog();
-        let scope = Scope::find(
+        let scope = RequestScope::find(
             &catalog,
             &request.keyspace,
             self.calls.shared.zone,
@@ -144,9 +144,9 @@ impl KvService {
     pub(super) async fn current_positions(
         &self,
         groups: BTreeMap<ShardId, GroupId>,
-    ) -> Result<Positions, ApiError> {
+    ) -> Result<ShardPositions, ApiError> {
         let engine = self.engine.clone();
-        let read = move || -> Result<Positions, ApiError> {
+        let read = move || -> Result<ShardPositions, ApiError> {
             let view = engine.0.view().map_err(storage_error)?;
             let position = |(shard, group)| {
                 let current =
@@ -236,9 +236,9 @@ impl WatchTask {
         Ok(())
     }
 
-    fn scope(&self) -> Result<Scope<'_>, ApiError> {
+    fn scope(&self) -> Result<RequestScope<'_>, ApiError> {
         let keyspace = self.catalog.keyspaces.get(&self.keyspace);
-        Ok(Scope {
+        Ok(RequestScope {
             catalog: &self.catalog,
             keyspace: keyspace.ok_or_else(|| ApiError::from_core(Error::KeyspaceNotFound))?,
             zone: self.service.calls.shared.zone,
@@ -301,7 +301,7 @@ impl WatchTask {
         &mut self,
         shard: ShardId,
         incarnation: u32,
-        changes: Vec<Change>,
+        changes: Vec<WatchedChange>,
     ) -> Result<Vec<kv::WatchEvent>, ApiError> {
         let mut events = Vec::with_capacity(changes.len());
         for change in changes {
@@ -365,14 +365,14 @@ fn split_into_batches(events: Vec<kv::WatchEvent>) -> Vec<Vec<kv::WatchEvent>> {
     batches
 }
 
-fn selection_from_wire(keys: Option<kv::watch_request::Keys>) -> Result<Selection, ApiError> {
+fn selection_from_wire(keys: Option<kv::watch_request::Keys>) -> Result<WatchSelection, ApiError> {
     use kv::watch_request::Keys;
     match keys {
-        Some(Keys::Key(key)) => check_key(&key).map(|()| Selection::Key(key)),
+        Some(Keys::Key(key)) => check_key(&key).map(|()| WatchSelection::Key(key)),
         Some(Keys::Prefix(prefix)) if prefix.len() > KEY_SIZE_BYTES_MAX => Err(
             ApiError::too_large("KEY_TOO_LARGE", "prefix", prefix.len(), KEY_SIZE_BYTES_MAX),
         ),
-        Some(Keys::Prefix(prefix)) => Ok(Selection::Prefix(prefix)),
+        Some(Keys::Prefix(prefix)) => Ok(WatchSelection::Prefix(prefix)),
         None => Err(ApiError::invalid(
             "INVALID_ARGUMENT",
             "a watch must specify a key or a prefix",
@@ -384,30 +384,32 @@ fn selection_from_wire(keys: Option<kv::watch_request::Keys>) -> Result<Selectio
 /// is called when the watch starts, and for as long as the watch runs.
 fn permission_check(
     keyspace: &Keyspace,
-    selection: &Selection,
+    selection: &WatchSelection,
 ) -> impl Fn(&Permissions) -> Result<(), ApiError> + Send + 'static {
     let (lineage, name) = (keyspace.lineage, &keyspace.name);
     // Authorization needs only the keyspace's name and lineage. A watch can outlive the keyspace's
     // groups.
     let keyspace = Keyspace::new(lineage, name, keyspace.shards, keyspace.policy.clone());
     let range_end = match selection {
-        Selection::Key(_) => Vec::new(),
-        Selection::Prefix(prefix) => meridian_storage::prefix_end(prefix),
+        WatchSelection::Key(_) => Vec::new(),
+        WatchSelection::Prefix(prefix) => meridian_storage::prefix_end(prefix),
     };
     let selection = selection.clone();
     move |permissions| {
         let resource = match &selection {
-            Selection::Key(key) => Resource::Key(&keyspace, key),
-            Selection::Prefix(prefix) => Resource::Range(&keyspace, (prefix, Some(&range_end))),
+            WatchSelection::Key(key) => ProtectedResource::Key(&keyspace, key),
+            WatchSelection::Prefix(prefix) => {
+                ProtectedResource::Range(&keyspace, (prefix, Some(&range_end)))
+            }
         };
         permissions.authorize(Permission::Read, resource).map(drop)
     }
 }
 
-fn watched_shards(scope: &Scope<'_>, selection: &Selection) -> BTreeSet<ShardId> {
+fn watched_shards(scope: &RequestScope<'_>, selection: &WatchSelection) -> BTreeSet<ShardId> {
     match selection {
-        Selection::Key(key) => BTreeSet::from([scope.keyspace.shard_of(key)]),
-        Selection::Prefix(_) => (0..scope.keyspace.shards).map(ShardId).collect(),
+        WatchSelection::Key(key) => BTreeSet::from([scope.keyspace.shard_of(key)]),
+        WatchSelection::Prefix(_) => (0..scope.keyspace.shards).map(ShardId).collect(),
     }
 }
 

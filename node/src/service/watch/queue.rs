@@ -65,7 +65,7 @@ impl EventReceiver {
             // The stream may already have been dropped.
             drop(error_sender.send(task.await));
         });
-        let state = StreamState {
+        let state = WatchStreamState {
             messages: self.messages,
             end_error: Some(error_receiver),
             _task: AbortOnDrop(task),
@@ -80,7 +80,7 @@ impl EventReceiver {
     }
 }
 
-struct StreamState {
+struct WatchStreamState {
     messages: mpsc::Receiver<kv::WatchResponse>,
     end_error: Option<oneshot::Receiver<ApiError>>,
     _task: AbortOnDrop,

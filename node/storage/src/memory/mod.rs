@@ -20,13 +20,13 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 
-use crate::{Batch, Durability, Engine, Read, StorageError, View, Visitor};
-use state::{Disk, Snapshot};
+use crate::{Batch, Durability, Engine, Read, ScanCallback, StorageError, View};
+use state::{DiskSnapshot, SimulatedDisk};
 
 /// An in-memory [`Engine`] that can inject crashes, torn writes, corruption and a full disk.
 #[derive(Debug, Default)]
 pub struct MemoryEngine {
-    disk: RwLock<Disk>,
+    disk: RwLock<SimulatedDisk>,
 }
 
 impl MemoryEngine {
@@ -114,16 +114,16 @@ impl MemoryEngine {
 
     // Lock poisoning can be ignored, because nothing panics while the lock is held. A visitor may
     // panic, but it runs on a snapshot.
-    fn write_disk(&self) -> RwLockWriteGuard<'_, Disk> {
+    fn write_disk(&self) -> RwLockWriteGuard<'_, SimulatedDisk> {
         self.disk.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn read_disk(&self) -> RwLockReadGuard<'_, Disk> {
+    fn read_disk(&self) -> RwLockReadGuard<'_, SimulatedDisk> {
         self.disk.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a snapshot to scan. The scan holds no lock, so its callback may use the engine.
-    fn snapshot(&self) -> Result<Snapshot, StorageError> {
+    fn snapshot(&self) -> Result<DiskSnapshot, StorageError> {
         self.read_disk().snapshot()
     }
 }
@@ -133,7 +133,12 @@ impl Read for MemoryEngine {
         self.read_disk().get(key)
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
         self.snapshot()?.scan(from, to, visit)
     }
 
@@ -141,7 +146,7 @@ impl Read for MemoryEngine {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         self.snapshot()?.scan_back(from, to, visit)
     }

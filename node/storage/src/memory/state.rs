@@ -6,7 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 
-use crate::{Batch, Durability, Op, Read, StorageError, View, Visitor};
+use crate::{Batch, Durability, Op, Read, ScanCallback, StorageError, View};
 
 /// The amount of reserved disk space that a simulated `DiskFull` error reports. The value is
 /// arbitrary.
@@ -21,7 +21,7 @@ struct UndoEntry {
 
 /// The contents of one simulated disk. The parent module documents its invariants.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Disk {
+pub(super) struct SimulatedDisk {
     live: OrdMap<Bytes, Bytes>,
     undo: Vec<UndoEntry>,
     batch_starts: Vec<usize>,
@@ -34,7 +34,7 @@ pub(super) struct Disk {
     pub(super) fail_next_write: Option<StorageError>,
 }
 
-impl Disk {
+impl SimulatedDisk {
     pub(super) fn unsynced(&self) -> usize {
         self.batch_starts.len()
     }
@@ -57,9 +57,9 @@ impl Disk {
         read_one(&self.live, &self.corrupted, key)
     }
 
-    pub(super) fn snapshot(&self) -> Result<Snapshot, StorageError> {
+    pub(super) fn snapshot(&self) -> Result<DiskSnapshot, StorageError> {
         self.check_poison()?;
-        Ok(Snapshot {
+        Ok(DiskSnapshot {
             map: self.live.clone(),
             corrupted: self.corrupted.clone(),
         })
@@ -204,16 +204,16 @@ impl Disk {
 /// An immutable snapshot of a simulated disk. It is cheap, because it shares the nodes of its
 /// persistent map with that disk.
 #[derive(Debug)]
-pub(super) struct Snapshot {
+pub(super) struct DiskSnapshot {
     map: OrdMap<Bytes, Bytes>,
     corrupted: OrdSet<Bytes>,
 }
 
-impl Snapshot {
+impl DiskSnapshot {
     fn visit<'a>(
         &self,
         entries: impl Iterator<Item = (&'a Bytes, &'a Bytes)>,
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         for (key, value) in entries {
             check_corruption(&self.corrupted, key)?;
@@ -225,12 +225,17 @@ impl Snapshot {
     }
 }
 
-impl Read for Snapshot {
+impl Read for DiskSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         read_one(&self.map, &self.corrupted, key)
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
         if from >= to {
             return Ok(());
         }
@@ -242,7 +247,7 @@ impl Read for Snapshot {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         if from >= to {
             return Ok(());
@@ -252,7 +257,7 @@ impl Read for Snapshot {
     }
 }
 
-impl View for Snapshot {}
+impl View for DiskSnapshot {}
 
 fn read_one(
     map: &OrdMap<Bytes, Bytes>,

@@ -4,7 +4,7 @@ use crate::LOG_FAMILY_FIRST;
 
 /// One of the two RocksDB column families of the store. The variants are in key order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Family {
+pub(crate) enum ColumnFamilyId {
     /// Long-lived records: all keys whose first byte is below `LOG_FAMILY_FIRST`.
     State,
     /// Short-lived records such as the Raft log: all keys whose first byte is at least
@@ -12,7 +12,7 @@ pub(crate) enum Family {
     Log,
 }
 
-impl Family {
+impl ColumnFamilyId {
     pub(crate) const ALL: [Self; 2] = [Self::State, Self::Log];
 
     /// Returns the column family that stores `key`.
@@ -42,20 +42,20 @@ mod tests {
     #[test]
     fn range_over_both_families_is_split_at_the_boundary() {
         assert_eq!(
-            Family::State.clip(b"a", &[0x90]),
+            ColumnFamilyId::State.clip(b"a", &[0x90]),
             Some((&b"a"[..], &[0x80][..]))
         );
         assert_eq!(
-            Family::Log.clip(b"a", &[0x90]),
+            ColumnFamilyId::Log.clip(b"a", &[0x90]),
             Some((&[0x80][..], &[0x90][..]))
         );
     }
 
     #[test]
     fn range_that_is_inverted_or_outside_the_family_clips_to_none() {
-        assert_eq!(Family::Log.clip(b"a", b"b"), None);
-        assert_eq!(Family::State.clip(&[0x80], &[0x90]), None);
-        assert_eq!(Family::State.clip(b"b", b"a"), None);
-        assert_eq!(Family::State.clip(b"a", b"a"), None);
+        assert_eq!(ColumnFamilyId::Log.clip(b"a", b"b"), None);
+        assert_eq!(ColumnFamilyId::State.clip(&[0x80], &[0x90]), None);
+        assert_eq!(ColumnFamilyId::State.clip(b"b", b"a"), None);
+        assert_eq!(ColumnFamilyId::State.clip(b"a", b"a"), None);
     }
 }

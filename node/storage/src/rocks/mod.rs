@@ -37,11 +37,11 @@ use rocksdb::{
     ColumnFamily, DBWithThreadMode, ReadOptions, SingleThreaded, WriteBatch, WriteOptions,
 };
 
-use crate::{Batch, DamagedRecord, Durability, Engine, Op, Read, StorageError, View, Visitor};
-use column_family::Family;
+use crate::{Batch, DamagedRecord, Durability, Engine, Op, Read, ScanCallback, StorageError, View};
+use column_family::ColumnFamilyId;
 use free_space::SpaceBudget;
 use reclaim_space::SpaceReclaimer;
-use scan::Direction;
+use scan::ScanDirection;
 
 pub use options::RocksOptions;
 pub use store::DiskEngine;
@@ -125,7 +125,7 @@ impl SharedDb {
         }
     }
 
-    fn family_handle(&self, family: Family) -> Result<&ColumnFamily, StorageError> {
+    fn family_handle(&self, family: ColumnFamilyId) -> Result<&ColumnFamily, StorageError> {
         let name = options::family_name(family);
         self.db.cf_handle(name).ok_or_else(|| StorageError::Format {
             detail: format!("column family {name} is missing"),
@@ -134,25 +134,27 @@ impl SharedDb {
 
     fn encode(&self, batch: &Batch) -> Result<WriteBatch, StorageError> {
         let [state, log] = [
-            self.family_handle(Family::State)?,
-            self.family_handle(Family::Log)?,
+            self.family_handle(ColumnFamilyId::State)?,
+            self.family_handle(ColumnFamilyId::Log)?,
         ];
         let handle = |family| match family {
-            Family::State => state,
-            Family::Log => log,
+            ColumnFamilyId::State => state,
+            ColumnFamilyId::Log => log,
         };
         let encoded_bytes = BATCH_HEADER_BYTES + batch.size_bytes() + BATCH_OP_BYTES * batch.len();
         let mut encoded = WriteBatch::with_capacity_bytes(encoded_bytes);
         encoded.put_log_data(wal::sync_mark(self.synced_to.load(Ordering::Acquire)));
         for op in batch {
             match op {
-                Op::Put { key, value } => encoded.put_cf(handle(Family::for_key(key)), key, value),
+                Op::Put { key, value } => {
+                    encoded.put_cf(handle(ColumnFamilyId::for_key(key)), key, value)
+                }
                 Op::PutPartial { .. } => {
                     unreachable!("only an engine with value files returns partial records")
                 }
-                Op::Delete { key } => encoded.delete_cf(handle(Family::for_key(key)), key),
+                Op::Delete { key } => encoded.delete_cf(handle(ColumnFamilyId::for_key(key)), key),
                 Op::DeleteRange { from, to } => {
-                    for family in Family::ALL {
+                    for family in ColumnFamilyId::ALL {
                         if let Some((from, to)) = family.clip(from, to) {
                             encoded.delete_range_cf(handle(family), from, to);
                         }
@@ -241,7 +243,7 @@ impl std::fmt::Debug for SharedDb {
 impl Read for RocksEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.inner.check_poison()?;
-        let family = self.inner.family_handle(Family::for_key(key))?;
+        let family = self.inner.family_handle(ColumnFamilyId::for_key(key))?;
         let value = self
             .inner
             .db
@@ -251,17 +253,22 @@ impl Read for RocksEngine {
             .map(Bytes::from))
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
-        scan::scan_latest(&self.inner, (from, to), Direction::Forward, visit)
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
+        scan::scan_latest(&self.inner, (from, to), ScanDirection::Forward, visit)
     }
 
     fn scan_back(
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
-        scan::scan_latest(&self.inner, (from, to), Direction::Backward, visit)
+        scan::scan_latest(&self.inner, (from, to), ScanDirection::Backward, visit)
     }
 }
 

@@ -5,7 +5,7 @@ use rocksdb::{
     Options,
 };
 
-use super::column_family::Family;
+use super::column_family::ColumnFamilyId;
 
 const MIB: u64 = 1 << 20;
 
@@ -99,10 +99,10 @@ impl RocksOptions {
 }
 
 /// Returns the name of a column family. The names are stored on disk, and must never change.
-pub(super) fn family_name(family: Family) -> &'static str {
+pub(super) fn family_name(family: ColumnFamilyId) -> &'static str {
     match family {
-        Family::State => "state",
-        Family::Log => "log",
+        ColumnFamilyId::State => "state",
+        ColumnFamilyId::Log => "log",
     }
 }
 
@@ -112,7 +112,7 @@ const UNUSED_FAMILY: &str = "default";
 /// Returns the names of all column families that a Meridian store may contain.
 pub(super) fn known_families() -> Vec<&'static str> {
     let mut names = vec![UNUSED_FAMILY];
-    names.extend(Family::ALL.map(family_name));
+    names.extend(ColumnFamilyId::ALL.map(family_name));
     names
 }
 
@@ -165,12 +165,12 @@ pub(super) fn family_descriptors(
 ) -> Vec<ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(to_usize(options.block_cache_bytes));
     let describe = |name: &&str| {
-        let family = Family::ALL
+        let family = ColumnFamilyId::ALL
             .into_iter()
             .find(|family| family_name(*family) == *name);
         let family_options = match family {
-            Some(Family::State) => state_family_options(options, &cache),
-            Some(Family::Log) => log_family_options(options, &cache),
+            Some(ColumnFamilyId::State) => state_family_options(options, &cache),
+            Some(ColumnFamilyId::Log) => log_family_options(options, &cache),
             None => Options::default(),
         };
         ColumnFamilyDescriptor::new(*name, family_options)

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use rocksdb::properties;
 
 use super::background::{self, FailureLog};
-use super::column_family::Family;
+use super::column_family::ColumnFamilyId;
 use super::free_space::FreeSpace;
 use super::{SharedDb, options};
 use crate::StorageError;
@@ -99,7 +99,7 @@ impl SharedDb {
     pub(super) fn reclaim_space(&self) -> Result<bool, StorageError> {
         let disk = FreeSpace::measure(&self.path)?;
         let is_low_on_space = disk.is_low(self.space.reserve_bytes());
-        for family in Family::ALL {
+        for family in ColumnFamilyId::ALL {
             let tables = self.table_stats(family)?;
             if let Some(range) = pick_range(&tables, is_low_on_space, disk.free_bytes) {
                 let handle = self.family_handle(family)?;
@@ -112,7 +112,7 @@ impl SharedDb {
 
     /// Returns the statistics of a column family's SST files. The write buffers are included as one
     /// more table, above all levels.
-    fn table_stats(&self, family: Family) -> Result<Vec<TableStats>, StorageError> {
+    fn table_stats(&self, family: ColumnFamilyId) -> Result<Vec<TableStats>, StorageError> {
         let handle = self.family_handle(family)?;
         let int_property = |name| {
             let found = self.db.property_int_value_cf(handle, name);
@@ -351,7 +351,11 @@ mod tests {
         batch.put(vec![1], "a");
         engine.write(&batch, Durability::Buffered).unwrap();
         let (db, all) = (&engine.inner.db, None::<&[u8]>);
-        db.compact_range_cf(engine.inner.family_handle(Family::State).unwrap(), all, all);
+        db.compact_range_cf(
+            engine.inner.family_handle(ColumnFamilyId::State).unwrap(),
+            all,
+            all,
+        );
         let nice = |stat: &str| stat.split(' ').nth(18).unwrap().to_owned();
         let threads = std::fs::read_dir("/proc/self/task").unwrap();
         let stats =

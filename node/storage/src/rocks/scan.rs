@@ -4,15 +4,15 @@ use std::ops::ControlFlow;
 
 use rocksdb::{ColumnFamily, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 
-use super::column_family::Family;
+use super::column_family::ColumnFamilyId;
 use super::{Db, SharedDb, errors};
-use crate::{StorageError, Visitor};
+use crate::{ScanCallback, StorageError};
 
 type RawIterator<'a> = DBRawIteratorWithThreadMode<'a, Db>;
 
 /// The order of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Direction {
+pub(super) enum ScanDirection {
     Forward,
     Backward,
 }
@@ -39,11 +39,11 @@ impl IteratorSource for SnapshotWithThreadMode<'_, Db> {
 pub(super) fn scan_latest(
     inner: &SharedDb,
     range: (&[u8], &[u8]),
-    direction: Direction,
-    visit: &mut Visitor<'_>,
+    direction: ScanDirection,
+    visit: &mut ScanCallback<'_>,
 ) -> Result<(), StorageError> {
     let (from, to) = range;
-    if Family::ALL
+    if ColumnFamilyId::ALL
         .iter()
         .all(|family| family.clip(from, to).is_some())
     {
@@ -58,12 +58,12 @@ pub(super) fn scan_source(
     inner: &SharedDb,
     source: &impl IteratorSource,
     (from, to): (&[u8], &[u8]),
-    direction: Direction,
-    visit: &mut Visitor<'_>,
+    direction: ScanDirection,
+    visit: &mut ScanCallback<'_>,
 ) -> Result<(), StorageError> {
     inner.check_poison()?;
-    let mut order = Family::ALL;
-    if direction == Direction::Backward {
+    let mut order = ColumnFamilyId::ALL;
+    if direction == ScanDirection::Backward {
         order.reverse();
     }
     for family in order {
@@ -84,20 +84,20 @@ pub(super) fn scan_source(
 
 fn visit_entries(
     mut entries: RawIterator<'_>,
-    direction: Direction,
-    visit: &mut Visitor<'_>,
+    direction: ScanDirection,
+    visit: &mut ScanCallback<'_>,
 ) -> Result<ControlFlow<()>, StorageError> {
     match direction {
-        Direction::Forward => entries.seek_to_first(),
-        Direction::Backward => entries.seek_to_last(),
+        ScanDirection::Forward => entries.seek_to_first(),
+        ScanDirection::Backward => entries.seek_to_last(),
     }
     while let Some((key, value)) = entries.item() {
         if visit(key, value).is_break() {
             return Ok(ControlFlow::Break(()));
         }
         match direction {
-            Direction::Forward => entries.next(),
-            Direction::Backward => entries.prev(),
+            ScanDirection::Forward => entries.next(),
+            ScanDirection::Backward => entries.prev(),
         }
     }
     // A failed iterator becomes invalid, just like one that has reached its end. Only the status

@@ -11,12 +11,12 @@ use bytes::Bytes;
 
 use super::background::{self, FailureLog};
 use super::free_space::FreeSpace;
-use super::value_files::DiskFiles;
+use super::value_files::DiskValueFiles;
 use super::{RocksEngine, RocksOptions};
-use crate::value_log::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueOptions};
+use crate::value_log::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueLogOptions};
 use crate::{
-    Batch, DamagedRecord, Durability, Engine, PartialRecord, PartialVisitor, Read, StorageError,
-    View, Visitor,
+    Batch, DamagedRecord, Durability, Engine, PartialRecord, PartialScanCallback, Read,
+    ScanCallback, StorageError, View,
 };
 
 /// The minimum size of a value that is stored in the value log (separate files for large values). A
@@ -65,8 +65,8 @@ impl DiskEngine {
     ) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let records = Arc::new(RocksEngine::open(path, options)?);
-        let files = Arc::new(DiskFiles::new(path, options.reserve_bytes));
-        let value_options = ValueOptions {
+        let files = Arc::new(DiskValueFiles::new(path, options.reserve_bytes));
+        let value_options = ValueLogOptions {
             locate,
             value_bytes_min: VALUE_BYTES_MIN,
             write_bytes_min: WRITE_BYTES_MIN,
@@ -98,7 +98,12 @@ impl Read for DiskEngine {
         self.engine.get(key)
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
         self.engine.scan(from, to, visit)
     }
 
@@ -106,7 +111,7 @@ impl Read for DiskEngine {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         self.engine.scan_back(from, to, visit)
     }
@@ -123,7 +128,7 @@ impl Read for DiskEngine {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut PartialVisitor<'_>,
+        visit: &mut PartialScanCallback<'_>,
     ) -> Result<(), StorageError> {
         self.engine.scan_partial(from, to, visit)
     }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::errors;
 use super::free_space::SpaceBudget;
-use crate::{FileBackend, StorageError};
+use crate::{StorageError, ValueFileBackend};
 
 /// The name of the subdirectory of the database that holds the value files.
 const DIR_NAME: &str = "values";
@@ -18,36 +18,36 @@ const EXTENSION: &str = "values";
 
 /// The maximum number of cached open files. They share the process's file descriptor limit with its
 /// sockets and SST files.
-const OPEN_MAX: usize = 64;
+const OPEN_FILES_MAX: usize = 64;
 
 /// The number of newest files that always stay open. Linux may forget a writeback error of a file
 /// that is closed between the write and the fsync.
-const CREATED_MAX: usize = 4;
+const NEWEST_OPEN_FILES_MAX: usize = 4;
 
 /// The assumed disk usage per byte of a value: one byte, and a second one while garbage collection
 /// copies the value.
-const AMPLIFICATION: u64 = 2;
+const SPACE_AMPLIFICATION: u64 = 2;
 
 /// The directory of value files on disk, with a cache of open file handles.
-pub(super) struct DiskFiles {
+pub(super) struct DiskValueFiles {
     dir: PathBuf,
     space: SpaceBudget,
     /// An LRU cache of open files. The most recently used file is last.
-    open: Mutex<VecDeque<(u32, Arc<File>)>>,
+    open_files: Mutex<VecDeque<(u32, Arc<File>)>>,
     /// Open handles to the most recently created files, oldest first.
-    created: Mutex<VecDeque<(u32, Arc<File>)>>,
+    newest_files: Mutex<VecDeque<(u32, Arc<File>)>>,
 }
 
-impl DiskFiles {
+impl DiskValueFiles {
     /// Creates the backend for the value files of the database in the directory `store`. A missing
     /// value directory is treated as empty until [`DiskValueFiles::create_dir`] is called.
     pub(super) fn new(store: &Path, reserve_bytes: u64) -> Self {
         let dir = store.join(DIR_NAME);
         Self {
-            space: SpaceBudget::new(&dir, reserve_bytes, AMPLIFICATION),
+            space: SpaceBudget::new(&dir, reserve_bytes, SPACE_AMPLIFICATION),
             dir,
-            open: Mutex::default(),
-            created: Mutex::default(),
+            open_files: Mutex::default(),
+            newest_files: Mutex::default(),
         }
     }
 
@@ -76,20 +76,20 @@ impl DiskFiles {
 
     /// Returns a handle to a file, and opens the file if it is not cached.
     fn file_handle(&self, number: u32) -> Result<Arc<File>, StorageError> {
-        if let Some((_, file)) = lock(&self.created)
+        if let Some((_, file)) = lock(&self.newest_files)
             .iter()
             .find(|(cached, _)| *cached == number)
         {
             return Ok(Arc::clone(file));
         }
-        let mut open = lock(&self.open);
+        let mut open = lock(&self.open_files);
         let index = open.iter().position(|(cached, _)| *cached == number);
         let file = match index.and_then(|index| open.remove(index)) {
             Some((_, file)) => file,
             None => Arc::new(self.open_file(number)?),
         };
         open.push_back((number, Arc::clone(&file)));
-        if open.len() > OPEN_MAX {
+        if open.len() > OPEN_FILES_MAX {
             open.pop_front();
         }
         Ok(file)
@@ -129,7 +129,7 @@ fn parse_file_number(path: &Path) -> Option<u32> {
         .ok()
 }
 
-impl FileBackend for DiskFiles {
+impl ValueFileBackend for DiskValueFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
         let fail = |error: std::io::Error| errors::from_io("list", &self.dir, &error);
         let mut files = Vec::new();
@@ -161,9 +161,9 @@ impl FileBackend for DiskFiles {
             self.remove(number);
             return Err(fail(error));
         }
-        let mut created = lock(&self.created);
+        let mut created = lock(&self.newest_files);
         created.push_back((number, Arc::new(file)));
-        if created.len() > CREATED_MAX {
+        if created.len() > NEWEST_OPEN_FILES_MAX {
             created.pop_front();
         }
         Ok(())
@@ -187,7 +187,7 @@ impl FileBackend for DiskFiles {
     }
 
     fn remove(&self, number: u32) {
-        for files in [&self.created, &self.open] {
+        for files in [&self.newest_files, &self.open_files] {
             lock(files).retain(|(cached, _)| *cached != number);
         }
         let path = self.path(number);
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn only_exhausted_disk_or_quota_is_reported_as_disk_full() {
         let store = tempfile::tempdir().unwrap();
-        let files = DiskFiles::new(store.path(), 0);
+        let files = DiskValueFiles::new(store.path(), 0);
         let error = |errno: Errno| files.write_error("create", store.path(), &errno.into());
         assert!(matches!(error(Errno::NOSPC), StorageError::DiskFull { .. }));
         assert!(matches!(error(Errno::DQUOT), StorageError::DiskFull { .. }));

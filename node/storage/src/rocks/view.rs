@@ -7,10 +7,10 @@ use bytes::Bytes;
 use rocksdb::{ReadOptions, SnapshotWithThreadMode};
 use self_cell::self_cell;
 
-use super::column_family::Family;
-use super::scan::{self, Direction};
+use super::column_family::ColumnFamilyId;
+use super::scan::{self, ScanDirection};
 use super::{Db, SharedDb, errors};
-use crate::{Read, StorageError, View, Visitor};
+use crate::{Read, ScanCallback, StorageError, View};
 
 type Snapshot<'a> = SnapshotWithThreadMode<'a, Db>;
 
@@ -44,7 +44,7 @@ impl Read for RocksView {
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
         let value = self.pinned.borrow_dependent().get_cf_opt(
-            inner.family_handle(Family::for_key(key))?,
+            inner.family_handle(ColumnFamilyId::for_key(key))?,
             key,
             options,
         );
@@ -53,12 +53,17 @@ impl Read for RocksView {
             .map(Bytes::from))
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
         scan::scan_source(
             self.pinned.borrow_owner(),
             self.pinned.borrow_dependent(),
             (from, to),
-            Direction::Forward,
+            ScanDirection::Forward,
             visit,
         )
     }
@@ -67,13 +72,13 @@ impl Read for RocksView {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         scan::scan_source(
             self.pinned.borrow_owner(),
             self.pinned.borrow_dependent(),
             (from, to),
-            Direction::Backward,
+            ScanDirection::Backward,
             visit,
         )
     }

@@ -27,7 +27,7 @@ pub(super) type KeysByFile = BTreeMap<u32, Vec<u8>>;
 /// The numbers restart at zero whenever the engine is opened, because a file gets entries only
 /// during the run that created it.
 #[derive(Debug, Default)]
-pub(super) struct BackReferences {
+pub(super) struct BackReferenceWriter {
     next_sequence: AtomicU64,
 }
 
@@ -48,7 +48,7 @@ pub(super) fn add_record(keys_by_file: &mut KeysByFile, key: &[u8], externals: &
     }
 }
 
-impl BackReferences {
+impl BackReferenceWriter {
     /// Adds to `batch` one index entry per value file, which lists the keys of the batch's records
     /// that point to that file.
     pub(super) fn add_to_batch(&self, keys_by_file: KeysByFile, batch: &mut Batch) {

@@ -31,11 +31,11 @@ pub struct DamagedRecord {
 /// The damaged records of one engine, by key.
 #[derive(Debug, Default)]
 pub(super) struct DamageList {
-    state: Mutex<State>,
+    state: Mutex<DamageListState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct DamageListState {
     records: BTreeMap<Bytes, DamagedRecord>,
     /// The last key that [`DamageList::next_keys`] returned.
     cursor: Option<Bytes>,
@@ -43,7 +43,7 @@ struct State {
 
 impl DamageList {
     // Lock poisoning can be ignored, because nothing panics while the lock is held.
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, DamageListState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

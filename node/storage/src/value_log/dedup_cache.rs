@@ -13,17 +13,17 @@ use super::pointer::ValuePointer;
 const ENTRIES_MAX: usize = 1 << 12;
 
 /// The checksum and the length of a value.
-type Fingerprint = (u32, u32);
+type ValueFingerprint = (u32, u32);
 
 /// A FIFO cache that maps the checksum and length of each recently written value to its location in
 /// a value file.
 #[derive(Debug, Default)]
 pub(super) struct DedupCache {
-    pointers: BTreeMap<Fingerprint, ValuePointer>,
+    pointers: BTreeMap<ValueFingerprint, ValuePointer>,
     order: VecDeque<ValuePointer>,
 }
 
-fn fingerprint(pointer: &ValuePointer) -> Fingerprint {
+fn fingerprint(pointer: &ValuePointer) -> ValueFingerprint {
     (pointer.checksum, pointer.len)
 }
 

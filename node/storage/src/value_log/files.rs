@@ -17,7 +17,7 @@ use super::pointer::{ValuePointer, corruption_error};
 use crate::StorageError;
 
 /// A directory of numbered value files, on disk or in memory.
-pub trait FileBackend: Send + Sync + 'static {
+pub trait ValueFileBackend: Send + Sync + 'static {
     /// Returns the number and length of each existing file.
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError>;
 
@@ -43,7 +43,7 @@ pub trait FileBackend: Send + Sync + 'static {
 /// A handle to one value file. Once garbage collection has marked the file as obsolete, it is
 /// deleted when the last reference to the handle is dropped.
 pub(super) struct ValueFile {
-    dir: Arc<dyn FileBackend>,
+    dir: Arc<dyn ValueFileBackend>,
     number: u32,
     is_obsolete: AtomicBool,
 }
@@ -96,14 +96,14 @@ pub(super) fn read_value(
 
 /// How much of a value file is known to be durable, and whether any fsync has failed.
 #[derive(Debug, Default)]
-struct SyncState {
+struct FsyncState {
     /// The number of a value file, and how many of its leading bytes are known to be durable.
     durable_prefix: Option<(u32, u64)>,
     /// The error of the first fsync that failed.
     failure: Option<StorageError>,
 }
 
-impl SyncState {
+impl FsyncState {
     fn covers(&self, pointer: ValuePointer) -> bool {
         let end = u64::from(pointer.offset) + u64::from(pointer.len);
         self.durable_prefix
@@ -126,13 +126,13 @@ struct ActiveFile {
 /// The value files of one engine. Appends, syncs, reads and deletes values, and finds duplicates of
 /// recent values.
 pub(super) struct ValueFiles {
-    dir: Arc<dyn FileBackend>,
+    dir: Arc<dyn ValueFileBackend>,
     file_bytes: u64,
     files: RwLock<PinnedFiles>,
     active: Mutex<ActiveFile>,
     /// Held during each fsync. Linux reports a writeback error to only one caller, so a concurrent
     /// or later fsync of the same file would succeed although its data is lost.
-    sync_state: Mutex<SyncState>,
+    sync_state: Mutex<FsyncState>,
     dedup: Mutex<DedupCache>,
 }
 
@@ -141,7 +141,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl ValueFiles {
-    pub(super) fn open(dir: Arc<dyn FileBackend>, file_bytes: u64) -> Result<Self, StorageError> {
+    pub(super) fn open(
+        dir: Arc<dyn ValueFileBackend>,
+        file_bytes: u64,
+    ) -> Result<Self, StorageError> {
         let numbers = dir.list()?.into_iter().map(|(number, _)| number);
         let files: BTreeMap<u32, Arc<ValueFile>> = numbers
             .map(|number| (number, Self::new_handle(&dir, number)))
@@ -160,7 +163,7 @@ impl ValueFiles {
         })
     }
 
-    fn new_handle(dir: &Arc<dyn FileBackend>, number: u32) -> Arc<ValueFile> {
+    fn new_handle(dir: &Arc<dyn ValueFileBackend>, number: u32) -> Arc<ValueFile> {
         Arc::new(ValueFile {
             dir: Arc::clone(dir),
             number,

@@ -53,7 +53,7 @@ const RECHECK_RECORDS_MAX: usize = 32;
 
 /// An estimate of the live data in one value file.
 #[derive(Clone, Copy, Debug, Default)]
-struct LiveEstimate {
+struct LiveDataEstimate {
     live_bytes: u64,
     /// The number of writes that the engine had received when the estimate was made.
     write_count: u64,
@@ -63,7 +63,7 @@ struct LiveEstimate {
 /// number.
 #[derive(Debug, Default)]
 pub(super) struct GcEstimates {
-    files: Mutex<BTreeMap<u32, LiveEstimate>>,
+    files: Mutex<BTreeMap<u32, LiveDataEstimate>>,
 }
 
 impl ValueLogEngine {
@@ -85,7 +85,7 @@ impl ValueLogEngine {
         let mut sealed = self.files.list_sealed()?;
         sealed.retain(|(file, _)| !self.damage.has_file(*file));
         let has_estimated = self.refresh_oldest_estimate(&sealed)?;
-        let victim = self.pick_victim(&sealed, is_low_on_space);
+        let victim = self.pick_file_to_collect(&sealed, is_low_on_space);
         if let Some(number) = victim {
             // If the file stays, it counts as fully live until its next estimate, so that the other
             // files are collected first.
@@ -125,7 +125,7 @@ impl ValueLogEngine {
             // files.
             let estimated = self.estimate_live_bytes(file);
             let live_bytes = *estimated.as_ref().unwrap_or(&bytes);
-            let estimate = LiveEstimate {
+            let estimate = LiveDataEstimate {
                 live_bytes,
                 write_count,
             };
@@ -135,13 +135,13 @@ impl ValueLogEngine {
         Ok(oldest.is_some())
     }
 
-    fn lock_estimates(&self) -> std::sync::MutexGuard<'_, BTreeMap<u32, LiveEstimate>> {
+    fn lock_estimates(&self) -> std::sync::MutexGuard<'_, BTreeMap<u32, LiveDataEstimate>> {
         let files = &self.gc_estimates.files;
         files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the file that is most worth collecting, or `None` if no file is worth it.
-    fn pick_victim(&self, sealed: &[(u32, u64)], is_low_on_space: bool) -> Option<u32> {
+    fn pick_file_to_collect(&self, sealed: &[(u32, u64)], is_low_on_space: bool) -> Option<u32> {
         let estimates = self.lock_estimates();
         let live_bytes = |(file, bytes): &(u32, u64)| match estimates.get(file) {
             Some(estimate) => estimate.live_bytes.min(*bytes),

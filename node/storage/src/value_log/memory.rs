@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::files::FileBackend;
+use super::files::ValueFileBackend;
 use super::pointer::corruption_error;
 use crate::StorageError;
 
 #[derive(Clone, Debug, Default)]
-struct File {
+struct MemoryValueFile {
     bytes: Vec<u8>,
     synced_len: usize,
     /// The offsets of the bytes that [`MemoryFiles::corrupt`] has inverted.
@@ -19,12 +19,12 @@ struct File {
 /// An in-memory directory of value files, with fault injection.
 #[derive(Debug, Default)]
 pub struct MemoryFiles {
-    files: Mutex<BTreeMap<u32, File>>,
+    files: Mutex<BTreeMap<u32, MemoryValueFile>>,
 }
 
 impl MemoryFiles {
     // Lock poisoning can be ignored, because nothing panics while the lock is held.
-    fn files(&self) -> MutexGuard<'_, BTreeMap<u32, File>> {
+    fn files(&self) -> MutexGuard<'_, BTreeMap<u32, MemoryValueFile>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -63,7 +63,7 @@ impl MemoryFiles {
     fn with_file<T>(
         &self,
         number: u32,
-        action: impl FnOnce(&mut File) -> T,
+        action: impl FnOnce(&mut MemoryValueFile) -> T,
     ) -> Result<T, StorageError> {
         let mut files = self.files();
         let missing = || corruption_error(format!("value file {number} is missing"));
@@ -71,9 +71,9 @@ impl MemoryFiles {
     }
 }
 
-impl FileBackend for MemoryFiles {
+impl ValueFileBackend for MemoryFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
-        let len = |file: &File| u64::try_from(file.bytes.len()).unwrap_or(u64::MAX);
+        let len = |file: &MemoryValueFile| u64::try_from(file.bytes.len()).unwrap_or(u64::MAX);
         let files = self.files();
         Ok(files
             .iter()
@@ -82,7 +82,7 @@ impl FileBackend for MemoryFiles {
     }
 
     fn create(&self, number: u32) -> Result<(), StorageError> {
-        let replaced = self.files().insert(number, File::default());
+        let replaced = self.files().insert(number, MemoryValueFile::default());
         assert!(
             replaced.is_none(),
             "internal error: a value file with this number already exists"

@@ -45,16 +45,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 
 use crate::BugSwitch;
-use crate::{Batch, Durability, Engine, PartialVisitor, Read, StorageError, View, Visitor};
-use back_references::BackReferences;
+use crate::{
+    Batch, Durability, Engine, PartialScanCallback, Read, ScanCallback, StorageError, View,
+};
+use back_references::BackReferenceWriter;
 use damage::DamageList;
 use files::{PinnedFiles, ValueFiles};
 use gc::GcEstimates;
 use relocation::RelocationTracker;
-use resolve::{ResolvedRecord, Resolver};
+use resolve::{PointerResolver, ResolvedRecord};
 
 pub use damage::DamagedRecord;
-pub use files::FileBackend;
+pub use files::ValueFileBackend;
 pub use memory::MemoryFiles;
 pub use partial::{DamagedValue, PartialRecord, checksum};
 
@@ -65,7 +67,7 @@ pub type ValueLocator =
 
 /// Options that determine which values are stored in the value log.
 #[derive(Clone, Copy, Debug)]
-pub struct ValueOptions {
+pub struct ValueLogOptions {
     /// Finds the large values in a record.
     pub locate: ValueLocator,
     /// The minimum size of a value in the value log. Shorter values stay inline in their records.
@@ -99,13 +101,13 @@ pub struct InjectedValueBugs {
 pub struct ValueLogEngine {
     records: Arc<dyn Engine>,
     files: ValueFiles,
-    options: ValueOptions,
+    options: ValueLogOptions,
     is_enabled: AtomicBool,
     /// Set when the state on disk is unknown, for example because the fsync of a value file failed.
     /// All later reads and writes then fail with `Poisoned`.
     has_failed: AtomicBool,
     relocation: RelocationTracker,
-    back_refs: BackReferences,
+    back_refs: BackReferenceWriter,
     gc_estimates: GcEstimates,
     damage: Arc<DamageList>,
     /// The number of writes so far. While it is unchanged, there is no new garbage to collect.
@@ -121,8 +123,8 @@ impl ValueLogEngine {
     /// [`StorageError::MissingValueFiles`] if a record refers to a file that does not exist.
     pub fn open(
         records: Arc<dyn Engine>,
-        dir: Arc<dyn FileBackend>,
-        options: ValueOptions,
+        dir: Arc<dyn ValueFileBackend>,
+        options: ValueLogOptions,
     ) -> Result<Self, StorageError> {
         let engine = Self {
             files: ValueFiles::open(dir, options.file_bytes)?,
@@ -131,7 +133,7 @@ impl ValueLogEngine {
             is_enabled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
             relocation: RelocationTracker::default(),
-            back_refs: BackReferences::default(),
+            back_refs: BackReferenceWriter::default(),
             gc_estimates: GcEstimates::default(),
             damage: Arc::default(),
             write_count: AtomicU64::new(0),
@@ -188,9 +190,9 @@ impl ValueLogEngine {
         })
     }
 
-    fn resolver<'a>(&'a self, files: &'a PinnedFiles) -> Resolver<'a> {
+    fn resolver<'a>(&'a self, files: &'a PinnedFiles) -> PointerResolver<'a> {
         let damage = &self.damage;
-        Resolver { files, damage }
+        PointerResolver { files, damage }
     }
 
     /// Reads the latest version of a record, together with its values from the value files.
@@ -266,9 +268,9 @@ impl<T: Fn(&[u8], &[u8]) -> Result<ResolvedRecord, StorageError>> ResolveFn for 
 /// Runs a scan of the underlying engine, and visits each record with its values filled in from the
 /// value files. Damaged values are replaced by placeholder bytes.
 fn visit_partial(
-    visit: &mut PartialVisitor<'_>,
+    visit: &mut PartialScanCallback<'_>,
     resolve: impl ResolveFn,
-    scan: impl FnOnce(&mut Visitor<'_>) -> Result<(), StorageError>,
+    scan: impl FnOnce(&mut ScanCallback<'_>) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     let mut outcome = Ok(());
     scan(&mut |key, record| {
@@ -294,9 +296,9 @@ fn visit_partial(
 /// Runs a scan and visits each record with its values filled in. Unlike in [`visit_partial`], a
 /// damaged value ends the scan with an error.
 fn visit_intact(
-    visit: &mut Visitor<'_>,
+    visit: &mut ScanCallback<'_>,
     resolve: impl ResolveFn,
-    scan: impl FnOnce(&mut Visitor<'_>) -> Result<(), StorageError>,
+    scan: impl FnOnce(&mut ScanCallback<'_>) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     let intact = |key: &[u8], record: &[u8]| {
         resolve(key, record)?
@@ -313,7 +315,12 @@ impl Read for ValueLogEngine {
             .transpose()
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
         let resolve = self.scan_resolver()?;
         visit_intact(visit, resolve, |visit_stored| {
             self.records.scan(from, to, visit_stored)
@@ -324,7 +331,7 @@ impl Read for ValueLogEngine {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         let resolve = self.scan_resolver()?;
         visit_intact(visit, resolve, |visit_stored| {
@@ -349,7 +356,7 @@ impl Read for ValueLogEngine {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut PartialVisitor<'_>,
+        visit: &mut PartialScanCallback<'_>,
     ) -> Result<(), StorageError> {
         let resolve = self.scan_resolver()?;
         visit_partial(visit, resolve, |visit_stored| {
@@ -405,7 +412,7 @@ struct ValueLogView {
 impl ValueLogView {
     fn resolver(&self) -> impl ResolveFn {
         let (files, damage) = (&self.pinned, &*self.damage);
-        move |key: &[u8], record: &[u8]| Resolver { files, damage }.resolve(key, record)
+        move |key: &[u8], record: &[u8]| PointerResolver { files, damage }.resolve(key, record)
     }
 
     fn get_resolved(&self, key: &[u8]) -> Result<Option<ResolvedRecord>, StorageError> {
@@ -427,7 +434,12 @@ impl Read for ValueLogView {
             .transpose()
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
         visit_intact(visit, self.resolver(), |visit_stored| {
             self.records.scan(from, to, visit_stored)
         })
@@ -437,7 +449,7 @@ impl Read for ValueLogView {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visitor<'_>,
+        visit: &mut ScanCallback<'_>,
     ) -> Result<(), StorageError> {
         visit_intact(visit, self.resolver(), |visit_stored| {
             self.records.scan_back(from, to, visit_stored)
@@ -460,7 +472,7 @@ impl Read for ValueLogView {
         &self,
         from: &[u8],
         to: &[u8],
-        visit: &mut PartialVisitor<'_>,
+        visit: &mut PartialScanCallback<'_>,
     ) -> Result<(), StorageError> {
         visit_partial(visit, self.resolver(), |visit_stored| {
             self.records.scan(from, to, visit_stored)

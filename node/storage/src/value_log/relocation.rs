@@ -24,12 +24,12 @@ use crate::{Batch, Op};
 /// to move their values to another file.
 #[derive(Debug, Default)]
 pub(super) struct RelocationTracker {
-    state: Mutex<State>,
+    state: Mutex<RelocationState>,
     write_finished: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct RelocationState {
     /// Selects the counter in `in_flight` that newly started writes increment. A thread that waits
     /// for earlier writes flips it, and then waits for the other counter to reach zero.
     epoch: bool,
@@ -40,7 +40,7 @@ struct State {
     unchanged: BTreeSet<Bytes>,
 }
 
-impl State {
+impl RelocationState {
     fn in_flight_mut(&mut self, epoch: bool) -> &mut usize {
         let [first, second] = &mut self.in_flight;
         if epoch { second } else { first }
@@ -62,12 +62,12 @@ impl State {
 }
 
 /// Counts a write as in flight until the guard is dropped.
-pub(super) struct WriteGuard<'a> {
+pub(super) struct InFlightWrite<'a> {
     tracker: &'a RelocationTracker,
     epoch: bool,
 }
 
-impl Drop for WriteGuard<'_> {
+impl Drop for InFlightWrite<'_> {
     fn drop(&mut self) {
         let mut state = self.tracker.state();
         let in_flight = state.in_flight_mut(self.epoch);
@@ -80,20 +80,20 @@ impl Drop for WriteGuard<'_> {
 
 impl RelocationTracker {
     // Lock poisoning can be ignored: only the underlying engine can panic while the lock is held.
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, RelocationState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers the start of a write, and keeps GC from rewriting the keys that `batch` changes
     /// with their old contents.
-    pub(super) fn begin_write(&self, batch: &Batch) -> WriteGuard<'_> {
+    pub(super) fn begin_write(&self, batch: &Batch) -> InFlightWrite<'_> {
         let mut state = self.state();
         if !state.unchanged.is_empty() {
             batch.iter().for_each(|op| state.mark_changed(op));
         }
         let epoch = state.epoch;
         *state.in_flight_mut(epoch) += 1;
-        WriteGuard {
+        InFlightWrite {
             tracker: self,
             epoch,
         }

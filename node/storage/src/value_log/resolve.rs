@@ -12,7 +12,7 @@ use crate::StorageError;
 /// Reads the values that records point to from a fixed set of value files, which cannot be deleted
 /// meanwhile.
 #[derive(Clone, Copy)]
-pub(super) struct Resolver<'a> {
+pub(super) struct PointerResolver<'a> {
     pub(super) files: &'a PinnedFiles,
     pub(super) damage: &'a DamageList,
 }
@@ -39,7 +39,7 @@ impl ResolvedRecord {
     }
 }
 
-impl Resolver<'_> {
+impl PointerResolver<'_> {
     /// Returns `true` if this resolver has every value file that `record` points to. The record
     /// must begin with a header of pointers.
     pub(super) fn has_all_files(self, record: &[u8]) -> Result<bool, StorageError> {

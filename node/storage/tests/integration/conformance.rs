@@ -15,7 +15,7 @@ use proptest::prelude::*;
 
 use crate::value_log_fixture;
 
-type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+type KeyValuePairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Runs `case` on a fresh engine of each kind.
 fn on_each_engine(case: impl Fn(&dyn Engine)) {
@@ -45,23 +45,26 @@ fn batch_of_puts(pairs: &[(&'static str, &'static str)]) -> Batch {
     batch
 }
 
-fn scan_forward(source: &(impl Read + ?Sized), from: &[u8], to: &[u8]) -> Pairs {
-    let mut found = Pairs::new();
+fn scan_forward(source: &(impl Read + ?Sized), from: &[u8], to: &[u8]) -> KeyValuePairs {
+    let mut found = KeyValuePairs::new();
     source
         .scan(from, to, &mut collect_into(&mut found, usize::MAX))
         .unwrap();
     found
 }
 
-fn scan_backward(source: &(impl Read + ?Sized), from: &[u8], to: &[u8]) -> Pairs {
-    let mut found = Pairs::new();
+fn scan_backward(source: &(impl Read + ?Sized), from: &[u8], to: &[u8]) -> KeyValuePairs {
+    let mut found = KeyValuePairs::new();
     source
         .scan_back(from, to, &mut collect_into(&mut found, usize::MAX))
         .unwrap();
     found
 }
 
-fn collect_into(found: &mut Pairs, limit: usize) -> impl FnMut(&[u8], &[u8]) -> ControlFlow<()> {
+fn collect_into(
+    found: &mut KeyValuePairs,
+    limit: usize,
+) -> impl FnMut(&[u8], &[u8]) -> ControlFlow<()> {
     move |key, value| {
         found.push((key.to_vec(), value.to_vec()));
         if found.len() == limit {
@@ -72,7 +75,7 @@ fn collect_into(found: &mut Pairs, limit: usize) -> impl FnMut(&[u8], &[u8]) -> 
     }
 }
 
-fn keys(pairs: &Pairs) -> Vec<&[u8]> {
+fn keys(pairs: &KeyValuePairs) -> Vec<&[u8]> {
     pairs.iter().map(|(key, _)| key.as_slice()).collect()
 }
 
@@ -130,12 +133,12 @@ fn scans_are_ordered_half_open_and_stop_where_the_visitor_breaks() {
             .unwrap();
         assert_eq!(keys(&scan_forward(engine, b"a", b"d")), [b"a", b"b", b"c"]);
         assert_eq!(keys(&scan_backward(engine, b"a", b"d")), [b"c", b"b", b"a"]);
-        let mut found = Pairs::new();
+        let mut found = KeyValuePairs::new();
         engine
             .scan(b"b", b"z", &mut collect_into(&mut found, 2))
             .unwrap();
         assert_eq!(keys(&found), [b"b", b"c"]);
-        let mut found = Pairs::new();
+        let mut found = KeyValuePairs::new();
         engine
             .scan_back(b"a", b"z", &mut collect_into(&mut found, 1))
             .unwrap();
@@ -254,15 +257,15 @@ fn size_grows_with_the_written_data() {
 
 /// One step of the property tests that compare an engine with a plain ordered map.
 #[derive(Debug, Clone)]
-enum Step {
-    Write(Vec<Change>, bool),
+enum EngineTestStep {
+    Write(Vec<BatchChange>, bool),
     Scan(Vec<u8>, Vec<u8>, usize),
     TakeView,
     ReadView,
 }
 
 #[derive(Debug, Clone)]
-enum Change {
+enum BatchChange {
     Put(Vec<u8>, Vec<u8>),
     Delete(Vec<u8>),
     DeleteRange(Vec<u8>, Vec<u8>),
@@ -277,26 +280,26 @@ fn arb_key() -> impl Strategy<Value = Vec<u8>> {
     )
 }
 
-fn arb_change() -> impl Strategy<Value = Change> {
+fn arb_change() -> impl Strategy<Value = BatchChange> {
     prop_oneof![
-        6 => (arb_key(), prop::collection::vec(any::<u8>(), 0..6)).prop_map(|(key, value)| Change::Put(key, value)),
-        2 => arb_key().prop_map(Change::Delete),
-        1 => (arb_key(), arb_key()).prop_map(|(from, to)| Change::DeleteRange(from, to)),
+        6 => (arb_key(), prop::collection::vec(any::<u8>(), 0..6)).prop_map(|(key, value)| BatchChange::Put(key, value)),
+        2 => arb_key().prop_map(BatchChange::Delete),
+        1 => (arb_key(), arb_key()).prop_map(|(from, to)| BatchChange::DeleteRange(from, to)),
     ]
 }
 
-fn arb_step() -> impl Strategy<Value = Step> {
+fn arb_step() -> impl Strategy<Value = EngineTestStep> {
     prop_oneof![
-        4 => (prop::collection::vec(arb_change(), 0..8), any::<bool>()).prop_map(|(ops, sync)| Step::Write(ops, sync)),
-        3 => (arb_key(), arb_key(), 1_usize..6).prop_map(|(from, to, limit)| Step::Scan(from, to, limit)),
-        1 => Just(Step::TakeView),
-        1 => Just(Step::ReadView),
+        4 => (prop::collection::vec(arb_change(), 0..8), any::<bool>()).prop_map(|(ops, sync)| EngineTestStep::Write(ops, sync)),
+        3 => (arb_key(), arb_key(), 1_usize..6).prop_map(|(from, to, limit)| EngineTestStep::Scan(from, to, limit)),
+        1 => Just(EngineTestStep::TakeView),
+        1 => Just(EngineTestStep::ReadView),
     ]
 }
 
-type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+type OrderedMapModel = BTreeMap<Vec<u8>, Vec<u8>>;
 
-fn model_range(model: &Model, from: &[u8], to: &[u8]) -> Pairs {
+fn model_range(model: &OrderedMapModel, from: &[u8], to: &[u8]) -> KeyValuePairs {
     let inside = |key: &[u8]| from <= key && key < to;
     model
         .iter()
@@ -305,19 +308,19 @@ fn model_range(model: &Model, from: &[u8], to: &[u8]) -> Pairs {
         .collect()
 }
 
-fn apply(changes: &[Change], model: &mut Model) -> Batch {
+fn apply(changes: &[BatchChange], model: &mut OrderedMapModel) -> Batch {
     let mut batch = Batch::new();
     for change in changes {
         match change.clone() {
-            Change::Put(key, value) => {
+            BatchChange::Put(key, value) => {
                 model.insert(key.clone(), value.clone());
                 batch.put(key, value);
             }
-            Change::Delete(key) => {
+            BatchChange::Delete(key) => {
                 model.remove(&key);
                 batch.delete(key);
             }
-            Change::DeleteRange(from, to) => {
+            BatchChange::DeleteRange(from, to) => {
                 model.retain(|key, _| !(from <= *key && *key < to));
                 batch.delete_range(from, to);
             }
@@ -326,7 +329,7 @@ fn apply(changes: &[Change], model: &mut Model) -> Batch {
     batch
 }
 
-fn assert_matches_model(source: &(impl Read + ?Sized), model: &Model) {
+fn assert_matches_model(source: &(impl Read + ?Sized), model: &OrderedMapModel) {
     let mut expected = model_range(model, &[], &prefix_end(&[]));
     assert_eq!(scan_forward(source, &[], &prefix_end(&[])), expected);
     for (key, value) in &expected {
@@ -338,13 +341,13 @@ fn assert_matches_model(source: &(impl Read + ?Sized), model: &Model) {
 
 /// Runs `steps` on the engine and on a model, and asserts that they agree. `before_step` runs the
 /// engine's background work before each step.
-fn compare_with_model(engine: &dyn Engine, steps: &[Step], before_step: &dyn Fn()) {
-    let mut model = Model::new();
+fn compare_with_model(engine: &dyn Engine, steps: &[EngineTestStep], before_step: &dyn Fn()) {
+    let mut model = OrderedMapModel::new();
     let mut view = (engine.view().unwrap(), model.clone());
     for step in steps {
         before_step();
         match step {
-            Step::Write(changes, sync) => {
+            EngineTestStep::Write(changes, sync) => {
                 let durability = if *sync {
                     Durability::Synced
                 } else {
@@ -354,17 +357,17 @@ fn compare_with_model(engine: &dyn Engine, steps: &[Step], before_step: &dyn Fn(
                     .write(&apply(changes, &mut model), durability)
                     .unwrap();
             }
-            Step::Scan(from, to, limit) => {
+            EngineTestStep::Scan(from, to, limit) => {
                 let mut expected = model_range(&model, from, to);
                 expected.truncate(*limit);
-                let mut found = Pairs::new();
+                let mut found = KeyValuePairs::new();
                 engine
                     .scan(from, to, &mut collect_into(&mut found, *limit))
                     .unwrap();
                 assert_eq!(found, expected);
             }
-            Step::TakeView => view = (engine.view().unwrap(), model.clone()),
-            Step::ReadView => assert_matches_model(&*view.0, &view.1),
+            EngineTestStep::TakeView => view = (engine.view().unwrap(), model.clone()),
+            EngineTestStep::ReadView => assert_matches_model(&*view.0, &view.1),
         }
     }
     assert_matches_model(engine, &model);

@@ -101,7 +101,7 @@ fn count_recovered(engine: &RocksEngine, total: u8) -> u8 {
 }
 
 #[derive(Debug, PartialEq)]
-enum OpenOutcome {
+enum RecoveryResult {
     /// The engine opens, and has recovered this many batches.
     Recovered(u8),
     /// The engine opens only with the option `accept_torn_log`, and has then recovered this many
@@ -111,7 +111,7 @@ enum OpenOutcome {
     Corrupt,
 }
 
-fn try_open(dir: &Path, total: u8) -> OpenOutcome {
+fn try_open(dir: &Path, total: u8) -> RecoveryResult {
     match RocksEngine::open(dir, &options()) {
         Ok(engine) => {
             let found = count_recovered(&engine, total);
@@ -122,19 +122,19 @@ fn try_open(dir: &Path, total: u8) -> OpenOutcome {
                 reopened.get(&[b'k', total]).unwrap().is_some(),
                 "not writable afterwards"
             );
-            OpenOutcome::Recovered(found)
+            RecoveryResult::Recovered(found)
         }
         Err(StorageError::Torn { .. }) => {
             let accepting = RocksOptions {
                 accept_torn_log: true,
                 ..options()
             };
-            OpenOutcome::Ambiguous(count_recovered(
+            RecoveryResult::Ambiguous(count_recovered(
                 &RocksEngine::open(dir, &accepting).unwrap(),
                 total,
             ))
         }
-        Err(StorageError::Corruption { .. }) => OpenOutcome::Corrupt,
+        Err(StorageError::Corruption { .. }) => RecoveryResult::Corrupt,
         Err(error) => panic!("{error}"),
     }
 }
@@ -148,72 +148,72 @@ fn zero_sector_in(log: &mut [u8], batch: usize, ends: &[usize]) {
     log[sector..sector + SECTOR_BYTES].fill(0);
 }
 
-const CASES: &[(&str, WalMutation, OpenOutcome)] = &[
-    ("untouched", |_, _| {}, OpenOutcome::Recovered(10)),
+const CASES: &[(&str, WalMutation, RecoveryResult)] = &[
+    ("untouched", |_, _| {}, RecoveryResult::Recovered(10)),
     (
         "cut between records",
         |log, ends| log.truncate(ends[7]),
-        OpenOutcome::Recovered(7),
+        RecoveryResult::Recovered(7),
     ),
     (
         "cut in a head",
         |log, ends| log.truncate(ends[7] + 3),
-        OpenOutcome::Recovered(7),
+        RecoveryResult::Recovered(7),
     ),
     (
         "cut in a record",
         |log, ends| log.truncate(ends[7] + 99),
-        OpenOutcome::Recovered(7),
+        RecoveryResult::Recovered(7),
     ),
     (
         "last byte missing",
         |log, ends| log.truncate(ends[10] - 1),
-        OpenOutcome::Recovered(9),
+        RecoveryResult::Recovered(9),
     ),
     (
         "longer than what was written",
         |log, _| log.resize(9 * SECTOR_BYTES * 8, 0),
-        OpenOutcome::Recovered(10),
+        RecoveryResult::Recovered(10),
     ),
     (
         "zeros from a sector on",
         |log, ends| log[ends[7].next_multiple_of(SECTOR_BYTES)..].fill(0),
-        OpenOutcome::Recovered(7),
+        RecoveryResult::Recovered(7),
     ),
     (
         "a sector missing, and whole records behind it",
         |log, ends| zero_sector_in(log, 6, ends),
-        OpenOutcome::Recovered(6),
+        RecoveryResult::Recovered(6),
     ),
     (
         "other bytes behind the end",
         |log, _| log.extend([0xa7; 600]),
-        OpenOutcome::Ambiguous(10),
+        RecoveryResult::Ambiguous(10),
     ),
     (
         "a flipped byte in the last record",
         |log, ends| log[ends[9] + 50] ^= 1,
-        OpenOutcome::Ambiguous(9),
+        RecoveryResult::Ambiguous(9),
     ),
     (
         "a wrong length of the last record",
         |log, ends| log[ends[9] + 5] ^= 8,
-        OpenOutcome::Ambiguous(9),
+        RecoveryResult::Ambiguous(9),
     ),
     (
         "a flipped byte in a synced record",
         |log, ends| log[ends[2] + 50] ^= 1,
-        OpenOutcome::Corrupt,
+        RecoveryResult::Corrupt,
     ),
     (
         "a wrong length of a synced record",
         |log, ends| log[ends[2] + 5] ^= 8,
-        OpenOutcome::Corrupt,
+        RecoveryResult::Corrupt,
     ),
     (
         "a sector of a synced record missing",
         |log, ends| zero_sector_in(log, 4, ends),
-        OpenOutcome::Corrupt,
+        RecoveryResult::Corrupt,
     ),
 ];
 
@@ -228,7 +228,7 @@ fn crash_loses_the_last_unsynced_batches_and_corruption_is_an_error() {
         mutate(&mut log, &ends);
         fs::write(&path, &log).unwrap();
         assert_eq!(try_open(dir.path(), BATCHES), *expected, "{name}");
-        if *expected == OpenOutcome::Corrupt {
+        if *expected == RecoveryResult::Corrupt {
             assert_eq!(
                 fs::read(&path).unwrap(),
                 log,
@@ -293,7 +293,7 @@ fn truncated_older_wal_file_also_discards_the_newer_file() {
         let found = try_open(store.dir.path(), store.batches);
         assert_eq!(
             found,
-            OpenOutcome::Recovered(store.batches - 2),
+            RecoveryResult::Recovered(store.batches - 2),
             "{extra_bytes} bytes of the last batch"
         );
     }
@@ -307,7 +307,7 @@ fn truncated_older_wal_file_is_corruption_if_it_was_synced() {
         let found = try_open(store.dir.path(), store.batches);
         assert_eq!(
             found,
-            OpenOutcome::Corrupt,
+            RecoveryResult::Corrupt,
             "{extra_bytes} bytes of the last batch"
         );
     }
@@ -326,7 +326,7 @@ fn torn_manifest_edit_is_discarded() {
         fs::write(&path, manifest).unwrap();
         assert_eq!(
             try_open(dir.path(), BATCHES),
-            OpenOutcome::Recovered(BATCHES),
+            RecoveryResult::Recovered(BATCHES),
             "lost {payload_bytes}"
         );
     }
@@ -336,19 +336,19 @@ fn torn_manifest_edit_is_discarded() {
 /// opens, and a torn tail is truncated, but any other damage could be either a crash or corruption.
 #[test]
 fn wal_without_sync_marks_from_the_previous_release_opens() {
-    let cases: &[(WalMutation, OpenOutcome)] = &[
-        (|_, _| {}, OpenOutcome::Recovered(10)),
+    let cases: &[(WalMutation, RecoveryResult)] = &[
+        (|_, _| {}, RecoveryResult::Recovered(10)),
         (
             |log, ends| log.truncate(ends[7] + 99),
-            OpenOutcome::Recovered(7),
+            RecoveryResult::Recovered(7),
         ),
         (
             |log, ends| log[ends[2] + 50] ^= 1,
-            OpenOutcome::Ambiguous(2),
+            RecoveryResult::Ambiguous(2),
         ),
         (
             |log, ends| zero_sector_in(log, 4, ends),
-            OpenOutcome::Ambiguous(4),
+            RecoveryResult::Ambiguous(4),
         ),
     ];
     for (index, (mutate, expected)) in cases.iter().enumerate() {

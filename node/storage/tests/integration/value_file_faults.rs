@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_storage::{
-    Batch, Durability, Engine, FileBackend, InjectedValueBugs, MemoryFiles, Op, PartialRecord,
-    Read, StorageError, ValueLogEngine, checksum, prefix_end,
+    Batch, Durability, Engine, InjectedValueBugs, MemoryFiles, Op, PartialRecord, Read,
+    StorageError, ValueFileBackend, ValueLogEngine, checksum, prefix_end,
 };
 
-use crate::value_log_fixture::Disk;
+use crate::value_log_fixture::ValueLogDisk;
 
-fn open(disk: &Disk) -> ValueLogEngine {
+fn open(disk: &ValueLogDisk) -> ValueLogEngine {
     disk.open(InjectedValueBugs::default())
 }
 
@@ -45,7 +45,7 @@ fn churn(engine: &ValueLogEngine) {
     }
 }
 
-fn stored_records(disk: &Disk) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn stored_records(disk: &ValueLogDisk) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut all = Vec::new();
     let mut add = |key: &[u8], record: &[u8]| {
         all.push((key.to_vec(), record.to_vec()));
@@ -55,7 +55,7 @@ fn stored_records(disk: &Disk) -> Vec<(Vec<u8>, Vec<u8>)> {
     all
 }
 
-fn file_numbers(disk: &Disk) -> Vec<u32> {
+fn file_numbers(disk: &ValueLogDisk) -> Vec<u32> {
     let files = disk.files.list().unwrap();
     files.into_iter().map(|(number, _)| number).collect()
 }
@@ -67,7 +67,7 @@ fn damaged_keys(engine: &ValueLogEngine) -> Vec<Bytes> {
 
 #[test]
 fn open_fails_without_writing_if_a_referenced_file_is_missing() {
-    let disk = Disk::default();
+    let disk = ValueLogDisk::default();
     let engine = open(&disk);
     put(&engine, 1, b"first value!");
     put(&engine, 1, b"second entry");
@@ -84,7 +84,7 @@ fn open_fails_without_writing_if_a_referenced_file_is_missing() {
 
 #[test]
 fn back_references_of_a_file_collected_before_a_crash_are_dropped() {
-    let disk = Disk::default();
+    let disk = ValueLogDisk::default();
     let engine = open(&disk);
     put(&engine, 1, b"first value!");
     put(&engine, 1, b"second entry");
@@ -98,7 +98,7 @@ fn back_references_of_a_file_collected_before_a_crash_are_dropped() {
 
 #[test]
 fn gc_skips_and_reports_a_damaged_file_until_the_record_is_replaced() {
-    let disk = Disk::default();
+    let disk = ValueLogDisk::default();
     let engine = open(&disk);
     put(&engine, 1, b"aaaaaabbbbbb");
     put(&engine, 2, b"aaaaaacccccc");
@@ -118,8 +118,8 @@ fn gc_skips_and_reports_a_damaged_file_until_the_record_is_replaced() {
 
 /// Returns a store in which the first half of the record of key 1 is damaged, together with that
 /// record as read with placeholder bytes for the damaged half.
-fn half_damaged_store() -> (Disk, ValueLogEngine, PartialRecord) {
-    let disk = Disk::default();
+fn half_damaged_store() -> (ValueLogDisk, ValueLogEngine, PartialRecord) {
+    let disk = ValueLogDisk::default();
     let engine = open(&disk);
     put(&engine, 1, b"aaaaaabbbbbb");
     let mut first = [0];
@@ -168,27 +168,30 @@ fn value_restored_and_relocated_before_its_write_back_is_kept() {
     assert_eq!(engine.get(&[1]).unwrap().unwrap(), "aaaaaabbbbbb");
 }
 
-type Hook = Mutex<Option<Box<dyn FnOnce() -> Result<(), StorageError> + Send>>>;
+type FileOperationHook = Mutex<Option<Box<dyn FnOnce() -> Result<(), StorageError> + Send>>>;
 
 /// In-memory value files that run a one-shot hook before the next `create`, `append` or `sync`.
 #[derive(Default)]
 struct HookedFiles {
     files: MemoryFiles,
-    on_create: Hook,
-    on_append: Hook,
-    on_sync: Hook,
+    on_create: FileOperationHook,
+    on_append: FileOperationHook,
+    on_sync: FileOperationHook,
 }
 
-fn run_hook(hook: &Hook) -> Result<(), StorageError> {
+fn run_hook(hook: &FileOperationHook) -> Result<(), StorageError> {
     let hook = hook.lock().unwrap().take();
     hook.map_or(Ok(()), |hook| hook())
 }
 
-fn set_hook(hook: &Hook, run: impl FnOnce() -> Result<(), StorageError> + Send + 'static) {
+fn set_hook(
+    hook: &FileOperationHook,
+    run: impl FnOnce() -> Result<(), StorageError> + Send + 'static,
+) {
     *hook.lock().unwrap() = Some(Box::new(run));
 }
 
-impl FileBackend for HookedFiles {
+impl ValueFileBackend for HookedFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
         self.files.list()
     }
@@ -216,7 +219,7 @@ impl FileBackend for HookedFiles {
 
 #[test]
 fn write_that_overlaps_a_failed_fsync_is_not_acknowledged() {
-    let (disk, files) = (Disk::default(), Arc::new(HookedFiles::default()));
+    let (disk, files) = (ValueLogDisk::default(), Arc::new(HookedFiles::default()));
     let engine = Arc::new(disk.open_with_files(files.clone()).unwrap());
     let (started, second) = std::sync::mpsc::channel();
     let (hooked, other) = (Arc::clone(&files), Arc::clone(&engine));
@@ -245,7 +248,7 @@ fn write_that_overlaps_a_failed_fsync_is_not_acknowledged() {
 
 #[test]
 fn write_to_a_full_disk_can_be_retried_and_wastes_no_file() {
-    let (disk, files) = (Disk::default(), Arc::new(HookedFiles::default()));
+    let (disk, files) = (ValueLogDisk::default(), Arc::new(HookedFiles::default()));
     let engine = disk.open_with_files(files.clone()).unwrap();
     let full = StorageError::DiskFull {
         free_bytes: 0,

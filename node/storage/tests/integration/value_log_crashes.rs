@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use meridian_storage::{
-    Batch, BugSwitch, Durability, Engine, FileBackend, InjectedValueBugs, Read, StorageError,
+    Batch, BugSwitch, Durability, Engine, InjectedValueBugs, Read, StorageError, ValueFileBackend,
     ValueLogEngine, prefix_end,
 };
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
 
 use crate::value_log_fixture;
-use crate::value_log_fixture::Disk;
+use crate::value_log_fixture::ValueLogDisk;
 
-type State = BTreeMap<u8, Vec<u8>>;
+type StoreContents = BTreeMap<u8, Vec<u8>>;
 
 #[derive(Clone, Debug)]
-enum Step {
+enum CrashTestStep {
     /// Writes a batch of keys and values, where `None` deletes the key. The flag specifies whether
     /// the write is synced.
     Write(Vec<(u8, Option<Vec<u8>>)>, bool),
@@ -25,18 +25,18 @@ enum Step {
     Crash(usize),
 }
 
-fn arb_step() -> impl Strategy<Value = Step> {
+fn arb_step() -> impl Strategy<Value = CrashTestStep> {
     let value = prop::option::weighted(0.8, prop::collection::vec(any::<u8>(), 0..12));
     let changes = prop::collection::vec((0..6_u8, value), 1..4);
     prop_oneof![
-        6 => (changes, any::<bool>()).prop_map(|(changes, synced)| Step::Write(changes, synced)),
-        3 => any::<bool>().prop_map(Step::Collect),
-        1 => (0..6_usize).prop_map(Step::Crash),
+        6 => (changes, any::<bool>()).prop_map(|(changes, synced)| CrashTestStep::Write(changes, synced)),
+        3 => any::<bool>().prop_map(CrashTestStep::Collect),
+        1 => (0..6_usize).prop_map(CrashTestStep::Crash),
     ]
 }
 
-fn read_state(engine: &ValueLogEngine) -> Result<State, StorageError> {
-    let mut state = State::new();
+fn read_state(engine: &ValueLogEngine) -> Result<StoreContents, StorageError> {
+    let mut state = StoreContents::new();
     engine.scan(&[], &prefix_end(&[]), &mut |key, value| {
         state.extend(key.first().map(|key| (*key, value.to_vec())));
         ControlFlow::Continue(())
@@ -46,14 +46,17 @@ fn read_state(engine: &ValueLogEngine) -> Result<State, StorageError> {
 
 /// Runs `steps`, and checks that every crash recovers a state that existed at or after the last
 /// sync, and that garbage collection never loses a live value.
-fn run_steps(steps: &[Step], injected_bugs: InjectedValueBugs) -> Result<(), TestCaseError> {
+fn run_steps(
+    steps: &[CrashTestStep],
+    injected_bugs: InjectedValueBugs,
+) -> Result<(), TestCaseError> {
     let to_failure = |error: StorageError| TestCaseError::fail(error.to_string());
-    let disk = Disk::default();
+    let disk = ValueLogDisk::default();
     let mut engine = disk.open(injected_bugs);
-    let mut states = vec![State::new()];
+    let mut states = vec![StoreContents::new()];
     for step in steps {
         match step {
-            Step::Write(changes, synced) => {
+            CrashTestStep::Write(changes, synced) => {
                 let (mut batch, mut state) = (Batch::new(), states.last().cloned().unwrap());
                 for (key, value) in changes {
                     if let Some(value) = value {
@@ -75,12 +78,12 @@ fn run_steps(steps: &[Step], injected_bugs: InjectedValueBugs) -> Result<(), Tes
                 }
                 states.push(state);
             }
-            Step::Collect(is_low_on_space) => drop(
+            CrashTestStep::Collect(is_low_on_space) => drop(
                 engine
                     .collect_garbage(*is_low_on_space, &mut || {})
                     .map_err(to_failure)?,
             ),
-            Step::Crash(kept) => {
+            CrashTestStep::Crash(kept) => {
                 disk.crash(*kept);
                 engine = disk.open(injected_bugs);
                 let state = read_state(&engine).map_err(to_failure)?;
@@ -143,7 +146,7 @@ fn put(engine: &ValueLogEngine, keys: &[u8], value: &[u8]) {
 
 #[test]
 fn value_shared_by_many_records_is_written_once() {
-    let disk = Disk::default();
+    let disk = ValueLogDisk::default();
     let engine = disk.open(InjectedValueBugs::default());
     put(&engine, &[1, 2, 3], b"what is said");
     put(&engine, &[4], b"what is said");
@@ -153,7 +156,7 @@ fn value_shared_by_many_records_is_written_once() {
 
 #[test]
 fn only_the_active_file_remains_after_all_records_are_deleted() {
-    let disk = Disk::default();
+    let disk = ValueLogDisk::default();
     let engine = disk.open(InjectedValueBugs::default());
     for round in 0..20 {
         put(&engine, &[1], format!("{round:06}{round:06}").as_bytes());
@@ -168,7 +171,7 @@ fn only_the_active_file_remains_after_all_records_are_deleted() {
 
 #[test]
 fn record_with_the_empty_key_keeps_its_file_alive() {
-    let engine = Disk::default().open(InjectedValueBugs::default());
+    let engine = ValueLogDisk::default().open(InjectedValueBugs::default());
     let mut batch = Batch::new();
     batch.put(Vec::new(), b"what is said".to_vec());
     engine.write(&batch, Durability::Synced).unwrap();
@@ -179,7 +182,7 @@ fn record_with_the_empty_key_keeps_its_file_alive() {
 
 #[test]
 fn view_keeps_collected_files_readable_until_it_is_dropped() {
-    let disk = Disk::default();
+    let disk = ValueLogDisk::default();
     let engine = disk.open(InjectedValueBugs::default());
     put(&engine, &[1], b"what is said");
     let view = engine.view().unwrap();
@@ -199,7 +202,7 @@ fn view_keeps_collected_files_readable_until_it_is_dropped() {
 /// collects the other file.
 #[test]
 fn back_references_survive_a_restart_and_a_relocation() {
-    let disk = Disk::default();
+    let disk = ValueLogDisk::default();
     let engine = disk.open(InjectedValueBugs::default());
     for (key, value) in [
         (1, b"aaaaaacccccc"),
@@ -221,7 +224,7 @@ fn back_references_survive_a_restart_and_a_relocation() {
 
 #[test]
 fn reading_a_damaged_value_returns_corruption() {
-    let disk = Disk::default();
+    let disk = ValueLogDisk::default();
     let engine = disk.open(InjectedValueBugs::default());
     put(&engine, &[1], b"what is said");
     disk.files.corrupt(0, 3);
@@ -235,11 +238,11 @@ fn reading_a_damaged_value_returns_corruption() {
 
 #[test]
 fn values_stay_inline_until_the_value_log_is_enabled() {
-    let disk = Disk::default();
+    let disk = ValueLogDisk::default();
     let records = disk.records.clone();
     let before = disk.open(InjectedValueBugs::default());
     drop(before);
-    let options = meridian_storage::ValueOptions {
+    let options = meridian_storage::ValueLogOptions {
         locate: value_log_fixture::locate,
         value_bytes_min: 2,
         write_bytes_min: 1,

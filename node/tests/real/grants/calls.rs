@@ -52,7 +52,7 @@ impl Decoder for RawCodec {
 
 /// The permission that an RPC requires from its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Needs {
+pub(super) enum RequiredPermission {
     Nothing,
     /// Any authenticated identity.
     Identity,
@@ -134,11 +134,11 @@ pub(super) fn transact(stamp: Bytes) -> kv::TransactRequest {
 }
 
 /// An RPC's path, an encoded request, and the permission that the request requires.
-type CallCase = (&'static str, Vec<u8>, Needs);
+type RpcCase = (&'static str, Vec<u8>, RequiredPermission);
 
 /// Returns test cases for the lease RPCs on the keyspace `orders`. A lease's name is authorized
 /// like a key.
-fn lease_calls() -> Vec<CallCase> {
+fn lease_calls() -> Vec<RpcCase> {
     let acquire = kv::LeaseAcquireRequest {
         keyspace: orders(),
         name: key(),
@@ -161,17 +161,29 @@ fn lease_calls() -> Vec<CallCase> {
         (
             "/kv.v1.Kv/LeaseAcquire",
             acquire.encode_to_vec(),
-            Needs::Write,
+            RequiredPermission::Write,
         ),
-        ("/kv.v1.Kv/LeaseRenew", renew.encode_to_vec(), Needs::Write),
-        ("/kv.v1.Kv/LeaseEnd", end.encode_to_vec(), Needs::Write),
-        ("/kv.v1.Kv/LeaseGet", show.encode_to_vec(), Needs::Read),
+        (
+            "/kv.v1.Kv/LeaseRenew",
+            renew.encode_to_vec(),
+            RequiredPermission::Write,
+        ),
+        (
+            "/kv.v1.Kv/LeaseEnd",
+            end.encode_to_vec(),
+            RequiredPermission::Write,
+        ),
+        (
+            "/kv.v1.Kv/LeaseGet",
+            show.encode_to_vec(),
+            RequiredPermission::Read,
+        ),
     ]
 }
 
 /// Returns the RPCs that modify an existing value. They also require read permission, because they
 /// reveal a counter's sum or whether the key exists.
-fn update_calls() -> Vec<CallCase> {
+fn update_calls() -> Vec<RpcCase> {
     let add = kv::AddRequest {
         keyspace: orders(),
         add: Some(kv::Add {
@@ -201,20 +213,24 @@ fn update_calls() -> Vec<CallCase> {
         (
             "/kv.v1.Kv/ChangeFields",
             fields.encode_to_vec(),
-            Needs::ReadAndWrite,
+            RequiredPermission::ReadAndWrite,
         ),
-        ("/kv.v1.Kv/Add", add.encode_to_vec(), Needs::ReadAndWrite),
+        (
+            "/kv.v1.Kv/Add",
+            add.encode_to_vec(),
+            RequiredPermission::ReadAndWrite,
+        ),
         (
             "/kv.v1.Kv/Expire",
             expire.encode_to_vec(),
-            Needs::ReadAndWrite,
+            RequiredPermission::ReadAndWrite,
         ),
     ]
 }
 
 /// Returns test cases for the basic key-value RPCs and the admin RPCs on the keyspace `orders`.
 /// RPCs that name no keyspace are in `EMPTY_CALLS`.
-fn keyspace_calls() -> Vec<CallCase> {
+fn keyspace_calls() -> Vec<RpcCase> {
     let get = kv::Get {
         key: key(),
         ..kv::Get::default()
@@ -239,50 +255,106 @@ fn keyspace_calls() -> Vec<CallCase> {
     // fields are.
     let named = pb::LagRequest { keyspace: orders() }.encode_to_vec();
     vec![
-        ("/kv.v1.Kv/Get", get.encode_to_vec(), Needs::Read),
+        (
+            "/kv.v1.Kv/Get",
+            get.encode_to_vec(),
+            RequiredPermission::Read,
+        ),
         (
             "/kv.v1.Kv/Put",
             put(kv::Intent::Blind).encode_to_vec(),
-            Needs::Write,
+            RequiredPermission::Write,
         ),
         (
             "/kv.v1.Kv/Put",
             put(kv::Intent::IfAbsent).encode_to_vec(),
-            Needs::ReadAndWrite,
+            RequiredPermission::ReadAndWrite,
         ),
-        ("/kv.v1.Kv/Delete", delete.encode_to_vec(), Needs::Write),
-        ("/kv.v1.Kv/Scan", scan("eu/").encode_to_vec(), Needs::Read),
-        ("/kv.v1.Kv/Scan", scan("").encode_to_vec(), Needs::ReadAll),
+        (
+            "/kv.v1.Kv/Delete",
+            delete.encode_to_vec(),
+            RequiredPermission::Write,
+        ),
+        (
+            "/kv.v1.Kv/Scan",
+            scan("eu/").encode_to_vec(),
+            RequiredPermission::Read,
+        ),
+        (
+            "/kv.v1.Kv/Scan",
+            scan("").encode_to_vec(),
+            RequiredPermission::ReadAll,
+        ),
         (
             "/kv.v1.Kv/Transact",
             transact(vec![0].into()).encode_to_vec(),
-            Needs::ReadAndWrite,
+            RequiredPermission::ReadAndWrite,
         ),
-        ("/kv.v1.Kv/ViewOpen", view.encode_to_vec(), Needs::ReadAny),
-        ("/kv.v1.Kv/Watch", watch("eu/").encode_to_vec(), Needs::Read),
-        ("/kv.v1.Kv/Watch", watch("").encode_to_vec(), Needs::ReadAll),
-        ("/admin.v1.Admin/KeyspaceAlter", named.clone(), Needs::Admin),
+        (
+            "/kv.v1.Kv/ViewOpen",
+            view.encode_to_vec(),
+            RequiredPermission::ReadAny,
+        ),
+        (
+            "/kv.v1.Kv/Watch",
+            watch("eu/").encode_to_vec(),
+            RequiredPermission::Read,
+        ),
+        (
+            "/kv.v1.Kv/Watch",
+            watch("").encode_to_vec(),
+            RequiredPermission::ReadAll,
+        ),
+        (
+            "/admin.v1.Admin/KeyspaceAlter",
+            named.clone(),
+            RequiredPermission::Admin,
+        ),
         (
             "/admin.v1.Admin/KeyspaceDelete",
             named.clone(),
-            Needs::Admin,
+            RequiredPermission::Admin,
         ),
         (
             "/admin.v1.Admin/KeyspaceUnlock",
             named.clone(),
-            Needs::Admin,
+            RequiredPermission::Admin,
         ),
-        ("/admin.v1.Admin/Returned", named.clone(), Needs::ReadAll),
-        ("/admin.v1.Admin/Mirror", named.clone(), Needs::ReadAll),
-        ("/admin.v1.Admin/Lag", named.clone(), Needs::ReadAll),
-        ("/admin.v1.Admin/Digest", named.clone(), Needs::ReadAll),
-        ("/admin.v1.Backups/Changed", named.clone(), Needs::ReadAll),
+        (
+            "/admin.v1.Admin/Returned",
+            named.clone(),
+            RequiredPermission::ReadAll,
+        ),
+        (
+            "/admin.v1.Admin/Mirror",
+            named.clone(),
+            RequiredPermission::ReadAll,
+        ),
+        (
+            "/admin.v1.Admin/Lag",
+            named.clone(),
+            RequiredPermission::ReadAll,
+        ),
+        (
+            "/admin.v1.Admin/Digest",
+            named.clone(),
+            RequiredPermission::ReadAll,
+        ),
+        (
+            "/admin.v1.Backups/Changed",
+            named.clone(),
+            RequiredPermission::ReadAll,
+        ),
         (
             "/admin.v1.Backups/BackupBegin",
             named.clone(),
-            Needs::ReadAll,
+            RequiredPermission::ReadAll,
         ),
-        ("/admin.v1.Backups/BackupDone", named, Needs::ReadAll),
+        (
+            "/admin.v1.Backups/BackupDone",
+            named,
+            RequiredPermission::ReadAll,
+        ),
     ]
 }
 
@@ -291,54 +363,58 @@ fn keyspace_calls() -> Vec<CallCase> {
 ///
 /// Batches and similar RPCs are authorized per operation, so an empty one requires no permission on
 /// any key.
-const EMPTY_CALLS: [(&str, &str, Needs); 11] = [
+const EMPTY_CALLS: [(&str, &str, RequiredPermission); 11] = [
     (
         "kv.v1.Kv",
         "Hello BatchGet BatchWrite Operate ViewClose",
-        Needs::AnyGrant,
+        RequiredPermission::AnyGrant,
     ),
     (
         "admin.v1.Admin",
         "Topology Status KeyspaceShow KeyspaceList ConsoleOpen",
-        Needs::AnyGrant,
+        RequiredPermission::AnyGrant,
     ),
     (
         "admin.v1.Admin",
         "KeyspaceCreate UpgradeFinish FaultBlock FaultHeal FaultDelay FaultLoss FaultList",
-        Needs::Admin,
+        RequiredPermission::Admin,
     ),
     (
         "admin.v1.Nodes",
         "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone",
-        Needs::Admin,
+        RequiredPermission::Admin,
     ),
     (
         "admin.v1.Backups",
         "RestoreBegin RestoreWrite RestoreEnd",
-        Needs::Admin,
+        RequiredPermission::Admin,
     ),
-    ("admin.v1.Users", "Whoami", Needs::Identity),
+    ("admin.v1.Users", "Whoami", RequiredPermission::Identity),
     (
         "admin.v1.Users",
         "Check List RoleCreate RoleDelete RoleGrant RoleRevoke UserCreate UserRoles UserPassword UserRevoke UserDelete Export Import",
-        Needs::Admin,
+        RequiredPermission::Admin,
     ),
     (
         "peer.v1.Peer",
         "Link Join Users Look Subscribed History Scripts",
-        Needs::Node,
+        RequiredPermission::Node,
     ),
-    ("grpc.health.v1.Health", "Check", Needs::Nothing),
+    (
+        "grpc.health.v1.Health",
+        "Check",
+        RequiredPermission::Nothing,
+    ),
     (
         "grpc.reflection.v1.ServerReflection",
         "ServerReflectionInfo",
-        Needs::AnyGrant,
+        RequiredPermission::AnyGrant,
     ),
     // This row must be last, because the node leads no shards after `Rest`.
-    ("admin.v1.Nodes", "Rest", Needs::Admin),
+    ("admin.v1.Nodes", "Rest", RequiredPermission::Admin),
 ];
 
-fn reader_calls() -> Vec<(&'static str, Vec<u8>, Needs)> {
+fn reader_calls() -> Vec<(&'static str, Vec<u8>, RequiredPermission)> {
     let named = pb::LagRequest { keyspace: orders() }.encode_to_vec();
     let part = |prefix: &'static str| kv::PartReadRequest {
         keyspace: orders(),
@@ -351,32 +427,40 @@ fn reader_calls() -> Vec<(&'static str, Vec<u8>, Needs)> {
         ..kv::TouchedRequest::default()
     };
     vec![
-        ("/kv.v1.Readers/PartsOpen", named.clone(), Needs::ReadAny),
-        ("/kv.v1.Readers/PartsKeep", named, Needs::ReadAny),
+        (
+            "/kv.v1.Readers/PartsOpen",
+            named.clone(),
+            RequiredPermission::ReadAny,
+        ),
+        (
+            "/kv.v1.Readers/PartsKeep",
+            named,
+            RequiredPermission::ReadAny,
+        ),
         (
             "/kv.v1.Readers/PartRead",
             part("eu/").encode_to_vec(),
-            Needs::Read,
+            RequiredPermission::Read,
         ),
         (
             "/kv.v1.Readers/PartRead",
             part("").encode_to_vec(),
-            Needs::ReadAll,
+            RequiredPermission::ReadAll,
         ),
         (
             "/kv.v1.Readers/Touched",
             touched("eu/").encode_to_vec(),
-            Needs::Read,
+            RequiredPermission::Read,
         ),
         (
             "/kv.v1.Readers/Touched",
             touched("").encode_to_vec(),
-            Needs::ReadAll,
+            RequiredPermission::ReadAll,
         ),
     ]
 }
 
-pub(super) fn calls() -> Vec<(String, Bytes, Needs)> {
+pub(super) fn calls() -> Vec<(String, Bytes, RequiredPermission)> {
     let with_body = [
         keyspace_calls(),
         update_calls(),

@@ -18,9 +18,9 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tonic_types::StatusExt as _;
 
-use self::calls::{Needs, calls, is_denied, key, orders, put, scan, transact, watch};
+use self::calls::{RequiredPermission, calls, is_denied, key, orders, put, scan, transact, watch};
 use crate::access::rpc_paths;
-use crate::certs::{Certs, connect};
+use crate::certs::{TestCa, connect};
 use crate::cluster::{Cluster, eventually};
 
 fn scope(keyspace: &str, prefix: &'static str) -> pb::Scope {
@@ -61,12 +61,12 @@ const CALLERS: [(&str, &[&str]); 10] = [
 ];
 
 /// Admin clients with operator permissions, which come from a certificate if the cluster uses TLS.
-pub(crate) struct Operator {
+pub(crate) struct OperatorClients {
     pub(crate) users: UsersClient<Channel>,
     admin: pb::admin_client::AdminClient<Channel>,
 }
 
-impl Operator {
+impl OperatorClients {
     fn new(channel: Channel) -> Self {
         Self {
             users: UsersClient::new(channel.clone()),
@@ -138,34 +138,38 @@ impl Operator {
 
 /// Returns the permissions that the test user `caller` has, which determine the RPCs that it may
 /// call.
-fn met_requirements(caller: &str) -> BTreeSet<Needs> {
-    let mut needs = vec![Needs::Nothing, Needs::Identity];
+fn permissions_of(caller: &str) -> BTreeSet<RequiredPermission> {
+    let mut needs = vec![RequiredPermission::Nothing, RequiredPermission::Identity];
     if !matches!(caller, "nobody" | "revoked" | "again") {
-        needs.push(Needs::AnyGrant);
+        needs.push(RequiredPermission::AnyGrant);
     }
     needs.extend(match caller {
-        "prefix" => [Needs::ReadAny].as_slice(),
+        "prefix" => [RequiredPermission::ReadAny].as_slice(),
         "shop" => &[
-            Needs::ReadAny,
-            Needs::Read,
-            Needs::Write,
-            Needs::ReadAndWrite,
+            RequiredPermission::ReadAny,
+            RequiredPermission::Read,
+            RequiredPermission::Write,
+            RequiredPermission::ReadAndWrite,
         ],
-        "reader" => &[Needs::ReadAny, Needs::Read, Needs::ReadAll],
+        "reader" => &[
+            RequiredPermission::ReadAny,
+            RequiredPermission::Read,
+            RequiredPermission::ReadAll,
+        ],
         "writer" => &[
-            Needs::ReadAny,
-            Needs::Read,
-            Needs::Write,
-            Needs::ReadAndWrite,
-            Needs::ReadAll,
+            RequiredPermission::ReadAny,
+            RequiredPermission::Read,
+            RequiredPermission::Write,
+            RequiredPermission::ReadAndWrite,
+            RequiredPermission::ReadAll,
         ],
         "operator" => &[
-            Needs::ReadAny,
-            Needs::Read,
-            Needs::Write,
-            Needs::ReadAndWrite,
-            Needs::ReadAll,
-            Needs::Admin,
+            RequiredPermission::ReadAny,
+            RequiredPermission::Read,
+            RequiredPermission::Write,
+            RequiredPermission::ReadAndWrite,
+            RequiredPermission::ReadAll,
+            RequiredPermission::Admin,
         ],
         _ => &[],
     });
@@ -182,14 +186,14 @@ async fn every_rpc_is_allowed_only_for_users_whose_roles_permit_it() {
         );
     }
     let cluster = Cluster::prepare(&[1], &[]);
-    let certs = Certs::for_cluster(cluster.dir.path());
+    let certs = TestCa::for_cluster(cluster.dir.path());
     certs.issue_for_nodes(1);
     cluster.set_tls("required");
     let cluster = cluster.start_all();
     let ip = &cluster.nodes[0].ip;
     let (clients, peers) = (format!("{ip}:7400"), format!("{ip}:7401"));
     let root = certs.issue(Role::Operator, "root", Duration::ZERO);
-    let mut root = Operator::new(connect(&clients, root));
+    let mut root = OperatorClients::new(connect(&clients, root));
     root.create_callers().await;
     for (name, _) in CALLERS {
         // The certificate has the operator role, but that grants nothing to a user whose roles are
@@ -205,7 +209,7 @@ async fn every_rpc_is_allowed_only_for_users_whose_roles_permit_it() {
             let denied = is_denied(port, path, message.clone()).await;
             assert_eq!(
                 denied,
-                !met_requirements(name).contains(needs),
+                !permissions_of(name).contains(needs),
                 "{path} by {name}, which needs {needs:?}"
             );
         }
@@ -214,7 +218,7 @@ async fn every_rpc_is_allowed_only_for_users_whose_roles_permit_it() {
     // one with the current revocation number is accepted.
     let again = Identity::new("test", Role::User, "again")
         .unwrap()
-        .with_life(1);
+        .with_revocation_number(1);
     let expires_at = std::time::SystemTime::now() + Duration::from_hours(1);
     let mut again = UsersClient::new(connect(&clients, certs.sign(&again, expires_at)));
     assert!(again.list(pb::UserListRequest {}).await.is_ok());
@@ -232,17 +236,21 @@ fn reason(status: &Status) -> String {
 ///
 /// The cluster does not use TLS. Passwords are still accepted, because loopback traffic never
 /// leaves the machine.
-pub(crate) async fn create_alice(cluster: &Cluster, roles: &[&str], password: &str) -> Operator {
+pub(crate) async fn create_alice(
+    cluster: &Cluster,
+    roles: &[&str],
+    password: &str,
+) -> OperatorClients {
     let address = format!("http://{}:7400", cluster.nodes[0].ip);
     let channel = Channel::from_shared(address).unwrap().connect_lazy();
-    let mut root = Operator::new(channel);
+    let mut root = OperatorClients::new(channel);
     root.create_keyspace("orders").await;
     root.create_user("alice", roles).await;
     root.set_password(password).await;
     root
 }
 
-impl Operator {
+impl OperatorClients {
     async fn set_password(&mut self, password: &str) {
         let request = pb::UserPasswordRequest {
             user: "alice".to_owned(),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use meridian_tls::authority::{Authority, write};
+use meridian_tls::authority::{CertAuthority, write};
 use meridian_tls::{
     AcceptedStream, AppProtocol, CertFiles, CertReloader, Credentials, Dialer, HandshakeError,
     Identity, PeerCert, ReloadOutcome, Role, accept,
@@ -22,15 +22,15 @@ fn in_one_hour() -> SystemTime {
 }
 
 /// A CA in its own temporary directory.
-struct Ca {
+struct TempCa {
     dir: TempDir,
-    authority: Authority,
+    authority: CertAuthority,
 }
 
-impl Ca {
+impl TempCa {
     fn new(cluster: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let authority = Authority::create(dir.path(), cluster, in_one_hour()).unwrap();
+        let authority = CertAuthority::create(dir.path(), cluster, in_one_hour()).unwrap();
         Self { dir, authority }
     }
 
@@ -92,7 +92,7 @@ async fn handshake(
 
 #[tokio::test]
 async fn both_sides_identify_each_other_by_name() {
-    let ca = Ca::new("demo");
+    let ca = TempCa::new("demo");
     let alice = CertFiles::from_cert(ca.issue(&identity(Role::User, "alice"), in_one_hour()));
     let results = handshake(&ca.node("n1"), &alice, Some("n1")).await;
     assert_eq!(
@@ -109,7 +109,7 @@ async fn both_sides_identify_each_other_by_name() {
 
 #[tokio::test]
 async fn client_rejects_a_server_that_is_not_the_expected_node() {
-    let ca = Ca::new("demo");
+    let ca = TempCa::new("demo");
     let alice = CertFiles::from_cert(ca.issue(&identity(Role::User, "alice"), in_one_hour()));
     let (server_result, client_result) = handshake(&ca.node("n2"), &alice, Some("n1")).await;
     assert_eq!(
@@ -126,7 +126,7 @@ async fn client_rejects_a_server_that_is_not_the_expected_node() {
 
 #[tokio::test]
 async fn both_sides_report_the_cause_of_a_failed_handshake() {
-    let (ca, other) = (Ca::new("demo"), Ca::new("demo"));
+    let (ca, other) = (TempCa::new("demo"), TempCa::new("demo"));
     let untrusted = CertFiles {
         ca: ca.path().join("ca.crt"),
         cert: other.node("n2").cert,
@@ -161,7 +161,7 @@ async fn both_sides_report_the_cause_of_a_failed_handshake() {
 
 #[tokio::test]
 async fn plaintext_on_either_side_is_detected() {
-    let ca = Ca::new("demo");
+    let ca = TempCa::new("demo");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let credentials = Credentials::load(&ca.node("n1")).unwrap();
@@ -203,7 +203,7 @@ async fn plaintext_on_either_side_is_detected() {
 
 #[tokio::test(start_paused = true)]
 async fn connecting_to_an_unresponsive_host_times_out() {
-    let ca = Ca::new("demo");
+    let ca = TempCa::new("demo");
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     // The listener never accepts, so its backlog soon fills up.
@@ -225,7 +225,7 @@ async fn connecting_to_an_unresponsive_host_times_out() {
 
 #[test]
 fn renewed_files_are_loaded_once_stable_and_invalid_files_are_ignored() {
-    let ca = Ca::new("demo");
+    let ca = TempCa::new("demo");
     let files = ca.node("n1");
     let reloader = CertReloader::open(files.clone()).unwrap();
     let accept_all = |_: &Credentials| Ok(());
@@ -268,7 +268,7 @@ fn renewed_files_are_loaded_once_stable_and_invalid_files_are_ignored() {
 #[test]
 fn world_readable_or_mismatched_key_is_rejected() {
     use std::os::unix::fs::PermissionsExt as _;
-    let ca = Ca::new("demo");
+    let ca = TempCa::new("demo");
     let (files, other) = (ca.node("n1"), ca.node("n2"));
     let key = files.cert.as_ref().unwrap().with_extension("key");
     let load_error = || Credentials::load(&files).unwrap_err().to_string();
@@ -288,8 +288,8 @@ fn world_readable_or_mismatched_key_is_rejected() {
 
 #[test]
 fn ca_keeps_its_cluster_name_and_cannot_be_created_twice() {
-    let ca = Ca::new("demo");
-    assert_eq!(Authority::open(ca.path()).unwrap().cluster(), "demo");
-    let again = Authority::create(ca.path(), "demo", in_one_hour()).unwrap_err();
+    let ca = TempCa::new("demo");
+    assert_eq!(CertAuthority::open(ca.path()).unwrap().cluster(), "demo");
+    let again = CertAuthority::create(ca.path(), "demo", in_one_hour()).unwrap_err();
     assert!(again.to_string().contains("ca.key"), "{again}");
 }

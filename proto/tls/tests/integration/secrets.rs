@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use meridian_tls::authority::{Authority, write};
+use meridian_tls::authority::{CertAuthority, write};
 use meridian_tls::{CertFiles, CertInfo, CertReloader, Credentials, Identity, Role, TlsError};
 use tempfile::TempDir;
 
@@ -13,15 +13,15 @@ use crate::broken;
 use crate::broken::{assert_not_leaked, broken_keys};
 
 /// A temporary directory with a CA and the certificate of node `n1`.
-struct Certs {
+struct TempCertDir {
     dir: TempDir,
 }
 
-impl Certs {
+impl TempCertDir {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let expiry = SystemTime::now() + Duration::from_hours(1);
-        let authority = Authority::create(dir.path(), "demo", expiry).unwrap();
+        let authority = CertAuthority::create(dir.path(), "demo", expiry).unwrap();
         let identity = Identity::new("demo", Role::Node, "n1").unwrap();
         let issued = authority.sign(&identity, &[], expiry).unwrap();
         write(dir.path(), "n1", &issued, true).unwrap();
@@ -49,7 +49,7 @@ fn error_text<T>(result: Result<T, TlsError>) -> String {
 
 #[test]
 fn broken_key_error_names_the_problem_without_leaking_the_key() {
-    let certs = Certs::new();
+    let certs = TempCertDir::new();
     for broken in broken_keys(&certs.read("n1.key")) {
         std::fs::write(certs.path("n1.key"), &broken.bytes).unwrap();
         let message = error_text(certs.load());
@@ -65,7 +65,7 @@ fn broken_key_error_names_the_problem_without_leaking_the_key() {
 
 #[test]
 fn key_stored_in_the_wrong_file_is_not_leaked() {
-    let key = Certs::new().read("n1.key");
+    let key = TempCertDir::new().read("n1.key");
     let intact = broken::BrokenKey {
         name: "whole",
         bytes: key.clone().into_bytes(),
@@ -73,7 +73,7 @@ fn key_stored_in_the_wrong_file_is_not_leaked() {
     };
     for broken in broken_keys(&key).into_iter().chain([intact]) {
         let certs_with = |name: &str| {
-            let certs = Certs::new();
+            let certs = TempCertDir::new();
             std::fs::write(certs.path(name), &broken.bytes).unwrap();
             certs
         };
@@ -84,11 +84,11 @@ fn key_stored_in_the_wrong_file_is_not_leaked() {
         let certs = certs_with("ca.crt");
         assert_not_leaked(&error_text(certs.load()), &broken.bytes);
         assert_not_leaked(
-            &error_text(Authority::open(certs.dir.path())),
+            &error_text(CertAuthority::open(certs.dir.path())),
             &broken.bytes,
         );
         if broken.name != "whole" {
-            let authority = Authority::open(certs_with("ca.key").dir.path());
+            let authority = CertAuthority::open(certs_with("ca.key").dir.path());
             assert_not_leaked(&error_text(authority), &broken.bytes);
         }
     }
@@ -96,7 +96,7 @@ fn key_stored_in_the_wrong_file_is_not_leaked() {
 
 #[test]
 fn broken_renewed_key_gets_the_same_error() {
-    let certs = Certs::new();
+    let certs = TempCertDir::new();
     let reloader = CertReloader::open(CertFiles::from_cert(certs.path("n1.crt"))).unwrap();
     for broken in broken_keys(&certs.read("n1.key")) {
         std::fs::write(certs.path("n1.key"), &broken.bytes).unwrap();
@@ -114,7 +114,7 @@ fn broken_renewed_key_gets_the_same_error() {
 
 #[test]
 fn key_passed_as_a_path_is_not_leaked() {
-    for broken in broken_keys(&Certs::new().read("n1.key")) {
+    for broken in broken_keys(&TempCertDir::new().read("n1.key")) {
         let Ok(content) = String::from_utf8(broken.bytes) else {
             continue;
         };
@@ -133,7 +133,7 @@ fn key_passed_as_a_path_is_not_leaked() {
 
 #[test]
 fn suggested_command_fixes_the_file() {
-    let certs = Certs::new();
+    let certs = TempCertDir::new();
     let mut fixed = 0;
     for broken in broken_keys(&certs.read("n1.key")) {
         std::fs::write(certs.path("n1.key"), &broken.bytes).unwrap();
@@ -160,9 +160,9 @@ fn needs_optional_tool(command: &str) -> bool {
 
 #[test]
 fn key_with_crlf_line_breaks_or_among_other_keys_is_accepted() {
-    let certs = Certs::new();
+    let certs = TempCertDir::new();
     let key = certs.read("n1.key");
-    let other = Certs::new().read("n1.key");
+    let other = TempCertDir::new().read("n1.key");
     for text in [key.replace('\n', "\r\n"), format!("{other}{key}")] {
         std::fs::write(certs.path("n1.key"), text).unwrap();
         certs.load().unwrap();
@@ -173,12 +173,12 @@ fn key_with_crlf_line_breaks_or_among_other_keys_is_accepted() {
 
 #[test]
 fn debug_output_of_credentials_and_ca_omits_private_keys() {
-    let certs = Certs::new();
+    let certs = TempCertDir::new();
     // Check only a line of the key's body, because certificates have the same dashes in their first
     // and last lines.
     let body = |name: &str| certs.read(name).lines().nth(1).unwrap().to_owned();
     let debug = format!("{:?}", certs.load().unwrap());
     assert_not_leaked(&debug, body("n1.key").as_bytes());
-    let debug = format!("{:?}", Authority::open(certs.dir.path()).unwrap());
+    let debug = format!("{:?}", CertAuthority::open(certs.dir.path()).unwrap());
     assert_not_leaked(&debug, body("ca.key").as_bytes());
 }

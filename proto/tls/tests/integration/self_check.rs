@@ -9,12 +9,12 @@ use rcgen::{
 };
 
 /// A third-party CA, whose certificate has nothing specific to Meridian.
-struct Ca {
+struct ThirdPartyCa {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Ca {
+impl ThirdPartyCa {
     fn new() -> Self {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
@@ -64,7 +64,7 @@ fn rejection_message(credentials: &Credentials) -> String {
 
 #[test]
 fn third_party_certificate_is_accepted_if_it_names_the_node() {
-    let ca = Ca::new();
+    let ca = ThirdPartyCa::new();
     let good = ca.credentials(node_params(), &[&ca]);
     good.check_accepted_by(&good).unwrap();
     assert_eq!(good.own.unwrap().identity.to_string(), "node n1");
@@ -72,7 +72,7 @@ fn third_party_certificate_is_accepted_if_it_names_the_node() {
 
 #[test]
 fn self_check_reports_why_peers_would_reject_a_certificate() {
-    let (ca, other) = (Ca::new(), Ca::new());
+    let (ca, other) = (ThirdPartyCa::new(), ThirdPartyCa::new());
     let untrusted = ca.credentials(node_params(), &[&other]);
     assert!(rejection_message(&untrusted).contains("a CA that is not in ca.crt"));
 
@@ -92,7 +92,7 @@ fn self_check_reports_why_peers_would_reject_a_certificate() {
 
 #[test]
 fn certificate_from_a_new_ca_is_accepted_once_peers_trust_both_cas() {
-    let (old, new) = (Ca::new(), Ca::new());
+    let (old, new) = (ThirdPartyCa::new(), ThirdPartyCa::new());
     let before = old.credentials(node_params(), &[&old]);
     let between = old.credentials(node_params(), &[&new, &old]);
     let after = new.credentials(node_params(), &[&new, &old]);

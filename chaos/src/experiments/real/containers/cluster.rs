@@ -12,16 +12,16 @@ use super::{ADMIN_TIMEOUT, error_text, retry};
 
 /// A cluster that runs in Docker containers.
 #[derive(Clone, Debug)]
-pub(super) struct Cluster {
+pub(super) struct ContainerCluster {
     /// The directory with the cluster's files and the undo log of an experiment.
     pub(super) dir: PathBuf,
-    pub(super) zones: Vec<Zone>,
+    pub(super) zones: Vec<ClusterZone>,
     pub(super) containers: Vec<Container>,
 }
 
 /// A zone and its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Zone {
+pub(super) struct ClusterZone {
     pub(super) name: String,
     pub(super) nodes: Vec<String>,
 }
@@ -59,7 +59,7 @@ pub(super) fn cluster_dir() -> Result<PathBuf, String> {
     Ok(state.join("meridian/containers"))
 }
 
-impl Cluster {
+impl ContainerCluster {
     /// Finds the container cluster that `make up` started, whether or not its containers are
     /// healthy.
     pub(super) fn find() -> Result<Self, String> {
@@ -153,9 +153,9 @@ impl Cluster {
     }
 }
 
-fn parse_zones(cluster_file: &str) -> Result<Vec<Zone>, String> {
+fn parse_zones(cluster_file: &str) -> Result<Vec<ClusterZone>, String> {
     let file: ClusterFile = toml::from_str(cluster_file).map_err(error_text)?;
-    let zone = |zone: &ZoneEntry| Zone {
+    let zone = |zone: &ZoneEntry| ClusterZone {
         name: zone.name.clone(),
         nodes: {
             let nodes = file.node.iter().filter(|node| node.zone == zone.name);
@@ -167,14 +167,14 @@ fn parse_zones(cluster_file: &str) -> Result<Vec<Zone>, String> {
 
 /// Creates a cluster description for tests, with `zones` zones of `nodes` nodes each.
 #[cfg(test)]
-pub(super) fn fake_cluster(zones: usize, nodes: usize) -> Cluster {
-    let zone = |zone: usize| Zone {
+pub(super) fn fake_cluster(zones: usize, nodes: usize) -> ContainerCluster {
+    let zone = |zone: usize| ClusterZone {
         name: format!("z{zone}"),
         nodes: (0..nodes)
             .map(|node| format!("n{}", zone * nodes + node + 1))
             .collect(),
     };
-    Cluster {
+    ContainerCluster {
         dir: PathBuf::new(),
         zones: (0..zones).map(zone).collect(),
         containers: Vec::new(),

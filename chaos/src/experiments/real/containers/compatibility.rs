@@ -1,19 +1,22 @@
 //! Determines whether and how an experiment can run on an existing container cluster.
 
-use super::cluster::Cluster;
+use super::cluster::ContainerCluster;
 use crate::experiments::experiment::{Experiment, FaultType};
 use crate::experiments::file::with_nodes;
-use crate::experiments::real::timeline::Step;
+use crate::experiments::real::timeline::TimelineStep;
 
 /// Returns `experiment` adapted to the number of nodes per zone in the container cluster. Fails if
 /// the experiment cannot run on that cluster.
 pub(in crate::experiments) fn adapt_to_containers(
     experiment: &Experiment,
 ) -> Result<Experiment, String> {
-    adapt_to_cluster(&Cluster::find()?, experiment)
+    adapt_to_cluster(&ContainerCluster::find()?, experiment)
 }
 
-fn adapt_to_cluster(cluster: &Cluster, experiment: &Experiment) -> Result<Experiment, String> {
+fn adapt_to_cluster(
+    cluster: &ContainerCluster,
+    experiment: &Experiment,
+) -> Result<Experiment, String> {
     let is_disk_loss = |kind: &FaultType| matches!(kind, FaultType::LoseDisk(_));
     if experiment
         .faults
@@ -49,16 +52,16 @@ fn adapt_to_cluster(cluster: &Cluster, experiment: &Experiment) -> Result<Experi
 }
 
 /// Returns whether any step is a link fault that only the nodes' own fault injection can apply.
-pub(super) fn needs_fault_injection(steps: &[(u64, Step)], zones: usize) -> bool {
+pub(super) fn needs_fault_injection(steps: &[(u64, TimelineStep)], zones: usize) -> bool {
     steps.iter().any(|(_, step)| match step {
-        Step::Cut(links, _) => !split_isolated_zones(links, zones).1.is_empty(),
-        Step::Loss(..) | Step::Slow(..) => true,
-        Step::Kill(..)
-        | Step::Start(_)
-        | Step::StartEmpty(_)
-        | Step::Pause(..)
-        | Step::Resume(_)
-        | Step::Alter(_) => false,
+        TimelineStep::Partition(links, _) => !split_isolated_zones(links, zones).1.is_empty(),
+        TimelineStep::MessageLoss(..) | TimelineStep::Delay(..) => true,
+        TimelineStep::Kill(..)
+        | TimelineStep::Start(_)
+        | TimelineStep::StartEmpty(_)
+        | TimelineStep::Pause(..)
+        | TimelineStep::Resume(_)
+        | TimelineStep::ChangeMode(_) => false,
     })
 }
 

@@ -55,34 +55,34 @@ impl Container {
 struct InspectOutput {
     name: String,
     restart_count: u64,
-    state: State,
-    config: Config,
+    state: ContainerState,
+    config: ContainerConfig,
     host_config: HostConfig,
     network_settings: NetworkSettings,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct State {
+struct ContainerState {
     running: bool,
     paused: bool,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Config {
+struct ContainerConfig {
     labels: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct HostConfig {
-    port_bindings: BTreeMap<String, Vec<Binding>>,
+    port_bindings: BTreeMap<String, Vec<PortBinding>>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Binding {
+struct PortBinding {
     host_ip: String,
     host_port: String,
 }

@@ -24,25 +24,25 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use meridian_client::Client;
 use meridian_client::proto::admin::v1 as admin;
 
-use super::backend::Backend;
+use super::backend::ClusterBackend;
 use super::keyspace::KEYSPACE;
-use super::timeline::{Step, schedule_steps};
-use super::{POLL_INTERVAL, READY_TIMEOUT, Trial, error_text, until_interrupted};
-use crate::experiments::outcome::Run;
-use cluster::Cluster;
+use super::timeline::{TimelineStep, schedule_steps};
+use super::{POLL_INTERVAL, READY_TIMEOUT, RealTrial, error_text, until_interrupted};
+use crate::experiments::outcome::KeyspaceRun;
+use cluster::ContainerCluster;
 pub(in crate::experiments) use compatibility::adapt_to_containers;
 use undo_log::UndoLog;
 
 /// Timeout of an admin call or a liveness probe.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Trial<'_> {
+impl RealTrial<'_> {
     /// Runs the experiment for this keyspace on the existing container cluster, and then restores
     /// the cluster's previous state.
-    pub(in crate::experiments) fn run_on_containers(&self) -> Result<Run, String> {
+    pub(in crate::experiments) fn run_on_containers(&self) -> Result<KeyspaceRun, String> {
         let steps = schedule_steps(&self.experiment.faults)?;
         undo::restore_containers()?;
-        let cluster = Cluster::find()?;
+        let cluster = ContainerCluster::find()?;
         cluster.check_healthy()?;
         let zones = self.experiment.topology.zones.len();
         let undo_log = until_interrupted(prepare_undo_log(
@@ -59,10 +59,10 @@ impl Trial<'_> {
 
     async fn run_on_cluster(
         &self,
-        cluster: Cluster,
+        cluster: ContainerCluster,
         undo_log: UndoLog,
-        steps: Vec<(u64, Step)>,
-    ) -> Result<Run, String> {
+        steps: Vec<(u64, TimelineStep)>,
+    ) -> Result<KeyspaceRun, String> {
         self.print_status("running on the container cluster");
         if undo_log.faults.is_none() {
             self.print_status("delays between zones are not applied, because the nodes run without --allow-fault-injection");
@@ -100,7 +100,10 @@ where
 
 /// Creates the undo log, which records the state needed to restore the cluster. Fails if the
 /// experiment cannot run on this cluster.
-async fn prepare_undo_log(cluster: &Cluster, needs_faults: bool) -> Result<UndoLog, String> {
+async fn prepare_undo_log(
+    cluster: &ContainerCluster,
+    needs_faults: bool,
+) -> Result<UndoLog, String> {
     let admin = cluster.client(0, ADMIN_TIMEOUT).await?.admin();
     if retry(|| undo::has_keyspace(&admin)).await? {
         return Err(format!(
@@ -127,7 +130,7 @@ async fn prepare_undo_log(cluster: &Cluster, needs_faults: bool) -> Result<UndoL
 
 /// The container cluster on which an experiment is running.
 struct ContainerBackend {
-    cluster: Cluster,
+    cluster: ContainerCluster,
     undo_log: UndoLog,
     /// The number of the cluster's zones that take part in the experiment.
     zone_count: usize,
@@ -167,7 +170,7 @@ impl ContainerBackend {
     }
 }
 
-impl Backend for ContainerBackend {
+impl ClusterBackend for ContainerBackend {
     fn zones(&self) -> Vec<String> {
         let zones = self.cluster.zones.iter().take(self.zone_count);
         zones.map(|zone| zone.name.clone()).collect()

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Admin, Error, NodeAdmin, ReadLevel, ReadOptions};
 
-use super::cluster::{Cluster, cluster_dir};
+use super::cluster::{ContainerCluster, cluster_dir};
 use super::engine::{self, Container};
-use super::undo_log::{Link, UndoLog};
+use super::undo_log::{SavedLinkFaults, UndoLog};
 use super::{ADMIN_TIMEOUT, KEYSPACE, error_text, retry, until_interrupted};
 use crate::experiments::real::keyspace::OWNER_KEY;
 use crate::experiments::real::orphans;
@@ -28,7 +28,7 @@ pub(in crate::experiments) fn restore_containers() -> Result<bool, String> {
             "another experiment (process {owner}) is running on these containers; wait until it finishes"
         ));
     }
-    let result = Cluster::find().and_then(|cluster| {
+    let result = ContainerCluster::find().and_then(|cluster| {
         for command in restore_commands(&undo_log, &cluster.containers) {
             engine::docker(&command)?;
         }
@@ -56,13 +56,13 @@ fn restore_commands<'a>(undo_log: &UndoLog, containers: &'a [Container]) -> Vec<
     modified.flat_map(commands_for).collect()
 }
 
-async fn restore_cluster(cluster: &Cluster, undo_log: &UndoLog) -> Result<(), String> {
+async fn restore_cluster(cluster: &ContainerCluster, undo_log: &UndoLog) -> Result<(), String> {
     let nodes: Vec<String> = undo_log.struck.iter().cloned().collect();
     cluster.wait_alive(&nodes).await?;
     retry(|| try_restore_cluster(cluster, undo_log)).await
 }
 
-async fn try_restore_cluster(cluster: &Cluster, undo_log: &UndoLog) -> Result<(), String> {
+async fn try_restore_cluster(cluster: &ContainerCluster, undo_log: &UndoLog) -> Result<(), String> {
     let admin = cluster.client(0, ADMIN_TIMEOUT).await?.admin();
     if let Some(faults) = &undo_log.faults {
         let links = original_links(cluster, faults);
@@ -80,23 +80,23 @@ async fn try_restore_cluster(cluster: &Cluster, undo_log: &UndoLog) -> Result<()
 }
 
 /// Returns the state of every link between zones before the experiment.
-fn original_links(cluster: &Cluster, faults: &[Link]) -> Vec<Link> {
+fn original_links(cluster: &ContainerCluster, faults: &[SavedLinkFaults]) -> Vec<SavedLinkFaults> {
     let names = || cluster.zones.iter().map(|zone| &zone.name);
     let pairs = names().flat_map(|from| names().map(move |to| (from, to)));
     let link = |(from, to): (&String, &String)| {
         let mut matching = faults
             .iter()
             .filter(|recorded| recorded.from == *from && recorded.to == *to);
-        matching.next().cloned().unwrap_or_else(|| Link {
+        matching.next().cloned().unwrap_or_else(|| SavedLinkFaults {
             from: from.clone(),
             to: to.clone(),
-            ..Link::default()
+            ..SavedLinkFaults::default()
         })
     };
     pairs.filter(|(from, to)| from != to).map(link).collect()
 }
 
-async fn restore_links(node: NodeAdmin, links: &[Link]) -> Result<(), Error> {
+async fn restore_links(node: NodeAdmin, links: &[SavedLinkFaults]) -> Result<(), Error> {
     for link in links {
         let (from, to) = (link.from.clone(), link.to.clone());
         let delay = admin::FaultDelayRequest {
@@ -127,7 +127,11 @@ async fn restore_links(node: NodeAdmin, links: &[Link]) -> Result<(), Error> {
 
 /// Deletes the experiment's keyspace if the process `owner` created it. Any other keyspace of the
 /// same name is kept.
-async fn delete_keyspace(cluster: &Cluster, admin: &Admin, owner: u32) -> Result<(), String> {
+async fn delete_keyspace(
+    cluster: &ContainerCluster,
+    admin: &Admin,
+    owner: u32,
+) -> Result<(), String> {
     if !has_keyspace(admin).await? || !is_created_by(cluster, owner).await? {
         return Ok(());
     }
@@ -167,7 +171,7 @@ pub(super) async fn has_keyspace(admin: &Admin) -> Result<bool, String> {
 /// Returns whether the process with the id `owner` created the experiment's keyspace, according to
 /// the id stored under `OWNER_KEY`. Every zone is checked because a mirror may not have received
 /// that key yet.
-async fn is_created_by(cluster: &Cluster, owner: u32) -> Result<bool, String> {
+async fn is_created_by(cluster: &ContainerCluster, owner: u32) -> Result<bool, String> {
     let owner = owner.to_string();
     let mut read_error = None;
     for zone in 0..cluster.zones.len() {
@@ -225,11 +229,11 @@ mod tests {
 
     #[test]
     fn recorded_links_are_restored_and_other_links_are_cleared() {
-        let known = Link {
+        let known = SavedLinkFaults {
             from: "z0".to_owned(),
             to: "z1".to_owned(),
             delay_ms: 40,
-            ..Link::default()
+            ..SavedLinkFaults::default()
         };
         let links = original_links(&fake_cluster(2, 1), std::slice::from_ref(&known));
         assert_eq!(links.len(), 2);

@@ -21,13 +21,13 @@ pub(super) struct UndoLog {
     pub(super) struck: BTreeSet<String>,
     /// The state of the links before the experiment, or `None` if the nodes do not allow fault
     /// injection.
-    pub(super) faults: Option<Vec<Link>>,
+    pub(super) faults: Option<Vec<SavedLinkFaults>>,
 }
 
 /// The injected faults (block, delay and loss) that the link from one zone to another already had
 /// before the experiment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Link {
+pub(super) struct SavedLinkFaults {
     pub(super) from: String,
     pub(super) to: String,
     pub(super) blocked: bool,
@@ -39,7 +39,7 @@ impl UndoLog {
     pub(super) fn new(faults: Option<&[admin::Fault]>) -> Self {
         // A fault with an expiry time is not recorded, because restoring it would make it
         // permanent.
-        let link = |fault: &admin::Fault| Link {
+        let link = |fault: &admin::Fault| SavedLinkFaults {
             from: fault.from.clone(),
             to: fault.to.clone(),
             blocked: fault.blocked && fault.block_for_ms == 0,

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use super::Json;
 use super::document::{Layout, walk};
-use super::object::Object;
+use super::object::JsonObject;
 use super::sniff::{first_line, has_key, starts_with_record};
 use crate::args::ImportFormat;
 use crate::transfer::source::ambiguity::Ambiguity;
@@ -44,7 +44,7 @@ pub(in crate::transfer::source) fn detect(
     if is_jsonl && !line.starts_with(b"{\"header\"") {
         return Ok(with_layout(None));
     }
-    let outline = Outline::scan(input, &rules)?;
+    let outline = DocumentOutline::scan(input, &rules)?;
     if is_jsonl && !outline.has_etcd_header {
         return Ok(with_layout(None));
     }
@@ -54,7 +54,7 @@ pub(in crate::transfer::source) fn detect(
 /// A summary of the top-level fields of a JSON document, from which the location of its records is
 /// detected.
 #[derive(Default)]
-struct Outline {
+struct DocumentOutline {
     /// The location of the records in the document, if its structure leaves no doubt about it.
     certain_layout: Option<Layout>,
     /// Whether the same top-level field name occurs twice in the document. If so, the document is
@@ -67,7 +67,7 @@ struct Outline {
     has_etcd_header: bool,
 }
 
-impl Outline {
+impl DocumentOutline {
     fn scan(input: &RewindableInput, rules: &Rules) -> Result<Self, SourceError> {
         let mut outline = Self::default();
         let mut seen = DuplicateDetector::default();
@@ -105,7 +105,7 @@ impl Outline {
         if first.is_some_and(|first| first.starts_with('{')) {
             self.array_field.get_or_insert_with(|| name.to_owned());
         }
-        let is_redis_value = || Object::parse(json).is_ok_and(|object| object.is_redis_value());
+        let is_redis_value = || JsonObject::parse(json).is_ok_and(|object| object.is_redis_value());
         if is_nested && self.nested_field.is_none() && !is_redis_value() {
             self.nested_field = Some(name.to_owned());
         }

@@ -29,12 +29,12 @@ pub(in crate::transfer) enum Layout {
 }
 
 /// One element of a JSON document: a value, with its name if it is a member of an object.
-pub(super) struct Element<'a> {
+pub(super) struct JsonElement<'a> {
     pub(super) name: Option<&'a str>,
     pub(super) value: &'a RawValue,
 }
 
-type ElementSink<'s> = dyn FnMut(Element<'_>) -> ControlFlow<()> + 's;
+type ElementSink<'s> = dyn FnMut(JsonElement<'_>) -> ControlFlow<()> + 's;
 
 /// Parses a JSON document incrementally, and passes each array element or object member at the
 /// location given by `layout` to `sink`. Stops when the text ends or `sink` returns `Break`.
@@ -140,7 +140,7 @@ struct DocumentVisitor<'s, 't> {
 impl DocumentVisitor<'_, '_> {
     fn emit<E: Error>(&mut self, name: Option<&str>, value: &RawValue) -> Result<(), E> {
         self.remaining.set(RECORD_BYTES_MAX);
-        if (self.sink)(Element { name, value }).is_break() {
+        if (self.sink)(JsonElement { name, value }).is_break() {
             self.is_stopped = true;
             return Err(E::custom("enough"));
         }

@@ -12,15 +12,15 @@ use std::ops::ControlFlow;
 use serde::de::IgnoredAny;
 
 pub(super) use self::detect::detect;
-use self::document::{Element, Layout, walk};
-use self::object::{Object, parse_content};
+use self::document::{JsonElement, Layout, walk};
+use self::object::{JsonObject, parse_content};
 pub(super) use self::sniff::{is_json, starts_with_record};
 use super::ambiguity::Ambiguity;
 use super::decode::TextReader;
-use super::dialect::{Dialect, Role};
-use super::entry::{Entry, ParseError, Sink};
+use super::dialect::{ExporterDialect, FieldRole};
+use super::entry::{EntrySink, ParsedEntry, RecordParseError};
 use super::field_mapping::Rules;
-use super::lines::Lines;
+use super::lines::LineReader;
 use super::record_builder::RecordBuilder;
 use crate::transfer::records::Record;
 
@@ -36,7 +36,7 @@ pub(in crate::transfer) struct Json {
     rules: Rules,
 }
 
-type RecordResult = Result<Option<Record>, ParseError>;
+type RecordResult = Result<Option<Record>, RecordParseError>;
 
 impl Json {
     /// Returns the word that messages use for a position in the file: "line" or "record".
@@ -66,14 +66,22 @@ impl Json {
         self.rules.options()
     }
 
-    pub(super) fn read(&self, lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
+    pub(super) fn read(
+        &self,
+        lines: LineReader<TextReader>,
+        sink: &mut EntrySink<'_>,
+    ) -> io::Result<()> {
         match &self.layout {
             None => self.read_lines(lines, sink),
             Some(layout) => self.read_document(layout, lines.into_text(), sink),
         }
     }
 
-    fn read_lines(&self, mut lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
+    fn read_lines(
+        &self,
+        mut lines: LineReader<TextReader>,
+        sink: &mut EntrySink<'_>,
+    ) -> io::Result<()> {
         let mut line = Vec::new();
         while lines.read(&mut line)?.is_some() {
             // Concatenated files can have a byte order mark at the start of any line.
@@ -84,7 +92,7 @@ impl Json {
             let number = lines.number();
             if !text.is_empty() {
                 let record = self.parse_line(text);
-                if sink(Entry { number, record }).is_break() {
+                if sink(ParsedEntry { number, record }).is_break() {
                     break;
                 }
             }
@@ -96,18 +104,20 @@ impl Json {
     fn parse_line(&self, line: &[u8]) -> RecordResult {
         let Ok(text) = std::str::from_utf8(line) else {
             let message = "the line is not valid UTF-8; specify the file's encoding, for example --encoding windows-1252";
-            return Err(ParseError::File(message.into()));
+            return Err(RecordParseError::File(message.into()));
         };
-        match Object::parse(text) {
-            Ok(object) => object.to_record(&self.rules).map_err(ParseError::File),
+        match JsonObject::parse(text) {
+            Ok(object) => object
+                .to_record(&self.rules)
+                .map_err(RecordParseError::File),
             Err(_) if serde_json::from_str::<IgnoredAny>(text).is_ok() => {
-                Err(ParseError::File(NOT_AN_OBJECT.into()))
+                Err(RecordParseError::File(NOT_AN_OBJECT.into()))
             }
             Err(error) => {
                 let message = error.to_string();
                 let message = message.split(" at line ").next().unwrap_or_default();
                 let column = error.column();
-                Err(ParseError::Record(format!(
+                Err(RecordParseError::Record(format!(
                     "invalid JSON at column {column}: {message}"
                 )))
             }
@@ -118,12 +128,12 @@ impl Json {
         &self,
         layout: &Layout,
         text: TextReader,
-        sink: &mut Sink<'_>,
+        sink: &mut EntrySink<'_>,
     ) -> io::Result<()> {
         let mut number = 0;
         let mut emit = |record: RecordResult| {
             number += 1;
-            sink(Entry { number, record })
+            sink(ParsedEntry { number, record })
         };
         walk(text, layout, &mut |element| match (layout, element.name) {
             (Layout::Map | Layout::Under(_), Some(name)) => emit(self.parse_member(name, &element)),
@@ -134,28 +144,30 @@ impl Json {
             (Layout::Values | Layout::Kvs, Some(name)) => {
                 match self.check_etcd_field(name, &element) {
                     Ok(()) => ControlFlow::Continue(()),
-                    Err(message) => emit(Err(ParseError::File(message))),
+                    Err(message) => emit(Err(RecordParseError::File(message))),
                 }
             }
         })
     }
 
-    fn parse_element(&self, element: &Element<'_>) -> RecordResult {
-        let object = Object::parse(element.value.get());
-        let object = object.map_err(|_other| ParseError::File(NOT_AN_OBJECT.into()))?;
-        object.to_record(&self.rules).map_err(ParseError::File)
+    fn parse_element(&self, element: &JsonElement<'_>) -> RecordResult {
+        let object = JsonObject::parse(element.value.get());
+        let object = object.map_err(|_other| RecordParseError::File(NOT_AN_OBJECT.into()))?;
+        object
+            .to_record(&self.rules)
+            .map_err(RecordParseError::File)
     }
 
     /// Checks a top-level field of an etcd response other than the array of records. Fails if the
     /// field is unknown or indicates that the response is incomplete.
-    fn check_etcd_field(&self, name: &str, element: &Element<'_>) -> Result<(), Ambiguity> {
-        let role = self.rules.role(name, Dialect::Etcd);
-        let role = role.filter(|role| matches!(role, Role::Nothing | Role::Zero));
+    fn check_etcd_field(&self, name: &str, element: &JsonElement<'_>) -> Result<(), Ambiguity> {
+        let role = self.rules.role(name, ExporterDialect::Etcd);
+        let role = role.filter(|role| matches!(role, FieldRole::Nothing | FieldRole::Zero));
         let role = role.ok_or_else(|| {
             let message = format!("the etcd output has an unknown top-level field {name}; use --ignore {name} to ignore this field");
             Ambiguity::new(message).or(&["--ignore", name])
         })?;
-        let added = RecordBuilder::new(&self.rules, Dialect::Etcd).add(
+        let added = RecordBuilder::new(&self.rules, ExporterDialect::Etcd).add(
             role,
             name,
             parse_content(element.value)?,
@@ -170,37 +182,39 @@ impl Json {
     }
 
     /// Parses a `"KEY": VALUE` member of a JSON object as a record.
-    fn parse_member(&self, name: &str, element: &Element<'_>) -> RecordResult {
+    fn parse_member(&self, name: &str, element: &JsonElement<'_>) -> RecordResult {
         let json = element.value.get();
-        let redis_value = Object::parse(json).ok().filter(Object::is_redis_value);
+        let redis_value = JsonObject::parse(json)
+            .ok()
+            .filter(JsonObject::is_redis_value);
         let record = match redis_value {
             Some(object) => object.to_record_with_key(Some(name), &self.rules),
             None => parse_content(element.value)
                 .map_err(Ambiguity::new)
                 .and_then(|value| {
                     let rules = self.rules.for_member();
-                    let mut builder = RecordBuilder::new(&rules, Dialect::Plain);
-                    builder.add(Role::Key, "key", name.into())?;
-                    builder.add(Role::Value, name, value)?;
+                    let mut builder = RecordBuilder::new(&rules, ExporterDialect::Plain);
+                    builder.add(FieldRole::Key, "key", name.into())?;
+                    builder.add(FieldRole::Value, name, value)?;
                     builder.build()
                 }),
         };
-        record.map_err(|ambiguity| ParseError::File(ambiguity.at(format!("{name:?}"))))
+        record.map_err(|ambiguity| RecordParseError::File(ambiguity.at(format!("{name:?}"))))
     }
 
     /// Parses an array element of the form `{"KEY": VALUE, ...}` into one record per member, and
     /// passes each record to `emit`.
     fn parse_members(
         &self,
-        element: &Element<'_>,
+        element: &JsonElement<'_>,
         emit: &mut dyn FnMut(RecordResult) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        let Ok(object) = Object::parse(element.value.get()) else {
-            return emit(Err(ParseError::File(NOT_AN_OBJECT.into())));
+        let Ok(object) = JsonObject::parse(element.value.get()) else {
+            return emit(Err(RecordParseError::File(NOT_AN_OBJECT.into())));
         };
         object.0.iter().try_for_each(|(name, value)| {
             let name = name.as_str();
-            let member = Element {
+            let member = JsonElement {
                 name: Some(name),
                 value,
             };

@@ -7,14 +7,16 @@ use serde_json::value::RawValue;
 use crate::transfer::records::Record;
 use crate::transfer::source::ambiguity::Ambiguity;
 use crate::transfer::source::content::FieldContent;
-use crate::transfer::source::dialect::{Dialect, REDIS_OTHER_TYPES, REDIS_STRING_TYPES, Role};
+use crate::transfer::source::dialect::{
+    ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES,
+};
 use crate::transfer::source::field_mapping::Rules;
 use crate::transfer::source::record_builder::RecordBuilder;
 
 /// The names and raw values of a JSON object's fields. Unlike a map, it preserves duplicate names.
-pub(super) struct Object<'a>(pub(super) Vec<(String, &'a RawValue)>);
+pub(super) struct JsonObject<'a>(pub(super) Vec<(String, &'a RawValue)>);
 
-impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
+impl<'de: 'a, 'a> Deserialize<'de> for JsonObject<'a> {
     fn deserialize<D: Deserializer<'de>>(json: D) -> Result<Self, D::Error> {
         json.deserialize_map(ObjectVisitor)
     }
@@ -23,22 +25,22 @@ impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
 struct ObjectVisitor;
 
 impl<'de> Visitor<'de> for ObjectVisitor {
-    type Value = Object<'de>;
+    type Value = JsonObject<'de>;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Object<'de>, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonObject<'de>, A::Error> {
         let mut members = Vec::new();
         while let Some(member) = map.next_entry()? {
             members.push(member);
         }
-        Ok(Object(members))
+        Ok(JsonObject(members))
     }
 }
 
-impl<'a> Object<'a> {
+impl<'a> JsonObject<'a> {
     pub(super) fn parse(json: &'a str) -> Result<Self, serde_json::Error> {
         serde_json::from_str(json)
     }
@@ -61,10 +63,10 @@ impl<'a> Object<'a> {
         key: Option<&'a str>,
         rules: &Rules,
     ) -> Result<Option<Record>, Ambiguity> {
-        let dialect = Dialect::detect_object(self.names());
+        let dialect = ExporterDialect::detect_object(self.names());
         let mut builder = RecordBuilder::new(rules, dialect);
         if let Some(key) = key {
-            builder.add(Role::Key, "key", key.into())?;
+            builder.add(FieldRole::Key, "key", key.into())?;
         }
         let mut unknown = Vec::new();
         for (name, value) in &self.0 {
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     fn read(json: &str, rules: &Rules) -> Result<String, String> {
-        let record = Object::parse(json).unwrap().to_record(rules);
+        let record = JsonObject::parse(json).unwrap().to_record(rules);
         let record = record.map_err(|error| error.message)?;
         Ok(record.map_or_else(String::new, |record| {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -208,7 +210,9 @@ mod tests {
             r#"{"key":"a","fields_base64":{"bg==":"MS41MA=="}}"#,
             r#"{"key":"a","type":"hash","value":{"n":1.50}}"#,
         ] {
-            let record = Object::parse(json).unwrap().to_record(&Rules::default());
+            let record = JsonObject::parse(json)
+                .unwrap()
+                .to_record(&Rules::default());
             let fields = record.unwrap().unwrap().fields;
             assert_eq!(fields, Some([("n".into(), "1.50".into())].into()), "{json}");
         }

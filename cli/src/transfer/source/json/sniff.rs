@@ -2,8 +2,8 @@
 
 use serde::de::IgnoredAny;
 
-use super::object::Object;
-use crate::transfer::source::dialect::{Role, common_role};
+use super::object::JsonObject;
+use crate::transfer::source::dialect::{FieldRole, common_role};
 use crate::transfer::source::field_mapping::Rules;
 
 /// Returns the first non-blank line of `sample`, trimmed.
@@ -34,10 +34,15 @@ pub(in crate::transfer::source) fn is_json(sample: &[u8], is_table: bool) -> boo
 /// record. If so, the import of a stream can start before the stream ends.
 pub(in crate::transfer::source) fn starts_with_record(sample: &[u8], rules: &Rules) -> bool {
     let line = std::str::from_utf8(first_line(sample)).unwrap_or_default();
-    Object::parse(line).is_ok_and(|object| has_key(object.names(), rules))
+    JsonObject::parse(line).is_ok_and(|object| has_key(object.names(), rules))
 }
 
 pub(super) fn has_key<'a>(mut names: impl Iterator<Item = &'a str>, rules: &Rules) -> bool {
-    let is_key = |name: &str| matches!(common_role(name), Some(Role::Key | Role::KeyBase64));
+    let is_key = |name: &str| {
+        matches!(
+            common_role(name),
+            Some(FieldRole::Key | FieldRole::KeyBase64)
+        )
+    };
     rules.has_selection() || names.any(is_key)
 }

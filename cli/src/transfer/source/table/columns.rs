@@ -9,18 +9,18 @@ use super::column_stats::TableStats;
 use crate::args::ParseArgs;
 use crate::transfer::source::ambiguity::Ambiguity;
 use crate::transfer::source::csv::{Field, Row};
-use crate::transfer::source::dialect::{Dialect, Role};
+use crate::transfer::source::dialect::{ExporterDialect, FieldRole};
 use crate::transfer::source::field_mapping::Rules;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Column {
     pub(super) name: String,
-    pub(super) role: Role,
+    pub(super) role: FieldRole,
 }
 
 /// The columns of a table with their roles. The second element is the index of the column at which
 /// the value starts, if the value includes all following columns (as with `--value 2-`).
-pub(super) type Columns = (Vec<Column>, Option<usize>);
+pub(super) type ColumnLayout = (Vec<Column>, Option<usize>);
 
 pub(super) fn has_name(field: &Field, name: &str) -> bool {
     field
@@ -40,9 +40,9 @@ pub(super) fn assign_roles(
     stats: &TableStats,
     reading: &ParseArgs,
     has_header: bool,
-) -> Result<Columns, Ambiguity> {
+) -> Result<ColumnLayout, Ambiguity> {
     let first = stats.first_rows.first();
-    let header = Header {
+    let header = TableHeader {
         row: first.filter(|_| has_header),
         // Trailing columns that have neither a name nor any values are not counted.
         width: used_width(stats, first),
@@ -62,16 +62,16 @@ pub(super) fn assign_roles(
             .get(index)
             .is_some_and(|column| column.filled > 0);
         let role = match index {
-            index if index == key => Some(Role::Key),
-            index if index == value && rest.is_some() => Some(Role::Nothing),
-            index if index == value => Some(Role::Value),
-            _ if !has_header || !is_filled => Some(Role::Nothing),
-            _ => rules.role(&name, Dialect::Plain),
+            index if index == key => Some(FieldRole::Key),
+            index if index == value && rest.is_some() => Some(FieldRole::Nothing),
+            index if index == value => Some(FieldRole::Value),
+            _ if !has_header || !is_filled => Some(FieldRole::Nothing),
+            _ => rules.role(&name, ExporterDialect::Plain),
         };
         if role.is_none() {
             unknown.push(name.clone());
         }
-        let role = role.unwrap_or(Role::Nothing);
+        let role = role.unwrap_or(FieldRole::Nothing);
         columns.push(Column { name, role });
     }
     if unknown.is_empty() {
@@ -101,13 +101,13 @@ pub(super) fn is_open_range(value: &str) -> bool {
     column.is_some_and(|column| column.parse::<usize>().is_ok())
 }
 
-struct Header<'r> {
+struct TableHeader<'r> {
     /// The row with the column names, if the table has one.
     row: Option<&'r Row>,
     width: usize,
 }
 
-impl Header<'_> {
+impl TableHeader<'_> {
     /// Returns the name of the column at `index`, or its 1-based number if it has no name.
     fn name(&self, index: usize) -> String {
         let field = self.row.and_then(|row| row.fields.get(index));

@@ -14,11 +14,11 @@ use super::byte_stats::END_OF_EXPORT;
 use super::content::FieldContent;
 use super::csv::{Field, Row, RowReader, Writing};
 use super::decode::TextReader;
-use super::dialect::{Dialect, Role};
-use super::entry::{Entry, ParseError, Sink};
+use super::dialect::{ExporterDialect, FieldRole};
+use super::entry::{EntrySink, ParsedEntry, RecordParseError};
 use super::escapes::unescape;
 use super::field_mapping::Rules;
-use super::lines::Lines;
+use super::lines::LineReader;
 use super::record_builder::RecordBuilder;
 use crate::transfer::records::Record;
 
@@ -74,7 +74,7 @@ impl Table {
             format!("--quotes {}", yes_no(self.writing.quotes)),
             format!("--header {}", yes_no(self.has_header)),
         ];
-        for (role, option) in [(Role::Key, "--key"), (Role::Value, "--value")] {
+        for (role, option) in [(FieldRole::Key, "--key"), (FieldRole::Value, "--value")] {
             let column = self.columns.iter().position(|column| column.role == role);
             options.extend(column.map(|at| format!("{option} {}", self.column_argument(at))));
         }
@@ -97,7 +97,11 @@ impl Table {
         name.map_or_else(|| (column + 1).to_string(), shell_quote)
     }
 
-    pub(super) fn read(&self, lines: Lines<TextReader>, sink: &mut Sink<'_>) -> io::Result<()> {
+    pub(super) fn read(
+        &self,
+        lines: LineReader<TextReader>,
+        sink: &mut EntrySink<'_>,
+    ) -> io::Result<()> {
         let mut rows = RowReader::new(lines, self.writing);
         let mut skip_header = self.has_header;
         while let Some(row) = rows.read()? {
@@ -108,8 +112,8 @@ impl Table {
                 Ok(row) => (row.line, self.parse_row(&row)),
                 Err((line, message)) => (line, Err(message.into())),
             };
-            let record = record.map_err(ParseError::File);
-            if sink(Entry { number, record }).is_break() {
+            let record = record.map_err(RecordParseError::File);
+            if sink(ParsedEntry { number, record }).is_break() {
                 break;
             }
         }
@@ -118,9 +122,9 @@ impl Table {
 
     fn parse_row(&self, row: &Row) -> Result<Option<Record>, Ambiguity> {
         self.check_row(row)?;
-        let mut builder = RecordBuilder::new(&self.rules, Dialect::Plain);
+        let mut builder = RecordBuilder::new(&self.rules, ExporterDialect::Plain);
         for (column, field) in self.columns.iter().zip(&row.fields) {
-            if column.role != Role::Nothing {
+            if column.role != FieldRole::Nothing {
                 builder.add(
                     column.role,
                     &column.name,
@@ -133,14 +137,14 @@ impl Table {
             let texts: Vec<_> = rest.iter().map(|field| field.text.as_slice()).collect();
             let text = texts.join(&self.writing.delimiter);
             let text = self.decode_field(&text)?.into_owned();
-            builder.add(Role::Value, "value", FieldContent::Text(text.into()))?;
+            builder.add(FieldRole::Value, "value", FieldContent::Text(text.into()))?;
         }
         builder.build()
     }
 
     fn field_content<'f>(
         &self,
-        role: Role,
+        role: FieldRole,
         field: &'f Field,
     ) -> Result<FieldContent<'f>, Ambiguity> {
         let is_trimmed = self.trims && !field.is_quoted;
@@ -149,8 +153,8 @@ impl Table {
         } else {
             &field.text
         };
-        let is_value = matches!(role, Role::Value | Role::ValueBase64);
-        if text == NULL_MARKER && !field.is_quoted && role != Role::Key {
+        let is_value = matches!(role, FieldRole::Value | FieldRole::ValueBase64);
+        if text == NULL_MARKER && !field.is_quoted && role != FieldRole::Key {
             let is_null = self.has_nulls || !is_value;
             return Ok(if is_null {
                 FieldContent::Null
@@ -158,7 +162,7 @@ impl Table {
                 FieldContent::Text(text.into())
             });
         }
-        if text.is_empty() && role == Role::ExpiresAt {
+        if text.is_empty() && role == FieldRole::ExpiresAt {
             return Ok(FieldContent::Null);
         }
         Ok(FieldContent::Text(

@@ -26,7 +26,7 @@ pub struct KeyspaceAlter {
     /// The keyspace's name.
     pub name: String,
     /// The requested change.
-    pub request: AlterRequest,
+    pub request: AlterAction,
     /// The zone of the node that received the request.
     pub local_zone: ZoneId,
 }
@@ -34,7 +34,7 @@ pub struct KeyspaceAlter {
 /// A request to set the conflict policy of a keyspace, optionally combined with another request for
 /// the keyspace. Either both take effect or neither does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyspaceConflicts {
+pub struct ConflictPolicyRequest {
     /// The keyspace's name.
     pub name: String,
     /// The new conflict policy.
@@ -54,7 +54,7 @@ pub enum KeyspaceRequest {
     Restore(KeyspaceCreate),
 }
 
-impl KeyspaceConflicts {
+impl ConflictPolicyRequest {
     /// Sets the number of shards of the keyspace to be created, unless the request specifies it.
     pub(crate) fn set_default_shards(&mut self, shards: u16) {
         if let Some(KeyspaceRequest::Create(create) | KeyspaceRequest::Restore(create)) =
@@ -76,7 +76,7 @@ impl KeyspaceConflicts {
 
 /// The change that a `KeyspaceAlter` requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AlterRequest {
+pub enum AlterAction {
     /// Changes the replication policy.
     Change(PolicyChange),
     /// Cancels a change of the replication policy, or a promotion of a mirror, that is in progress.

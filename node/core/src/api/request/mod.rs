@@ -19,20 +19,20 @@ use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::mirror::MirrorRequest;
 use crate::api::node::NodeRequest;
 use crate::api::put_then_add::has_put_then_add;
-use crate::api::transaction::{Action, OpenView, Transaction};
+use crate::api::transaction::{Transaction, TransactionAction, ViewHandle};
 use crate::api::users::UsersRequest;
 use crate::api::write::WriteIntent;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::{AlterReport, Catalog};
+use crate::catalog::{Catalog, GroupReport};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
 pub use keyspace::{
-    AlterRequest, KeyspaceAlter, KeyspaceConflicts, KeyspaceCreate, KeyspaceRequest,
+    AlterAction, ConflictPolicyRequest, KeyspaceAlter, KeyspaceCreate, KeyspaceRequest,
 };
-pub use read::{Filter, Query, Read, ReadLevel};
-pub use read_result::{ReadResult, RecoveredRow, ShardDigest};
+pub use read::{Query, Read, ReadLevel, ScanFilter};
+pub use read_result::{ReadResult, RecoveredKey, ShardDigest};
 pub use response::{Receipt, Response};
-pub use status::{GroupStatus, RejectReasons, ShardCounts, ZoneLag};
+pub use status::{GroupStatus, RejectReasons, ShardKeyStats, ZoneLag};
 
 /// A request to a core. Any node accepts any request. A core that is not the leader forwards the
 /// request, at most once.
@@ -48,11 +48,11 @@ pub enum Request {
     KeyspaceAlter(Box<KeyspaceAlter>),
     /// A Raft group's progress report to the control group, which stores the cluster's metadata,
     /// for example while a keyspace is altered. Sent only between cores, never by a driver.
-    AlterReport {
+    GroupReport {
         /// The reporting group.
         group: GroupId,
         /// The report.
-        report: AlterReport,
+        report: GroupReport,
         /// Whether a node that does not lead the control group has already forwarded the request.
         forwarded: bool,
     },
@@ -96,7 +96,7 @@ pub enum Request {
     /// not closed explicitly times out.
     ViewClose {
         /// The snapshot to close.
-        view: OpenView,
+        view: ViewHandle,
     },
     /// A request that is sent only between cores, never by the server or simulator that runs them.
     Internal(Box<InternalRequest>),
@@ -134,7 +134,7 @@ pub enum Request {
     /// Wraps a request that a mirror zone may forward to the keyspace's home zone. Without this
     /// wrapper, a mirror zone rejects such a request with
     /// [`NotHomeZone`](crate::Error::NotHomeZone).
-    AtHome(Box<Request>),
+    ForwardToHome(Box<Request>),
     /// A request about the mirrors of a keyspace.
     Mirrors {
         /// The keyspace.
@@ -155,7 +155,7 @@ pub enum Request {
     /// Changes users or roles. Handled by the control group.
     Users(Box<UsersRequest>),
     /// Changes the conflict policy of a keyspace. Handled by the control group.
-    SetConflictPolicy(Box<KeyspaceConflicts>),
+    SetConflictPolicy(Box<ConflictPolicyRequest>),
 }
 
 impl Request {
@@ -169,7 +169,7 @@ impl Request {
             return FeatureLevel::USERS;
         }
         let frees_leases =
-            |request: &AlterRequest| matches!(request, AlterRequest::FreeLeases { .. });
+            |request: &AlterAction| matches!(request, AlterAction::FreeLeases { .. });
         if matches!(self, Self::KeyspaceAlter(alter) if frees_leases(&alter.request)) {
             return FeatureLevel::AGREED_TIME;
         }
@@ -197,7 +197,7 @@ impl Request {
     }
 
     fn has_put_then_add(&self) -> bool {
-        if let Self::AtHome(inner) = self {
+        if let Self::ForwardToHome(inner) = self {
             return inner.has_put_then_add();
         }
         matches!(self, Self::Transact(transaction)
@@ -207,9 +207,9 @@ impl Request {
     /// Returns whether the request writes content that matches `is_new`, which selects content that
     /// older releases do not understand.
     fn writes_content(&self, is_new: fn(&Content) -> bool) -> bool {
-        let is_new_action = |action: &Action| match action {
-            Action::Write { content, .. } => is_new(content),
-            Action::Get { .. } => false,
+        let is_new_action = |action: &TransactionAction| match action {
+            TransactionAction::Write { content, .. } => is_new(content),
+            TransactionAction::Get { .. } => false,
         };
         match self {
             Self::Write(write) | Self::WriteAt { write, .. } | Self::LeasedWrite { write, .. } => {
@@ -219,11 +219,11 @@ impl Request {
                 let mut actions = transaction.then.iter().chain(&transaction.otherwise);
                 actions.any(is_new_action)
             }
-            Self::AtHome(inner) => inner.writes_content(is_new),
+            Self::ForwardToHome(inner) => inner.writes_content(is_new),
             Self::Read(_)
             | Self::KeyspaceCreate(_)
             | Self::KeyspaceAlter(_)
-            | Self::AlterReport { .. }
+            | Self::GroupReport { .. }
             | Self::KeyspaceDelete { .. }
             | Self::Lag { .. }
             | Self::Groups
@@ -260,14 +260,14 @@ impl Request {
                 .target_shard()
                 .map_or(ShardId(0), |(_, shard)| shard),
             Self::Lag { shard, .. } => *shard,
-            Self::AtHome(inner) => inner.shard(catalog),
+            Self::ForwardToHome(inner) => inner.shard(catalog),
             Self::Internal(inner) => inner.target_shard().1,
             Self::Transact(transaction) => {
                 transaction.anchor(|key| shard_of_key(transaction.keyspace, key))
             }
             Self::KeyspaceCreate(_)
             | Self::KeyspaceAlter(_)
-            | Self::AlterReport { .. }
+            | Self::GroupReport { .. }
             | Self::KeyspaceDelete { .. }
             | Self::Reincarnate { .. }
             | Self::ViewOpen { .. }

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::backup::BackupQuery;
-use crate::api::invalidation::Invalidation;
+use crate::api::invalidation::InvalidationQuery;
 use crate::api::key_count::CountKind;
-use crate::api::levels::Session;
-use crate::api::transaction::Compare;
+use crate::api::levels::ShardSession;
+use crate::api::transaction::TransactionComparison;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::policy::DefaultReadLevel;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
@@ -23,7 +23,7 @@ pub struct Read {
     pub query: Query,
     /// The session to which the read belongs. With a session, the result is a
     /// [`ReadResult::Annotated`](super::ReadResult::Annotated).
-    pub session: Option<Box<Session>>,
+    pub session: Option<Box<ShardSession>>,
 }
 
 /// Specifies how fresh the result of a read must be.
@@ -96,7 +96,7 @@ pub enum Query {
         /// The maximum number of keys to return.
         limit: usize,
         /// Selects the keys to return.
-        filter: Filter,
+        filter: ScanFilter,
         /// Whether to omit the values.
         keys_only: bool,
     },
@@ -132,7 +132,7 @@ pub enum Query {
         /// The shard.
         shard: ShardId,
         /// The comparisons.
-        compare: Vec<Compare>,
+        compare: Vec<TransactionComparison>,
     },
     /// Reads lease records of one shard. Returns [`ReadResult::Leases`](super::ReadResult::Leases).
     Leases {
@@ -162,7 +162,7 @@ pub enum Query {
     },
     /// Lists the keys of one shard that may have changed, for a client-side cache. Returns
     /// [`ReadResult::Invalidation`](super::ReadResult::Invalidation).
-    Invalidation(Invalidation),
+    Invalidation(InvalidationQuery),
     /// Like [`Query::StampedGet`], but omits long values and the fields of maps (see
     /// [`crate::reads::metadata`]).
     Metadata {
@@ -177,7 +177,7 @@ impl Query {
         match self {
             Self::Count { .. }
             | Self::Scan {
-                filter: Filter::Directories { .. },
+                filter: ScanFilter::Directories { .. },
                 ..
             } => FeatureLevel::KEY_COUNTS,
             Self::BackupDelta(_) => FeatureLevel::BACKUPS,
@@ -213,7 +213,7 @@ impl Query {
 
 /// Selects the keys that a scan returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Filter {
+pub enum ScanFilter {
     /// Keys with a live version.
     Live,
     /// Keys in conflict.

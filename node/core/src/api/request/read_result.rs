@@ -9,9 +9,9 @@ use crate::api::invalidation::InvalidatedKeys;
 use crate::api::key_count::KeyCount;
 use crate::api::lease::LeaseRecord;
 use crate::api::levels::AnnotatedRead;
-use crate::api::mirror::MirrorStamp;
-use crate::api::recovered_writes::{RecoveredCounts, RecoveredWrite};
-use crate::api::transaction::Stamp;
+use crate::api::mirror::MirrorReadInfo;
+use crate::api::recovered_writes::{RecoveredWrite, RecoveredWriteCounts};
+use crate::api::transaction::KeyChangeIndex;
 
 /// The result of a read. Each kind of `Query` returns its own variant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub enum ReadResult {
         /// The sibling set. Empty if the key is absent.
         set: SiblingSet,
         /// The log index of the key's last change, or `None` if the key has no record.
-        stamp: Stamp,
+        stamp: KeyChangeIndex,
         /// A log index up to which the key is known to be unchanged since the log index in `stamp`.
         /// 0 gives no guarantee.
         ///
@@ -62,16 +62,16 @@ pub enum ReadResult {
     /// failover.
     RecoveredWrites {
         /// The totals for the entire shard.
-        counts: RecoveredCounts,
+        counts: RecoveredWriteCounts,
         /// The keys with their recovered writes, sorted by key.
-        rows: Vec<RecoveredRow>,
+        rows: Vec<RecoveredKey>,
         /// The first key of the next page, if there is one.
         next: Option<Bytes>,
     },
     /// A result with metadata about the state from which it was read.
     Annotated(Box<AnnotatedRead>),
     /// A result that a mirror served, with the snapshot from which it was read.
-    Mirrored(Box<ReadResult>, MirrorStamp),
+    Mirrored(Box<ReadResult>, MirrorReadInfo),
     /// One page of the changes to a shard, for a backup.
     BackupDelta(Box<BackupPage>),
     /// The result of a count query.
@@ -82,7 +82,7 @@ pub enum ReadResult {
 
 /// A key with the writes to it that were recovered from a former home zone after a failover.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct RecoveredRow {
+pub struct RecoveredKey {
     /// The key.
     pub key: Bytes,
     /// The recovered writes, oldest first.

@@ -7,9 +7,9 @@ use super::{GroupStatus, ReadResult, ZoneLag};
 use crate::api::backup::RestoreProgress;
 use crate::api::internal::InternalResponse;
 use crate::api::lease::LeaseGrant;
-use crate::api::mirror::{MirrorStamp, MirrorStatus};
+use crate::api::mirror::{MirrorReadInfo, MirrorStatus};
 use crate::api::replica_health::ReplicaHealth;
-use crate::api::transaction::{OpenView, TransactionResult};
+use crate::api::transaction::{TransactionResult, ViewHandle};
 use crate::ids::{KeyspaceId, NodeId};
 
 /// The response to a successful `Request`.
@@ -40,7 +40,7 @@ pub enum Response {
     /// The transaction is committed.
     Transacted(Box<TransactionResult>),
     /// The requested view (a point-in-time snapshot of the keyspace) is open.
-    ViewOpened(OpenView),
+    ViewOpened(ViewHandle),
     /// The view (a point-in-time snapshot of the keyspace) is closed, or never existed.
     ViewClosed,
     /// A response that is sent only between cores, never to the server or simulator that runs them.
@@ -53,7 +53,7 @@ pub enum Response {
     Mirror(Box<MirrorStatus>),
     /// The snapshot copy that this node serves of a mirrored keyspace, or `None` if the node serves
     /// the keyspace itself rather than a mirror.
-    MirrorGeneration(Option<MirrorStamp>),
+    MirrorGeneration(Option<MirrorReadInfo>),
     /// The requested change to the node is complete or in progress.
     NodeChanged(NodeId),
     /// The zone exists.

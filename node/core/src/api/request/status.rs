@@ -90,7 +90,7 @@ pub struct GroupStatus {
     pub backup_ms: u64,
     /// The shard's key and write counts. Never sent to another node.
     #[serde(skip)]
-    pub counts: ShardCounts,
+    pub counts: ShardKeyStats,
     /// The end of the lease grace period, in milliseconds since 1970. Until then this leader grants
     /// no lease, because clients may hold leases of which it has no record. Never sent to another
     /// node.
@@ -100,7 +100,7 @@ pub struct GroupStatus {
 
 /// The numbers of live keys, conflicting keys and accepted writes of one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ShardCounts {
+pub struct ShardKeyStats {
     /// The number of live keys.
     pub keys: u64,
     /// The number of live keys that are in conflict.

@@ -9,7 +9,7 @@
 
 use meridian_causal::ZoneId;
 
-use crate::catalog::{Ack, OnZoneLoss};
+use crate::catalog::{AckRequirement, OnZoneLoss};
 use crate::consensus::Group;
 use crate::log::command::Op;
 
@@ -24,7 +24,7 @@ impl Group {
     /// Only the leader can detect this, because followers do not exchange messages with each other.
     pub(crate) fn zones_blocking_writes(&self) -> Option<Vec<ZoneId>> {
         let multi_zone = self.multi_zone.as_ref().filter(|_| self.is_leader())?;
-        if multi_zone.ack != Ack::All || multi_zone.on_zone_loss == OnZoneLoss::Degrade {
+        if multi_zone.ack != AckRequirement::All || multi_zone.on_zone_loss == OnZoneLoss::Degrade {
             return None;
         }
         Some(self.unreachable_zones()).filter(|missing| !missing.is_empty())
@@ -62,7 +62,7 @@ impl Group {
     /// zones, and those that were unreachable and have not caught up yet.
     fn target_degraded_zones(&self) -> Vec<ZoneId> {
         let may_degrade = self.multi_zone.as_ref().is_some_and(|multi_zone| {
-            multi_zone.ack == Ack::All && multi_zone.on_zone_loss == OnZoneLoss::Degrade
+            multi_zone.ack == AckRequirement::All && multi_zone.on_zone_loss == OnZoneLoss::Degrade
         });
         if !may_degrade {
             return Vec::new();
@@ -86,7 +86,7 @@ impl Group {
         let is_ack_all = self
             .multi_zone
             .as_ref()
-            .is_some_and(|multi_zone| multi_zone.ack == Ack::All);
+            .is_some_and(|multi_zone| multi_zone.ack == AckRequirement::All);
         is_ack_all && self.degraded_zones().is_empty()
     }
 

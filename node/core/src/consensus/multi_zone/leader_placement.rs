@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use meridian_causal::ZoneId;
 
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::consensus::Group;
 use crate::ids::ReplicaId;
 use crate::node_context::NodeContext;
@@ -101,14 +101,14 @@ impl WriteLoadByZone {
 
 impl Group {
     /// Counts a write or transaction for the zone of the node that received it from the client.
-    pub(crate) fn count_write(&mut self, node: &NodeContext, origin: Origin) {
+    pub(crate) fn count_write(&mut self, node: &NodeContext, origin: RequestOrigin) {
         let Some(multi_zone) = &mut self.multi_zone else {
             return;
         };
         let entry_node = match origin {
-            Origin::Driver(_) => node.config.node,
-            Origin::Peer(peer, _) => peer,
-            Origin::Core | Origin::Internal(_) => return,
+            RequestOrigin::Driver(_) => node.config.node,
+            RequestOrigin::Peer(peer, _) => peer,
+            RequestOrigin::Core | RequestOrigin::Internal(_) => return,
         };
         if let Some(zone) = multi_zone.zone_of(ReplicaId::new(entry_node, 0)) {
             multi_zone.write_load.record_write(zone);

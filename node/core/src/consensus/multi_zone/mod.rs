@@ -29,7 +29,7 @@ use raft::eraftpb::Entry;
 
 use super::Group;
 use crate::api::output::{Observation, Outputs};
-use crate::catalog::{Ack, Catalog, OnZoneLoss};
+use crate::catalog::{AckRequirement, Catalog, OnZoneLoss};
 use crate::config::BugSwitch;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use leader_placement::WriteLoadByZone;
@@ -41,7 +41,7 @@ pub(crate) struct MultiZoneState {
     node_zones: BTreeMap<NodeId, ZoneId>,
     /// The zones of the keyspace.
     pub(super) keyspace_zones: Vec<ZoneId>,
-    pub(super) ack: Ack,
+    pub(super) ack: AckRequirement,
     pub(super) on_zone_loss: OnZoneLoss,
     pub(super) home: Option<ZoneId>,
     /// Ticks until the leader may again propose to change the set of degraded zones, which are

@@ -1,9 +1,9 @@
 //! Holds writes that are blocked by a prepared transaction. They wait at the leader, and are
 //! proposed again when a transaction is resolved.
 
-use crate::consensus::{Group, Outcome};
+use crate::consensus::{AppliedOpOutcome, Group};
 use crate::log::command::{Op, WriteOp, WriteOutcome};
-use crate::shard::ResolvedPart;
+use crate::shard::ResolvedTxnPart;
 
 /// Maximum number of writes per group that may wait for keys locked by prepared transactions.
 /// Further writes are rejected, and their clients must retry.
@@ -25,8 +25,11 @@ impl Group {
             if is_own_request && self.blocked_writes.len() < BLOCKED_WRITES_MAX {
                 self.blocked_writes.push(op);
             } else {
-                self.outcomes
-                    .push(Outcome::Write(op.waiter, op.op_id, WriteOutcome::Locked));
+                self.outcomes.push(AppliedOpOutcome::Write(
+                    op.waiter,
+                    op.op_id,
+                    WriteOutcome::Locked,
+                ));
             }
         }
     }
@@ -34,7 +37,7 @@ impl Group {
     /// Returns this shard's parts of prepared transactions that were committed or aborted in the
     /// batch just written. If there are any, queues the writes that were waiting for locks to be
     /// proposed again.
-    pub(in crate::consensus) fn take_resolved(&mut self) -> Vec<ResolvedPart> {
+    pub(in crate::consensus) fn take_resolved(&mut self) -> Vec<ResolvedTxnPart> {
         let resolved = std::mem::take(&mut self.resolved);
         let blocked = if resolved.is_empty() && self.is_leader() {
             Vec::new()

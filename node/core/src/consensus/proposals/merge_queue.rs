@@ -24,13 +24,13 @@ use crate::log::command::Op;
 pub(crate) struct MergeQueue {
     /// The queued writes, oldest first, by incarnation (the id under which the originating group
     /// numbered them). No list is empty.
-    chunks: BTreeMap<Incarnation, VecDeque<Chunk>>,
+    chunks: BTreeMap<Incarnation, VecDeque<EffectChunk>>,
 }
 
 /// A run of effects (writes replicated from another zone) with consecutive sequence numbers. Never
 /// empty.
 #[derive(Debug)]
-struct Chunk {
+struct EffectChunk {
     /// The sequence number of the first write in the chunk.
     first: u64,
     effects: VecDeque<Effect>,
@@ -43,7 +43,7 @@ impl MergeQueue {
         if !effects.is_empty() {
             let effects = VecDeque::from(effects);
             let chunks = self.chunks.entry(incarnation).or_default();
-            chunks.push_back(Chunk { first, effects });
+            chunks.push_back(EffectChunk { first, effects });
         }
     }
 
@@ -82,7 +82,7 @@ impl MergeQueue {
     }
 }
 
-impl Chunk {
+impl EffectChunk {
     /// Removes the first `count` replicated writes, and returns the log operation that merges them.
     fn take(&mut self, incarnation: Incarnation, count: usize) -> Op {
         let effects: Vec<Effect> = self.effects.drain(..count).collect();

@@ -11,9 +11,9 @@ use crate::control::ControlCommand;
 use crate::ids::GroupId;
 use crate::log::command::Op;
 use crate::shard::Shard;
-use crate::time::op_id_clock::StampTime;
+use crate::time::op_id_clock::OpIdClockReading;
 use crate::tracker::wait_reason::WaitReason;
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 /// A handle that can queue operations for a Raft group, and read the group's state.
 ///
@@ -98,7 +98,7 @@ impl Proposer<'_> {
     pub(crate) fn await_read_index(
         &mut self,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
         reason: WaitReason,
     ) {
         if let Some(ticket) = tracker.register_request(routed, reason) {
@@ -108,7 +108,7 @@ impl Proposer<'_> {
 
     /// Queues a log entry which records that the group may have forgotten the op ids (idempotency
     /// keys) of earlier operations. See [`Group::mark_op_ids_lost`].
-    pub(crate) fn mark_op_ids_lost(&mut self, op_id_time: StampTime) -> bool {
+    pub(crate) fn mark_op_ids_lost(&mut self, op_id_time: OpIdClockReading) -> bool {
         self.group.mark_op_ids_lost(op_id_time)
     }
 

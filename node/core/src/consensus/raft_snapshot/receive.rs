@@ -17,13 +17,13 @@ use raft::ProgressState;
 use raft::SnapshotStatus;
 use raft::eraftpb::{Message, Snapshot, SnapshotMetadata};
 
-use crate::api::message::{PeerMessage, RaftSnapshot};
-use crate::consensus::log::{Position, is_member};
+use crate::api::message::{PeerMessage, RaftSnapshotMessage};
+use crate::consensus::log::{EntryPosition, is_member};
 use crate::consensus::{Group, StateMachine, ignore_raft_error};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::store::keys;
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 use crate::time::Now;
 
 /// Time after which a page request without a response is sent again.
@@ -33,7 +33,7 @@ const PAGE_RETRY_MS: u64 = 500;
 const PAGE_ATTEMPTS_MAX: u32 = 20;
 
 /// The state of a Raft snapshot that this replica is receiving.
-struct SnapshotReceiver {
+struct IncomingSnapshot {
     /// The snapshot message, which is passed to Raft once all pages are written.
     message: Message,
     snapshot: u64,
@@ -52,7 +52,7 @@ struct SnapshotReceiver {
 /// The download of a Raft snapshot from the leader, page by page. At most one is in progress.
 #[derive(Default)]
 pub(crate) struct SnapshotDownload {
-    receiver: Option<SnapshotReceiver>,
+    receiver: Option<IncomingSnapshot>,
 }
 
 impl SnapshotDownload {
@@ -73,7 +73,7 @@ impl SnapshotDownload {
         }
         receiver.attempts = receiver.attempts.saturating_add(1);
         receiver.retry_at_ns = now.after_ms(PAGE_RETRY_MS);
-        let body = RaftSnapshot::Fetch {
+        let body = RaftSnapshotMessage::Fetch {
             snapshot: receiver.snapshot,
             after: receiver.after.clone(),
         };
@@ -88,11 +88,11 @@ impl SnapshotDownload {
     pub(crate) fn receive_page(
         &mut self,
         group: GroupId,
-        body: RaftSnapshot,
+        body: RaftSnapshotMessage,
         now: Now,
     ) -> Option<(NodeId, PeerMessage)> {
         match body {
-            RaftSnapshot::Page {
+            RaftSnapshotMessage::Page {
                 snapshot,
                 after,
                 records,
@@ -111,7 +111,7 @@ impl SnapshotDownload {
                 receiver.retry_at_ns = 0;
                 self.request_page(group, now)
             }
-            RaftSnapshot::Lost { snapshot } => {
+            RaftSnapshotMessage::Lost { snapshot } => {
                 if self
                     .receiver
                     .as_ref()
@@ -121,7 +121,7 @@ impl SnapshotDownload {
                 }
                 None
             }
-            RaftSnapshot::Fetch { .. } => None,
+            RaftSnapshotMessage::Fetch { .. } => None,
         }
     }
 
@@ -164,13 +164,13 @@ impl Group {
         self.raft.mut_store().offer_snapshot(Some(snapshot));
     }
 
-    fn applied_position(&self) -> Option<Position> {
+    fn applied_position(&self) -> Option<EntryPosition> {
         let index = self.machine.applied();
         let truncated = self.log().truncated();
         if index == truncated.index {
             return Some(truncated);
         }
-        self.log().entry(index).map(|entry| Position {
+        self.log().entry(index).map(|entry| EntryPosition {
             index,
             term: entry.term,
         })
@@ -238,7 +238,7 @@ impl Group {
         }) {
             return None;
         }
-        self.download.receiver = Some(SnapshotReceiver {
+        self.download.receiver = Some(IncomingSnapshot {
             message,
             snapshot,
             after: Bytes::new(),
@@ -254,7 +254,10 @@ impl Group {
 
     /// Adds the received snapshot pages to the current write batch. The replica's stored state is
     /// incomplete from the first page until the last one is written.
-    pub(crate) fn write_snapshot_pages(&mut self, work: &mut Workspace<'_>) -> Result<(), Error> {
+    pub(crate) fn write_snapshot_pages(
+        &mut self,
+        work: &mut WriteWorkspace<'_>,
+    ) -> Result<(), Error> {
         let applied = self.machine.applied();
         let Some(receiver) = self.download.receiver.as_mut() else {
             return Ok(());

@@ -9,7 +9,7 @@ use meridian_storage::View;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::api::message::{PeerMessage, RaftSnapshot};
+use crate::api::message::{PeerMessage, RaftSnapshotMessage};
 use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
@@ -22,12 +22,12 @@ use crate::tracker::RequestTracker;
 /// The Raft snapshots that the leaders on one core are serving to followers, by snapshot id.
 #[derive(Default)]
 pub(crate) struct SnapshotSenders {
-    open: BTreeMap<u64, OpenSnapshot>,
+    open: BTreeMap<u64, OutgoingSnapshot>,
     /// The groups whose Raft may have requested a snapshot.
     requested: BTreeSet<GroupId>,
 }
 
-struct OpenSnapshot {
+struct OutgoingSnapshot {
     group: GroupId,
     view: Box<dyn View>,
     used_at: Now,
@@ -35,7 +35,7 @@ struct OpenSnapshot {
     is_fully_sent: bool,
 }
 
-impl OpenSnapshot {
+impl OutgoingSnapshot {
     fn is_idle(&self, now: Now) -> bool {
         let timeout_ms = if self.is_fully_sent {
             VIEW_LINGER_MS_MAX
@@ -89,7 +89,7 @@ impl SnapshotSenders {
         };
         let snapshot_id: u64 = rng.random();
         self.open.retain(|_, snapshot| snapshot.group != group.id);
-        let snapshot = OpenSnapshot {
+        let snapshot = OutgoingSnapshot {
             group: group.id,
             view,
             used_at: node.now,
@@ -103,7 +103,7 @@ impl SnapshotSenders {
     /// Closes the storage views of snapshots that no follower has read recently. Returns their
     /// groups, which must withdraw those snapshots from Raft.
     pub(crate) fn close_idle(&mut self, now: Now) -> Vec<GroupId> {
-        let idle = |_: &u64, snapshot: &mut OpenSnapshot| snapshot.is_idle(now);
+        let idle = |_: &u64, snapshot: &mut OutgoingSnapshot| snapshot.is_idle(now);
         let closed = self.open.extract_if(.., idle);
         closed.map(|(_, snapshot)| snapshot.group).collect()
     }
@@ -119,20 +119,20 @@ impl SnapshotSenders {
         mut group: Option<&mut Group>,
         from: NodeId,
         id: GroupId,
-        body: RaftSnapshot,
+        body: RaftSnapshotMessage,
     ) -> bool {
         match body {
-            RaftSnapshot::Fetch { snapshot, after } => {
+            RaftSnapshotMessage::Fetch { snapshot, after } => {
                 let page = self.read_page(node.now, id, snapshot, after);
                 let response = page.unwrap_or_else(|error| {
                     tracker.out.report_read_error(&error);
                     if let Some(group) = &mut group {
                         group.record_failed_read(&error);
                     }
-                    RaftSnapshot::Lost { snapshot }
+                    RaftSnapshotMessage::Lost { snapshot }
                 });
                 let mut needs_turn = false;
-                if let RaftSnapshot::Lost { .. } = &response
+                if let RaftSnapshotMessage::Lost { .. } = &response
                     && let Some(group) = group
                     && let Some(replica) = group.replica_on_node(from)
                 {
@@ -147,7 +147,7 @@ impl SnapshotSenders {
                 tracker.out.messages.push((from, message));
                 needs_turn
             }
-            RaftSnapshot::Page { .. } | RaftSnapshot::Lost { .. } => {
+            RaftSnapshotMessage::Page { .. } | RaftSnapshotMessage::Lost { .. } => {
                 let Some(group) = group else {
                     return false;
                 };
@@ -166,10 +166,10 @@ impl SnapshotSenders {
         id: GroupId,
         snapshot_id: u64,
         after: Bytes,
-    ) -> Result<RaftSnapshot, Error> {
+    ) -> Result<RaftSnapshotMessage, Error> {
         let open = self.open.get_mut(&snapshot_id);
         let Some(snapshot) = open.filter(|snapshot| snapshot.group == id) else {
-            return Ok(RaftSnapshot::Lost {
+            return Ok(RaftSnapshotMessage::Lost {
                 snapshot: snapshot_id,
             });
         };
@@ -203,7 +203,7 @@ impl SnapshotSenders {
             }
         }
         snapshot.is_fully_sent |= done;
-        Ok(RaftSnapshot::Page {
+        Ok(RaftSnapshotMessage::Page {
             snapshot: snapshot_id,
             after,
             records,

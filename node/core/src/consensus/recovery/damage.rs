@@ -37,7 +37,7 @@ const STALL_TIMEOUTS: usize = 20;
 
 /// The timers and deferred reads with which a replica handles corrupt data in its store.
 #[derive(Debug, Default)]
-pub(crate) struct DamageState {
+pub(crate) struct StoreDamageState {
     /// No entry is applied for this many ticks, unless a Raft snapshot is installed.
     stall_ticks: usize,
     transfer_ticks: usize,
@@ -47,7 +47,7 @@ pub(crate) struct DamageState {
     pub(crate) reads: Vec<(RequestId, Read)>,
 }
 
-impl DamageState {
+impl StoreDamageState {
     pub(in crate::consensus) const fn is_stalled(&self) -> bool {
         self.stall_ticks > 0
     }

@@ -11,7 +11,7 @@ use crate::consensus::Group;
 use crate::log::command::Op;
 use crate::shard::Shard;
 use crate::time::MS;
-use crate::time::op_id_clock::StampTime;
+use crate::time::op_id_clock::OpIdClockReading;
 
 /// Time after which a node can assume that it has received the clocks that the other nodes use to
 /// timestamp op ids (idempotency keys). Nodes send them once a second. The wait ends earlier if a
@@ -29,7 +29,10 @@ impl Group {
     /// Queues the loss marker (a log entry which records that earlier operations may have been
     /// forgotten), if the group still needs one and this leader can propose it now. Returns whether
     /// it was queued.
-    pub(in crate::consensus) fn enqueue_loss_marker(&mut self, op_id_time: StampTime) -> bool {
+    pub(in crate::consensus) fn enqueue_loss_marker(
+        &mut self,
+        op_id_time: OpIdClockReading,
+    ) -> bool {
         let is_due =
             self.is_loss_marker_pending() && self.has_applied_in_term() && self.queued_ops() == 0;
         is_due && self.mark_op_ids_lost(op_id_time)
@@ -41,7 +44,7 @@ impl Group {
     ///
     /// Returns false and queues nothing if the boundary timestamp cannot be determined yet, or if
     /// the log's feature level is too low.
-    pub(in crate::consensus) fn mark_op_ids_lost(&mut self, op_id_time: StampTime) -> bool {
+    pub(in crate::consensus) fn mark_op_ids_lost(&mut self, op_id_time: OpIdClockReading) -> bool {
         let open_ms = op_id_time.now.mono_ns.saturating_sub(self.opened_ns) / MS;
         let level = self.shard().map(|shard| shard.meta().feature_level);
         let is_clock_synced = op_id_time.is_certain || open_ms >= OP_ID_CLOCK_SYNC_MS;

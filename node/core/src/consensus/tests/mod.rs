@@ -14,9 +14,9 @@ use super::*;
 use crate::Outputs;
 use crate::catalog::Policy;
 use crate::catalog::feature_level::VersionAnnouncement;
-use crate::config::{Bounds, ClusterSeed, InjectedBugs, Timing};
+use crate::config::{ClusterSeed, ConfigurableLimits, InjectedBugs, TimingConfig};
 use crate::ids::{KeyspaceId, ShardId};
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 
 const GROUP: GroupId = GroupId {
     keyspace: KeyspaceId(1),
@@ -39,21 +39,21 @@ fn config() -> CoreConfig {
         entropy: [1; 32],
         default_shards: 1,
         default_policy: Policy::default(),
-        timing: Timing::default(),
-        bounds: Bounds::default(),
+        timing: TimingConfig::default(),
+        bounds: ConfigurableLimits::default(),
         announcement: VersionAnnouncement::default(),
         observe: false,
         injected_bugs: InjectedBugs::default(),
     }
 }
 
-struct Replica {
+struct TestReplica {
     engine: MemoryEngine,
     group: Group,
     rng: StdRng,
 }
 
-impl Replica {
+impl TestReplica {
     /// Creates the replica `id` of a group with the members in `conf`. Its log contains the
     /// uncommitted membership `changes`.
     fn new(id: u64, conf: ConfState, changes: &[MemberChange]) -> Self {
@@ -68,7 +68,7 @@ impl Replica {
             ..Entry::default()
         };
         let entries = (first..).zip(changes).map(entry).collect();
-        let mut work = Workspace::new(&engine, false);
+        let mut work = WriteWorkspace::new(&engine, false);
         log.append(entries, &mut work);
         engine
             .write(&work.into_batch(), Durability::Synced)
@@ -88,11 +88,11 @@ impl Replica {
     }
 
     fn turn(&mut self) {
-        let (mut work, mut out) = (Workspace::new(&self.engine, false), Outputs::default());
+        let (mut work, mut out) = (WriteWorkspace::new(&self.engine, false), Outputs::default());
         let mut context = TurnContext {
             now: Now::default(),
             is_clock_agreed: false,
-            bounds: &Bounds::default(),
+            bounds: &ConfigurableLimits::default(),
             observe: false,
             work: &mut work,
             out: &mut out,
@@ -144,7 +144,7 @@ fn leader_removed_by_its_own_log_sends_no_more_leader_messages() {
         removed: vec![ReplicaId(1)],
         revision: 1,
     };
-    let mut replica = Replica::new(1, voters(&[1, 2, 3]), &[joint, MemberChange::LeaveJoint]);
+    let mut replica = TestReplica::new(1, voters(&[1, 2, 3]), &[joint, MemberChange::LeaveJoint]);
     replica.group.campaign(&mut replica.rng);
     replica.turn();
     replica.receive_and_turn(2, MessageType::MsgRequestPreVoteResponse);
@@ -163,7 +163,7 @@ fn leader_removed_by_its_own_log_sends_no_more_leader_messages() {
 #[test]
 fn leader_responds_without_sync_unless_it_is_installing_a_snapshot() {
     for is_installing in [false, true] {
-        let mut replica = Replica::new(1, voters(&[1, 2, 3]), &[]);
+        let mut replica = TestReplica::new(1, voters(&[1, 2, 3]), &[]);
         replica.group.campaign(&mut replica.rng);
         replica.turn();
         replica.receive_and_turn(2, MessageType::MsgRequestPreVoteResponse);
@@ -196,7 +196,7 @@ fn lagging_outgoing_voter_gets_a_snapshot_during_joint_consensus() {
     assert_eq!(log.snapshot(0, 3), Ok(snapshot.clone()));
     assert!(log.snapshot(0, 5).is_err(), "it is no member");
 
-    let mut lagging = Replica::new(3, voters(&[1, 2, 3]), &[]);
+    let mut lagging = TestReplica::new(3, voters(&[1, 2, 3]), &[]);
     let mut message = Message {
         from: 1,
         to: 3,

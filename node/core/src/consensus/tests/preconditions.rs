@@ -27,7 +27,7 @@ const TRANSACTION: AccessKind = AccessKind::Write {
 };
 const PROBE: AccessKind = AccessKind::StatusProbe { throttled: true };
 
-impl Replica {
+impl TestReplica {
     /// Creates a replica that is the only voter and the leader of its group.
     fn only_voter() -> Self {
         let mut replica = Self::new(1, voters(&[1]), &[]);
@@ -64,7 +64,7 @@ impl Replica {
 
 #[test]
 fn broadest_reason_is_reported_first_and_then_transient_ones() {
-    let mut replica = Replica::only_voter();
+    let mut replica = TestReplica::only_voter();
     replica.commit_op(Op::Seal { round: 1 });
     replica.fill_disk();
     replica.group.disk_lost = true;
@@ -106,7 +106,7 @@ fn broadest_reason_is_reported_first_and_then_transient_ones() {
 
 #[test]
 fn transferring_leader_redirects_writes_unless_no_leader_would_accept_them() {
-    let mut replica = Replica::new(1, voters(&[1, 2, 3]), &[]);
+    let mut replica = TestReplica::new(1, voters(&[1, 2, 3]), &[]);
     replica.group.campaign(&mut replica.rng);
     replica.turn();
     replica.receive_and_turn(2, MessageType::MsgRequestPreVoteResponse);
@@ -159,7 +159,7 @@ fn write_error(group: &Group, key: &'static str) -> Option<Error> {
 #[test]
 fn invalid_argument_is_reported_before_the_group_preconditions() {
     let full = || {
-        let mut replica = Replica::only_voter();
+        let mut replica = TestReplica::only_voter();
         replica.fill_disk();
         replica.group
     };
@@ -169,5 +169,5 @@ fn invalid_argument_is_reported_before_the_group_preconditions() {
         matches!(error, Some(Error::InvalidArgument { .. })),
         "{error:?}"
     );
-    assert_eq!(write_error(&Replica::only_voter().group, "k"), None);
+    assert_eq!(write_error(&TestReplica::only_voter().group, "k"), None);
 }

@@ -23,7 +23,7 @@
 
 use super::alter::{altered_response, create_successor, drop_old_groups, invalid_argument};
 use crate::api::request::Response;
-use crate::catalog::{Catalog, Keyspace, Mode, PolicyChange, Promotion, RecoveryStatus};
+use crate::catalog::{Catalog, Keyspace, MirrorPromotion, Mode, PolicyChange, WriteRecoveryStatus};
 use crate::error::Error;
 use crate::ids::KeyspaceId;
 use meridian_causal::ZoneId;
@@ -58,7 +58,7 @@ pub(super) fn promote(
     let successor = create_successor(catalog, old, policy, nonce)?;
     let alter = catalog.keyspaces.get_mut(&old.id);
     if let Some(alter) = alter.and_then(|keyspace| keyspace.alter.as_mut()) {
-        alter.promotion = Some(Promotion { zone, point: None });
+        alter.promotion = Some(MirrorPromotion { zone, point: None });
     }
     Ok(altered_response(old.id, Some(successor)))
 }
@@ -129,7 +129,7 @@ pub(super) fn abandon_recovery(
         ));
     }
     for id in deposed {
-        drop_old_groups(catalog, id, RecoveryStatus::Abandoned);
+        drop_old_groups(catalog, id, WriteRecoveryStatus::Abandoned);
     }
     Ok(altered_response(current.id, None))
 }

@@ -1,9 +1,9 @@
 use meridian_causal::{VersionVector, ZoneId};
 
 use super::super::{alter, placement};
-use crate::api::request::{AlterRequest, KeyspaceAlter, Response};
+use crate::api::request::{AlterAction, KeyspaceAlter, Response};
 use crate::catalog::{
-    AlterReport, Catalog, Keyspace, Mode, Policy, PolicyChange, PromotionPoint, RecoveryStatus,
+    Catalog, GroupReport, Keyspace, Mode, Policy, PolicyChange, PromotionPoint, WriteRecoveryStatus,
 };
 use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
 use crate::error::Error;
@@ -35,7 +35,7 @@ fn catalog(mode: Mode) -> Catalog {
     placement::initial_catalog(&seed, 2, policy, 7, [0; 32], 9).unwrap()
 }
 
-fn request_alter(catalog: &mut Catalog, action: AlterRequest) -> Result<Response, Error> {
+fn request_alter(catalog: &mut Catalog, action: AlterAction) -> Result<Response, Error> {
     let request = KeyspaceAlter {
         name: "default".to_owned(),
         request: action,
@@ -46,7 +46,7 @@ fn request_alter(catalog: &mut Catalog, action: AlterRequest) -> Result<Response
 
 fn promote(catalog: &mut Catalog, zone: u16) -> Result<Response, Error> {
     let (zone, force) = (ZoneId(zone), true);
-    request_alter(catalog, AlterRequest::Promote { zone, force })
+    request_alter(catalog, AlterAction::Promote { zone, force })
 }
 
 fn serving_keyspace(catalog: &Catalog) -> &Keyspace {
@@ -66,9 +66,9 @@ fn open_successor(catalog: &mut Catalog, new: KeyspaceId, generation: u64) {
         generation,
         ..PromotionPoint::default()
     };
-    alter::apply_report(catalog, new_groups[0], AlterReport::MirrorFrozen(point));
+    alter::apply_report(catalog, new_groups[0], GroupReport::MirrorFrozen(point));
     for group in new_groups {
-        alter::apply_report(catalog, group, AlterReport::Filled);
+        alter::apply_report(catalog, group, GroupReport::NearlyCaughtUp);
     }
 }
 
@@ -78,10 +78,14 @@ fn hand_over(catalog: &mut Catalog, old: KeyspaceId, new: KeyspaceId) {
     let round = catalog.keyspaces[&old].alter.as_ref().unwrap().sealing;
     for group in groups(catalog, old) {
         let received = VersionVector::new();
-        alter::apply_report(catalog, group, AlterReport::Final { round, received });
+        alter::apply_report(
+            catalog,
+            group,
+            GroupReport::LastWriteMade { round, received },
+        );
     }
     for group in groups(catalog, new) {
-        alter::apply_report(catalog, group, AlterReport::Ready { round });
+        alter::apply_report(catalog, group, GroupReport::Ready { round });
     }
 }
 
@@ -99,7 +103,7 @@ fn promoted_mirror_becomes_home_with_a_higher_epoch_before_the_old_home_returns(
         (divergence.old_home, divergence.point.generation),
         (ZoneId(1), 5)
     );
-    assert_eq!(divergence.recovery, RecoveryStatus::Pending);
+    assert_eq!(divergence.recovery, WriteRecoveryStatus::Pending);
     assert!(catalog.keyspaces[&OLD].is_deposed());
 }
 
@@ -113,7 +117,7 @@ fn first_reported_mirror_generation_is_kept() {
             generation,
             ..PromotionPoint::default()
         };
-        alter::apply_report(&mut catalog, group, AlterReport::MirrorFrozen(point));
+        alter::apply_report(&mut catalog, group, GroupReport::MirrorFrozen(point));
     }
     let promotion = catalog.keyspaces[&OLD].promotion().unwrap();
     assert_eq!(promotion.point.as_ref().unwrap().generation, 4);
@@ -129,25 +133,25 @@ fn old_home_stays_in_the_catalog_until_its_last_writes_are_handed_over() {
     alter::abandon_sealing(&mut catalog, OLD, round);
     let alter = catalog.keyspaces[&OLD].alter.clone().unwrap();
     assert_eq!(alter.sealing, round, "it stays sealed for good");
-    let planned = AlterRequest::Change(PolicyChange {
+    let planned = AlterAction::Change(PolicyChange {
         home: Some(ZoneId(1)),
         ..PolicyChange::default()
     });
     assert!(request_alter(&mut catalog, planned.clone()).is_err());
     assert!(
-        request_alter(&mut catalog, AlterRequest::Cancel).is_err(),
+        request_alter(&mut catalog, AlterAction::Cancel).is_err(),
         "it has happened"
     );
     hand_over(&mut catalog, OLD, new);
     let divergence = serving_keyspace(&catalog).divergence.clone().unwrap();
-    assert_eq!(divergence.recovery, RecoveryStatus::Complete);
+    assert_eq!(divergence.recovery, WriteRecoveryStatus::Complete);
     assert!(
         !catalog.keyspaces[&OLD].groups.is_empty(),
         "what the old home has need not be shipped to its mirror"
     );
     let mut mirrored = catalog.clone();
     let first = groups(&mirrored, new)[0];
-    alter::apply_report(&mut mirrored, first, AlterReport::Mirrored);
+    alter::apply_report(&mut mirrored, first, GroupReport::Mirrored);
     assert!(mirrored.keyspaces[&OLD].groups.is_empty());
     assert_eq!(serving_keyspace(&mirrored).predecessor, None);
     request_alter(&mut catalog, planned).unwrap();
@@ -163,13 +167,13 @@ fn old_home_stays_in_the_catalog_until_its_last_writes_are_handed_over() {
 fn duplicate_report_does_not_transfer_the_name_again() {
     let mut catalog = catalog(Mode::Snapshot);
     let (old, new) = (OLD, KeyspaceId(2));
-    let failover = AlterRequest::Change(PolicyChange {
+    let failover = AlterAction::Change(PolicyChange {
         home: Some(ZoneId(2)),
         ..PolicyChange::default()
     });
     request_alter(&mut catalog, failover).unwrap();
     for group in groups(&catalog, new) {
-        alter::apply_report(&mut catalog, group, AlterReport::Filled);
+        alter::apply_report(&mut catalog, group, GroupReport::NearlyCaughtUp);
     }
     hand_over(&mut catalog, old, new);
     assert_eq!(serving_keyspace(&catalog).id, new);
@@ -191,12 +195,12 @@ fn second_home_can_be_lost_before_the_first_returns() {
     assert!(catalog.keyspaces[&KeyspaceId(2)].is_deposed());
     hand_over(&mut catalog, KeyspaceId(2), KeyspaceId(3));
     let first = groups(&catalog, KeyspaceId(3))[0];
-    alter::apply_report(&mut catalog, first, AlterReport::Mirrored);
+    alter::apply_report(&mut catalog, first, GroupReport::Mirrored);
     let last = serving_keyspace(&catalog);
     assert_eq!(last.predecessor, None);
     assert_eq!(
         last.divergence.as_ref().unwrap().recovery,
-        RecoveryStatus::Complete
+        WriteRecoveryStatus::Complete
     );
 }
 
@@ -223,7 +227,7 @@ fn mirror_without_a_visible_generation_is_not_promoted() {
     let mut catalog = catalog(Mode::Snapshot);
     promote(&mut catalog, 2).unwrap();
     let group = groups(&catalog, KeyspaceId(2))[0];
-    alter::apply_report(&mut catalog, group, AlterReport::MirrorEmpty);
+    alter::apply_report(&mut catalog, group, GroupReport::MirrorEmpty);
     assert!(serving_keyspace(&catalog).id == OLD && serving_keyspace(&catalog).alter.is_none());
     assert!(!catalog.keyspaces.contains_key(&KeyspaceId(2)));
     promote(&mut catalog, 3).unwrap();
@@ -234,9 +238,9 @@ fn mirror_without_a_visible_generation_is_not_promoted() {
     alter::apply_report(
         &mut catalog,
         group,
-        AlterReport::MirrorFrozen(PromotionPoint::default()),
+        GroupReport::MirrorFrozen(PromotionPoint::default()),
     );
-    alter::apply_report(&mut catalog, group, AlterReport::MirrorEmpty);
+    alter::apply_report(&mut catalog, group, GroupReport::MirrorEmpty);
     assert!(
         serving_keyspace(&catalog).promotion().is_some(),
         "it stands already"
@@ -246,16 +250,16 @@ fn mirror_without_a_visible_generation_is_not_promoted() {
 #[test]
 fn recovery_from_a_home_that_never_returns_can_be_abandoned() {
     let mut catalog = catalog(Mode::Snapshot);
-    assert!(request_alter(&mut catalog, AlterRequest::AbandonRecovery).is_err());
+    assert!(request_alter(&mut catalog, AlterAction::AbandonRecovery).is_err());
     promote(&mut catalog, 2).unwrap();
     open_successor(&mut catalog, KeyspaceId(2), 5);
     promote(&mut catalog, 3).unwrap();
     open_successor(&mut catalog, KeyspaceId(3), 2);
-    request_alter(&mut catalog, AlterRequest::AbandonRecovery).unwrap();
+    request_alter(&mut catalog, AlterAction::AbandonRecovery).unwrap();
     let old = |id: KeyspaceId| catalog.keyspaces[&id].groups.len();
     assert_eq!((old(OLD), old(KeyspaceId(2))), (0, 0));
     let divergence = serving_keyspace(&catalog).divergence.clone().unwrap();
-    assert_eq!(divergence.recovery, RecoveryStatus::Abandoned);
+    assert_eq!(divergence.recovery, WriteRecoveryStatus::Abandoned);
 }
 
 #[test]
@@ -265,7 +269,7 @@ fn promotion_can_be_cancelled_until_the_name_is_transferred() {
     assert!(promote(&mut catalog, 3).is_err(), "one at a time");
     let retried = promote(&mut catalog, 2).unwrap();
     assert_eq!(retried, alter::altered_response(OLD, Some(KeyspaceId(2))));
-    request_alter(&mut catalog, AlterRequest::Cancel).unwrap();
+    request_alter(&mut catalog, AlterAction::Cancel).unwrap();
     assert_eq!(catalog.keyspaces.len(), 1);
     promote(&mut catalog, 3).unwrap();
 }
@@ -276,7 +280,7 @@ fn promotion_requires_a_mirror_and_force() {
     assert!(promote(&mut snapshot, 1).is_err(), "home already");
     assert!(promote(&mut snapshot, 9).is_err(), "no such mirror");
     let (zone, force) = (ZoneId(2), false);
-    assert!(request_alter(&mut snapshot, AlterRequest::Promote { zone, force }).is_err());
+    assert!(request_alter(&mut snapshot, AlterAction::Promote { zone, force }).is_err());
     assert!(promote(&mut catalog(Mode::Async), 2).is_err());
     assert!(promote(&mut catalog(Mode::Sync), 2).is_err());
 }

@@ -7,7 +7,7 @@
 //!
 //! The catalog records which groups must wait (`catalog::lease_grace`).
 
-use crate::catalog::LeaseReport;
+use crate::catalog::LeaseGraceReport;
 use crate::consensus::Group;
 use crate::error::Error;
 use crate::limits::LEASE_TTL_MS_MAX;
@@ -24,7 +24,7 @@ const REPORT_INTERVAL_MS: u64 = 300;
 
 /// The reason why a group cannot grant leases now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GrantBlocker {
+pub(crate) enum LeaseGrantBlocker {
     /// The catalog must first record that the keyspace uses leases.
     FirstLeaseUnrecorded,
     /// Leases that the group has no record of may still be held for this many milliseconds.
@@ -91,15 +91,15 @@ impl LeaseGracePeriod {
         &mut self,
         group: &Group,
         node: &NodeContext,
-    ) -> (Option<(LeaseReport, usize)>, bool) {
+    ) -> (Option<(LeaseGraceReport, usize)>, bool) {
         let can_grant = self.grant_blocker(group, node).is_none();
 
         let report = if node.catalog.is_in_lease_grace(group.id) {
-            can_grant.then_some(LeaseReport::GraceEnded)
+            can_grant.then_some(LeaseGraceReport::GraceEnded)
         } else {
             let is_first = node.catalog.was_never_leased(group.id.keyspace);
             let is_requested = is_first && self.has_first_waited(node.now).is_some();
-            is_requested.then_some(LeaseReport::FirstRequested)
+            is_requested.then_some(LeaseGraceReport::FirstRequested)
         };
         let due = report.and_then(|report| Some((report, self.next_report_attempt(node.now)?)));
         (due, can_grant)
@@ -109,8 +109,8 @@ impl LeaseGracePeriod {
     pub(crate) fn not_granted_error(&mut self, group: &Group, node: &NodeContext) -> Error {
         match self.grant_blocker(group, node) {
             None => Error::LeaseHeld,
-            Some(GrantBlocker::FirstLeaseUnrecorded) => Error::NoQuorum,
-            Some(GrantBlocker::GracePeriod(remaining_ms)) => {
+            Some(LeaseGrantBlocker::FirstLeaseUnrecorded) => Error::NoQuorum,
+            Some(LeaseGrantBlocker::GracePeriod(remaining_ms)) => {
                 let keyspace = node.catalog.keyspaces.get(&group.id.keyspace);
                 Error::LeasesForgotten {
                     keyspace: keyspace.map(|found| found.name.clone()).unwrap_or_default(),
@@ -125,16 +125,16 @@ impl LeaseGracePeriod {
         &mut self,
         group: &Group,
         node: &NodeContext,
-    ) -> Option<GrantBlocker> {
+    ) -> Option<LeaseGrantBlocker> {
         if node.catalog.is_in_lease_grace(group.id)
             && !node.config.injected_bugs.regrant_lost_leases.is_on()
         {
             let remaining_ms = self.remaining_ms(node.now);
-            return (remaining_ms > 0).then_some(GrantBlocker::GracePeriod(remaining_ms));
+            return (remaining_ms > 0).then_some(LeaseGrantBlocker::GracePeriod(remaining_ms));
         }
         let is_first = node.catalog.was_never_leased(group.id.keyspace);
         let is_recorded = !is_first || self.has_first_waited(node.now).is_some_and(|waited| waited);
-        (!is_recorded).then_some(GrantBlocker::FirstLeaseUnrecorded)
+        (!is_recorded).then_some(LeaseGrantBlocker::FirstLeaseUnrecorded)
     }
 
     /// Returns the wall-clock time at which the grace period ends. `None` if the group has no grace

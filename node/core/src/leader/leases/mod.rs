@@ -29,7 +29,7 @@ use bytes::Bytes;
 use meridian_storage::Read;
 
 use crate::api::lease::{LeaseAcquire, LeaseChange, LeaseGrant, LeaseRef};
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::error::Error;
 use crate::limits::{LEASE_WAIT_MARGIN_MS, LEASE_WAITERS_MAX, LEASES_ENDED_MAX};
 use crate::store::keys::{LeaseKey, ShardPrefix};
@@ -59,7 +59,7 @@ struct ActiveLease {
 /// proposed.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingAcquire {
-    pub(crate) origin: Origin,
+    pub(crate) origin: RequestOrigin,
     pub(crate) deadline_ns: u64,
     pub(crate) acquire: LeaseAcquire,
 }
@@ -309,7 +309,7 @@ impl LeaseTable {
     }
 
     /// Returns the senders of all queued acquire requests.
-    pub(super) fn into_origins(self) -> impl Iterator<Item = Origin> {
+    pub(super) fn into_origins(self) -> impl Iterator<Item = RequestOrigin> {
         let queues = self.queues.into_values().flatten();
         queues.map(|pending| pending.origin)
     }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::{LeaseTable, PendingAcquire};
-use crate::api::lease::{AcquireOp, LeaseAcquire, LeaseGrant, LeaseOutcome, LeaseRef};
+use crate::api::lease::{AcquireLeaseOp, LeaseAcquire, LeaseGrant, LeaseOutcome, LeaseRef};
 use crate::api::request::Response;
 use crate::catalog::Keyspace;
 use crate::consensus::preconditions::AccessKind;
@@ -17,7 +17,7 @@ use crate::node_context::NodeContext;
 use crate::shard::leases;
 use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::waiters::Waiter;
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 impl LeaseTable {
     /// Handles a request to acquire a lease, or the cancellation of one. Returns the request if the
@@ -28,7 +28,7 @@ impl LeaseTable {
         proposer: &mut Proposer<'_>,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
         acquire: LeaseAcquire,
     ) -> Option<PendingAcquire> {
         if acquire.is_cancellation() {
@@ -131,7 +131,7 @@ impl LeaseTable {
         proposer: &mut Proposer<'_>,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
         lease: LeaseRef,
     ) {
         if !self.take_over_leases(proposer.group(), node) {
@@ -208,7 +208,7 @@ pub(crate) fn propose_acquire(
         deadline_ns,
         acquire,
     } = pending;
-    let routed = Routed {
+    let routed = RoutedRequest {
         origin,
         deadline_ns,
         deadline_capped: false,
@@ -216,7 +216,7 @@ pub(crate) fn propose_acquire(
     };
     let reason = WaitReason::LeaseAcquire(proposer.id(), Box::new(acquire.clone()));
     if let Some(ticket) = tracker.register_request(&routed, reason) {
-        proposer.enqueue(Op::LeaseAcquire(AcquireOp {
+        proposer.enqueue(Op::LeaseAcquire(AcquireLeaseOp {
             name: acquire.name,
             ttl_ms: acquire.ttl_ms,
             owner: acquire.op_id.id,

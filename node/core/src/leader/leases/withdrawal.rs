@@ -15,7 +15,7 @@ use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::node_context::NodeContext;
 use crate::shard::leases;
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 impl LeaseTable {
     /// Cancels one attempt to acquire a lease: removes it from the queue, or ends the lease if only
@@ -26,7 +26,7 @@ impl LeaseTable {
         proposer: &mut Proposer<'_>,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
         attempt: &LeaseAcquire,
     ) {
         if let Some(removed) = self.remove_waiter(attempt) {

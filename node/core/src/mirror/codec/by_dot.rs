@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use meridian_causal::{Hlc, OpId, TransactionTag};
 
-use super::bytes::{Reader, put_delta, put_len, put_varint};
+use super::bytes::{PageByteReader, put_delta, put_len, put_varint};
 use super::simple_record::SimpleRecord;
-use crate::store::record::{Header, RecordError};
+use crate::store::record::{RecordError, RecordHeader};
 
 /// The bits of a write's first byte that encode its log entry:
 /// * 0: the same entry as the previous write;
@@ -38,7 +38,7 @@ const CLIENT_BYTES: usize = 10;
 /// The fields of the previous write, against which the next write is delta-encoded.
 #[derive(Default)]
 struct PreviousWrite {
-    header: Header,
+    header: RecordHeader,
     /// The index in `clients` of the client that made the previous write, plus one, or 0 for none.
     client: usize,
     /// The timestamp of the last op id (idempotency key) whose client is not in `clients`.
@@ -59,12 +59,12 @@ fn sequence_number(op_id: OpId) -> u64 {
 
 /// Encodes the section of a mirror page that is sorted by dot (write id), which holds each write's
 /// log position, op id and transaction.
-pub(super) struct DotWriter {
+pub(super) struct ByDotEncoder {
     previous: PreviousWrite,
     client_indexes: BTreeMap<u128, usize>,
 }
 
-impl DotWriter {
+impl ByDotEncoder {
     /// Creates a writer, and appends the table of clients that have more than one write in the
     /// page.
     pub(super) fn begin<'p>(
@@ -149,7 +149,7 @@ impl DotWriter {
 
 /// Returns the code that describes a write's log index and time relative to the previous write. It
 /// forms the write's first byte, without the `NEW_CLIENT` flag.
-fn entry_code(previous: Header, current: Header) -> u8 {
+fn entry_code(previous: RecordHeader, current: RecordHeader) -> u8 {
     if current == previous {
         return 0;
     }
@@ -162,12 +162,12 @@ fn entry_code(previous: Header, current: Header) -> u8 {
 
 /// Decodes the section of a mirror page that is sorted by dot (write id), which holds each write's
 /// log position, op id and transaction.
-pub(super) struct DotReader {
+pub(super) struct ByDotDecoder {
     previous: PreviousWrite,
 }
 
-impl DotReader {
-    pub(super) fn begin(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
+impl ByDotDecoder {
+    pub(super) fn begin(reader: &mut PageByteReader<'_>) -> Result<Self, RecordError> {
         let mut clients = Vec::new();
         for _ in 0..reader.length()? {
             let bytes: [u8; CLIENT_BYTES] = reader.array()?;
@@ -188,7 +188,7 @@ impl DotReader {
     pub(super) fn read(
         &mut self,
         simple: &mut SimpleRecord,
-        reader: &mut Reader<'_>,
+        reader: &mut PageByteReader<'_>,
     ) -> Result<(), RecordError> {
         let head = reader.byte()?;
         if head & NEW_CLIENT != 0 {
@@ -197,11 +197,11 @@ impl DotReader {
         let previous = self.previous.header;
         simple.header = match head & ENTRY_MASK {
             0 => previous,
-            EXPLICIT_DELTAS => Header {
+            EXPLICIT_DELTAS => RecordHeader {
                 index: reader.delta(previous.index)?,
                 hlc: read_time(previous.hlc, reader)?,
             },
-            code => Header {
+            code => RecordHeader {
                 index: previous.index.wrapping_add(1),
                 hlc: Hlc::new(previous.hlc.wall_ms() + u64::from(code) - 1, 0),
             },
@@ -216,7 +216,7 @@ impl DotReader {
         Ok(())
     }
 
-    fn read_op_id(&mut self, reader: &mut Reader<'_>) -> Result<OpId, RecordError> {
+    fn read_op_id(&mut self, reader: &mut PageByteReader<'_>) -> Result<OpId, RecordError> {
         let Some(index) = self.previous.client.checked_sub(1) else {
             let stamp_ms = reader.delta(self.previous.stamp_ms)?;
             self.previous.stamp_ms = stamp_ms;
@@ -237,7 +237,10 @@ impl DotReader {
         Ok(OpId { stamp_ms, id })
     }
 
-    fn read_transaction(&mut self, reader: &mut Reader<'_>) -> Result<TransactionTag, RecordError> {
+    fn read_transaction(
+        &mut self,
+        reader: &mut PageByteReader<'_>,
+    ) -> Result<TransactionTag, RecordError> {
         let tag = if reader.byte()? == 0 {
             let none = || {
                 RecordError::body(
@@ -255,7 +258,7 @@ impl DotReader {
     }
 }
 
-fn read_time(previous: Hlc, reader: &mut Reader<'_>) -> Result<Hlc, RecordError> {
+fn read_time(previous: Hlc, reader: &mut PageByteReader<'_>) -> Result<Hlc, RecordError> {
     let wall_ms = reader.delta(previous.wall_ms())?;
     let logical = u16::try_from(reader.varint()?).map_err(RecordError::body)?;
     Ok(Hlc::new(wall_ms, logical))

@@ -4,11 +4,11 @@
 use ::bytes::Bytes;
 use meridian_causal::{Content, Dot, Hlc, Incarnation, OpId, TransactionTag};
 
-use super::bytes::{Reader, put_len, put_varint};
+use super::bytes::{PageByteReader, put_len, put_varint};
 use super::simple_record::SimpleRecord;
 use super::{IncarnationTable, PageRecord};
 use crate::limits::SUBKEY_SIZE_BYTES_MAX;
-use crate::store::record::{Header, RecordError};
+use crate::store::record::{RecordError, RecordHeader};
 
 /// The bits of a record's first byte that contain the length of the prefix shared with the previous
 /// key. The other two bits indicate that new `shape` flags or new key and value lengths follow.
@@ -37,13 +37,13 @@ mod shape {
 /// Encodes the section of a page that is sorted by key. The struct's fields describe the previous
 /// record.
 #[derive(Default)]
-pub(super) struct KeyWriter {
+pub(super) struct ByKeyEncoder {
     key: Vec<u8>,
     payload_bytes: usize,
     shape: u8,
 }
 
-impl KeyWriter {
+impl ByKeyEncoder {
     /// Appends one key and its record.
     pub(super) fn write(
         &mut self,
@@ -137,18 +137,18 @@ fn put_simple(
 /// Decodes the section of a page that is sorted by key. The struct's fields describe the previous
 /// record.
 #[derive(Default)]
-pub(super) struct KeyReader {
+pub(super) struct ByKeyDecoder {
     key: Vec<u8>,
     payload_bytes: usize,
     shape: u8,
 }
 
-impl KeyReader {
+impl ByKeyDecoder {
     /// Decodes the next key and record. The record's header, op id and transaction tag are
     /// placeholders, because they are in the page's other section.
     pub(super) fn read(
         &mut self,
-        reader: &mut Reader<'_>,
+        reader: &mut PageByteReader<'_>,
         incarnations: &IncarnationTable,
     ) -> Result<(Bytes, PageRecord), RecordError> {
         let head = reader.byte()?;
@@ -179,7 +179,7 @@ impl KeyReader {
 
     fn read_simple(
         &self,
-        reader: &mut Reader<'_>,
+        reader: &mut PageByteReader<'_>,
         incarnations: &IncarnationTable,
     ) -> Result<SimpleRecord, RecordError> {
         let has = |bit: u8| self.shape & bit != 0;
@@ -197,13 +197,13 @@ impl KeyReader {
         } else {
             Vec::new()
         };
-        let varint = |reader: &mut Reader<'_>| reader.varint();
+        let varint = |reader: &mut PageByteReader<'_>| reader.varint();
         let expires_at_ms = has(shape::EXPIRES).then(|| varint(reader)).transpose()?;
         let written_at = has(shape::OTHER_TIME)
             .then(|| reader.array().map(u64::from_be_bytes))
             .transpose()?;
         Ok(SimpleRecord {
-            header: Header::default(),
+            header: RecordHeader::default(),
             dot,
             other_incarnations: others,
             written_at: written_at.map(Hlc),
@@ -220,7 +220,7 @@ impl KeyReader {
 }
 
 fn read_dot(
-    reader: &mut Reader<'_>,
+    reader: &mut PageByteReader<'_>,
     (incarnation, min_counter): (Incarnation, u64),
 ) -> Result<Dot, RecordError> {
     let counter = min_counter.wrapping_add(reader.varint()?);
@@ -233,7 +233,7 @@ fn read_dot(
 }
 
 fn read_context(
-    reader: &mut Reader<'_>,
+    reader: &mut PageByteReader<'_>,
     incarnations: &IncarnationTable,
     own: Incarnation,
 ) -> Result<Vec<(Incarnation, u64)>, RecordError> {

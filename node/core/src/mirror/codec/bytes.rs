@@ -31,12 +31,12 @@ pub(super) fn put_delta(out: &mut Vec<u8>, previous: u64, value: u64) {
 }
 
 /// A bounds-checked reader of the bytes, varints and deltas in an encoded mirror page.
-pub(super) struct Reader<'a> {
+pub(super) struct PageByteReader<'a> {
     rest: &'a [u8],
     len: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> PageByteReader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
         Self {
             rest: bytes,
@@ -111,7 +111,7 @@ mod tests {
             let mut out = Vec::new();
             put_varint(&mut out, value);
             put_delta(&mut out, before, value);
-            let mut reader = Reader::new(&out);
+            let mut reader = PageByteReader::new(&out);
             prop_assert_eq!(reader.varint(), Ok(value));
             prop_assert_eq!(reader.delta(before), Ok(value));
             prop_assert_eq!(reader.remaining(), 0);
@@ -120,8 +120,8 @@ mod tests {
 
     #[test]
     fn length_beyond_the_input_is_rejected() {
-        assert_eq!(Reader::new(&[2, 0, 0]).length(), Ok(2));
-        assert!(Reader::new(&[3, 0, 0]).length().is_err());
-        assert!(Reader::new(&[0xff; 12]).varint().is_err());
+        assert_eq!(PageByteReader::new(&[2, 0, 0]).length(), Ok(2));
+        assert!(PageByteReader::new(&[3, 0, 0]).length().is_err());
+        assert!(PageByteReader::new(&[0xff; 12]).varint().is_err());
     }
 }

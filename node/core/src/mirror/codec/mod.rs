@@ -36,15 +36,15 @@ use meridian_causal::Incarnation;
 use crate::limits::{MIRROR_PAGE_BYTES, MIRROR_PAGE_VISITS};
 use crate::store::record::RecordError;
 
-use by_dot::{DotReader, DotWriter};
-use by_key::{KeyReader, KeyWriter};
-use bytes::{Reader, put_len, put_varint};
+use by_dot::{ByDotDecoder, ByDotEncoder};
+use by_key::{ByKeyDecoder, ByKeyEncoder};
+use bytes::{PageByteReader, put_len, put_varint};
 use simple_record::SimpleRecord;
 
 const FORMAT: u8 = 1;
 
 /// Pairs of a key and its stored record.
-pub(super) type Records = Vec<(Bytes, Bytes)>;
+pub(super) type KeyedRecords = Vec<(Bytes, Bytes)>;
 
 /// A record as it is represented in a page: either split into fields, or as its stored bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl IncarnationTable {
         }
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
+    fn read(reader: &mut PageByteReader<'_>) -> Result<Self, RecordError> {
         let mut found = Vec::new();
         for _ in 0..reader.length()? {
             let incarnation = Incarnation::from_raw(u64::from_be_bytes(reader.array()?));
@@ -154,8 +154,8 @@ pub(super) fn encode_page(records: &[(Bytes, Bytes)]) -> Bytes {
     let mut out = vec![FORMAT];
     put_len(&mut out, records.len());
     incarnations.write(&mut out);
-    let mut dots = DotWriter::begin(simple(), &mut out);
-    let mut keys = KeyWriter::default();
+    let mut dots = ByDotEncoder::begin(simple(), &mut out);
+    let mut keys = ByKeyEncoder::default();
     for (key, entry) in &records {
         keys.write(key, entry, &incarnations, &mut out);
     }
@@ -168,8 +168,8 @@ pub(super) fn encode_page(records: &[(Bytes, Bytes)]) -> Bytes {
 }
 
 /// Decodes a page that `encode_page` produced.
-pub(super) fn decode_page(bytes: &[u8]) -> Result<Records, RecordError> {
-    let mut reader = Reader::new(bytes);
+pub(super) fn decode_page(bytes: &[u8]) -> Result<KeyedRecords, RecordError> {
+    let mut reader = PageByteReader::new(bytes);
     let found = reader.byte()?;
     if found != FORMAT {
         return Err(RecordError::Format {
@@ -184,8 +184,8 @@ pub(super) fn decode_page(bytes: &[u8]) -> Result<Records, RecordError> {
         )));
     }
     let incarnations = IncarnationTable::read(&mut reader)?;
-    let mut dots = DotReader::begin(&mut reader)?;
-    let mut keys = KeyReader::default();
+    let mut dots = ByDotDecoder::begin(&mut reader)?;
+    let mut keys = ByKeyDecoder::default();
     let (mut records, mut size) = (Vec::new(), 0_usize);
     for _ in 0..count {
         if size >= MIRROR_PAGE_BYTES {

@@ -13,12 +13,12 @@ use meridian_causal::{
 };
 
 use crate::store::keys::VersionKey;
-use crate::store::record::Header;
+use crate::store::record::RecordHeader;
 
 /// The fields of a record that has exactly one sibling and a causal context without gaps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SimpleRecord {
-    pub(super) header: Header,
+    pub(super) header: RecordHeader,
     pub(super) dot: Dot,
     /// The entries of the key's causal context for all incarnations (writer ids) except the one in
     /// `dot`, in ascending order.

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::api::mirror::PAGE_OVERHEAD_BYTES;
 use crate::store::keys::VersionKey;
-use crate::store::record::Header;
+use crate::store::record::RecordHeader;
 
 fn incarnation(number: u64) -> Incarnation {
     Incarnation::new(ZoneId(1), number)
@@ -34,7 +34,7 @@ fn record(sibling: Sibling, others: &[(Incarnation, u64)]) -> Bytes {
         replaced.advance(*other, *counter);
     }
     seen.advance(sibling.dot.incarnation, sibling.dot.counter);
-    let header = Header {
+    let header = RecordHeader {
         index: sibling.dot.counter + 7,
         hlc: sibling.written_at,
     };
@@ -53,7 +53,7 @@ fn conflict_record() -> Bytes {
         );
     }
     assert_eq!(set.siblings().len(), 2);
-    VersionKey::encode_record(Header::default(), &set)
+    VersionKey::encode_record(RecordHeader::default(), &set)
 }
 
 fn assert_round_trip(records: &[(Bytes, Bytes)]) {
@@ -112,7 +112,7 @@ fn any_record() -> impl Strategy<Value = Bytes> {
             let replaced = set.read_context();
             set.apply(sibling, &replaced, &seen);
         }
-        let header = Header {
+        let header = RecordHeader {
             index,
             hlc: Hlc(hlc),
         };
@@ -172,7 +172,7 @@ fn page_with_every_kind_of_record_round_trips() {
         ("b", conflict_record()),
         (
             "b\0",
-            VersionKey::encode_record(Header::default(), &SiblingSet::new()),
+            VersionKey::encode_record(RecordHeader::default(), &SiblingSet::new()),
         ),
         ("c", record(in_transaction, &seen_before)),
     ];

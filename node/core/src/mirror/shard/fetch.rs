@@ -53,7 +53,7 @@ impl Mirrors {
         let is_first_fill =
             |mirror: &MirrorShard| mirror.newest().is_none() && mirror.pending_order().is_some();
         let is_first_fill = self.shards.get(&shard_key).is_some_and(is_first_fill);
-        let base = is_first_fill.then(|| self.find_delta_base(node, groups, shard_key));
+        let base = is_first_fill.then(|| self.find_predecessor_copy(node, groups, shard_key));
         let base = base.flatten();
         let mirror = self.shards.get_mut(&shard_key)?;
         if in_flight >= MIRROR_FETCHES_MAX

@@ -15,7 +15,7 @@ use crate::shard::records::key_reader::is_live_key;
 use crate::store::keys::{
     MirrorChangeKey, MirrorShardRecord, MirrorVersionKey, ShardPrefix, VersionKey,
 };
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 
 impl MirrorShard {
     /// Deletes the records of a partly received snapshot that was abandoned, up to a limit per
@@ -23,7 +23,7 @@ impl MirrorShard {
     pub(super) fn roll_back_partial(
         &self,
         place: ShardPrefix,
-        work: &mut Workspace<'_>,
+        work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
         let first = self.newest().map_or(0, |complete| complete.generation) + 1;
         let changes = load_changes(work, place, (first, u64::MAX))?;
@@ -46,7 +46,7 @@ impl MirrorShard {
     pub(super) fn collect_garbage(
         &self,
         place: ShardPrefix,
-        work: &mut Workspace<'_>,
+        work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
         let floor = self.oldest_retained();
         if floor <= self.state.swept_through {
@@ -79,7 +79,7 @@ impl MirrorShard {
 
 /// An entry in the stored list of keys that a generation (mirrored snapshot) changed: the entry's
 /// storage key, the generation number and the user key.
-type ChangeEntry = (Vec<u8>, u64, Vec<u8>);
+type ChangedKeyEntry = (Vec<u8>, u64, Vec<u8>);
 
 /// Lists the keys that the generations (stored snapshots) `first` to `last` changed, up to the
 /// limit for one cleanup step.
@@ -87,7 +87,7 @@ fn load_changes(
     read: &dyn Read,
     place: ShardPrefix,
     (first, last): (u64, u64),
-) -> Result<Vec<ChangeEntry>, Error> {
+) -> Result<Vec<ChangedKeyEntry>, Error> {
     let (from, to) = MirrorChangeKey::range(place, first, last);
     let mut changes = Vec::new();
     let mut outcome = Ok(());
@@ -110,7 +110,7 @@ fn prune_versions(
     place: ShardPrefix,
     key: &[u8],
     floor: u64,
-    work: &mut Workspace<'_>,
+    work: &mut WriteWorkspace<'_>,
 ) -> Result<Option<Vec<u8>>, Error> {
     let (from, to) = MirrorVersionKey::versions_range(place, key, floor);
     let mut older: Vec<Vec<u8>> = Vec::new();

@@ -16,12 +16,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::codec::{self, Records as Page};
-use super::delta_base::{DeltaBase, RangeHashes};
-use super::{KeyRange, Mirrors};
+use super::codec::{self, KeyedRecords as Page};
+use super::delta_base::{PredecessorCopy, RangeHashes};
+use super::{Mirrors, StorageKeyRange};
 use crate::api::internal::InternalResponse;
-use crate::api::mirror::{MirrorPage, ReceiveOrder, ShardMirrorReport};
-use crate::api::output::Stage;
+use crate::api::mirror::{MirrorPage, MirrorReceiveOrder, ShardMirrorReport};
+use crate::api::output::CrashPoint;
 use crate::api::transaction::TransactionId;
 use crate::catalog::mirrors::{has_mirror, mirror_node, zones_to_mirror};
 use crate::error::Error;
@@ -32,7 +32,7 @@ use crate::store::keys::{
     CompleteGeneration, MirrorShardKey, MirrorShardRecord, ShardPrefix, mirror_shard_ranges,
 };
 use crate::store::record::RecordError;
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 use crate::time::Now;
 use crate::tracker::{InternalCall, RequestTracker};
 
@@ -46,7 +46,7 @@ pub(super) struct MirrorShard {
     state: MirrorShardRecord,
     /// The snapshot that the mirror's coordinator has told this shard to receive, with the
     /// generation number to store it under.
-    order: Option<ReceiveOrder>,
+    order: Option<MirrorReceiveOrder>,
     /// The number of the generation (stored snapshot) that the zone currently serves.
     current_generation: u64,
     is_fetching: bool,
@@ -56,7 +56,7 @@ pub(super) struct MirrorShard {
     lost_view: Option<u64>,
     /// This node's copy of the shard in the keyspace that this one replaced. `sent_hashes` has the
     /// hashes of its key ranges that were sent with the last page request.
-    base: Option<DeltaBase>,
+    base: Option<PredecessorCopy>,
     sent_hashes: RangeHashes,
     /// A page received from the home zone that has not yet been added to a storage write batch.
     page: Option<ReceivedPage>,
@@ -100,7 +100,7 @@ impl MirrorShard {
 
     /// Returns the coordinator's order to receive a snapshot, unless the shard already has that
     /// snapshot or the home zone can no longer serve it.
-    fn pending_order(&self) -> Option<&ReceiveOrder> {
+    fn pending_order(&self) -> Option<&MirrorReceiveOrder> {
         let newest = self.newest().map_or(0, |stored| stored.generation);
         self.order
             .as_ref()
@@ -111,7 +111,7 @@ impl MirrorShard {
     /// unavailable on this shard, because a different snapshot got it before the coordinator
     /// learned of that. Such an order can never complete. The next order gets a number above those
     /// of all shards.
-    fn is_number_taken(&self, order: &ReceiveOrder) -> bool {
+    fn is_generation_number_taken(&self, order: &MirrorReceiveOrder) -> bool {
         let newest = self.newest().map_or(0, |stored| stored.generation);
         let stored = self.generation(order.generation);
         order.generation <= newest && stored.is_none_or(|stored| stored.view != order.cut.view)
@@ -139,7 +139,7 @@ impl MirrorShard {
                 .or_else(|| newest.map(|stored| (stored.bytes, stored.keys)))
                 .unwrap_or_default(),
             lost: self.order.as_ref().is_some_and(|order| {
-                self.lost_view == Some(order.cut.view) || self.is_number_taken(order)
+                self.lost_view == Some(order.cut.view) || self.is_generation_number_taken(order)
             }),
         }
     }
@@ -167,7 +167,7 @@ impl MirrorShard {
         self.state = state;
     }
 
-    pub(super) fn set_order(&mut self, order: Option<ReceiveOrder>) {
+    pub(super) fn set_order(&mut self, order: Option<MirrorReceiveOrder>) {
         if order.is_none() || order == self.order {
             return;
         }
@@ -209,7 +209,7 @@ impl Mirrors {
         node: &NodeContext,
         keyspace: KeyspaceId,
         shard: ShardId,
-        order: Option<ReceiveOrder>,
+        order: Option<MirrorReceiveOrder>,
         current: u64,
     ) -> Result<InternalResponse, Error> {
         let is_own = has_mirror(
@@ -249,7 +249,7 @@ impl Mirrors {
 
     /// Removes the shards that have moved to other nodes, once their grace period for reads has
     /// passed. Returns the storage ranges to delete.
-    pub(super) fn drop_moved_shards(&mut self, node: &NodeContext) -> Vec<KeyRange> {
+    pub(super) fn drop_moved_shards(&mut self, node: &NodeContext) -> Vec<StorageKeyRange> {
         let now = node.now;
         let (own_zone, own_node) = (node.zone(), node.config.node);
         let is_expired = |shard_key: &(KeyspaceId, ShardId), mirror: &mut MirrorShard| {
@@ -269,7 +269,7 @@ impl Mirrors {
     pub(super) fn write_shards(
         &mut self,
         node: &NodeContext,
-        work: &mut Workspace<'_>,
+        work: &mut WriteWorkspace<'_>,
     ) -> Result<bool, Error> {
         let mut sync = false;
         for ((keyspace, shard), mirror) in &mut self.shards {
@@ -312,7 +312,7 @@ impl Mirrors {
             }
         }
         if !written.is_empty() {
-            tracker.observe_txn_stage(node, TransactionId(0), Stage::MirrorPage);
+            tracker.observe_txn_stage(node, TransactionId(0), CrashPoint::MirrorPage);
         }
         let pages = written.into_iter();
         pages

@@ -11,15 +11,15 @@ use meridian_storage::TolerantRead;
 use super::{MirrorShard, ReceivedPage};
 use crate::api::mirror::MirrorPage;
 use crate::error::Error;
-use crate::mirror::codec::Records;
-use crate::mirror::reads::MirrorRead;
+use crate::mirror::codec::KeyedRecords;
+use crate::mirror::reads::MirrorGenerationReader;
 use crate::shard::records::versions;
 use crate::store::keys::{
     CompleteGeneration, MirrorChangeKey, MirrorShardRecord, MirrorVersionKey, PartialGeneration,
     ShardPrefix, VersionKey,
 };
-use crate::store::record::Header;
-use crate::store::workspace::Workspace;
+use crate::store::record::RecordHeader;
+use crate::store::workspace::WriteWorkspace;
 
 impl MirrorShard {
     /// Adds the shard's next writes to the storage batch: a received page, the rollback of an
@@ -29,7 +29,7 @@ impl MirrorShard {
         &self,
         place: ShardPrefix,
         page: Option<ReceivedPage>,
-        work: &mut Workspace<'_>,
+        work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
         match page {
             Some(page) => self.write_page(place, page, work),
@@ -44,7 +44,7 @@ impl MirrorShard {
         &self,
         place: ShardPrefix,
         ReceivedPage { page, records }: ReceivedPage,
-        work: &mut Workspace<'_>,
+        work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
         let Some(order) = self.pending_order() else {
             return Ok(None);
@@ -101,9 +101,9 @@ impl MirrorShard {
     fn read_equal_ranges(
         &self,
         page: &MirrorPage,
-        work: &Workspace<'_>,
-    ) -> Result<Option<Records>, Error> {
-        let mut all = Records::new();
+        work: &WriteWorkspace<'_>,
+    ) -> Result<Option<KeyedRecords>, Error> {
+        let mut all = KeyedRecords::new();
         for (from, to) in &page.unchanged {
             let sent = self.sent_hashes.iter().find(|(end, _)| end == to);
             let Some(((_, hash), base)) = sent.zip(self.base.as_ref()) else {
@@ -126,9 +126,9 @@ impl MirrorShard {
         &self,
         place: ShardPrefix,
         page: &MirrorPage,
-        records: &Records,
+        records: &KeyedRecords,
         generation: u64,
-        work: &mut Workspace<'_>,
+        work: &mut WriteWorkspace<'_>,
     ) -> Result<(), Error> {
         let Some(base) = self.newest() else {
             return Ok(());
@@ -136,7 +136,7 @@ impl MirrorShard {
         let present: BTreeSet<&[u8]> = records.iter().map(|(key, _)| key.as_ref()).collect();
         let mut removed: Vec<Vec<u8>> = Vec::new();
         let tolerant = TolerantRead(&*work);
-        let previous = MirrorRead::new(&tolerant, base.generation);
+        let previous = MirrorGenerationReader::new(&tolerant, base.generation);
         let range = (page.from.as_ref(), page.next.as_deref());
         versions::scan(&previous, place, range, &mut |stored, _| {
             let key = VersionKey::user_key(stored)?;
@@ -145,9 +145,9 @@ impl MirrorShard {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        let header = Header {
+        let header = RecordHeader {
             index: page.index,
-            ..Header::default()
+            ..RecordHeader::default()
         };
         let absent = VersionKey::encode_record(header, &SiblingSet::new());
         for key in removed {
@@ -162,7 +162,7 @@ fn put_version(
     generation: u64,
     key: &[u8],
     record: Bytes,
-    work: &mut Workspace<'_>,
+    work: &mut WriteWorkspace<'_>,
 ) {
     work.put(MirrorVersionKey::encode(place, key, generation), record);
     work.put(

@@ -4,7 +4,7 @@
 use crate::core::Core;
 use crate::ids::GroupId;
 use crate::leader::backpressure::lag_bound;
-use crate::leader::zone_progress::ZoneProgress;
+use crate::leader::zone_progress::ZoneReplicationProgress;
 
 impl Core {
     pub(super) fn tick_backpressure(&mut self) {
@@ -12,7 +12,8 @@ impl Core {
         let bounded = bounded.filter(|keyspace| keyspace.policy.max_lag_ms.is_some());
         for record in bounded.flat_map(|keyspace| &keyspace.groups) {
             if let Some(replica) = self.groups.get_mut(&record.id) {
-                let progress = ZoneProgress::new(&self.node, &replica.group, &replica.replication);
+                let progress =
+                    ZoneReplicationProgress::new(&self.node, &replica.group, &replica.replication);
                 replica.leader_state.backpressure.sample_lag(&progress);
             }
         }

@@ -9,7 +9,7 @@ use super::can_serve;
 use super::staleness::PROBE_INTERVAL_MS_MIN;
 use crate::api::request::Read;
 use crate::core::Core;
-use crate::tracker::Routed;
+use crate::tracker::RoutedRequest;
 
 /// Maximum time that a read waits for its replica to become fresh enough, in milliseconds. A
 /// partitioned zone therefore fails the read quickly, regardless of the caller's deadline.
@@ -18,7 +18,7 @@ pub(super) const BOUNDED_WAIT_MS_MAX: u64 = 1_000;
 impl Core {
     /// Serves a `bounded` read if the local replica is fresh enough. Otherwise queues the read and
     /// sends a staleness probe. This node must have a complete replica.
-    pub(super) fn read_bounded(&mut self, routed: &Routed, read: Read) {
+    pub(super) fn read_bounded(&mut self, routed: &RoutedRequest, read: Read) {
         let group = routed.group;
         let ready = self.with_group(group, |replica, node, tracker| {
             replica.staleness.has_bounded_readers = true;

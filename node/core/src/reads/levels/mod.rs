@@ -41,11 +41,11 @@ use crate::ids::{GroupId, RequestId};
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::shard;
-use crate::tracker::Routed;
-use crate::tracker::wait_reason::{LevelWait, WaitReason};
+use crate::tracker::RoutedRequest;
+use crate::tracker::wait_reason::{ReadLevelWait, WaitReason};
 use crate::tracker::waiters::Waiter;
 
-pub(crate) use zones::ZoneReads;
+pub(crate) use zones::MultiZoneReads;
 
 impl ReadLevel {
     /// Returns whether the level is `session`, `bounded` or `zones(n)`, which this module
@@ -60,7 +60,7 @@ impl ReadLevel {
 
 impl Core {
     /// Starts a read at level `session`, `bounded` or `zones(n)`.
-    pub(crate) fn start_leveled_read(&mut self, mut routed: Routed, read: Read) {
+    pub(crate) fn start_leveled_read(&mut self, mut routed: RoutedRequest, read: Read) {
         if matches!(read.level, ReadLevel::Bounded { .. }) {
             let latest_ns = self.node.now.after_ms(BOUNDED_WAIT_MS_MAX);
             routed.deadline_ns = routed.deadline_ns.min(latest_ns);
@@ -73,7 +73,7 @@ impl Core {
             ReadLevel::Session | ReadLevel::Bounded { .. } if local_shard.is_none() => {
                 // This node has no complete replica. The leader applies the same check, and its
                 // response is passed on to the client.
-                let reason = WaitReason::Level(Box::new(LevelWait::Forwarded(routed.group)));
+                let reason = WaitReason::Level(Box::new(ReadLevelWait::Forwarded(routed.group)));
                 let read = Request::Read(read);
                 self.tracker
                     .forward_to_leader(&self.node, &routed, reason, read);
@@ -90,7 +90,7 @@ impl Core {
 
     /// Serves a read from the complete local replica, once the replica has every write that the
     /// read's session has seen.
-    pub(crate) fn read_local_replica(&mut self, routed: &Routed, read: Read) {
+    pub(crate) fn read_local_replica(&mut self, routed: &RoutedRequest, read: Read) {
         if let Some(read) = self.enforce_session(routed, read) {
             self.execute_read((routed.origin, read, (None, 0)));
         }
@@ -123,8 +123,12 @@ impl Core {
         };
         let response = zone_state::key_state_response(&replica.group, node, wait);
         let read = match &**wait {
-            LevelWait::Read(_, read) if can_serve(replica, node, read) => Some((**read).clone()),
-            LevelWait::Read(..) | LevelWait::KeyState(..) | LevelWait::Forwarded(_) => None,
+            ReadLevelWait::Read(_, read) if can_serve(replica, node, read) => {
+                Some((**read).clone())
+            }
+            ReadLevelWait::Read(..) | ReadLevelWait::KeyState(..) | ReadLevelWait::Forwarded(_) => {
+                None
+            }
         };
         if response.is_none() && read.is_none() {
             return None;
@@ -144,7 +148,7 @@ impl Core {
             self.execute_read((waiter.origin, read, (None, 0)));
             return;
         }
-        let routed = Routed {
+        let routed = RoutedRequest {
             origin: waiter.origin,
             deadline_ns: waiter.deadline_ns,
             deadline_capped: waiter.deadline_capped,
@@ -228,7 +232,7 @@ impl Core {
     }
 
     /// Starts a read that is sent to several zones.
-    fn start_multi_zone_read(&mut self, routed: &Routed, read: Read, count: u16) {
+    fn start_multi_zone_read(&mut self, routed: &RoutedRequest, read: Read, count: u16) {
         match self.zone_reads.begin(&self.node, routed, read, count) {
             Ok(calls) => self.send_all_internal(calls),
             Err(error) => self.tracker.respond(routed.origin, Err(error)),
@@ -266,7 +270,7 @@ impl ReadMetadata {
         Ok(ReadResult::Annotated(Box::new(AnnotatedRead {
             result,
             served_by: self.served_by,
-            seen: meta.map(|meta| meta.observed()).unwrap_or_default(),
+            seen: meta.map(|meta| meta.observed_writes()).unwrap_or_default(),
             age_ms: self.age_ms,
             zones: Vec::new(),
             sibling_zones: Vec::new(),

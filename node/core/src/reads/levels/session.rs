@@ -13,7 +13,7 @@
 
 use meridian_causal::{Incarnation, VersionVector};
 
-use crate::api::levels::{OnBehind, Session};
+use crate::api::levels::{OnReplicaBehind, ShardSession};
 use crate::api::request::Read;
 use crate::catalog::replication_peers;
 use crate::core::Core;
@@ -23,13 +23,13 @@ use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::store::meta::ShardMeta;
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 impl Core {
     /// Returns the read unless the local replica is missing writes that the read's session has
     /// seen. In that case, the read is queued or rejected according to its `OnBehind` option, and
     /// the result is `None`.
-    pub(crate) fn enforce_session(&mut self, routed: &Routed, read: Read) -> Option<Read> {
+    pub(crate) fn enforce_session(&mut self, routed: &RoutedRequest, read: Read) -> Option<Read> {
         let replica = self.groups.get_mut(&routed.group)?;
         let (node, tracker) = (&self.node, &mut self.tracker);
         let Some(session) = read.session.clone() else {
@@ -47,14 +47,14 @@ impl Core {
             return None;
         }
         let node_ahead = match session.on_behind {
-            OnBehind::Wait => {
+            OnReplicaBehind::Wait => {
                 replica
                     .waiting_reads
                     .wait_for_replica(node, tracker, routed, read);
                 return None;
             }
-            OnBehind::Redirect => find_node_ahead(replica, node, tracker, &after),
-            OnBehind::Fail => None,
+            OnReplicaBehind::Redirect => find_node_ahead(replica, node, tracker, &after),
+            OnReplicaBehind::Fail => None,
         };
         let error = Error::Stale {
             behind_ms: replica.age_ms(node),
@@ -103,7 +103,7 @@ fn find_node_ahead(
 impl NodeContext {
     /// Returns whether `shard` has received every write that `session` has seen. For a retired
     /// zone, all writes count as received, including those that no zone had.
-    pub(super) fn has_session_writes(&self, shard: &Shard, session: Option<&Session>) -> bool {
+    pub(super) fn has_session_writes(&self, shard: &Shard, session: Option<&ShardSession>) -> bool {
         let injected_bug =
             self.config.injected_bugs.session_ignores_a_shard.is_on() && shard.group().shard.0 == 0;
         let meta = shard.meta();
@@ -167,6 +167,6 @@ mod tests {
         meta.received.join(&marker);
         assert!(has_received(&meta, &marker));
         assert!(!has_received(&meta, &vector(retired, 8)), "a lost write");
-        assert_eq!(meta.observed(), vector(retired, 7));
+        assert_eq!(meta.observed_writes(), vector(retired, 7));
     }
 }

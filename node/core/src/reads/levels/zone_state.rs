@@ -26,8 +26,8 @@ use crate::ids::{KeyspaceId, ShardId};
 use crate::node_context::NodeContext;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::store::keys::ShardPrefix;
-use crate::tracker::Routed;
-use crate::tracker::wait_reason::LevelWait;
+use crate::tracker::RoutedRequest;
+use crate::tracker::wait_reason::ReadLevelWait;
 
 impl Core {
     /// Handles another zone's request for this node's state of a key. On a mirror, an empty key
@@ -68,7 +68,7 @@ impl Core {
             }
             Err(error) => return self.tracker.respond(origin, Err(error)),
         };
-        let routed = Routed {
+        let routed = RoutedRequest {
             origin,
             deadline_ns: NodeContext::respond_by_ns(self.node.now, deadline_ns),
             deadline_capped: false,
@@ -76,7 +76,7 @@ impl Core {
         };
         self.with_group(group, |replica, node, tracker| {
             let wait =
-                LevelWait::KeyState(routed.group, key, replica.group.log().last_entry_index());
+                ReadLevelWait::KeyState(routed.group, key, replica.group.log().last_entry_index());
             match key_state_response(&replica.group, node, &wait) {
                 Some(response) => tracker.respond(origin, response),
                 None => {
@@ -105,7 +105,7 @@ impl Core {
             query: Query::Get { key },
             session: None,
         };
-        let routed = Routed {
+        let routed = RoutedRequest {
             origin,
             deadline_ns,
             deadline_capped: false,
@@ -125,9 +125,9 @@ impl Core {
 pub(super) fn key_state_response(
     group: &Group,
     node: &NodeContext,
-    wait: &LevelWait,
+    wait: &ReadLevelWait,
 ) -> Option<Result<Response, Error>> {
-    let LevelWait::KeyState(_, key, through) = wait else {
+    let ReadLevelWait::KeyState(_, key, through) = wait else {
         return None;
     };
     let meta = group.complete_shard()?.meta();
@@ -140,7 +140,7 @@ pub(super) fn key_state_response(
         let state = ZoneKeyState {
             rank: meta.applied,
             set,
-            seen: meta.observed(),
+            seen: meta.observed_writes(),
             mirror: None,
         };
         Ok(InternalResponse::ZoneKeyState(Box::new(state)).into())

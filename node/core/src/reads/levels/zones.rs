@@ -19,8 +19,8 @@ use bytes::Bytes;
 use meridian_causal::{Dot, SiblingSet, VersionVector, ZoneId};
 
 use crate::api::internal::{InternalRequest, InternalResponse};
-use crate::api::levels::{AnnotatedRead, Session, ZoneKeyState};
-use crate::api::origin::Origin;
+use crate::api::levels::{AnnotatedRead, ShardSession, ZoneKeyState};
+use crate::api::origin::RequestOrigin;
 use crate::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use crate::catalog::mirrors::{mirror_node, mirror_zones};
 use crate::catalog::policy::Mode;
@@ -29,8 +29,8 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::ZONE_READS_MAX;
 use crate::node_context::NodeContext;
-use crate::tracker::wait_reason::{InternalWait, ZoneReadCall, ZoneTarget};
-use crate::tracker::{CallTarget, InternalCall, RequestTracker, Routed};
+use crate::tracker::wait_reason::{InternalWait, ZoneReadCall, ZoneReadTarget};
+use crate::tracker::{CallTarget, InternalCall, RequestTracker, RoutedRequest};
 
 /// Maximum number of requests to one zone for one read. A request is repeated each time that it
 /// reaches a node that is not the leader.
@@ -38,13 +38,13 @@ const ATTEMPTS_MAX: u32 = 3;
 
 /// The `zones(n)` reads that are in progress on this core.
 #[derive(Default)]
-pub(crate) struct ZoneReads {
-    reads: BTreeMap<u64, ZoneRead>,
+pub(crate) struct MultiZoneReads {
+    reads: BTreeMap<u64, MultiZoneRead>,
     next_id: u64,
 }
 
-struct ZoneRead {
-    origin: Origin,
+struct MultiZoneRead {
+    origin: RequestOrigin,
     /// The group to which the read was routed.
     group: GroupId,
     deadline_ns: u64,
@@ -59,8 +59,8 @@ struct ZoneRead {
 }
 
 /// The zones to query for one read, each with the target of its request, and the key to read.
-struct ZoneReadPlan {
-    targets: Vec<(ZoneId, ZoneTarget)>,
+struct MultiZoneReadPlan {
+    targets: Vec<(ZoneId, ZoneReadTarget)>,
     /// Whether all zones follow one log, as in `sync` and `snapshot` keyspaces.
     single_log: bool,
     key: Bytes,
@@ -69,7 +69,7 @@ struct ZoneReadPlan {
 /// The state of the key in each zone that has responded.
 type ZoneResponses = BTreeMap<ZoneId, ZoneKeyState>;
 
-impl ZoneRead {
+impl MultiZoneRead {
     /// Returns whether enough zones have responded, and their responses cover every write that the
     /// read's session has seen.
     fn is_satisfied(&self) -> bool {
@@ -83,10 +83,10 @@ impl ZoneRead {
 
     fn build_call(&self, call: ZoneReadCall) -> InternalCall {
         let (to, request) = match call.target {
-            ZoneTarget::Leader(group) => {
+            ZoneReadTarget::Leader(group) => {
                 let read = Read {
                     level: ReadLevel::Linearizable,
-                    session: Some(Box::<Session>::default()),
+                    session: Some(Box::<ShardSession>::default()),
                     ..self.read.clone()
                 };
                 let request = InternalRequest::Read {
@@ -95,7 +95,7 @@ impl ZoneRead {
                 };
                 (CallTarget::Leader(group), request)
             }
-            ZoneTarget::Holder(node, shard) => {
+            ZoneReadTarget::Holder(node, shard) => {
                 let request = InternalRequest::ZoneKeyState {
                     keyspace: self.read.keyspace,
                     shard,
@@ -112,10 +112,10 @@ impl ZoneRead {
     }
 }
 
-impl ZoneReads {
+impl MultiZoneReads {
     /// Cancels the reads that were routed to `group`, which is being removed from this core.
     /// Returns their requesters so that the caller can respond.
-    pub(crate) fn cancel_for_group(&mut self, group: GroupId) -> Vec<Origin> {
+    pub(crate) fn cancel_for_group(&mut self, group: GroupId) -> Vec<RequestOrigin> {
         let cancelled = self
             .reads
             .extract_if(.., |_, pending| pending.group == group);
@@ -124,22 +124,22 @@ impl ZoneReads {
 
     /// Cancels all reads because the core has stopped serving requests. Returns their requesters so
     /// that the caller can respond.
-    pub(crate) fn cancel_all(&mut self) -> impl Iterator<Item = Origin> {
+    pub(crate) fn cancel_all(&mut self) -> impl Iterator<Item = RequestOrigin> {
         let cancelled = std::mem::take(&mut self.reads);
         cancelled.into_values().map(|pending| pending.origin)
     }
 }
 
-impl ZoneReads {
+impl MultiZoneReads {
     /// Starts a read of `count` zones. Returns one call for each zone of the keyspace.
     pub(super) fn begin(
         &mut self,
         node: &NodeContext,
-        routed: &Routed,
+        routed: &RoutedRequest,
         read: Read,
         count: u16,
     ) -> Result<Vec<InternalCall>, Error> {
-        let ZoneReadPlan {
+        let MultiZoneReadPlan {
             targets,
             single_log,
             key,
@@ -149,7 +149,7 @@ impl ZoneReads {
             return Err(Error::Overloaded { what });
         }
         self.next_id = self.next_id.saturating_add(1);
-        let pending = ZoneRead {
+        let pending = MultiZoneRead {
             origin: routed.origin,
             group: routed.group,
             deadline_ns: NodeContext::respond_by_ns(node.now, routed.deadline_ns),
@@ -183,7 +183,7 @@ impl ZoneReads {
         result: Result<Response, Error>,
     ) -> Option<InternalCall> {
         let names_leader = matches!(result, Err(Error::NotLeader { leader: Some(_) }));
-        let targets_leader = matches!(call.target, ZoneTarget::Leader(_));
+        let targets_leader = matches!(call.target, ZoneReadTarget::Leader(_));
         let can_retry = names_leader && targets_leader && call.attempts < ATTEMPTS_MAX;
         let pending = self.reads.get_mut(&call.id)?;
         if can_retry && node.now.mono_ns < pending.deadline_ns {
@@ -243,7 +243,7 @@ impl NodeContext {
         group: GroupId,
         read: &Read,
         count: u16,
-    ) -> Result<ZoneReadPlan, Error> {
+    ) -> Result<MultiZoneReadPlan, Error> {
         let keyspace = self.catalog.keyspaces.get(&read.keyspace);
         let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
         let Query::Get { key } = &read.query else {
@@ -263,7 +263,7 @@ impl NodeContext {
             );
             return Err(Error::InvalidArgument { message });
         }
-        Ok(ZoneReadPlan {
+        Ok(MultiZoneReadPlan {
             targets,
             single_log: policy.mode != Mode::Async,
             key: key.clone(),
@@ -272,19 +272,19 @@ impl NodeContext {
 
     /// Returns the shard's group leader in each zone of an `async` keyspace, starting with this
     /// zone.
-    fn async_zone_targets(&self, own: GroupId) -> Vec<(ZoneId, ZoneTarget)> {
+    fn async_zone_targets(&self, own: GroupId) -> Vec<(ZoneId, ZoneReadTarget)> {
         let others = replication_peers::other_zone_groups(&self.catalog, own).map(|other| other.id);
         std::iter::once(own)
             .chain(others)
-            .map(|group| (group.zone, ZoneTarget::Leader(group)))
+            .map(|group| (group.zone, ZoneReadTarget::Leader(group)))
             .collect()
     }
 
-    fn sync_zone_targets(&self, group: GroupId, policy: &Policy) -> Vec<(ZoneId, ZoneTarget)> {
+    fn sync_zone_targets(&self, group: GroupId, policy: &Policy) -> Vec<(ZoneId, ZoneReadTarget)> {
         let voters = self
             .group_record(group)
             .map_or(&[][..], |record| &record.voters);
-        let mut zones: BTreeMap<ZoneId, ZoneTarget> = BTreeMap::new();
+        let mut zones: BTreeMap<ZoneId, ZoneReadTarget> = BTreeMap::new();
         for node in voters.iter().map(|voter| voter.node()) {
             let record = self.catalog.nodes.get(&node);
             if let Some(zone) = record.map(|record| record.zone)
@@ -292,18 +292,24 @@ impl NodeContext {
             {
                 zones
                     .entry(zone)
-                    .or_insert(ZoneTarget::Holder(node, group.shard));
+                    .or_insert(ZoneReadTarget::Holder(node, group.shard));
             }
         }
         zones.into_iter().collect()
     }
 
-    fn snapshot_zone_targets(&self, group: GroupId, policy: &Policy) -> Vec<(ZoneId, ZoneTarget)> {
-        let home = policy.home.map(|home| (home, ZoneTarget::Leader(group)));
+    fn snapshot_zone_targets(
+        &self,
+        group: GroupId,
+        policy: &Policy,
+    ) -> Vec<(ZoneId, ZoneReadTarget)> {
+        let home = policy
+            .home
+            .map(|home| (home, ZoneReadTarget::Leader(group)));
         let mirrors = mirror_zones(&self.catalog, group.keyspace).into_iter();
         let mirrors = mirrors.filter_map(|zone| {
             let node = mirror_node(&self.catalog, (group.keyspace, group.shard), zone)?;
-            Some((zone, ZoneTarget::Holder(node, group.shard)))
+            Some((zone, ZoneReadTarget::Holder(node, group.shard)))
         });
         home.into_iter().chain(mirrors).collect()
     }
@@ -467,7 +473,7 @@ mod tests {
 
     #[test]
     fn result_has_the_stamp_of_each_mirror_and_prefers_the_home_zone() {
-        let stamp = crate::api::mirror::MirrorStamp {
+        let stamp = crate::api::mirror::MirrorReadInfo {
             generation: 4,
             view: 9,
             cut_ms: u64::MAX - 1,

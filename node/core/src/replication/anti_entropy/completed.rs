@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::Catalog;
-use crate::ids::ReplicationSide;
+use crate::ids::ReplicationEndpoint;
 
 /// The anti-entropy rounds that this leader has completed: for each peer, the revision of the
 /// catalog (the cluster metadata) at which the last one started.
 #[derive(Default)]
 pub(in crate::replication) struct CompletedRounds {
-    by_peer: BTreeMap<ReplicationSide, u64>,
+    by_peer: BTreeMap<ReplicationEndpoint, u64>,
     /// The revision of the catalog (the cluster metadata) at which the current anti-entropy round
     /// started.
     start_revision: u64,
@@ -21,7 +21,7 @@ impl CompletedRounds {
         self.start_revision = catalog.revision;
     }
 
-    pub(super) fn record_completion(&mut self, side: ReplicationSide) {
+    pub(super) fn record_completion(&mut self, side: ReplicationEndpoint) {
         self.by_peer.insert(side, self.start_revision);
     }
 
@@ -29,7 +29,7 @@ impl CompletedRounds {
     /// or later.
     pub(in crate::replication) fn has_completed_since(
         &self,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         since: u64,
     ) -> bool {
         let revision = self.by_peer.get(&side);

@@ -8,4 +8,4 @@ mod completed;
 mod receiver;
 mod sender;
 
-pub(super) use receiver::AntiEntropy;
+pub(super) use receiver::AntiEntropyReceiver;

@@ -22,19 +22,19 @@ use meridian_causal::{VersionVector, ZoneId};
 use meridian_storage::TolerantRead;
 use rand::Rng;
 
-use crate::api::message::Replication;
-use crate::api::output::Notice;
+use crate::api::message::ReplicationMessage;
+use crate::api::output::OperatorNotice;
 use crate::catalog::replication_peers::{find_peer, peer_groups};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::{Group, Proposer};
-use crate::ids::ReplicationSide;
+use crate::ids::ReplicationEndpoint;
 use crate::limits::ANTI_ENTROPY_FETCH_RANGES;
-use crate::log::command::{JoinAtOp, Op};
+use crate::log::command::{AntiEntropyJoinAtOp, Op};
 use crate::replication::ReplicationContext;
 use crate::replication::anti_entropy::completed::CompletedRounds;
 use crate::replication::early_expiry::{EarlyExpiryRepair, can_revive_versions};
-use crate::replication::receiver::Receiver;
-use crate::replication::seeding::{Seeding, seed_mirror};
+use crate::replication::receiver::EffectReceiver;
+use crate::replication::seeding::{SeedingProgress, seed_mirror};
 use crate::shard::replication::anti_entropy;
 use crate::time::Now;
 use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
@@ -52,18 +52,18 @@ const ATTEMPTS_MAX: u32 = 10;
 /// The receiving side of anti-entropy for one shard: the current round, the completed rounds, and
 /// the reasons to start one.
 #[derive(Default)]
-pub(in crate::replication) struct AntiEntropy {
+pub(in crate::replication) struct AntiEntropyReceiver {
     round: Option<AntiEntropyRound>,
     pub(in crate::replication) completed: CompletedRounds,
-    pub(in crate::replication) seeding: Seeding,
+    pub(in crate::replication) seeding: SeedingProgress,
     early_expiry: EarlyExpiryRepair,
 }
 
 /// The state of one anti-entropy round on the receiving leader.
 struct AntiEntropyRound {
-    side: ReplicationSide,
+    side: ReplicationEndpoint,
     session: u64,
-    phase: Phase,
+    phase: AntiEntropyPhase,
     /// The sender's ranges that have not been compared yet, each as start key, end key and hash.
     ranges: VecDeque<(Bytes, Bytes, u128)>,
     requested_at: Now,
@@ -72,7 +72,7 @@ struct AntiEntropyRound {
 
 /// The keys and encoded sibling sets that the sender returned for the range `[from, to)`. No key of
 /// that range is missing.
-struct FetchedStates {
+struct FetchedKeyStates {
     from: Bytes,
     to: Bytes,
     states: Vec<(Bytes, Bytes)>,
@@ -93,7 +93,7 @@ impl AntiEntropyRound {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Phase {
+enum AntiEntropyPhase {
     /// Waiting for the sender to open a read-only snapshot of its shard.
     Opening,
     /// Waiting for the proposed `AntiEntropyBegin` to be applied.
@@ -108,7 +108,7 @@ enum Phase {
     Ending,
 }
 
-impl AntiEntropy {
+impl AntiEntropyReceiver {
     /// Returns whether a round is in progress.
     pub(in crate::replication) const fn is_running(&self) -> bool {
         self.round.is_some()
@@ -124,7 +124,7 @@ impl AntiEntropy {
     pub(in crate::replication) fn start_seeding(
         &mut self,
         group: &Group,
-        receiver: &mut Receiver,
+        receiver: &mut EffectReceiver,
         context: &mut ReplicationContext<'_>,
     ) {
         let try_cancel = |side| try_cancel_unopened(&mut self.round, group, side);
@@ -138,7 +138,7 @@ impl AntiEntropy {
     pub(in crate::replication) fn start_expiry_repair(
         &mut self,
         group: &Group,
-        receiver: &mut Receiver,
+        receiver: &mut EffectReceiver,
         context: &mut ReplicationContext<'_>,
     ) {
         if let Some(side) = self.early_expiry.next_peer(group, receiver, context) {
@@ -150,8 +150,8 @@ impl AntiEntropy {
     pub(in crate::replication) fn start_round(
         &mut self,
         group: &Group,
-        receiver: &mut Receiver,
-        side: ReplicationSide,
+        receiver: &mut EffectReceiver,
+        side: ReplicationEndpoint,
         context: &mut ReplicationContext<'_>,
     ) {
         if self.round.is_some() {
@@ -161,7 +161,7 @@ impl AntiEntropy {
         self.round = Some(AntiEntropyRound {
             side,
             session: context.rng.random(),
-            phase: Phase::Opening,
+            phase: AntiEntropyPhase::Opening,
             ranges: VecDeque::new(),
             requested_at: context.now,
             attempts: 0,
@@ -169,7 +169,7 @@ impl AntiEntropy {
         context
             .out
             .notices
-            .push(Notice::Comparing { group: group.id });
+            .push(OperatorNotice::AntiEntropyStarted { group: group.id });
         self.send_request(group, receiver, context);
     }
 
@@ -177,7 +177,7 @@ impl AntiEntropy {
     fn send_request(
         &mut self,
         group: &Group,
-        receiver: &mut Receiver,
+        receiver: &mut EffectReceiver,
         context: &mut ReplicationContext<'_>,
     ) {
         let received = group.shard().map(|shard| shard.meta().received.clone());
@@ -190,10 +190,14 @@ impl AntiEntropy {
         round.attempts = round.attempts.saturating_add(1);
         let (side, session) = (round.side, round.session);
         let body = match round.phase.clone() {
-            Phase::Opening => Replication::AntiEntropyOpen { session },
-            Phase::FetchingHashes(from) => Replication::AntiEntropyHashes { session, from },
-            Phase::FetchingStates(from, to) => Replication::AntiEntropyFetch { session, from, to },
-            Phase::FetchingOpIds(from) => Replication::AntiEntropyFetchOpIds {
+            AntiEntropyPhase::Opening => ReplicationMessage::AntiEntropyOpen { session },
+            AntiEntropyPhase::FetchingHashes(from) => {
+                ReplicationMessage::AntiEntropyHashes { session, from }
+            }
+            AntiEntropyPhase::FetchingStates(from, to) => {
+                ReplicationMessage::AntiEntropyFetch { session, from, to }
+            }
+            AntiEntropyPhase::FetchingOpIds(from) => ReplicationMessage::AntiEntropyFetchOpIds {
                 session,
                 from,
                 received: if needs_all {
@@ -202,7 +206,7 @@ impl AntiEntropy {
                     received
                 },
             },
-            Phase::Beginning(_) | Phase::Ending => return,
+            AntiEntropyPhase::Beginning(_) | AntiEntropyPhase::Ending => return,
         };
         let mirror = seed_mirror(context.catalog, group.id).filter(|(seed, _)| *seed == side);
         let node = mirror.map(|(_, node)| node);
@@ -215,9 +219,9 @@ impl AntiEntropy {
     pub(in crate::replication) fn handle_response(
         &mut self,
         proposer: &mut Proposer<'_>,
-        receiver: &mut Receiver,
-        side: ReplicationSide,
-        body: Replication,
+        receiver: &mut EffectReceiver,
+        side: ReplicationEndpoint,
+        body: ReplicationMessage,
         context: &mut ReplicationContext<'_>,
     ) {
         if self.try_start_or_skip(proposer.group(), receiver, side, &body, context) {
@@ -229,13 +233,13 @@ impl AntiEntropy {
         let session = round.session;
         match (body, round.phase.clone()) {
             (
-                Replication::AntiEntropyOpened {
+                ReplicationMessage::AntiEntropyOpened {
                     session: id,
                     snapshot,
                 },
-                Phase::Opening,
+                AntiEntropyPhase::Opening,
             ) if id == session => {
-                round.phase = Phase::Beginning(snapshot.clone());
+                round.phase = AntiEntropyPhase::Beginning(snapshot.clone());
                 receiver.forget_proposed();
                 proposer.enqueue(Op::AntiEntropyBegin {
                     source: side.zone,
@@ -243,40 +247,46 @@ impl AntiEntropy {
                 });
             }
             (
-                Replication::AntiEntropyRanges {
+                ReplicationMessage::AntiEntropyRanges {
                     session: id,
                     from,
                     ranges,
                 },
-                Phase::FetchingHashes(expected),
+                AntiEntropyPhase::FetchingHashes(expected),
             ) if id == session && from == expected => {
                 let end = round.queue_ranges(from, ranges);
                 self.compare_ranges(proposer.group(), receiver, &end, context);
             }
             (
-                Replication::AntiEntropyStates {
+                ReplicationMessage::AntiEntropyStates {
                     session: id,
                     from,
                     to,
                     states,
                 },
-                Phase::FetchingStates(expected, end),
+                AntiEntropyPhase::FetchingStates(expected, end),
             ) if id == session && from == expected => {
                 round.attempts = 0;
                 self.propose_join(
                     proposer,
                     receiver,
-                    FetchedStates { from, to, states },
+                    FetchedKeyStates { from, to, states },
                     end,
                     context,
                 );
             }
-            (response @ Replication::AntiEntropyOpIds { .. }, Phase::FetchingOpIds(expected)) => {
+            (
+                response @ ReplicationMessage::AntiEntropyOpIds { .. },
+                AntiEntropyPhase::FetchingOpIds(expected),
+            ) => {
                 self.handle_op_ids(proposer, receiver, &expected, response, context);
             }
             // The sender has no capacity for a view yet, or the view is no longer needed.
-            (Replication::AntiEntropyLost { .. }, Phase::Opening | Phase::Ending) => {}
-            (Replication::AntiEntropyLost { session: id }, _) if id == session => {
+            (
+                ReplicationMessage::AntiEntropyLost { .. },
+                AntiEntropyPhase::Opening | AntiEntropyPhase::Ending,
+            ) => {}
+            (ReplicationMessage::AntiEntropyLost { session: id }, _) if id == session => {
                 // The next tick restarts the round if it is logged. Otherwise the next
                 // `NeedsAntiEntropy` does.
                 self.round = None;
@@ -292,16 +302,16 @@ impl AntiEntropy {
     fn try_start_or_skip(
         &mut self,
         group: &Group,
-        receiver: &mut Receiver,
-        side: ReplicationSide,
-        body: &Replication,
+        receiver: &mut EffectReceiver,
+        side: ReplicationEndpoint,
+        body: &ReplicationMessage,
         context: &mut ReplicationContext<'_>,
     ) -> bool {
-        if *body == Replication::NeedsAntiEntropy {
+        if *body == ReplicationMessage::NeedsAntiEntropy {
             self.start_round(group, receiver, side, context);
             return true;
         }
-        let Replication::AntiEntropyOpened { snapshot, .. } = body else {
+        let ReplicationMessage::AntiEntropyOpened { snapshot, .. } = body else {
             return false;
         };
         let is_unnecessary = self
@@ -318,12 +328,12 @@ impl AntiEntropy {
     fn propose_join(
         &mut self,
         proposer: &mut Proposer<'_>,
-        receiver: &mut Receiver,
-        fetched: FetchedStates,
+        receiver: &mut EffectReceiver,
+        fetched: FetchedKeyStates,
         end: Bytes,
         context: &mut ReplicationContext<'_>,
     ) {
-        let FetchedStates { from, to, states } = fetched;
+        let FetchedKeyStates { from, to, states } = fetched;
         let Some(snapshot) = logged_snapshot(proposer.group()) else {
             // An applied entry has already ended this round.
             self.round = None;
@@ -335,11 +345,11 @@ impl AntiEntropy {
                 "anti-entropy repair of Raft group {} failed: cannot decode the keys and versions received from another zone",
                 proposer.id()
             );
-            context.out.notices.push(Notice::Damaged { detail });
+            context.out.notices.push(OperatorNotice::Damaged { detail });
             return;
         }
         proposer.enqueue(if can_revive_versions(proposer.group()) {
-            Op::AntiEntropyJoinAt(Box::new(JoinAtOp {
+            Op::AntiEntropyJoinAt(Box::new(AntiEntropyJoinAtOp {
                 expires_after_ms: revival_threshold_ms(context),
                 snapshot,
                 from,
@@ -360,7 +370,7 @@ impl AntiEntropy {
         if to == end {
             self.compare_ranges(proposer.group(), receiver, &end, context);
         } else {
-            round.phase = Phase::FetchingStates(to, end);
+            round.phase = AntiEntropyPhase::FetchingStates(to, end);
             self.send_request(proposer.group(), receiver, context);
         }
     }
@@ -371,7 +381,7 @@ impl AntiEntropy {
     fn compare_ranges(
         &mut self,
         group: &Group,
-        receiver: &mut Receiver,
+        receiver: &mut EffectReceiver,
         last_end: &Bytes,
         context: &mut ReplicationContext<'_>,
     ) {
@@ -402,11 +412,11 @@ impl AntiEntropy {
             round.ranges.pop_front();
         }
         round.phase = if let Some((from, to)) = differing {
-            Phase::FetchingStates(from, to)
+            AntiEntropyPhase::FetchingStates(from, to)
         } else if last_end.is_empty() {
-            Phase::FetchingOpIds(Bytes::new())
+            AntiEntropyPhase::FetchingOpIds(Bytes::new())
         } else {
-            Phase::FetchingHashes(last_end.clone())
+            AntiEntropyPhase::FetchingHashes(last_end.clone())
         };
         self.send_request(group, receiver, context);
     }
@@ -416,15 +426,15 @@ impl AntiEntropy {
     fn handle_op_ids(
         &mut self,
         proposer: &mut Proposer<'_>,
-        receiver: &mut Receiver,
+        receiver: &mut EffectReceiver,
         expected: &Bytes,
-        response: Replication,
+        response: ReplicationMessage,
         context: &mut ReplicationContext<'_>,
     ) {
         let round = self.round.as_mut();
         let (
             Some(round),
-            Replication::AntiEntropyOpIds {
+            ReplicationMessage::AntiEntropyOpIds {
                 session,
                 from,
                 next,
@@ -455,10 +465,10 @@ impl AntiEntropy {
             return;
         };
         if next.is_empty() {
-            round.phase = Phase::Ending;
+            round.phase = AntiEntropyPhase::Ending;
             proposer.enqueue(Op::AntiEntropyEnd { snapshot });
         } else {
-            round.phase = Phase::FetchingOpIds(next);
+            round.phase = AntiEntropyPhase::FetchingOpIds(next);
             self.send_request(proposer.group(), receiver, context);
         }
     }
@@ -468,7 +478,7 @@ impl AntiEntropy {
     pub(in crate::replication) fn advance_after_turn(
         &mut self,
         group: &Group,
-        receiver: &mut Receiver,
+        receiver: &mut EffectReceiver,
         context: &mut ReplicationContext<'_>,
     ) {
         let applied = logged_snapshot(group);
@@ -476,12 +486,12 @@ impl AntiEntropy {
             return;
         };
         match &round.phase {
-            Phase::Beginning(snapshot) if applied.as_ref() == Some(snapshot) => {
-                round.phase = Phase::FetchingHashes(Bytes::new());
+            AntiEntropyPhase::Beginning(snapshot) if applied.as_ref() == Some(snapshot) => {
+                round.phase = AntiEntropyPhase::FetchingHashes(Bytes::new());
                 round.attempts = 0;
                 self.send_request(group, receiver, context);
             }
-            Phase::Ending if applied.is_none() => {
+            AntiEntropyPhase::Ending if applied.is_none() => {
                 let side = round.side;
                 self.round = None;
                 self.early_expiry.mark_repaired(side);
@@ -492,14 +502,14 @@ impl AntiEntropy {
                 context
                     .out
                     .notices
-                    .push(Notice::Compared { group: group.id });
+                    .push(OperatorNotice::AntiEntropyFinished { group: group.id });
             }
-            Phase::Opening
-            | Phase::Beginning(_)
-            | Phase::FetchingHashes(_)
-            | Phase::FetchingStates(..)
-            | Phase::FetchingOpIds(_)
-            | Phase::Ending => {}
+            AntiEntropyPhase::Opening
+            | AntiEntropyPhase::Beginning(_)
+            | AntiEntropyPhase::FetchingHashes(_)
+            | AntiEntropyPhase::FetchingStates(..)
+            | AntiEntropyPhase::FetchingOpIds(_)
+            | AntiEntropyPhase::Ending => {}
         }
     }
 
@@ -507,7 +517,7 @@ impl AntiEntropy {
     pub(in crate::replication) fn retry_or_resume(
         &mut self,
         proposer: &mut Proposer<'_>,
-        receiver: &mut Receiver,
+        receiver: &mut EffectReceiver,
         context: &mut ReplicationContext<'_>,
     ) {
         let logged = proposer
@@ -529,7 +539,7 @@ impl AntiEntropy {
                 let any = || peer_groups(context.catalog, proposer.id()).next();
                 in_zone
                     .or_else(any)
-                    .map(|group| ReplicationSide::from(group.id))
+                    .map(|group| ReplicationEndpoint::from(group.id))
             });
             match (side, logged) {
                 (Some(side), _) => self.start_round(proposer.group(), receiver, side, context),
@@ -542,7 +552,10 @@ impl AntiEntropy {
             return;
         }
         let side = round.side;
-        let waits_for_log = matches!(round.phase, Phase::Beginning(_) | Phase::Ending);
+        let waits_for_log = matches!(
+            round.phase,
+            AntiEntropyPhase::Beginning(_) | AntiEntropyPhase::Ending
+        );
         if waits_for_log {
             // Apply may have rejected the entry, in which case the round would never advance.
             if context.now.mono_ns >= round.requested_at.after_ms(APPLY_TIMEOUT_MS) {
@@ -581,12 +594,12 @@ impl AntiEntropy {
 fn try_cancel_unopened(
     round: &mut Option<AntiEntropyRound>,
     group: &Group,
-    side: ReplicationSide,
+    side: ReplicationEndpoint,
 ) -> bool {
     let is_logged = logged_snapshot(group).is_some();
     let is_opening = round
         .as_ref()
-        .is_none_or(|round| round.side == side && round.phase == Phase::Opening);
+        .is_none_or(|round| round.side == side && round.phase == AntiEntropyPhase::Opening);
     if is_opening && !is_logged {
         *round = None;
     }
@@ -603,7 +616,7 @@ fn logged_snapshot(group: &Group) -> Option<VersionVector> {
 ///
 /// Within one keyspace, each zone deduplicates only its own retries. A group that takes over from
 /// another keyspace must handle all retries of that keyspace.
-fn floor_to_adopt(group: &Group, side: ReplicationSide, floor_ms: u64) -> u64 {
+fn floor_to_adopt(group: &Group, side: ReplicationEndpoint, floor_ms: u64) -> u64 {
     let takes_over = side.keyspace != group.id.keyspace;
     if takes_over { floor_ms } else { 0 }
 }
@@ -643,9 +656,9 @@ fn revival_threshold_ms(context: &ReplicationContext<'_>) -> u64 {
 fn next_peer(
     context: &ReplicationContext<'_>,
     group: &Group,
-    side: ReplicationSide,
-) -> ReplicationSide {
-    let sides: Vec<ReplicationSide> = peer_groups(context.catalog, group.id)
+    side: ReplicationEndpoint,
+) -> ReplicationEndpoint {
+    let sides: Vec<ReplicationEndpoint> = peer_groups(context.catalog, group.id)
         .map(|other| other.id.into())
         .collect();
     let after = sides.iter().copied().find(|other| *other > side);

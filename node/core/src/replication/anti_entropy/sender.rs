@@ -4,33 +4,35 @@
 //! One view is kept open for each round, and is closed when it has been idle for a while. The
 //! sender only responds to requests; `receiver` drives the round.
 
-use crate::api::message::Replication;
+use crate::api::message::ReplicationMessage;
 use crate::consensus::Proposer;
 use crate::error::Error;
-use crate::ids::{GroupId, NodeId, ReplicationSide};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::{
     ANTI_ENTROPY_OP_IDS_MAX, ANTI_ENTROPY_RANGE_KEYS, ANTI_ENTROPY_RANGES_MAX,
     ANTI_ENTROPY_STATES_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEW_LINGER_MS_MAX,
 };
 use crate::replication::ReplicationContext;
 use crate::replication::quarantine::can_send_own_writes;
-use crate::replication::sender::{AntiEntropyView, Sender};
+use crate::replication::sender::{AntiEntropyView, EffectSender};
 use crate::shard::replication::anti_entropy;
 use crate::time::Now;
 
-impl Sender {
+impl EffectSender {
     /// Responds to an anti-entropy request from a peer.
     pub(in crate::replication) fn serve_anti_entropy(
         &mut self,
         proposer: &mut Proposer<'_>,
-        side: ReplicationSide,
+        side: ReplicationEndpoint,
         node: NodeId,
-        body: Replication,
+        body: ReplicationMessage,
         context: &mut ReplicationContext<'_>,
     ) {
         let response = match body {
-            Replication::AntiEntropyOpen { session } => self.open_view(proposer, session, context),
-            Replication::AntiEntropyHashes { session, from } => {
+            ReplicationMessage::AntiEntropyOpen { session } => {
+                self.open_view(proposer, session, context)
+            }
+            ReplicationMessage::AntiEntropyHashes { session, from } => {
                 self.with_view(proposer.id(), session, context.now, |group, view| {
                     let ranges = anti_entropy::range_hashes(
                         &*view.view,
@@ -39,14 +41,14 @@ impl Sender {
                         ANTI_ENTROPY_RANGES_MAX,
                         ANTI_ENTROPY_RANGE_KEYS,
                     )?;
-                    Ok(Replication::AntiEntropyRanges {
+                    Ok(ReplicationMessage::AntiEntropyRanges {
                         session,
                         from,
                         ranges,
                     })
                 })
             }
-            Replication::AntiEntropyFetch { session, from, to } => {
+            ReplicationMessage::AntiEntropyFetch { session, from, to } => {
                 self.with_view(proposer.id(), session, context.now, |group, view| {
                     let (states, end) = anti_entropy::read_states(
                         &*view.view,
@@ -55,7 +57,7 @@ impl Sender {
                         &to,
                         ANTI_ENTROPY_STATES_BYTES_MAX,
                     )?;
-                    Ok(Replication::AntiEntropyStates {
+                    Ok(ReplicationMessage::AntiEntropyStates {
                         session,
                         from,
                         to: end,
@@ -63,7 +65,7 @@ impl Sender {
                     })
                 })
             }
-            Replication::AntiEntropyFetchOpIds {
+            ReplicationMessage::AntiEntropyFetchOpIds {
                 session,
                 from,
                 received,
@@ -76,7 +78,7 @@ impl Sender {
                     ANTI_ENTROPY_OP_IDS_MAX,
                 )?;
                 view.is_finished |= page.next.is_empty();
-                Ok(Replication::AntiEntropyOpIds {
+                Ok(ReplicationMessage::AntiEntropyOpIds {
                     session,
                     from,
                     next: page.next,
@@ -84,14 +86,14 @@ impl Sender {
                     operations: page.operations,
                 })
             }),
-            Replication::Subscribe { .. }
-            | Replication::Effects { .. }
-            | Replication::NeedsAntiEntropy
-            | Replication::AntiEntropyOpIds { .. }
-            | Replication::AntiEntropyOpened { .. }
-            | Replication::AntiEntropyRanges { .. }
-            | Replication::AntiEntropyStates { .. }
-            | Replication::AntiEntropyLost { .. } => return,
+            ReplicationMessage::Subscribe { .. }
+            | ReplicationMessage::Effects { .. }
+            | ReplicationMessage::NeedsAntiEntropy
+            | ReplicationMessage::AntiEntropyOpIds { .. }
+            | ReplicationMessage::AntiEntropyOpened { .. }
+            | ReplicationMessage::AntiEntropyRanges { .. }
+            | ReplicationMessage::AntiEntropyStates { .. }
+            | ReplicationMessage::AntiEntropyLost { .. } => return,
         };
         match response {
             Ok(response) => context.send(proposer.id(), side, node, response),
@@ -104,21 +106,21 @@ impl Sender {
         proposer: &mut Proposer<'_>,
         session: u64,
         context: &ReplicationContext<'_>,
-    ) -> Result<Replication, Error> {
+    ) -> Result<ReplicationMessage, Error> {
         if let Some(open) = self.views.get(&session) {
-            return Ok(Replication::AntiEntropyOpened {
+            return Ok(ReplicationMessage::AntiEntropyOpened {
                 session,
                 snapshot: open.snapshot.clone(),
             });
         }
         let Some(snapshot) = proposer.shard().map(|shard| shard.meta().received.clone()) else {
-            return Ok(Replication::AntiEntropyLost { session });
+            return Ok(ReplicationMessage::AntiEntropyLost { session });
         };
         // A shard that is running its own anti-entropy round is still a valid source. Each key
         // holds at least the writes in the vector, and any further writes are in the key's context.
         // If such a shard were rejected, two zones that repair from each other would wait forever.
         if context.views_left == 0 || !can_send_own_writes(proposer.group(), context) {
-            return Ok(Replication::AntiEntropyLost { session });
+            return Ok(ReplicationMessage::AntiEntropyLost { session });
         }
         if let Some(own) = proposer.shard().map(|shard| shard.meta().incarnation) {
             proposer.record_sent(own, snapshot.get(own));
@@ -131,7 +133,7 @@ impl Sender {
             is_finished: false,
         };
         self.views.insert(session, open);
-        Ok(Replication::AntiEntropyOpened { session, snapshot })
+        Ok(ReplicationMessage::AntiEntropyOpened { session, snapshot })
     }
 
     fn with_view(
@@ -139,10 +141,10 @@ impl Sender {
         id: GroupId,
         session: u64,
         now: Now,
-        respond: impl FnOnce(GroupId, &mut AntiEntropyView) -> Result<Replication, Error>,
-    ) -> Result<Replication, Error> {
+        respond: impl FnOnce(GroupId, &mut AntiEntropyView) -> Result<ReplicationMessage, Error>,
+    ) -> Result<ReplicationMessage, Error> {
         let Some(view) = self.views.get_mut(&session) else {
-            return Ok(Replication::AntiEntropyLost { session });
+            return Ok(ReplicationMessage::AntiEntropyLost { session });
         };
         view.used_at = now;
         respond(id, view)

@@ -9,7 +9,7 @@ use meridian_causal::{CausalContext, Content, CounterWrite, Dot, SiblingSet};
 use crate::api::write::Effect;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
-use crate::shard::applier::{Applier, KeyState};
+use crate::shard::applier::{Applier, LoadedKey};
 
 impl Applier<'_, '_, '_> {
     /// Returns the content and expiry time that a write stores. For a counter, these include the
@@ -48,7 +48,7 @@ impl Applier<'_, '_, '_> {
     pub(super) fn expire_overdue_counters(
         &mut self,
         key: &Bytes,
-        state: KeyState,
+        state: LoadedKey,
         overdue_dots: &[Dot],
     ) -> Result<(), Error> {
         if overdue_dots.is_empty() || self.meta.quarantined.is_some() {

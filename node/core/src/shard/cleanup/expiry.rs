@@ -18,7 +18,7 @@ use meridian_storage::Read;
 
 use crate::error::Error;
 use crate::shard::Shard;
-use crate::shard::applier::{Applier, KeyState};
+use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::records::versions;
 use crate::store::keys::{ExpiryKey, LocalChange, ShardPrefix};
 
@@ -145,7 +145,7 @@ impl Applier<'_, '_, '_> {
     /// Loads a key for a client operation, after expiring those of its versions whose TTL has
     /// passed. If the key is a map, does the same for the record that holds the map's expiry time.
     /// The key must not be locked by a transaction.
-    pub(in crate::shard) fn load_and_expire(&mut self, key: &Bytes) -> Result<KeyState, Error> {
+    pub(in crate::shard) fn load_and_expire(&mut self, key: &Bytes) -> Result<LoadedKey, Error> {
         let state = self.load_and_expire_record(key)?;
         if state.subkeys.is_none() {
             return Ok(state);
@@ -164,7 +164,7 @@ impl Applier<'_, '_, '_> {
     /// key must not be locked.
     pub(in crate::shard) fn expire_if_due(&mut self, key: &Bytes) -> Result<(), Error> {
         let has_nothing_due =
-            |state: KeyState| due_dots(&state.set, self.agreed_ms.unwrap_or(0)).is_empty();
+            |state: LoadedKey| due_dots(&state.set, self.agreed_ms.unwrap_or(0)).is_empty();
         if !self
             .load_key_without_value(key)?
             .is_some_and(has_nothing_due)
@@ -174,7 +174,7 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    fn load_and_expire_record(&mut self, key: &Bytes) -> Result<KeyState, Error> {
+    fn load_and_expire_record(&mut self, key: &Bytes) -> Result<LoadedKey, Error> {
         let mut state = self.load_key(key)?;
         let Some(agreed_ms) = self.agreed_ms.filter(|_| self.meta.quarantined.is_none()) else {
             return Ok(state);
@@ -199,7 +199,7 @@ impl Applier<'_, '_, '_> {
     fn expire_versions(
         &mut self,
         key: &Bytes,
-        mut state: KeyState,
+        mut state: LoadedKey,
         now_ms: u64,
         dots: &[Dot],
     ) -> Result<(), Error> {

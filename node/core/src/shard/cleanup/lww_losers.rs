@@ -21,7 +21,7 @@ use meridian_causal::{
 };
 use meridian_storage::Read;
 
-use crate::api::write::{Effect, SiblingOverflow};
+use crate::api::write::{Effect, KeyLimitExceeded};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::config::BugSwitch;
@@ -35,7 +35,7 @@ use crate::store::meta::ShardMeta;
 /// The parameters of one scan for last-writer-wins losers: siblings that reads hide because another
 /// has a later timestamp.
 #[derive(Clone, Copy, Debug)]
-pub struct LoserScan<'a> {
+pub struct LoserScanParams<'a> {
     /// The first key to scan.
     pub from: &'a [u8],
     /// The current time on which most nodes' clocks agree, in Unix milliseconds.
@@ -69,7 +69,7 @@ pub fn scan_losers(
     read: &dyn Read,
     prefix: ShardPrefix,
     meta: &ShardMeta,
-    scan: LoserScan<'_>,
+    scan: LoserScanParams<'_>,
 ) -> Result<LoserActions, Error> {
     let (first, end) = ConflictKey::range(prefix, scan.from, None);
     let mut keys: Vec<(Bytes, LwwLosers)> = Vec::new();
@@ -113,7 +113,7 @@ fn classify_losers(
     set: &SiblingSet,
     losers: &LwwLosers,
     since_ms: u64,
-    scan: LoserScan<'_>,
+    scan: LoserScanParams<'_>,
 ) -> (Vec<Dot>, Vec<Dot>) {
     let loser_dots = set.all_lww_losers(SiblingDedup::Value);
     if scan.retain_by_write_time.is_on() {
@@ -253,7 +253,7 @@ impl Applier<'_, '_, '_> {
         set: &SiblingSet,
         mut replaced: CausalContext,
         content: &Content,
-    ) -> Result<CausalContext, SiblingOverflow> {
+    ) -> Result<CausalContext, KeyLimitExceeded> {
         let mut loser_dots = if self.meta.conflict_policy.is_lww() {
             set.lww_losers(SiblingDedup::Value)
         } else {

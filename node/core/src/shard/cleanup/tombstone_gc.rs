@@ -187,7 +187,8 @@ fn droppable_dots(
     let may_be_live =
         set.siblings().iter().any(Sibling::is_expired) && !horizon.peer_report.covers(&set);
     let is_mirrored = horizon.mirrored_index == u64::MAX
-        || versions::stamp(read, prefix, key)?.is_some_and(|index| index <= horizon.mirrored_index);
+        || versions::last_change_index(read, prefix, key)?
+            .is_some_and(|index| index <= horizon.mirrored_index);
     let droppable = is_mirrored
         && set.has_only_tombstones()
         && set.context().is_within(horizon.stable)

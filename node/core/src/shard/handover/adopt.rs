@@ -1,7 +1,7 @@
 //! Stores, in a new group of an altered keyspace, the pages of leases and transaction op ids
 //! (idempotency keys) that it fetched from the groups that it replaces.
 
-use crate::api::handover::{AdoptOp, HandoverPage, LeasePosition};
+use crate::api::handover::{AdoptHandoverOp, HandoverPage, LeaseRecordCursor};
 use crate::api::lease::LeaseRecord;
 use crate::catalog::handover::LeaseTransfer;
 use crate::error::Error;
@@ -12,11 +12,11 @@ use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey};
 impl Applier<'_, '_, '_> {
     /// Stores a page of leases and transaction op ids (idempotency keys) from a group that this one
     /// replaces. Does nothing unless the page starts where the last one from that group ended.
-    pub(in crate::shard) fn adopt_page(&mut self, op: &AdoptOp) -> Result<(), Error> {
+    pub(in crate::shard) fn adopt_page(&mut self, op: &AdoptHandoverOp) -> Result<(), Error> {
         let (request, page) = (&op.request, &op.page);
         let mut progress = HandoverKey::load(self.work, self.prefix)?;
         let expected = progress.position(request.source, request.round);
-        if request.from != expected || expected.leases == Some(LeasePosition::End) {
+        if request.from != expected || expected.leases == Some(LeaseRecordCursor::End) {
             return Ok(());
         }
         let is_stale = self.injected_bugs.adopt_stale_round.is_on() && progress.round > 0;
@@ -55,8 +55,8 @@ impl Applier<'_, '_, '_> {
     fn adopt_op_ids(&mut self, page: &HandoverPage) -> Result<(), Error> {
         self.import_op_ids(&page.operations)?;
         self.meta.op_floor_ms = self.meta.op_floor_ms.max(page.op_floor_ms);
-        self.meta.increment_floor_ms = self.meta.increment_floor_ms.max(page.add_floor_ms);
-        self.mark_op_ids_lost(page.forgot_before_ms);
+        self.meta.increment_floor_ms = self.meta.increment_floor_ms.max(page.increment_floor_ms);
+        self.mark_op_ids_lost(page.ops_lost_before_ms);
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use meridian_storage::Read;
 
 use crate::api::handover::{
-    AttachedKey, HandoverPage, HandoverPosition, HandoverRequest, LeasePosition,
+    AttachedKey, HandoverPage, HandoverPageCursor, HandoverRequest, LeaseRecordCursor,
     RECORD_OVERHEAD_BYTES,
 };
 use crate::catalog::handover::LeaseTransfer;
@@ -26,9 +26,13 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
     let from = if request.from.incarnation == Some(meta.incarnation) {
         request.from.clone()
     } else {
-        HandoverPosition {
-            leases: request.from.leases.as_ref().map(|_| LeasePosition::START),
-            ..HandoverPosition::default()
+        HandoverPageCursor {
+            leases: request
+                .from
+                .leases
+                .as_ref()
+                .map(|_| LeaseRecordCursor::START),
+            ..HandoverPageCursor::default()
         }
     };
     let op_ids = anti_entropy::read_op_ids_matching(
@@ -40,7 +44,7 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
     )?;
     let has_backlog = !op_ids.next.is_empty();
     let mut page = HandoverPage {
-        next: HandoverPosition {
+        next: HandoverPageCursor {
             incarnation: Some(meta.incarnation),
             operations: if has_backlog {
                 op_ids.next
@@ -51,8 +55,8 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
         },
         has_backlog,
         op_floor_ms: meta.op_floor_ms,
-        forgot_before_ms: meta.ops_lost_before_ms,
-        add_floor_ms: meta.increment_floor_ms,
+        ops_lost_before_ms: meta.ops_lost_before_ms,
+        increment_floor_ms: meta.increment_floor_ms,
         last_token: leases::token_at(read, prefix, source.epoch, meta.last_fencing_token)?,
         operations: op_ids.operations,
         ..HandoverPage::default()
@@ -74,9 +78,9 @@ fn read_leases(
     let mut budget = HANDOVER_LEASE_BYTES_MAX;
     let position = &mut page.next.leases;
     if transfer == LeaseTransfer::Skip {
-        *position = Some(LeasePosition::End);
+        *position = Some(LeaseRecordCursor::End);
     }
-    if let Some(LeasePosition::Leases(from)) = position {
+    if let Some(LeaseRecordCursor::Leases(from)) = position {
         let rest = scan_with_budget(
             read,
             LeaseKey::all(prefix),
@@ -92,12 +96,14 @@ fn read_leases(
         // If the successor does not keep the leases, this group deleted their attached keys when it
         // was sealed.
         *position = Some(match rest {
-            Some(rest) => LeasePosition::Leases(rest),
-            None if transfer == LeaseTransfer::Keep => LeasePosition::AttachedKeys(Bytes::new()),
-            None => LeasePosition::End,
+            Some(rest) => LeaseRecordCursor::Leases(rest),
+            None if transfer == LeaseTransfer::Keep => {
+                LeaseRecordCursor::AttachedKeys(Bytes::new())
+            }
+            None => LeaseRecordCursor::End,
         });
     }
-    if let Some(LeasePosition::AttachedKeys(from)) = position {
+    if let Some(LeaseRecordCursor::AttachedKeys(from)) = position {
         let rest = scan_with_budget(
             read,
             LeasedKey::all(prefix),
@@ -113,7 +119,7 @@ fn read_leases(
                 Ok(())
             },
         )?;
-        *position = Some(rest.map_or(LeasePosition::End, LeasePosition::AttachedKeys));
+        *position = Some(rest.map_or(LeaseRecordCursor::End, LeaseRecordCursor::AttachedKeys));
     }
     Ok(())
 }

@@ -8,19 +8,20 @@
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, FieldChange, MapChange, SiblingSet, SubkeyKind, UpdateError, Version,
+    CausalContext, Content, FieldChange, GroupedVersion, MapChange, SiblingSet, SubkeyKind,
+    UpdateError,
 };
 
 use super::summary::visible_field_bytes;
-use crate::api::write::{SiblingOverflow, WriteIntent};
+use crate::api::write::{KeyLimitExceeded, WriteIntent};
 use crate::error::Error;
 use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX};
-use crate::shard::applier::{Applier, KeyState};
+use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::write::{WriteRejection, condition_holds};
 use crate::store::keys::SubkeySummary;
 
-type PlanResult = Result<CausalContext, WriteRejection>;
+type MapWritePlan = Result<CausalContext, WriteRejection>;
 
 impl Applier<'_, '_, '_> {
     /// Checks whether a write that involves a map can be applied now. Returns the causal context of
@@ -29,10 +30,10 @@ impl Applier<'_, '_, '_> {
     pub(in crate::shard) fn plan_map_write(
         &self,
         key: &Bytes,
-        state: &KeyState,
+        state: &LoadedKey,
         intent: &WriteIntent,
         content: &Content,
-    ) -> Result<PlanResult, Error> {
+    ) -> Result<MapWritePlan, Error> {
         let is_blind = *intent == WriteIntent::Blind;
         let targets_map = content.fields().is_some() || *content == Content::SetExpiry;
         let planned = if is_blind && targets_map && !state.set.has_live() {
@@ -69,7 +70,7 @@ impl Applier<'_, '_, '_> {
         logical: &SiblingSet,
         intent: &WriteIntent,
         content: &Content,
-    ) -> PlanResult {
+    ) -> MapWritePlan {
         if logical.map().is_none() && content.fields().is_none() {
             return self.plan_plain_write(own, intent, content);
         }
@@ -106,7 +107,7 @@ impl Applier<'_, '_, '_> {
         logical: &SiblingSet,
         intent: &WriteIntent,
         content: &Content,
-    ) -> PlanResult {
+    ) -> MapWritePlan {
         let visible = self.meta.conflict_policy.without_losers(logical);
         let replaced = match intent {
             // The context is not used if the map is an LWW loser, because the map must not reappear
@@ -183,18 +184,18 @@ impl Applier<'_, '_, '_> {
 fn map_overflow(
     [old_fields, old_bytes]: [usize; 2],
     [fields, bytes]: [usize; 2],
-) -> Option<SiblingOverflow> {
+) -> Option<KeyLimitExceeded> {
     if fields > MAP_FIELDS_MAX.max(old_fields) {
-        return Some(SiblingOverflow::Fields(fields));
+        return Some(KeyLimitExceeded::Fields(fields));
     }
-    (bytes > MAP_BYTES_MAX.max(old_bytes)).then_some(SiblingOverflow::FieldBytes(bytes))
+    (bytes > MAP_BYTES_MAX.max(old_bytes)).then_some(KeyLimitExceeded::FieldBytes(bytes))
 }
 
 /// Returns the size in bytes of a field's value after `change`, or `None` if the change deletes the
 /// field.
 fn new_value_bytes(
     change: &FieldChange,
-    current: Option<&Version<'_>>,
+    current: Option<&GroupedVersion<'_>>,
 ) -> Result<Option<usize>, WriteRejection> {
     match (change, current) {
         (FieldChange::PutIfAbsent(_), Some(_)) => Err(WriteRejection::Mismatch {
@@ -203,7 +204,7 @@ fn new_value_bytes(
         (FieldChange::Put(value) | FieldChange::PutIfAbsent(value), _) => Ok(Some(value.len())),
         (FieldChange::Delete, _) => Ok(None),
         (FieldChange::Add(delta), current) => {
-            let number = current.map_or(Some(0), Version::number);
+            let number = current.map_or(Some(0), GroupedVersion::number);
             let number = number.ok_or(WriteRejection::InvalidUpdate(UpdateError::NotANumber))?;
             let sum = number.checked_add(*delta);
             let sum = sum.ok_or(WriteRejection::InvalidUpdate(UpdateError::OutOfRange))?;

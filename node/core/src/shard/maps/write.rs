@@ -21,7 +21,7 @@ use crate::store::txn_records::IntentWrite;
 
 /// A pending change to a map's key, to one of its fields or to its expiry time, which becomes one
 /// replicated write.
-struct Edit {
+struct MapEdit {
     /// The key to change, or the internal key (subkey) of one of its map's fields or of the map's
     /// expiry time.
     name: Bytes,
@@ -31,7 +31,7 @@ struct Edit {
     expires_at_ms: Option<u64>,
 }
 
-impl Edit {
+impl MapEdit {
     fn subkey(key: &[u8], kind: SubkeyKind<'_>, content: Content) -> Self {
         Self {
             name: Subkey { key, kind }.name(),
@@ -52,7 +52,7 @@ impl Edit {
 /// The op id (idempotency key) and the transaction tag that link a replicated write to the client
 /// operation that caused it.
 #[derive(Clone, Copy)]
-struct EffectOrigin {
+struct EffectTags {
     op_id: Option<OpId>,
     transaction: Option<TransactionTag>,
 }
@@ -66,7 +66,7 @@ impl Applier<'_, '_, '_> {
         op_id: Option<OpId>,
         transaction: Option<TransactionTag>,
     ) -> Result<WriteResult, Error> {
-        let (key, origin) = (&write.key, EffectOrigin { op_id, transaction });
+        let (key, origin) = (&write.key, EffectTags { op_id, transaction });
         self.delete_expired_fields(key)?;
         let state = self.load_key(key)?;
         let subkeys = state.subkeys.unwrap_or_default();
@@ -77,7 +77,7 @@ impl Applier<'_, '_, '_> {
             .any(|sibling| sibling.is_live() && write.replaced.covers(sibling.dot));
         if write.content == Content::SetExpiry && subkeys.fields > 0 && !replaces_own {
             let dot = self
-                .apply_edit(Edit::expiry(key, write.expires_at_ms), origin)?
+                .apply_edit(MapEdit::expiry(key, write.expires_at_ms), origin)?
                 .dot;
             return Ok(WriteResult {
                 dot,
@@ -114,10 +114,10 @@ impl Applier<'_, '_, '_> {
         }
         let fields = self.live_fields(key)?.into_iter();
         let expired = fields.filter(|(_, set)| set.field_version(cutoff_ms).is_none());
-        let mut edits: Vec<Edit> = expired
-            .map(|(name, _)| Edit::subkey(key, SubkeyKind::Field(&name), Content::Tombstone))
+        let mut edits: Vec<MapEdit> = expired
+            .map(|(name, _)| MapEdit::subkey(key, SubkeyKind::Field(&name), Content::Tombstone))
             .collect();
-        edits.push(Edit::subkey(key, SubkeyKind::Expiry, Content::Tombstone));
+        edits.push(MapEdit::subkey(key, SubkeyKind::Expiry, Content::Tombstone));
         let deleted = edits.len();
         self.apply_edits(edits, None).map(|()| deleted)
     }
@@ -128,7 +128,7 @@ impl Applier<'_, '_, '_> {
         &self,
         write: &IntentWrite,
         subkeys: SubkeySummary,
-    ) -> Result<(Vec<Edit>, bool), Error> {
+    ) -> Result<(Vec<MapEdit>, bool), Error> {
         let (mut edits, mut has_fields) = (Vec::new(), subkeys.fields > 0);
         if subkeys.records == 0 || write.replaced.is_empty() {
             return Ok((edits, has_fields));
@@ -141,9 +141,9 @@ impl Applier<'_, '_, '_> {
             has_fields |= !unseen.is_empty() && kind != SubkeyKind::Expiry;
             if !seen.is_empty() {
                 let replaced = (!unseen.is_empty()).then(|| write.replaced.clone());
-                edits.push(Edit {
+                edits.push(MapEdit {
                     replaced,
-                    ..Edit::subkey(&write.key, kind, Content::Tombstone)
+                    ..MapEdit::subkey(&write.key, kind, Content::Tombstone)
                 });
             }
         })?;
@@ -156,7 +156,7 @@ impl Applier<'_, '_, '_> {
         &mut self,
         write: &IntentWrite,
         change: &MapChange,
-        origin: EffectOrigin,
+        origin: EffectTags,
     ) -> Result<WriteResult, Error> {
         let key = &write.key;
         let old_count = self
@@ -177,14 +177,14 @@ impl Applier<'_, '_, '_> {
         let has_expiry = self.load_subkey(key, SubkeyKind::Expiry)?.has_live();
         let is_new_map = old_count == 0 && (has_expiry || write.expires_at_ms.is_some());
         if new_count == 0 && has_expiry {
-            edits.push(Edit::subkey(key, SubkeyKind::Expiry, Content::Tombstone));
+            edits.push(MapEdit::subkey(key, SubkeyKind::Expiry, Content::Tombstone));
         } else if new_count > 0 && (change.renews || is_new_map) {
             let persists = change.renews && has_expiry && old_count > 0;
             edits.insert(0, expiry_edit(key, write.expires_at_ms, persists));
         }
         // Every write needs a dot, so write a tombstone even if there is nothing to delete.
         let first = change.fields.first().map_or(&[][..], |(name, _)| name);
-        let empty_delete = || Edit::subkey(key, SubkeyKind::Field(first), Content::Tombstone);
+        let empty_delete = || MapEdit::subkey(key, SubkeyKind::Field(first), Content::Tombstone);
         let last = edits.pop().unwrap_or_else(empty_delete);
         self.apply_edits(edits, origin.transaction)?;
         let dot = self.apply_edit(last, origin)?.dot;
@@ -213,10 +213,10 @@ impl Applier<'_, '_, '_> {
 
     fn apply_edits(
         &mut self,
-        edits: Vec<Edit>,
+        edits: Vec<MapEdit>,
         transaction: Option<TransactionTag>,
     ) -> Result<(), Error> {
-        let origin = EffectOrigin {
+        let origin = EffectTags {
             op_id: None,
             transaction,
         };
@@ -225,7 +225,7 @@ impl Applier<'_, '_, '_> {
             .try_for_each(|edit| self.apply_edit(edit, origin).map(drop))
     }
 
-    fn apply_edit(&mut self, edit: Edit, origin: EffectOrigin) -> Result<WriteResult, Error> {
+    fn apply_edit(&mut self, edit: MapEdit, origin: EffectTags) -> Result<WriteResult, Error> {
         let state = self.load_key(&edit.name)?;
         if edit.content == Content::SetExpiry {
             self.require_values(&state)?;
@@ -238,7 +238,7 @@ impl Applier<'_, '_, '_> {
                 &edit.name,
                 &state.set,
                 &edit.content,
-                self.with_dropped(replaced, &state.set),
+                self.extend_to_tombstones(replaced, &state.set),
                 edit.expires_at_ms,
             )
         };
@@ -282,11 +282,11 @@ impl Applier<'_, '_, '_> {
     }
 }
 
-fn parent_key_edit(write: &IntentWrite, content: Content) -> Edit {
+fn parent_key_edit(write: &IntentWrite, content: Content) -> MapEdit {
     let expires_at_ms = write
         .expires_at_ms
         .filter(|_| write.content.fields().is_none());
-    Edit {
+    MapEdit {
         name: write.key.clone(),
         content,
         replaced: Some(write.replaced.clone()),
@@ -299,16 +299,16 @@ fn parent_key_edit(write: &IntentWrite, content: Content) -> Edit {
 /// If `persists` is set, because an existing TTL is being removed, the edit writes an explicit
 /// "never expires" version instead of a tombstone. That version overrides any expiry time that
 /// other zones set concurrently.
-fn expiry_edit(key: &[u8], expires_at_ms: Option<u64>, persists: bool) -> Edit {
+fn expiry_edit(key: &[u8], expires_at_ms: Option<u64>, persists: bool) -> MapEdit {
     if expires_at_ms.is_some() || persists {
-        Edit::expiry(key, expires_at_ms)
+        MapEdit::expiry(key, expires_at_ms)
     } else {
-        Edit::subkey(key, SubkeyKind::Expiry, Content::Tombstone)
+        MapEdit::subkey(key, SubkeyKind::Expiry, Content::Tombstone)
     }
 }
 
-fn field_edit(key: &[u8], name: &Bytes, change: &FieldChange, current: &SiblingSet) -> Edit {
-    let edit = |content| Edit::subkey(key, SubkeyKind::Field(name), content);
+fn field_edit(key: &[u8], name: &Bytes, change: &FieldChange, current: &SiblingSet) -> MapEdit {
+    let edit = |content| MapEdit::subkey(key, SubkeyKind::Field(name), content);
     match change {
         FieldChange::Put(value) | FieldChange::PutIfAbsent(value) => {
             edit(Content::Value(value.clone()))
@@ -319,7 +319,7 @@ fn field_edit(key: &[u8], name: &Bytes, change: &FieldChange, current: &SiblingS
             // a sibling.
             let numbers =
                 Some(current.numeric_context()).filter(|numbers| !current.is_covered_by(numbers));
-            Edit {
+            MapEdit {
                 replaced: numbers,
                 ..edit(Content::Add(*delta))
             }

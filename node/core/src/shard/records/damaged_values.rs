@@ -54,7 +54,7 @@ impl DamagedValues {
                 })?;
             damaged.0.push((dot, value.clone()));
         }
-        damaged.equalize(&mut set);
+        damaged.match_intact_siblings(&mut set);
         Ok((set, damaged))
     }
 
@@ -69,7 +69,7 @@ impl DamagedValues {
 
     /// Makes the placeholder of each damaged value compare equal to an intact sibling with the same
     /// length and checksum. Call this after a sibling is added.
-    pub(in crate::shard) fn equalize(&self, set: &mut SiblingSet) {
+    pub(in crate::shard) fn match_intact_siblings(&self, set: &mut SiblingSet) {
         for (dot, damaged) in &self.0 {
             let equal = values(set)
                 .find(|(dot, value)| self.find_by_dot(*dot).is_none() && damaged.matches(value));
@@ -88,12 +88,12 @@ impl DamagedValues {
                 .map(|(_, value)| set.replace_value(*dot, value.clone()))
                 .is_none()
         });
-        self.equalize(set);
+        self.match_intact_siblings(set);
     }
 
     /// Marks the byte ranges of the values that are still damaged in a key's newly encoded record,
     /// so that their placeholders are not stored as data.
-    pub(in crate::shard) fn mark(
+    pub(in crate::shard) fn mark_damaged_ranges(
         &self,
         store_key: &[u8],
         bytes: Bytes,

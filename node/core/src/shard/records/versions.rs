@@ -12,12 +12,12 @@ use meridian_storage::Read;
 
 use super::damaged_values::DamagedValues;
 use crate::error::Error;
-use crate::shard::applier::{Applier, KeyState};
+use crate::shard::applier::{Applier, LoadedKey};
 use crate::store::keys::{
     ConflictKey, ExpiryKey, LwwLosers, RecordKind, ShardPrefix, SubkeySummary, TombstoneKey,
     VersionKey,
 };
-use crate::store::record::Header;
+use crate::store::record::RecordHeader;
 
 /// Loads the sibling set that is stored directly under a key, or under a subkey (a map's field or
 /// expiry time). A key's map is not included. Returns an empty set if there is no record.
@@ -46,7 +46,11 @@ pub fn load_tolerant(
 }
 
 /// Returns the log index of a key's last change, or `None` if the key has no record.
-pub fn stamp(read: &dyn Read, prefix: ShardPrefix, key: &[u8]) -> Result<Option<u64>, Error> {
+pub fn last_change_index(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    key: &[u8],
+) -> Result<Option<u64>, Error> {
     let store_key = VersionKey::encode(prefix, key);
     let record = read.get_without_values(&store_key)?;
     record
@@ -75,7 +79,7 @@ pub(crate) fn mark_if_overwritten(read: &dyn Read, store_key: &[u8], record: &By
         |(header, set)| {
             let index = u64::MAX;
             let subkeys = VersionKey::subkey_summary(store_key, record).unwrap_or_default();
-            VersionKey::encode_with_summary(Header { index, ..header }, &set, subkeys)
+            VersionKey::encode_with_summary(RecordHeader { index, ..header }, &set, subkeys)
         },
     )
 }
@@ -118,7 +122,7 @@ pub fn scan(
 /// The contribution of one sibling set to the shard's conflict, tombstone and expiry indexes, and
 /// to its counts of keys, conflicts and tombstones.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::shard) struct IndexState {
+pub(in crate::shard) struct IndexContribution {
     is_live: bool,
     /// Whether the key is in the index of keys with conflicts. Here siblings count as duplicates
     /// only if they have the same op id (idempotency key), at every feature level. Readers of the
@@ -132,7 +136,7 @@ pub(in crate::shard) struct IndexState {
     expiries: Vec<u64>,
 }
 
-impl IndexState {
+impl IndexContribution {
     /// Computes a sibling set's contribution to the shard's indexes and totals. A subkey (a map's
     /// field or expiry time) does not count as a key, and its siblings do not count as a conflict.
     fn new(name: &[u8], set: &SiblingSet, subkeys: Option<SubkeySummary>) -> Self {
@@ -175,7 +179,7 @@ pub(in crate::shard) fn dots(set: &SiblingSet) -> impl Iterator<Item = Dot> + '_
 
 impl Applier<'_, '_, '_> {
     /// Loads the sibling set of a key or subkey (a map's field or expiry time) for modification.
-    pub(in crate::shard) fn load_key(&self, key: &[u8]) -> Result<KeyState, Error> {
+    pub(in crate::shard) fn load_key(&self, key: &[u8]) -> Result<LoadedKey, Error> {
         let store_key = VersionKey::encode(self.prefix, key);
         let record = self.work.get_partial(&store_key)?;
         let ((set, damaged), subkeys) = match &record {
@@ -185,8 +189,8 @@ impl Applier<'_, '_, '_> {
             ),
             None => Default::default(),
         };
-        Ok(KeyState {
-            indexed: IndexState::new(key, &set, subkeys),
+        Ok(LoadedKey {
+            indexed: IndexContribution::new(key, &set, subkeys),
             store_key,
             record: record.map(|record| record.bytes),
             set,
@@ -203,7 +207,7 @@ impl Applier<'_, '_, '_> {
     pub(in crate::shard) fn load_key_without_value(
         &self,
         key: &[u8],
-    ) -> Result<Option<KeyState>, Error> {
+    ) -> Result<Option<LoadedKey>, Error> {
         let store_key = VersionKey::encode(self.prefix, key);
         let record = self.work.get_without_values(&store_key)?;
         let (set, subkeys) = match &record {
@@ -214,8 +218,8 @@ impl Applier<'_, '_, '_> {
             None => Default::default(),
         };
         let is_simple = set.siblings().len() <= 1 && subkeys.is_none();
-        Ok(is_simple.then(|| KeyState {
-            indexed: IndexState::new(key, &set, subkeys),
+        Ok(is_simple.then(|| LoadedKey {
+            indexed: IndexContribution::new(key, &set, subkeys),
             store_key,
             record,
             set,
@@ -229,7 +233,7 @@ impl Applier<'_, '_, '_> {
     pub(in crate::shard) fn store_key_state(
         &mut self,
         key: &[u8],
-        state: KeyState,
+        state: LoadedKey,
     ) -> Result<(), Error> {
         self.store_with_header(key, state, self.header)
     }
@@ -239,13 +243,13 @@ impl Applier<'_, '_, '_> {
     pub(in crate::shard) fn store_with_header(
         &mut self,
         key: &[u8],
-        mut state: KeyState,
-        header: Header,
+        mut state: LoadedKey,
+        header: RecordHeader,
     ) -> Result<(), Error> {
         self.update_indexes(
             key,
             &state.indexed,
-            &IndexState::new(key, &state.set, state.subkeys),
+            &IndexContribution::new(key, &state.set, state.subkeys),
         );
         let is_retained =
             !state.set.is_empty() || !state.set.context().is_within(&self.meta.received);
@@ -255,7 +259,9 @@ impl Applier<'_, '_, '_> {
         }
         if is_retained || state.subkeys.is_some() {
             let record = VersionKey::encode_with_summary(header, &state.set, state.subkeys);
-            let mut record = state.damaged.mark(&state.store_key, record)?;
+            let mut record = state
+                .damaged
+                .mark_damaged_ranges(&state.store_key, record)?;
             if self.injected_bugs.store_stand_ins.is_on() {
                 record.damaged.clear();
             }
@@ -282,7 +288,7 @@ impl Applier<'_, '_, '_> {
     pub(in crate::shard) fn drop_set(
         &mut self,
         key: &[u8],
-        mut state: KeyState,
+        mut state: LoadedKey,
     ) -> Result<(), Error> {
         self.meta
             .record_dropped_context(std::mem::take(&mut state.set).context());
@@ -296,7 +302,12 @@ impl Applier<'_, '_, '_> {
 
     /// Updates the shard's indexes and totals for a key whose contribution to them changes from
     /// `before` to `after`.
-    fn update_indexes(&mut self, key: &[u8], before: &IndexState, after: &IndexState) {
+    fn update_indexes(
+        &mut self,
+        key: &[u8],
+        before: &IndexContribution,
+        after: &IndexContribution,
+    ) {
         adjust_total(
             &mut self.meta.keys,
             before.is_live.into(),

@@ -27,7 +27,7 @@ use crate::limits::ANTI_ENTROPY_STATES_BYTES_MAX;
 use crate::shard::load_meta;
 use crate::shard::records::versions;
 use crate::store::keys::{
-    OpIdRecord, OpOrderKey, ShardPrefix, VersionKey, corruption_error, successor,
+    LogEntryOpsKey, OpIdRecord, ShardPrefix, VersionKey, corruption_error, successor,
 };
 
 /// Returns the hashes of up to `max_ranges` consecutive ranges of `keys_per_range` keys each,
@@ -180,7 +180,7 @@ pub(in crate::shard) fn read_op_ids_matching(
     max_scanned: usize,
 ) -> Result<OpIdPage, Error> {
     let (first, mut skip) = decode_position(from).unwrap_or_default();
-    let (start, end) = OpOrderKey::range(group.into(), first, u64::MAX);
+    let (start, end) = LogEntryOpsKey::range(group.into(), first, u64::MAX);
     let mut builder = OpIdPageBuilder {
         is_wanted,
         remaining: max_scanned.max(1),
@@ -220,7 +220,7 @@ impl OpIdPageBuilder<'_> {
         record: &[u8],
         skip: usize,
     ) -> Result<ControlFlow<()>, Error> {
-        let (header, order) = OpOrderKey::parse_record(store_key, record)?;
+        let (header, order) = LogEntryOpsKey::parse_record(store_key, record)?;
         for (n, (id, operation)) in order.operations.into_iter().enumerate().skip(skip) {
             if self.remaining == 0 || self.bytes >= ANTI_ENTROPY_STATES_BYTES_MAX {
                 self.page.next = encode_position(header.index, n);

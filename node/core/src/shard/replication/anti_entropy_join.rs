@@ -15,7 +15,7 @@ use meridian_storage::TolerantRead;
 
 use super::anti_entropy;
 use crate::error::Error;
-use crate::log::command::JoinAtOp;
+use crate::log::command::AntiEntropyJoinAtOp;
 use crate::shard::applier::Applier;
 use crate::shard::records::versions;
 use crate::store::keys::VersionKey;
@@ -89,7 +89,10 @@ impl Applier<'_, '_, '_> {
 
     /// Like `join_range`, but also revives versions that expired here too early, which are those
     /// that expire after the time in `join`.
-    pub(in crate::shard) fn join_range_at(&mut self, join: &JoinAtOp) -> Result<(), Error> {
+    pub(in crate::shard) fn join_range_at(
+        &mut self,
+        join: &AntiEntropyJoinAtOp,
+    ) -> Result<(), Error> {
         self.join_range(
             &join.snapshot,
             Some(join.expires_after_ms),
@@ -167,7 +170,7 @@ impl Applier<'_, '_, '_> {
             .filter(|s| !before.context().covers(s.dot))
             .cloned()
             .collect();
-        state.damaged.equalize(&mut state.set);
+        state.damaged.match_intact_siblings(&mut state.set);
         self.store_key_state(key, state)?;
         let dots: Vec<Dot> = arrived.iter().map(|sibling| sibling.dot).collect();
         self.list_recovered_writes(key, &dots)?;

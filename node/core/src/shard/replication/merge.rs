@@ -88,8 +88,8 @@ impl Applier<'_, '_, '_> {
     }
 
     fn request_rewind(&mut self, incarnation: Incarnation) {
-        if !self.applied.rewind.contains(&incarnation) {
-            self.applied.rewind.push(incarnation);
+        if !self.applied.rewind_incarnations.contains(&incarnation) {
+            self.applied.rewind_incarnations.push(incarnation);
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::api::write::Effect;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::shard::applier::Applier;
-use crate::store::keys::{self, OutboxFrame, OutboxKey, OutboxRecord, ShardPrefix};
+use crate::store::keys::{self, OutboxKey, OutboxRecord, RawOutboxRecord, ShardPrefix};
 use crate::store::meta::ShardMeta;
 
 /// The outbox may exceed the size retained for watchers by `1 / SLACK_DIVISOR` before it is
@@ -106,7 +106,7 @@ pub fn find_last_matching(
     prefix: ShardPrefix,
     incarnation: Incarnation,
     (mut low, mut high): (u64, u64),
-    predicate: impl Fn(&OutboxFrame<'_>) -> bool,
+    predicate: impl Fn(&RawOutboxRecord<'_>) -> bool,
 ) -> Result<u64, Error> {
     let mut step = 0_u64;
     while low < high {
@@ -156,7 +156,8 @@ pub fn watch_trim_limit(
         )
     };
     let share = proportional_share(keep_bytes, totals.retained(), meta.outbox_bytes);
-    let bytes_after = |frame: &OutboxFrame<'_>| totals.appended.saturating_sub(frame.bytes_through);
+    let bytes_after =
+        |frame: &RawOutboxRecord<'_>| totals.appended.saturating_sub(frame.bytes_through);
     let last = find_last_matching(read, prefix, largest, retained_range(largest), |frame| {
         bytes_after(frame) >= share
     })?;

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{CounterSplit, Dot, Incarnation, Renaming, VersionVector};
+use meridian_causal::{ActorRenaming, CounterSplit, Dot, Incarnation, VersionVector};
 use meridian_storage::{Read, TolerantRead};
 
 use crate::api::write::Effect;
@@ -79,7 +79,7 @@ impl Applier<'_, '_, '_> {
         if old != self.meta.incarnation || !self.meta.can_become(new) {
             return Ok(());
         }
-        let renaming = Renaming {
+        let renaming = ActorRenaming {
             from: old,
             above: resume,
             to: new,
@@ -118,7 +118,7 @@ impl Applier<'_, '_, '_> {
 
     /// Updates the causal contexts that prepared transactions will replace, so that they use the
     /// new ids of the writes made since the store was restored.
-    fn rename_intents(&mut self, renaming: Renaming) -> Result<(), Error> {
+    fn rename_intents(&mut self, renaming: ActorRenaming) -> Result<(), Error> {
         let prepared: Vec<_> = self.locks.prepared().keys().copied().collect();
         for id in prepared {
             let store_key = IntentKey::encode(self.prefix, id);
@@ -135,7 +135,7 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    fn effects_since_restore(&self, renaming: Renaming) -> Result<EffectsSinceRestore, Error> {
+    fn effects_since_restore(&self, renaming: ActorRenaming) -> Result<EffectsSinceRestore, Error> {
         let first = renaming.above.saturating_add(1);
         let (from, to) = OutboxKey::range(self.prefix, renaming.from, first, u64::MAX);
         let mut restored = EffectsSinceRestore {
@@ -185,9 +185,9 @@ impl Applier<'_, '_, '_> {
 
     /// Updates the shard's metadata, and this log entry's results so far, for the group's new
     /// incarnation (the id under which it numbers its writes).
-    fn rename_meta(&mut self, renaming: Renaming, bytes_before: Option<u64>) {
+    fn rename_meta(&mut self, renaming: ActorRenaming, bytes_before: Option<u64>) {
         let meta = &mut *self.meta;
-        let Renaming { from, above, to } = renaming;
+        let ActorRenaming { from, above, to } = renaming;
         meta.incarnation = to;
         meta.former_incarnations.insert(from);
         meta.quarantined = None;
@@ -224,7 +224,7 @@ impl Applier<'_, '_, '_> {
 
     fn rename_key(
         &mut self,
-        renaming: Renaming,
+        renaming: ActorRenaming,
         key: &[u8],
         split: Option<CounterSplit>,
     ) -> Result<(), Error> {
@@ -250,7 +250,7 @@ impl Applier<'_, '_, '_> {
 
     /// Renames the dots (write ids) in an operation's recorded result, so that a retry is answered
     /// with the new dot. The eviction order of the recorded results is unchanged.
-    fn rename_op_id(&mut self, renaming: Renaming, id: u128) -> Result<(), Error> {
+    fn rename_op_id(&mut self, renaming: ActorRenaming, id: u128) -> Result<(), Error> {
         self.update_op_id_record(id, |operation| {
             operation.dot = renaming.rename_dot(operation.dot);
             operation.context = renaming.rename_context(&operation.context);

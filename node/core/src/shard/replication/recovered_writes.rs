@@ -19,15 +19,15 @@ use bytes::Bytes;
 use meridian_causal::{Dot, SiblingSet, VersionVector, parent_key};
 use meridian_storage::Read;
 
-use crate::api::recovered_writes::{RecoveredCounts, RecoveredWrite, RecoveryOutcome};
-use crate::api::request::{ReadResult, RecoveredRow};
+use crate::api::recovered_writes::{RecoveredWrite, RecoveredWriteCounts, RecoveredWriteOutcome};
+use crate::api::request::{ReadResult, RecoveredKey};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::{RECOVERED_KEYS_MAX, RECOVERED_PAGE_KEYS, RECOVERED_WRITES_MAX};
 use crate::shard::applier::Applier;
 use crate::shard::records::versions;
 use crate::store::keys::{RecoveredWriteKey, ShardPrefix, successor};
-use crate::store::meta::{PromotionBase, ShardMeta};
+use crate::store::meta::{PromotedMirrorState, ShardMeta};
 
 impl Applier<'_, '_, '_> {
     /// Records that the shard now contains the complete snapshot of the mirror that is being
@@ -41,9 +41,9 @@ impl Applier<'_, '_, '_> {
         }
         self.meta
             .promotion_base
-            .get_or_insert_with(|| PromotionBase {
+            .get_or_insert_with(|| PromotedMirrorState {
                 received: base.clone(),
-                counts: RecoveredCounts::default(),
+                counts: RecoveredWriteCounts::default(),
             });
     }
 
@@ -123,12 +123,14 @@ impl ShardMeta {
     }
 }
 
-fn recovery_outcome(set: &SiblingSet, dot: Dot) -> RecoveryOutcome {
+fn recovery_outcome(set: &SiblingSet, dot: Dot) -> RecoveredWriteOutcome {
     let sibling = set.siblings().iter().find(|sibling| sibling.dot == dot);
     match sibling {
-        Some(sibling) if sibling.is_live() && set.siblings().len() == 1 => RecoveryOutcome::Newest,
-        Some(_) if set.has_live() => RecoveryOutcome::Sibling,
-        Some(_) | None => RecoveryOutcome::Unseen,
+        Some(sibling) if sibling.is_live() && set.siblings().len() == 1 => {
+            RecoveredWriteOutcome::Newest
+        }
+        Some(_) if set.has_live() => RecoveredWriteOutcome::Sibling,
+        Some(_) | None => RecoveredWriteOutcome::Unseen,
     }
 }
 
@@ -138,14 +140,14 @@ pub fn read_page(read: &dyn Read, prefix: ShardPrefix, from: &[u8]) -> Result<Re
     let store_key = RecoveredWriteKey::counts_key(prefix);
     let counts = match read.get(&store_key)? {
         Some(record) => RecoveredWriteKey::decode_counts(&store_key, &record)?,
-        None => RecoveredCounts::default(),
+        None => RecoveredWriteCounts::default(),
     };
     let first = if from.is_empty() {
         successor(&store_key)
     } else {
         RecoveredWriteKey::encode(prefix, from)
     };
-    let mut rows: Vec<RecoveredRow> = Vec::new();
+    let mut rows: Vec<RecoveredKey> = Vec::new();
     let mut next = None;
     let mut outcome = Ok(());
     read.scan(
@@ -159,7 +161,7 @@ pub fn read_page(read: &dyn Read, prefix: ShardPrefix, from: &[u8]) -> Result<Re
             }
             outcome = key.and_then(|key| {
                 let writes = RecoveredWriteKey::decode_record(store_key, record)?;
-                rows.push(RecoveredRow { key, writes });
+                rows.push(RecoveredKey { key, writes });
                 Ok(())
             });
             if outcome.is_err() {

@@ -10,7 +10,7 @@
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
 use crate::error::Error;
-use crate::log::command::FenceStage;
+use crate::log::command::ZoneFenceStage;
 use crate::shard::applier::Applier;
 use crate::store::meta::ShardMeta;
 
@@ -68,7 +68,7 @@ impl ShardMeta {
 
     /// Returns the version vector that a client's session token records after reading this state,
     /// with real sequence numbers for removed zones.
-    pub(crate) fn observed(&self) -> VersionVector {
+    pub(crate) fn observed_writes(&self) -> VersionVector {
         self.resolve_markers(&self.received)
     }
 
@@ -93,17 +93,21 @@ impl Applier<'_, '_, '_> {
     pub(in crate::shard) fn apply_fence(
         &mut self,
         incarnation: Incarnation,
-        fence: FenceStage,
+        fence: ZoneFenceStage,
     ) -> Result<(), Error> {
         let zone = incarnation.zone();
         if zone == self.meta.incarnation.zone() {
             return Ok(());
         }
         match fence {
-            FenceStage::Open => self.open_fence(incarnation),
-            FenceStage::Final if self.meta.is_zone_fenced(zone) => self.record_final_writes(zone),
-            FenceStage::Released if self.meta.has_final_writes_of(zone) => self.drop_zone(zone)?,
-            FenceStage::Final | FenceStage::Released => {}
+            ZoneFenceStage::Open => self.open_fence(incarnation),
+            ZoneFenceStage::Final if self.meta.is_zone_fenced(zone) => {
+                self.record_final_writes(zone)
+            }
+            ZoneFenceStage::Released if self.meta.has_final_writes_of(zone) => {
+                self.drop_zone(zone)?
+            }
+            ZoneFenceStage::Final | ZoneFenceStage::Released => {}
         }
         Ok(())
     }

@@ -5,8 +5,8 @@ use super::*;
 
 /// Returns a receiver and a source. The receiver has only the source's first six writes, and the
 /// source has discarded its entire replication backlog.
-fn lagging_pair() -> (Zone, Zone) {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+fn lagging_pair() -> (TestZone, TestZone) {
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     for n in 0..6 {
         b.put(&format!("k{n}"), "old");
     }
@@ -20,7 +20,7 @@ fn lagging_pair() -> (Zone, Zone) {
     (a, b)
 }
 
-fn contents(zone: &Zone) -> Vec<(String, Vec<String>)> {
+fn contents(zone: &TestZone) -> Vec<(String, Vec<String>)> {
     (0..10)
         .map(|n| format!("k{n}"))
         .map(|key| (key.clone(), zone.values(&key)))
@@ -54,7 +54,7 @@ fn outbox_floor_skips_writes_received_by_anti_entropy() {
 
 #[test]
 fn running_round_blocks_effects_of_incarnations_in_which_it_is_ahead() {
-    let (mut a, mut b, mut c) = (Zone::new(1), Zone::new(2), Zone::new(3));
+    let (mut a, mut b, mut c) = (TestZone::new(1), TestZone::new(2), TestZone::new(3));
     b.put("k1", "old");
     a.pull_all(&b);
     b.put("k1", "new");
@@ -65,9 +65,9 @@ fn running_round_blocks_effects_of_incarnations_in_which_it_is_ahead() {
         let rejected = a.pull(&c, incarnation(2));
         assert_eq!(
             rejected,
-            Applied {
-                rewind: vec![incarnation(2)],
-                ..Applied::default()
+            EntryResults {
+                rewind_incarnations: vec![incarnation(2)],
+                ..EntryResults::default()
             }
         );
         a.pull(&c, incarnation(3));
@@ -77,14 +77,14 @@ fn running_round_blocks_effects_of_incarnations_in_which_it_is_ahead() {
         ["c"],
         "what the comparison is not ahead of goes on"
     );
-    assert_eq!(a.pull(&c, incarnation(2)), Applied::default());
+    assert_eq!(a.pull(&c, incarnation(2)), EntryResults::default());
     assert_eq!(contents(&a), contents(&b));
     a.check();
 }
 
 #[test]
 fn key_emptied_by_anti_entropy_still_supersedes_a_write_in_flight() {
-    let (mut a, mut c) = (Zone::new(1), Zone::new(3));
+    let (mut a, mut c) = (TestZone::new(1), TestZone::new(3));
     let (_, seen) = c.put("k", "c");
     a.write_ok("k", value("a"), WriteIntent::Context(seen));
     let snapshot = VersionVector::from_iter([(incarnation(1), 1), (incarnation(3), 1)]);
@@ -116,7 +116,7 @@ fn key_emptied_by_anti_entropy_still_supersedes_a_write_in_flight() {
 /// yet would serve the key forever.
 #[test]
 fn tombstone_dropped_by_the_source_is_kept_until_local_gc() {
-    let (mut home, mut other) = (Zone::new(1), Zone::new(2));
+    let (mut home, mut other) = (TestZone::new(1), TestZone::new(2));
     home.put("k", "1");
     home.delete("k");
     other.pull_all(&home);
@@ -132,7 +132,7 @@ fn tombstone_dropped_by_the_source_is_kept_until_local_gc() {
 
 #[test]
 fn version_deleted_and_collected_by_the_source_becomes_a_tombstone() {
-    let (mut home, mut other) = (Zone::new(1), Zone::new(2));
+    let (mut home, mut other) = (TestZone::new(1), TestZone::new(2));
     let (_, seen) = home.put("k", "1");
     other.pull_all(&home);
     other.write_ok("k", Content::Tombstone, WriteIntent::Context(seen));
@@ -168,7 +168,7 @@ fn writes_made_during_anti_entropy_are_preserved() {
 
 #[test]
 fn ordered_effects_converge_after_an_abandoned_round() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     for n in 0..4 {
         b.put(&format!("k{n}"), "1");
     }
@@ -221,7 +221,7 @@ fn join_or_end_of_a_round_that_is_not_running_has_no_effect() {
 
 #[test]
 fn round_does_not_start_if_the_source_has_writes_this_group_never_made() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let snapshot = VersionVector::from_iter([(incarnation(1), 3)]);
     assert!(
         !zone
@@ -258,7 +258,7 @@ fn malformed_states_abort_the_round_without_advancing_the_vector() {
 
 #[test]
 fn tombstone_that_covers_a_write_in_flight_changes_the_range_hash() {
-    let (mut a, mut b, mut c) = (Zone::new(1), Zone::new(2), Zone::new(3));
+    let (mut a, mut b, mut c) = (TestZone::new(1), TestZone::new(2), TestZone::new(3));
     let (_, seen) = c.put("k", "c");
     b.write_ok("k", Content::Tombstone, WriteIntent::Context(seen));
     b.trim_outbox();
@@ -273,7 +273,7 @@ fn tombstone_that_covers_a_write_in_flight_changes_the_range_hash() {
 
 #[test]
 fn range_hashes_and_state_pages_are_contiguous() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let group = zone.shard.group();
     for n in 0..5 {
         zone.put(&format!("k{n}"), "value");
@@ -305,7 +305,7 @@ fn range_hashes_and_state_pages_are_contiguous() {
 
 #[test]
 fn retry_of_a_write_received_by_anti_entropy_is_deduplicated() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     let op_id = b.new_op_id();
     b.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     b.trim_outbox();

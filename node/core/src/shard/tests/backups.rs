@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::api::backup::{BackupPage, BackupQuery, BackupSelection, LogPosition};
-use crate::api::lease::{AcquireOp, LeaseOutcome};
+use crate::api::lease::{AcquireLeaseOp, LeaseOutcome};
 use crate::api::request::{Query, ReadResult};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::limits::DELETION_LOG_BYTES_MAX;
@@ -22,7 +22,7 @@ struct Backup {
     is_full: bool,
 }
 
-impl Zone {
+impl TestZone {
     fn at_newest_level() -> Self {
         let mut zone = Self::new(1);
         let level = FeatureLevel::NEWEST;
@@ -107,7 +107,7 @@ impl Zone {
 
 #[test]
 fn incremental_backup_contains_changed_and_removed_keys() {
-    let mut zone = Zone::at_newest_level();
+    let mut zone = TestZone::at_newest_level();
     for key in ["a", "b", "c", "d"] {
         zone.put(key, "1");
     }
@@ -126,7 +126,7 @@ fn incremental_backup_contains_changed_and_removed_keys() {
 
 #[test]
 fn key_removed_before_backups_started_forces_a_full_backup() {
-    let mut zone = Zone::at_newest_level();
+    let mut zone = TestZone::at_newest_level();
     zone.put("a", "1");
     let position = zone.backup_pages(None, BackupSelection::Entries)[0].position;
     zone.delete("a");
@@ -141,7 +141,7 @@ fn key_removed_before_backups_started_forces_a_full_backup() {
 
 #[test]
 fn every_backup_is_full_below_the_required_feature_level() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let mut backup = Backup::default();
     for _ in 0..2 {
         zone.put("a", "1");
@@ -156,7 +156,7 @@ fn every_backup_is_full_below_the_required_feature_level() {
 
 #[test]
 fn position_in_another_log_or_in_the_future_forces_a_full_backup() {
-    let mut zone = Zone::at_newest_level();
+    let mut zone = TestZone::at_newest_level();
     zone.put("a", "1");
     let position = zone.backup_pages(None, BackupSelection::Entries)[0].position;
     assert!(!zone.backup_pages(Some(position), BackupSelection::Entries)[0].full);
@@ -171,7 +171,7 @@ fn position_in_another_log_or_in_the_future_forces_a_full_backup() {
 
 #[test]
 fn deletion_log_overflow_forces_exactly_one_full_backup() {
-    let mut zone = Zone::at_newest_level();
+    let mut zone = TestZone::at_newest_level();
     let mut backup = Backup::default();
     let long_prefix = "k".repeat(4_000);
     let count = usize::try_from(DELETION_LOG_BYTES_MAX).unwrap() / long_prefix.len() + 1;
@@ -193,12 +193,12 @@ fn deletion_log_overflow_forces_exactly_one_full_backup() {
 
 #[test]
 fn backup_digest_depends_on_contents_but_not_on_dots() {
-    let (mut a, mut b) = (Zone::at_newest_level(), Zone::at_newest_level());
+    let (mut a, mut b) = (TestZone::at_newest_level(), TestZone::at_newest_level());
     a.put("k", "1");
     b.put("l", "1");
     b.delete("l");
     b.put("k", "0");
-    let digest = |zone: &Zone| zone.backup_pages(None, BackupSelection::Digest)[0].digest;
+    let digest = |zone: &TestZone| zone.backup_pages(None, BackupSelection::Digest)[0].digest;
     assert_ne!(digest(&a), digest(&b));
     b.put("k", "1");
     assert_eq!(digest(&a), digest(&b));
@@ -207,13 +207,13 @@ fn backup_digest_depends_on_contents_but_not_on_dots() {
 
 #[test]
 fn leased_keys_are_counted_but_excluded_from_a_backup() {
-    let mut zone = Zone::at_newest_level();
+    let mut zone = TestZone::at_newest_level();
     zone.put("lasting", "1");
-    let acquired = zone.apply(vec![Op::LeaseAcquire(AcquireOp {
+    let acquired = zone.apply(vec![Op::LeaseAcquire(AcquireLeaseOp {
         name: bytes("lock"),
         ttl_ms: 1_000,
         owner: 1,
-        waiter: Waiter::default(),
+        waiter: ProposalWaiter::default(),
     })]);
     let [(_, LeaseOutcome::Granted(grant))] = &acquired.leases[..] else {
         panic!("not granted")
@@ -224,7 +224,7 @@ fn leased_keys_are_counted_but_excluded_from_a_backup() {
         intent: WriteIntent::Blind,
         op_id: zone.new_op_id(),
         expires_at_ms: None,
-        waiter: Waiter::default(),
+        waiter: ProposalWaiter::default(),
     };
     let (lease, home) = (grant.lease.clone(), true);
     zone.apply(vec![Op::LeasedWrite {
@@ -248,7 +248,7 @@ proptest! {
     fn latest_backup_matches_the_shard_after_any_operations(
         steps in prop::collection::vec((0_u8..12, 0_u8..6), 1..60),
     ) {
-        let mut zone = Zone::at_newest_level();
+        let mut zone = TestZone::at_newest_level();
         let mut backup = Backup::default();
         for (step, key) in steps {
             let key = format!("k{key}");

@@ -6,21 +6,23 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::consensus::log::GroupLog;
-use crate::reads::watch::{self, Change, ChangePosition, PageLimits, Selection, WatchResult};
+use crate::reads::watch::{
+    self, ChangePosition, WatchPageLimits, WatchResult, WatchSelection, WatchedChange,
+};
 use crate::shard::applier::Applier;
 use crate::store::keys::{LocalChange, OutboxKey};
-use crate::store::record::Header;
+use crate::store::record::RecordHeader;
 
-const NO_LIMITS: PageLimits = PageLimits {
+const NO_LIMITS: WatchPageLimits = WatchPageLimits {
     changes: u64::MAX,
     bytes: usize::MAX,
 };
 
-fn all_keys() -> Selection {
-    Selection::Prefix(Bytes::new())
+fn all_keys() -> WatchSelection {
+    WatchSelection::Prefix(Bytes::new())
 }
 
-impl Zone {
+impl TestZone {
     fn position(&self, change: u64) -> ChangePosition {
         let present = watch::current_position(&self.engine, self.shard.group()).unwrap();
         ChangePosition {
@@ -32,8 +34,8 @@ impl Zone {
     fn read_change_page(
         &self,
         after: u64,
-        selection: &Selection,
-        limits: PageLimits,
+        selection: &WatchSelection,
+        limits: WatchPageLimits,
     ) -> WatchResult {
         let (group, after) = (self.shard.group(), self.position(after));
         watch::read_page(&self.engine, group, after, selection, limits).unwrap()
@@ -41,7 +43,12 @@ impl Zone {
 
     /// Reads the shard's changes as a watcher does, page by page, starting after the change number
     /// `after`.
-    fn watch(&self, after: u64, selection: &Selection, limits: PageLimits) -> Vec<Change> {
+    fn watch(
+        &self,
+        after: u64,
+        selection: &WatchSelection,
+        limits: WatchPageLimits,
+    ) -> Vec<WatchedChange> {
         let mut all = Vec::new();
         let mut cursor = after;
         loop {
@@ -73,7 +80,7 @@ impl Zone {
     }
 
     fn record_expiry(&mut self, key: &str, dot: Dot) {
-        let header = Header {
+        let header = RecordHeader {
             index: self.index,
             hlc: Hlc(5),
         };
@@ -86,19 +93,19 @@ impl Zone {
     }
 }
 
-fn keys(changes: &[Change]) -> Vec<String> {
-    let text = |change: &Change| String::from_utf8(change.key.to_vec()).unwrap();
+fn keys(changes: &[WatchedChange]) -> Vec<String> {
+    let text = |change: &WatchedChange| String::from_utf8(change.key.to_vec()).unwrap();
     changes.iter().map(text).collect()
 }
 
-fn numbers(changes: &[Change]) -> Vec<u64> {
+fn numbers(changes: &[WatchedChange]) -> Vec<u64> {
     changes.iter().map(|change| change.number).collect()
 }
 
 /// Returns a zone whose log interleaves its own writes, the writes of two other zones, and
 /// expiries.
-fn zone_with_mixed_changes() -> Zone {
-    let [mut a, mut b, mut c] = [1, 2, 3].map(Zone::new);
+fn zone_with_mixed_changes() -> TestZone {
+    let [mut a, mut b, mut c] = [1, 2, 3].map(TestZone::new);
     for round in 0..4 {
         a.put(&format!("a{round}"), "mine");
         b.put(&format!("b{round}"), "theirs");
@@ -149,10 +156,10 @@ fn replicas_assign_the_same_change_numbers_despite_restarts() {
                 id: u128::from(n),
             },
             expires_at_ms: None,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         })
     };
-    let [mut first, mut second] = [Zone::new(1), Zone::new(1)];
+    let [mut first, mut second] = [TestZone::new(1), TestZone::new(1)];
     for n in 0..30 {
         let ops = vec![write(2 * n), write(2 * n + 1)];
         first.apply(ops.clone());
@@ -169,13 +176,13 @@ fn replicas_assign_the_same_change_numbers_despite_restarts() {
 #[test]
 fn key_or_prefix_watch_skips_other_keys_and_still_advances() {
     let a = zone_with_mixed_changes();
-    let limits = PageLimits {
+    let limits = WatchPageLimits {
         changes: 3,
         bytes: usize::MAX,
     };
-    let key = a.watch(0, &Selection::Key(bytes("b2")), limits);
+    let key = a.watch(0, &WatchSelection::Key(bytes("b2")), limits);
     assert_eq!(keys(&key), ["b2"]);
-    let prefix = a.watch(7, &Selection::Prefix(bytes("b")), limits);
+    let prefix = a.watch(7, &WatchSelection::Prefix(bytes("b")), limits);
     assert_eq!(
         keys(&prefix),
         [
@@ -191,7 +198,7 @@ proptest! {
         changes in 1..8_u64, bytes in 0..900_usize, after in 0..20_u64,
     ) {
         let a = zone_with_mixed_changes();
-        let shown = a.watch(after, &all_keys(), PageLimits { changes, bytes });
+        let shown = a.watch(after, &all_keys(), WatchPageLimits { changes, bytes });
         let expected = a.watch(0, &all_keys(), NO_LIMITS).split_off(usize::try_from(after).unwrap());
         prop_assert_eq!(shown, expected);
     }
@@ -199,7 +206,7 @@ proptest! {
 
 #[test]
 fn replica_behind_the_watch_position_returns_an_empty_page() {
-    let mut a = Zone::new(1);
+    let mut a = TestZone::new(1);
     a.put("k", "1");
     let ahead = a.read_change_page(5, &all_keys(), NO_LIMITS);
     let through = a.position(5);
@@ -230,7 +237,7 @@ fn outbox_trim_compacts_only_the_changes_up_to_the_trimmed_effect() {
 
 #[test]
 fn anti_entropy_that_changes_keys_invalidates_watch_positions() {
-    let [mut a, mut b] = [1, 2].map(Zone::new);
+    let [mut a, mut b] = [1, 2].map(TestZone::new);
     b.put("theirs", "1");
     b.put("theirs too", "2");
     b.trim_outbox();
@@ -249,7 +256,7 @@ fn anti_entropy_that_changes_keys_invalidates_watch_positions() {
 
 #[test]
 fn anti_entropy_that_changes_nothing_keeps_watch_positions_valid() {
-    let [mut a, mut b] = [1, 2].map(Zone::new);
+    let [mut a, mut b] = [1, 2].map(TestZone::new);
     b.put("theirs", "1");
     a.pull_all(&b);
     a.run_anti_entropy(&b, |_, _| {});
@@ -259,7 +266,7 @@ fn anti_entropy_that_changes_nothing_keeps_watch_positions_valid() {
 
 #[test]
 fn new_incarnation_invalidates_watch_positions() {
-    let mut a = Zone::new(1);
+    let mut a = TestZone::new(1);
     a.put("k", "1");
     a.put("k", "2");
     let old_position = a.position(2);
@@ -309,7 +316,7 @@ fn replica_that_is_missing_or_installing_a_snapshot_is_reported_absent() {
     let mut log = GroupLog::create(group, members);
     for installing in [true, false] {
         log.set_installing(installing);
-        let mut work = Workspace::new(&a.engine, false);
+        let mut work = WriteWorkspace::new(&a.engine, false);
         log.save(&mut work);
         let batch = work.into_batch();
         a.engine.write(&batch, Durability::Buffered).unwrap();
@@ -325,7 +332,7 @@ fn replica_that_is_missing_or_installing_a_snapshot_is_reported_absent() {
 
 #[test]
 fn outbox_retains_about_the_requested_bytes_for_watchers() {
-    let [mut a, mut b] = [1, 2].map(Zone::new);
+    let [mut a, mut b] = [1, 2].map(TestZone::new);
     for n in 0..200 {
         a.put(&format!("k{n}"), &"v".repeat(50));
         b.put(&format!("k{n}"), &"v".repeat(20));
@@ -333,7 +340,7 @@ fn outbox_retains_about_the_requested_bytes_for_watchers() {
             a.pull_all(&b);
         }
     }
-    let trim_limit = |a: &Zone, keep_bytes| {
+    let trim_limit = |a: &TestZone, keep_bytes| {
         outbox::watch_trim_limit(&a.engine, a.meta(), a.shard.group(), keep_bytes).unwrap()
     };
     let before = a.meta().outbox_bytes;

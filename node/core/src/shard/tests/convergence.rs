@@ -14,7 +14,7 @@ const ZONES: [u16; 3] = [1, 2, 3];
 const KEYS: u8 = 2;
 
 #[derive(Clone, Debug)]
-enum Action {
+enum ConvergenceAction {
     /// Writes `key` in `zone`, with the context read in the zone `reader`. If `reader` is `None`,
     /// the write has no context.
     Write {
@@ -50,53 +50,53 @@ enum Action {
     RunGc { zone: usize },
 }
 
-fn any_action() -> impl Strategy<Value = Action> {
+fn any_action() -> impl Strategy<Value = ConvergenceAction> {
     let zone = 0..ZONES.len();
     let zone_pair =
         (zone.clone(), 1..ZONES.len()).prop_map(|(to, step)| (to, (to + step) % ZONES.len()));
     prop_oneof![
         6 => (zone.clone(), 0..KEYS, prop::option::of(zone.clone()), any::<bool>())
-            .prop_map(|(zone, key, reader, delete)| Action::Write { zone, key, reader, delete }),
+            .prop_map(|(zone, key, reader, delete)| ConvergenceAction::Write { zone, key, reader, delete }),
         12 => (zone_pair.clone(), 1..=3_u16, prop_oneof![4 => Just(1), 1 => 0..3_u64], prop_oneof![1 => Just(0), 4 => Just(usize::MAX)])
-            .prop_map(|((to, from), origin, offset, max_bytes)| Action::Replicate { to, from, origin, offset, max_bytes }),
-        1 => (zone.clone(), 1..=3_u16, 0..12_u64).prop_map(|(zone, origin, through)| Action::Trim { zone, origin, through }),
-        1 => (zone_pair, prop::option::of(0..KEYS)).prop_map(|((to, from), write)| Action::AntiEntropy { to, from, write }),
-        4 => zone.prop_map(|zone| Action::RunGc { zone }),
+            .prop_map(|((to, from), origin, offset, max_bytes)| ConvergenceAction::Replicate { to, from, origin, offset, max_bytes }),
+        1 => (zone.clone(), 1..=3_u16, 0..12_u64).prop_map(|(zone, origin, through)| ConvergenceAction::Trim { zone, origin, through }),
+        1 => (zone_pair, prop::option::of(0..KEYS)).prop_map(|((to, from), write)| ConvergenceAction::AntiEntropy { to, from, write }),
+        4 => zone.prop_map(|zone| ConvergenceAction::RunGc { zone }),
     ]
 }
 
 /// Every write that was made, by its unique id, including the causal context that it replaced.
-type History = BTreeMap<Dot, Effect>;
+type WriteHistory = BTreeMap<Dot, Effect>;
 
-struct Cluster {
-    zones: Vec<Zone>,
-    history: History,
+struct ModelCluster {
+    zones: Vec<TestZone>,
+    history: WriteHistory,
 }
 
-impl Cluster {
+impl ModelCluster {
     fn new() -> Self {
         Self {
-            zones: ZONES.map(Zone::new).into(),
-            history: History::new(),
+            zones: ZONES.map(TestZone::new).into(),
+            history: WriteHistory::new(),
         }
     }
 
-    fn record_effects(&mut self, applied: Applied) {
+    fn record_effects(&mut self, applied: EntryResults) {
         for (dot, effect) in applied.effects {
             let first = self.history.entry(dot).or_insert_with(|| effect.clone());
             assert_eq!(*first, effect, "a dot means one write");
         }
     }
 
-    fn perform(&mut self, action: Action) {
+    fn perform(&mut self, action: ConvergenceAction) {
         match action {
-            Action::Write {
+            ConvergenceAction::Write {
                 zone,
                 key,
                 reader,
                 delete,
             } => self.write(zone, key, reader, delete),
-            Action::Replicate {
+            ConvergenceAction::Replicate {
                 to,
                 from,
                 origin,
@@ -119,7 +119,7 @@ impl Cluster {
                 }]);
                 self.record_effects(applied);
             }
-            Action::Trim {
+            ConvergenceAction::Trim {
                 zone,
                 origin,
                 through,
@@ -127,8 +127,10 @@ impl Cluster {
                 let through = VersionVector::from_iter([(incarnation(origin), through)]);
                 self.zones[zone].apply(vec![Op::TrimOutbox { through }]);
             }
-            Action::AntiEntropy { to, from, write } => self.run_anti_entropy(to, from, write),
-            Action::RunGc { zone } => {
+            ConvergenceAction::AntiEntropy { to, from, write } => {
+                self.run_anti_entropy(to, from, write)
+            }
+            ConvergenceAction::RunGc { zone } => {
                 let reports: Vec<_> = self
                     .zones
                     .iter()
@@ -162,7 +164,7 @@ impl Cluster {
             intent,
             op_id,
             expires_at_ms: None,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         };
         let applied = zone.apply(vec![Op::Write(op)]);
         self.record_effects(applied);
@@ -185,7 +187,7 @@ impl Cluster {
                     intent: WriteIntent::Blind,
                     op_id,
                     expires_at_ms: None,
-                    waiter: Waiter::default(),
+                    waiter: ProposalWaiter::default(),
                 };
                 results.push(to.apply(vec![Op::Write(op)]));
             });
@@ -242,7 +244,7 @@ impl Cluster {
     }
 
     fn check(&self) {
-        let digest = |zone: &Zone| {
+        let digest = |zone: &TestZone| {
             serve(
                 &zone.engine,
                 SHARD_PREFIX.keyspace,
@@ -284,7 +286,7 @@ proptest! {
     fn fully_replicated_zones_match_the_model_of_their_writes(
         acts in prop::collection::vec(any_action(), 0..60),
     ) {
-        let mut world = Cluster::new();
+        let mut world = ModelCluster::new();
         for act in acts {
             world.perform(act);
         }

@@ -14,12 +14,12 @@ use meridian_causal::{Map, MapBuilder, Subkey};
 use super::*;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::store::keys::{
-    self, ChangeKey, ConflictKey, ExpiryKey, OpIdRecord, OpOrderKey, OutboxKey, RecordKind,
-    ShardMetaKey, TombstoneKey, VersionKey,
+    self, ConflictKey, ExpiryKey, LocalChangeKey, LogEntryOpsKey, OpIdRecord, OutboxKey,
+    RecordKind, ShardMetaKey, TombstoneKey, VersionKey,
 };
 
 /// Returns all of the shard's records of one kind, with their store keys.
-fn records(zone: &Zone, kind: RecordKind) -> Vec<(Vec<u8>, Bytes)> {
+fn records(zone: &TestZone, kind: RecordKind) -> Vec<(Vec<u8>, Bytes)> {
     let mut all = Vec::new();
     let from = [
         &[kind.number()][..],
@@ -44,7 +44,7 @@ fn count(records: &[(Vec<u8>, Bytes)]) -> u64 {
     u64::try_from(records.len()).unwrap()
 }
 
-pub(super) fn check_indexes(zone: &Zone) {
+pub(super) fn check_indexes(zone: &TestZone) {
     let versions = records(zone, RecordKind::Version);
     let (mut live, mut conflicts, mut tombstones) = (0, Vec::new(), Vec::new());
     let mut expiries = BTreeSet::new();
@@ -112,11 +112,11 @@ pub(super) fn check_indexes(zone: &Zone) {
     );
 }
 
-fn check_op_ids(zone: &Zone) {
+fn check_op_ids(zone: &TestZone) {
     let mut ordered = Vec::new();
     for (store_key, record) in records(zone, RecordKind::OpOrder) {
-        assert!(OpOrderKey::index(&store_key).unwrap() >= zone.meta().op_first_index);
-        let (_, order) = OpOrderKey::decode_record(&store_key, &record).unwrap();
+        assert!(LogEntryOpsKey::index(&store_key).unwrap() >= zone.meta().op_first_index);
+        let (_, order) = LogEntryOpsKey::decode_record(&store_key, &record).unwrap();
         let stamps = order
             .operations
             .iter()
@@ -138,7 +138,7 @@ fn check_op_ids(zone: &Zone) {
     assert_eq!(ordered.len(), op_count, "each is entered once");
 }
 
-fn check_outbox(zone: &Zone) {
+fn check_outbox(zone: &TestZone) {
     let mut bytes = 0;
     let mut entries = 0;
     for (store_key, record) in records(zone, RecordKind::Outbox) {
@@ -165,7 +165,7 @@ fn check_outbox(zone: &Zone) {
 
 /// Asserts that each change number that watchers can still read appears in exactly one record, and
 /// that no record of a local change remains among the compacted numbers.
-fn check_changes(zone: &Zone) {
+fn check_changes(zone: &TestZone) {
     let change_number = |(store_key, record): (Vec<u8>, Bytes)| {
         OutboxKey::decode_record(&store_key, &record)
             .unwrap()
@@ -181,7 +181,7 @@ fn check_changes(zone: &Zone) {
     changes.extend(
         local
             .iter()
-            .map(|(store_key, _)| ChangeKey::number(store_key).unwrap()),
+            .map(|(store_key, _)| LocalChangeKey::number(store_key).unwrap()),
     );
     changes.sort_unstable();
     assert!(
@@ -191,8 +191,8 @@ fn check_changes(zone: &Zone) {
 }
 
 /// Returns a zone that has version, conflict, tombstone, op id and outbox records.
-fn populated_zone() -> Zone {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+fn populated_zone() -> TestZone {
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     a.put("conflict", "a");
     b.put("conflict", "b");
     a.delete("dead");
@@ -201,7 +201,7 @@ fn populated_zone() -> Zone {
 }
 
 /// Runs operations that together read every record of the shard.
-fn read_all_records(zone: &mut Zone) -> Result<(), Error> {
+fn read_all_records(zone: &mut TestZone) -> Result<(), Error> {
     let group = zone.shard.group();
     let stable = zone.received().clone();
     Shard::load(group, &zone.engine, InjectedBugs::default())?;
@@ -231,7 +231,7 @@ fn read_all_records(zone: &mut Zone) -> Result<(), Error> {
             intent: WriteIntent::Blind,
             op_id,
             expires_at_ms: None,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         };
         zone.try_apply(vec![Op::Write(op)])?;
     }
@@ -294,7 +294,7 @@ fn op_id_or_metadata_record_with_an_unknown_format_is_rejected() {
 
 #[test]
 fn retry_reports_a_missing_op_id_record_as_corruption() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     let mut batch = Batch::new();
@@ -308,7 +308,7 @@ fn retry_reports_a_missing_op_id_record_as_corruption() {
         intent: WriteIntent::Blind,
         op_id,
         expires_at_ms: None,
-        waiter: Waiter::default(),
+        waiter: ProposalWaiter::default(),
     };
     let error = zone.try_apply(vec![Op::Write(op)]).unwrap_err();
     assert!(matches!(error, Error::Corruption { .. }), "{error:?}");
@@ -338,7 +338,7 @@ fn effect_missing_from_the_outbox_is_reported_as_corruption() {
 
 /// Asserts that the map summary in a key's record matches the stored fields and expiry time (the
 /// subkeys). Returns whether the key has a map with visible fields.
-fn check_subkey_summary(zone: &Zone, store_key: &[u8], record: &[u8]) -> bool {
+fn check_subkey_summary(zone: &TestZone, store_key: &[u8], record: &[u8]) -> bool {
     let (key, mut records) = (VersionKey::user_key(store_key).unwrap(), 0);
     let (reader, mut builder) = (
         LogicalKeyReader::as_logged(&zone.engine, SHARD_PREFIX),

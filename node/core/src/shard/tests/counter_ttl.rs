@@ -5,7 +5,7 @@ use super::*;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 
-impl Zone {
+impl TestZone {
     /// Sets the expiry time of a key without changing its value.
     pub(super) fn set_expiry(&mut self, key: &str, expires_at_ms: u64) {
         let op_id = self.new_op_id();
@@ -15,7 +15,7 @@ impl Zone {
             intent: WriteIntent::Blind,
             op_id,
             expires_at_ms: Some(expires_at_ms),
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         };
         self.apply(vec![Op::Write(op)]);
     }
@@ -37,8 +37,8 @@ impl Zone {
 ///
 /// The first zone has expired the counter at 5,000 ms. The second zone has incremented it both
 /// before and after that time.
-fn expired_in_first_zone(level: FeatureLevel) -> [Zone; 2] {
-    let mut zones = [Zone::new(1), Zone::new(2)];
+fn expired_in_first_zone(level: FeatureLevel) -> [TestZone; 2] {
+    let mut zones = [TestZone::new(1), TestZone::new(2)];
     for zone in &mut zones {
         zone.apply(vec![Op::RaiseLevel { level }]);
     }

@@ -5,7 +5,7 @@ use meridian_causal::UpdateError;
 use super::*;
 use crate::catalog::feature_level::FeatureLevel;
 
-impl Zone {
+impl TestZone {
     /// Creates a zone at a feature level that supports counters.
     pub(super) fn with_counters(zone: u16) -> Self {
         let mut zone = Self::new(zone);
@@ -41,7 +41,7 @@ impl Zone {
 
 #[test]
 fn concurrent_increments_are_summed_without_a_conflict() {
-    let mut zones = [Zone::with_counters(1), Zone::with_counters(2)];
+    let mut zones = [TestZone::with_counters(1), TestZone::with_counters(2)];
     assert_eq!(zones[0].increment("k", 2), 2);
     assert_eq!(zones[1].increment("k", 3), 3);
     replicate(&mut zones);
@@ -61,7 +61,7 @@ fn concurrent_increments_are_summed_without_a_conflict() {
 
 #[test]
 fn retried_increment_is_applied_once() {
-    let mut zone = Zone::with_counters(1);
+    let mut zone = TestZone::with_counters(1);
     let op_id = zone.new_op_id();
     for is_retry in [false, true] {
         let outcome = zone.write_with_op_id(op_id, "k", Content::Add(2), WriteIntent::Blind);
@@ -78,7 +78,7 @@ fn retried_increment_is_applied_once() {
 
 #[test]
 fn put_or_delete_resets_only_the_increments_it_has_seen() {
-    let mut zones = [Zone::with_counters(1), Zone::with_counters(2)];
+    let mut zones = [TestZone::with_counters(1), TestZone::with_counters(2)];
     zones[0].increment("k", 7);
     replicate(&mut zones);
     zones[0].put("k", "100");
@@ -95,7 +95,7 @@ fn put_or_delete_resets_only_the_increments_it_has_seen() {
 
 #[test]
 fn increment_of_a_non_integer_or_past_64_bits_is_rejected() {
-    let mut zone = Zone::with_counters(1);
+    let mut zone = TestZone::with_counters(1);
     zone.put("text", "seven");
     zone.put("full", &i64::MAX.to_string());
     for (key, error) in [
@@ -116,7 +116,7 @@ fn increment_of_a_non_integer_or_past_64_bits_is_rejected() {
 #[test]
 fn promoted_shard_rejects_increments_issued_before_the_promotion() {
     let base = VersionVector::new();
-    let mut zone = Zone::with_counters(1);
+    let mut zone = TestZone::with_counters(1);
     let old_op_id = zone.new_op_id();
     zone.clock_ms = 5_000;
     zone.apply(vec![Op::SetPromotionBase { base: base.clone() }]);
@@ -127,5 +127,5 @@ fn promoted_shard_rejects_increments_issued_before_the_promotion() {
     // At a feature level without counters, the shard must not keep a floor for increments.
     // `run_turn` verifies this by comparing the in-memory metadata with the stored record after
     // each entry.
-    Zone::new(2).apply(vec![Op::SetPromotionBase { base }]);
+    TestZone::new(2).apply(vec![Op::SetPromotionBase { base }]);
 }

@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use meridian_causal::{FieldChange, MapChange};
-use meridian_storage::{InjectedValueBugs, MemoryFiles, Read, ValueLogEngine, ValueOptions};
+use meridian_storage::{InjectedValueBugs, MemoryFiles, Read, ValueLogEngine, ValueLogOptions};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 use super::*;
-use crate::api::transaction::{Action, Compare, TransactionPart};
+use crate::api::transaction::{TransactionAction, TransactionComparison, TransactionPart};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::log::two_phase::TransactOp;
@@ -28,7 +28,7 @@ fn large_value(fill: u8) -> Bytes {
 
 /// A test replica in zone 1 that stores large values in separate files, which the tests can
 /// corrupt.
-struct Replica {
+struct ValueLogReplica {
     engine: ValueLogEngine,
     files: Arc<MemoryFiles>,
     shard: Shard,
@@ -36,10 +36,10 @@ struct Replica {
     damaged: Vec<(u32, u32)>,
 }
 
-impl Replica {
+impl ValueLogReplica {
     fn new() -> Self {
         let files = Arc::new(MemoryFiles::default());
-        let options = ValueOptions {
+        let options = ValueLogOptions {
             locate: value_locator::locate,
             value_bytes_min: VALUE_BYTES,
             write_bytes_min: 1,
@@ -53,12 +53,12 @@ impl Replica {
         Self {
             engine,
             files,
-            shard: Zone::new(1).shard,
+            shard: TestZone::new(1).shard,
             damaged: Vec::new(),
         }
     }
 
-    fn apply(&mut self, op: Op) -> Result<Applied, Error> {
+    fn apply(&mut self, op: Op) -> Result<EntryResults, Error> {
         let index = self.shard.meta().applied + 1;
         let now_ms = 1_000 + 10 * index;
         let command = Command {
@@ -66,7 +66,7 @@ impl Replica {
             agreed_ms: Some(now_ms),
             ops: vec![op],
         };
-        let mut work = Workspace::new(&self.engine, false);
+        let mut work = WriteWorkspace::new(&self.engine, false);
         let applied = self.shard.apply(index, command, &mut work)?;
         self.shard.save(&mut work);
         let batch = work.into_batch();
@@ -126,7 +126,7 @@ fn write(number: u64, content: Content, intent: WriteIntent) -> WriteOp {
         intent,
         op_id: op_id(number),
         expires_at_ms: None,
-        waiter: Waiter::default(),
+        waiter: ProposalWaiter::default(),
     }
 }
 
@@ -138,7 +138,7 @@ fn put(number: u64, fill: u8) -> Op {
     ))
 }
 
-fn transact(number: u64, compare: Compare, action: Action) -> Op {
+fn transact(number: u64, compare: TransactionComparison, action: TransactionAction) -> Op {
     let part = TransactionPart {
         compare: vec![compare],
         then: vec![action],
@@ -147,13 +147,19 @@ fn transact(number: u64, compare: Compare, action: Action) -> Op {
     Op::Transact(Box::new(TransactOp {
         op_id: op_id(number),
         part,
-        waiter: Waiter::default(),
+        waiter: ProposalWaiter::default(),
     }))
 }
 
 /// Returns an operation that merges the next write of another zone. That write replaces the
 /// versions that `replaced` covers.
-fn merge(intact: &Replica, zone: u16, fill: u8, op_id: OpId, replaced: CausalContext) -> Op {
+fn merge(
+    intact: &ValueLogReplica,
+    zone: u16,
+    fill: u8,
+    op_id: OpId,
+    replaced: CausalContext,
+) -> Op {
     let first = intact.shard.meta().received.get(incarnation(zone)) + 1;
     let effect = Effect {
         key: bytes("k"),
@@ -175,7 +181,7 @@ fn merge(intact: &Replica, zone: u16, fill: u8, op_id: OpId, replaced: CausalCon
 ///
 /// It uses only a few distinct values and op ids, so that siblings are often equal or come from
 /// retries of one write.
-fn generate_op(intact: &Replica, number: u64, (kind, fill): (u8, u8)) -> Op {
+fn generate_op(intact: &ValueLogReplica, number: u64, (kind, fill): (u8, u8)) -> Op {
     let (key, seen) = (bytes("k"), intact.get("k").unwrap().read_context());
     let plain = |content, intent| Op::Write(write(number, content, intent));
     let field = |change| {
@@ -207,13 +213,17 @@ fn generate_op(intact: &Replica, number: u64, (kind, fill): (u8, u8)) -> Op {
             through: intact.shard.meta().received.clone(),
         },
         14 => {
-            let action = Action::Write {
+            let action = TransactionAction::Write {
                 key: key.clone(),
                 content: value,
                 intent: WriteIntent::Overwrite,
                 expires_at_ms: None,
             };
-            transact(number, Compare::Context { key, context: seen }, action)
+            transact(
+                number,
+                TransactionComparison::Context { key, context: seen },
+                action,
+            )
         }
         15 => Op::DropLwwLosers {
             keys: vec![(key, versions::dots(&intact.get("k").unwrap()).collect())],
@@ -232,7 +242,7 @@ fn damaged_replica_applies_writes_like_an_intact_one() {
     let steps = prop::collection::vec(((0..17_u8, 0..3_u8), any::<bool>()), 1..30);
     let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     let outcome = TestRunner::new_with_rng(config, rng).run(&steps, |steps| {
-        let (mut intact, mut damaged) = (Replica::new(), Replica::new());
+        let (mut intact, mut damaged) = (ValueLogReplica::new(), ValueLogReplica::new());
         for replica in [&mut intact, &mut damaged] {
             let level = FeatureLevel::AGREED_TIME;
             replica.apply(Op::RaiseLevel { level }).unwrap();
@@ -254,8 +264,8 @@ fn damaged_replica_applies_writes_like_an_intact_one() {
     outcome.unwrap();
 }
 
-fn replica_with_damaged_value() -> Replica {
-    let mut replica = Replica::new();
+fn replica_with_damaged_value() -> ValueLogReplica {
+    let mut replica = ValueLogReplica::new();
     replica.apply(put(1, 0)).unwrap();
     replica.damage_all();
     assert!(matches!(replica.get("k"), Err(Error::Corruption { .. })));
@@ -280,7 +290,7 @@ fn put_repairs_a_damaged_key_but_a_concurrent_write_does_not() {
 
 #[test]
 fn anti_entropy_repairs_a_damaged_value_from_the_other_zone() {
-    let (mut source, mut replica) = (Replica::new(), replica_with_damaged_value());
+    let (mut source, mut replica) = (ValueLogReplica::new(), replica_with_damaged_value());
     source.apply(put(1, 0)).unwrap();
     let concurrent = merge(&source, 2, 1, op_id(2), CausalContext::new());
     source.apply(concurrent).unwrap();
@@ -305,8 +315,8 @@ fn anti_entropy_repairs_a_damaged_value_from_the_other_zone() {
 #[test]
 fn operation_that_needs_a_damaged_value_fails() {
     let (key, value) = (bytes("k"), large_value(0));
-    let exists = Compare::Exists { key: key.clone() };
-    let delete = Action::Write {
+    let exists = TransactionComparison::Exists { key: key.clone() };
+    let delete = TransactionAction::Write {
         key: key.clone(),
         content: Content::Tombstone,
         intent: WriteIntent::Blind,
@@ -319,8 +329,8 @@ fn operation_that_needs_a_damaged_value_fails() {
             Content::Tombstone,
             WriteIntent::IfValue(large_value(0)),
         )),
-        transact(2, exists, Action::Get { key: key.clone() }),
-        transact(2, Compare::Value { key, value }, delete),
+        transact(2, exists, TransactionAction::Get { key: key.clone() }),
+        transact(2, TransactionComparison::Value { key, value }, delete),
     ];
     for op in ops {
         let applied = replica_with_damaged_value().apply(op);

@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::lease::{AcquireOp, LeaseRef};
+use crate::api::lease::{AcquireLeaseOp, LeaseRef};
 
 fn lease(token: u64) -> LeaseRef {
     LeaseRef {
@@ -16,11 +16,11 @@ fn lease(token: u64) -> LeaseRef {
 /// Returns a lease operation or an expiry, as selected by `kind`.
 fn lease_or_expiry_op(kind: u8, key: Bytes, n: u64, param: u8) -> Op {
     match kind % 12 {
-        8 => Op::LeaseAcquire(AcquireOp {
+        8 => Op::LeaseAcquire(AcquireLeaseOp {
             name: bytes("lease"),
             ttl_ms: 100,
             owner: u128::from(param % 3),
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         }),
         9 => Op::LeaseEnd {
             leases: vec![lease(u64::from(param % 4))],
@@ -38,7 +38,7 @@ fn lease_or_expiry_op(kind: u8, key: Bytes, n: u64, param: u8) -> Op {
                     id: u128::from(n) << 32,
                 },
                 expires_at_ms: None,
-                waiter: Waiter::default(),
+                waiter: ProposalWaiter::default(),
             },
         },
         _ => Op::Expire {
@@ -49,7 +49,7 @@ fn lease_or_expiry_op(kind: u8, key: Bytes, n: u64, param: u8) -> Op {
 
 /// Generates one command from each seed. Together, the commands write to every table of the shard.
 fn generate_commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
-    let mut other = Zone::new(2);
+    let mut other = TestZone::new(2);
     let mut sent = 0;
     let mut commands = Vec::new();
     for (n, (kind, key, param)) in (1_u64..).zip(seeds) {
@@ -72,7 +72,7 @@ fn generate_commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
                     id: u128::from(param % 40),
                 },
                 expires_at_ms: (param % 5 == 0).then_some(n + 3),
-                waiter: Waiter::default(),
+                waiter: ProposalWaiter::default(),
             }),
             8..=11 => lease_or_expiry_op(*kind, bytes(&key), n, *param),
             4 | 5 => {
@@ -107,14 +107,14 @@ fn generate_commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
 /// Applies `commands` in batches (turns) of the given lengths. Returns a hash of each entry's
 /// writes, and the final contents of the store.
 fn apply_in_turns(commands: &[Command], turns: &[usize]) -> (Vec<u64>, Vec<(Bytes, Bytes)>) {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let mut hashes = Vec::new();
     let mut lengths = turns.iter().copied().chain(std::iter::repeat(1));
     let mut rest = commands;
     while !rest.is_empty() {
         let (turn, later) = rest.split_at(lengths.next().unwrap_or(1).clamp(1, rest.len()));
         rest = later;
-        let mut work = Workspace::new(&zone.engine, true);
+        let mut work = WriteWorkspace::new(&zone.engine, true);
         for command in turn {
             zone.index += 1;
             work.begin_entry();
@@ -157,7 +157,7 @@ fn restart_between_entries_does_not_change_the_results() {
         .map(|n| (n.wrapping_mul(31), n.wrapping_mul(7), n.wrapping_mul(13)))
         .collect();
     let commands = generate_commands(&seeds);
-    let (mut running, mut restarted) = (Zone::new(1), Zone::new(1));
+    let (mut running, mut restarted) = (TestZone::new(1), TestZone::new(1));
     for command in commands {
         let expected = running.apply(command.ops.clone());
         restarted.restart(InjectedBugs::default());

@@ -3,7 +3,7 @@
 
 use super::*;
 
-impl Zone {
+impl TestZone {
     pub(super) fn put_with_expiry(&mut self, key: &str, text: &str, expires_at_ms: u64) -> Dot {
         let op_id = self.new_op_id();
         let op = WriteOp {
@@ -12,7 +12,7 @@ impl Zone {
             intent: WriteIntent::Blind,
             op_id,
             expires_at_ms: Some(expires_at_ms),
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         };
         let outcome = self.apply(vec![Op::Write(op)]).outcomes.pop().unwrap().2;
         let WriteOutcome::Written { dot, .. } = outcome else {
@@ -34,7 +34,7 @@ impl Zone {
 
 #[test]
 fn version_expires_at_its_expiry_time_and_not_before() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put_with_expiry("k", "1", 5_000);
     zone.put("other", "stays");
     assert_eq!(zone.expire_due(4_999), 0);
@@ -50,7 +50,7 @@ fn version_expires_at_its_expiry_time_and_not_before() {
 
 #[test]
 fn entry_with_a_timestamp_before_the_expiry_time_expires_nothing() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let dot = zone.put_with_expiry("k", "1", 5_000);
     let persistent_dot = zone.put("other", "1").0;
     let keys = vec![
@@ -68,7 +68,7 @@ fn entry_with_a_timestamp_before_the_expiry_time_expires_nothing() {
 
 #[test]
 fn expiry_of_a_replaced_version_does_not_affect_its_replacement() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let dot = zone.put_with_expiry("k", "1", 5_000);
     zone.put("k", "2");
     assert_eq!(zone.expire_due(6_000), 0);
@@ -81,7 +81,7 @@ fn expiry_of_a_replaced_version_does_not_affect_its_replacement() {
 
 #[test]
 fn redelivered_effect_does_not_revive_an_expired_version() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     a.put_with_expiry("k", "1", 5_000);
     b.pull_all(&a);
     b.expire_due(5_000);
@@ -100,7 +100,7 @@ fn redelivered_effect_does_not_revive_an_expired_version() {
 
 #[test]
 fn logged_expiry_wins_in_anti_entropy() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     a.put_with_expiry("k", "1", 5_000);
     b.pull_all(&a);
     b.expire_due(5_000);
@@ -114,7 +114,7 @@ fn logged_expiry_wins_in_anti_entropy() {
 
 #[test]
 fn single_zone_drops_an_expired_key() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put_with_expiry("k", "1", 5_000);
     zone.expire_due(5_000);
     assert_eq!(zone.run_gc(&[1]), 1);
@@ -124,7 +124,7 @@ fn single_zone_drops_an_expired_key() {
 
 #[test]
 fn zones_with_different_clocks_converge_and_keep_an_expired_key_until_it_is_written() {
-    let mut zones = [Zone::new(1), Zone::new(2)];
+    let mut zones = [TestZone::new(1), TestZone::new(2)];
     zones[0].put_with_expiry("k", "1", 5_000);
     replicate(&mut zones);
     zones[0].expire_due(5_000);
@@ -145,7 +145,7 @@ fn zones_with_different_clocks_converge_and_keep_an_expired_key_until_it_is_writ
         b.run_gc(&[1, 2]);
     }
     assert_eq!((a.meta().tombstones, b.meta().tombstones), (0, 0));
-    zones.iter().for_each(Zone::check);
+    zones.iter().for_each(TestZone::check);
 }
 
 /// An expired key must be kept while its version is still live in another zone. Reproduces
@@ -156,7 +156,7 @@ fn zones_with_different_clocks_converge_and_keep_an_expired_key_until_it_is_writ
 /// and the difference would be permanent.
 #[test]
 fn tombstone_is_kept_while_its_expired_sibling_is_live_in_another_zone() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     a.put("k", "old");
     b.pull_all(&a);
     b.put_with_expiry("k", "1", 5_000);
@@ -176,15 +176,15 @@ fn tombstone_is_kept_while_its_expired_sibling_is_live_in_another_zone() {
     replicate(&mut zones);
     let [a, b] = &mut zones;
     assert_eq!(a.sibling_set("k"), b.sibling_set("k"));
-    zones.iter().for_each(Zone::check);
+    zones.iter().for_each(TestZone::check);
 }
 
 /// Returns two zones with a version that expires at 5,000 ms. The first zone has already expired
 /// it, because its clock was ahead.
 ///
 /// In both zones, anti-entropy revives only versions that expire after `now_ms`.
-fn expired_in_first_zone(now_ms: u64) -> [Zone; 2] {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+fn expired_in_first_zone(now_ms: u64) -> [TestZone; 2] {
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     b.put_with_expiry("k", "1", 5_000);
     a.pull_all(&b);
     b.pull_all(&a);
@@ -218,7 +218,7 @@ fn early_expiry_is_reverted_whichever_zone_runs_anti_entropy_first() {
             (a.values("k"), a.sibling_set("k")),
             (vec!["-".into()], b.sibling_set("k"))
         );
-        zones.iter().for_each(Zone::check);
+        zones.iter().for_each(TestZone::check);
     }
 }
 
@@ -242,7 +242,7 @@ fn anti_entropy_neither_revives_nor_expires_a_version_that_is_due() {
 #[test]
 fn version_is_not_revived_from_a_zone_that_is_missing_writes_to_the_key() {
     let [mut a, mut b] = expired_in_first_zone(4_999);
-    let mut c = Zone::new(3);
+    let mut c = TestZone::new(3);
     c.put("k", "2");
     a.pull_all(&c);
     a.run_anti_entropy(&b, |_, _| {});
@@ -258,13 +258,13 @@ fn version_is_not_revived_from_a_zone_that_is_missing_writes_to_the_key() {
 
 #[test]
 fn expired_key_is_dropped_once_it_is_live_in_no_zone() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     a.put_with_expiry("k", "1", 5_000);
     b.pull_all(&a);
     a.pull_all(&b);
     a.expire_due(5_000);
     assert_eq!((a.run_gc(&[1, 2]), a.run_gc(&[1, 2])), (0, 0));
-    let report = |zone: &mut Zone| zone.shard.no_expiry_until_ms(&zone.engine).unwrap();
+    let report = |zone: &mut TestZone| zone.shard.no_expiry_until_ms(&zone.engine).unwrap();
     for (expires, dropped) in [(false, 0), (true, 1)] {
         if expires {
             b.expire_due(5_000);
@@ -280,8 +280,8 @@ fn expired_key_is_dropped_once_it_is_live_in_no_zone() {
 
 #[test]
 fn zone_reports_the_time_up_to_which_no_live_version_expires() {
-    let mut zone = Zone::new(1);
-    let report = |zone: &mut Zone| zone.shard.no_expiry_until_ms(&zone.engine).unwrap();
+    let mut zone = TestZone::new(1);
+    let report = |zone: &mut TestZone| zone.shard.no_expiry_until_ms(&zone.engine).unwrap();
     assert_eq!(report(&mut zone), u64::MAX);
     zone.put_with_expiry("later", "1", 9_000);
     zone.put_with_expiry("k", "1", 5_000);

@@ -2,16 +2,16 @@
 //! lease ends.
 
 use super::*;
-use crate::api::lease::{AcquireOp, LeaseChange, LeaseOutcome, LeaseRef};
+use crate::api::lease::{AcquireLeaseOp, LeaseChange, LeaseOutcome, LeaseRef};
 use crate::limits::LEASED_KEYS_DELETED_MAX;
 
-impl Zone {
+impl TestZone {
     fn try_acquire_lease(&mut self, name: &str, owner: u128) -> LeaseOutcome {
-        let op = Op::LeaseAcquire(AcquireOp {
+        let op = Op::LeaseAcquire(AcquireLeaseOp {
             name: bytes(name),
             ttl_ms: 1_000,
             owner,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         });
         let mut applied = self.apply(vec![op]);
         applied.leases.pop().unwrap().1
@@ -28,7 +28,7 @@ impl Zone {
     fn end_lease(&mut self, lease: &LeaseRef) -> LeaseOutcome {
         let op = Op::LeaseEnd {
             leases: vec![lease.clone()],
-            waiter: Some(Waiter::default()),
+            waiter: Some(ProposalWaiter::default()),
         };
         let mut applied = self.apply(vec![op]);
         applied.leases.pop().unwrap().1
@@ -42,7 +42,7 @@ impl Zone {
             intent: WriteIntent::Blind,
             op_id,
             expires_at_ms: None,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         };
         let lease = lease.clone();
         let mut applied = self.apply(vec![Op::LeasedWrite {
@@ -56,7 +56,7 @@ impl Zone {
 
 #[test]
 fn fencing_tokens_increase_across_leases_and_restarts() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let first = zone.acquire_lease("a", 1);
     let second = zone.acquire_lease("b", 2);
     assert_eq!(zone.end_lease(&first), LeaseOutcome::Ended);
@@ -67,7 +67,7 @@ fn fencing_tokens_increase_across_leases_and_restarts() {
 
 #[test]
 fn repeated_acquire_returns_the_same_token_and_another_owner_is_rejected() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let lease = zone.acquire_lease("a", 1);
     assert_eq!(zone.acquire_lease("a", 1), lease);
     assert_eq!(zone.try_acquire_lease("a", 2), LeaseOutcome::HeldByOther);
@@ -76,7 +76,7 @@ fn repeated_acquire_returns_the_same_token_and_another_owner_is_rejected() {
 
 #[test]
 fn ending_a_lease_requires_its_current_token() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let old = zone.acquire_lease("a", 1);
     assert_eq!(zone.end_lease(&old), LeaseOutcome::Ended);
     assert_eq!(zone.end_lease(&old), LeaseOutcome::NotHeld);
@@ -87,13 +87,13 @@ fn ending_a_lease_requires_its_current_token() {
 
 #[test]
 fn lease_changes_report_grants_and_ends_but_not_retries() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let acquire = |owner| {
-        Op::LeaseAcquire(AcquireOp {
+        Op::LeaseAcquire(AcquireLeaseOp {
             name: bytes("a"),
             ttl_ms: 1_000,
             owner,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         })
     };
     let granted = zone.apply(vec![acquire(1)]).lease_changes;
@@ -114,7 +114,7 @@ fn lease_changes_report_grants_and_ends_but_not_retries() {
 
 #[test]
 fn attached_key_is_deleted_in_every_zone_when_its_lease_ends() {
-    let mut zones = [Zone::new(1), Zone::new(2)];
+    let mut zones = [TestZone::new(1), TestZone::new(2)];
     let lease = zones[0].acquire_lease("a", 1);
     assert!(matches!(
         zones[0].put_leased(&lease, true, "k", "1"),
@@ -126,12 +126,12 @@ fn attached_key_is_deleted_in_every_zone_when_its_lease_ends() {
     assert_eq!(zones[0].values("k"), ["-"]);
     replicate(&mut zones);
     assert_eq!(zones[1].values("k"), ["-"]);
-    zones.iter().for_each(Zone::check);
+    zones.iter().for_each(TestZone::check);
 }
 
 #[test]
 fn other_writes_to_an_attached_key_survive_the_end_of_the_lease() {
-    let mut zones = [Zone::new(1), Zone::new(2)];
+    let mut zones = [TestZone::new(1), TestZone::new(2)];
     let lease = zones[0].acquire_lease("a", 1);
     zones[0].put_leased(&lease, true, "over", "1");
     zones[0].put_leased(&lease, true, "beside", "1");
@@ -149,7 +149,7 @@ fn other_writes_to_an_attached_key_survive_the_end_of_the_lease() {
 
 #[test]
 fn put_with_an_inactive_lease_of_this_shard_is_rejected() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let lease = zone.acquire_lease("a", 1);
     zone.end_lease(&lease);
     let rejected = zone.put_leased(&lease, true, "k", "1");
@@ -166,7 +166,7 @@ fn put_with_an_inactive_lease_of_this_shard_is_rejected() {
 
 #[test]
 fn key_attached_to_a_lease_of_another_shard_is_deleted_when_its_end_is_reported() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let lease = LeaseRef {
         name: bytes("elsewhere"),
         token: 9,
@@ -199,7 +199,7 @@ fn key_attached_to_a_lease_of_another_shard_is_deleted_when_its_end_is_reported(
 
 #[test]
 fn attached_keys_over_the_deletion_limit_are_deleted_by_the_next_operation() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let lease = zone.acquire_lease("a", 1);
     for n in 0..=LEASED_KEYS_DELETED_MAX {
         zone.put_leased(&lease, true, &format!("k{n}"), "1");
@@ -213,7 +213,7 @@ fn attached_keys_over_the_deletion_limit_are_deleted_by_the_next_operation() {
 
 #[test]
 fn group_restored_from_an_old_copy_does_not_reuse_fencing_tokens() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.acquire_lease("a", 1);
     let (engine, index) = (zone.engine.fork(), zone.index);
     let lost = zone.acquire_lease("b", 2);

@@ -5,11 +5,11 @@ use super::*;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::limits::SIBLINGS_MAX;
-use crate::shard::cleanup::lww_losers::{self, LoserScan};
+use crate::shard::cleanup::lww_losers::{self, LoserScanParams};
 
 const RETENTION_MS: u64 = 1_000;
 
-impl Zone {
+impl TestZone {
     fn enable_lww(&mut self) {
         let level = FeatureLevel::NEWEST;
         let policy = ConflictPolicy::Newest {
@@ -36,7 +36,7 @@ impl Zone {
     /// those whose time has ended, as a leader does at `now_ms` if every zone has received
     /// `stable`.
     fn run_loser_retention(&mut self, now_ms: u64, stable: &VersionVector) {
-        let scan = LoserScan {
+        let scan = LoserScanParams {
             from: b"",
             now_ms,
             retention_ms: RETENTION_MS,
@@ -56,9 +56,9 @@ impl Zone {
 
 /// Returns two zones that wrote one key concurrently and then replicated. The write of the second
 /// zone has the later timestamp.
-fn zones_in_conflict() -> [Zone; 2] {
-    let mut zones = [Zone::new(1), Zone::new(2)];
-    zones.iter_mut().for_each(Zone::enable_lww);
+fn zones_in_conflict() -> [TestZone; 2] {
+    let mut zones = [TestZone::new(1), TestZone::new(2)];
+    zones.iter_mut().for_each(TestZone::enable_lww);
     zones[0].put("k", "first");
     zones[1].clock_ms = 5_000;
     zones[1].put("k", "second");
@@ -70,8 +70,8 @@ fn zones_in_conflict() -> [Zone; 2] {
 /// delete, so a write with that context replaces it too.
 #[test]
 fn losing_delete_is_not_a_conflict_for_readers() {
-    let mut zones = [Zone::new(1), Zone::new(2)];
-    zones.iter_mut().for_each(Zone::enable_lww);
+    let mut zones = [TestZone::new(1), TestZone::new(2)];
+    zones.iter_mut().for_each(TestZone::enable_lww);
     zones[0].put("k", "first");
     zones[0].delete("k");
     zones[1].clock_ms = 5_000;
@@ -89,9 +89,9 @@ fn losing_delete_is_not_a_conflict_for_readers() {
 }
 
 /// Returns two zones in which a delete by the first zone has lost to a later put by the second.
-fn zones_with_losing_delete() -> [Zone; 2] {
-    let mut zones = [Zone::new(1), Zone::new(2)];
-    zones.iter_mut().for_each(Zone::enable_lww);
+fn zones_with_losing_delete() -> [TestZone; 2] {
+    let mut zones = [TestZone::new(1), TestZone::new(2)];
+    zones.iter_mut().for_each(TestZone::enable_lww);
     let level = FeatureLevel::AGREED_TIME;
     for zone in &mut zones {
         zone.apply(vec![Op::RaiseLevel { level }]);
@@ -203,7 +203,7 @@ fn loser_retention_restarts_when_the_keyspace_switches_to_lww() {
 
 #[test]
 fn oldest_loser_is_dropped_when_a_write_reaches_the_sibling_limit() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.enable_lww();
     for number in 0..=SIBLINGS_MAX {
         let concurrent = WriteIntent::Context(CausalContext::new());

@@ -1,22 +1,22 @@
 //! Tests that with `--conflicts newest` (last-writer-wins), every read path returns at most one
 //! version, regardless of concurrent writes.
 
-use meridian_causal::{FieldChange, MapChange, SiblingDedup, UpdateError, Version};
+use meridian_causal::{FieldChange, GroupedVersion, MapChange, SiblingDedup, UpdateError};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::api::request::{Filter, Query, ReadResult};
-use crate::api::transaction::Compare;
+use crate::api::request::{Query, ReadResult, ScanFilter};
+use crate::api::transaction::TransactionComparison;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::reads::serve_at;
-use crate::reads::watch::{self, ChangePosition, PageLimits, Selection, WatchResult};
+use crate::reads::watch::{self, ChangePosition, WatchPageLimits, WatchResult, WatchSelection};
 
 const LWW: ConflictPolicy = ConflictPolicy::Newest { keep_ms: 1_000_000 };
 
 #[derive(Clone, Debug)]
-enum Action {
+enum ZoneAction {
     /// Writes the content, with an optional TTL in milliseconds.
     Write(Content, Option<u64>),
     /// Replicates all writes from the zone with this index.
@@ -47,48 +47,48 @@ fn any_content() -> impl Strategy<Value = Content> {
     ])
 }
 
-fn any_action() -> impl Strategy<Value = Action> {
+fn any_action() -> impl Strategy<Value = ZoneAction> {
     let ttl_ms = prop::option::of(prop::sample::select(vec![25, 60, 600_000]));
     prop_oneof![
-        5 => (any_content(), ttl_ms).prop_map(|(content, ttl_ms)| Action::Write(content, ttl_ms)),
-        3 => (0..3_usize).prop_map(Action::Pull),
-        1 => Just(Action::Expire),
+        5 => (any_content(), ttl_ms).prop_map(|(content, ttl_ms)| ZoneAction::Write(content, ttl_ms)),
+        3 => (0..3_usize).prop_map(ZoneAction::Pull),
+        1 => Just(ZoneAction::Expire),
     ]
 }
 
-fn lww_zones<const N: usize>(level: FeatureLevel) -> [Zone; N] {
+fn lww_zones<const N: usize>(level: FeatureLevel) -> [TestZone; N] {
     std::array::from_fn(|index| {
-        let mut zone = Zone::new(u16::try_from(index).unwrap() + 1);
+        let mut zone = TestZone::new(u16::try_from(index).unwrap() + 1);
         zone.apply(vec![Op::RaiseLevel { level }, Op::SetConflictPolicy(LWW)]);
         zone
     })
 }
 
-fn write(zone: &mut Zone, content: Content, expires_at_ms: Option<u64>) -> WriteOutcome {
+fn write(zone: &mut TestZone, content: Content, expires_at_ms: Option<u64>) -> WriteOutcome {
     let op = WriteOp {
         key: bytes("k"),
         content,
         intent: WriteIntent::Blind,
         op_id: zone.new_op_id(),
         expires_at_ms,
-        waiter: Waiter::default(),
+        waiter: ProposalWaiter::default(),
     };
     zone.apply(vec![Op::Write(op)]).outcomes.remove(0).2
 }
 
-fn expire(zone: &mut Zone, now_ms: u64) {
+fn expire(zone: &mut TestZone, now_ms: u64) {
     zone.clock_ms = zone.clock_ms.max(now_ms);
     let keys = zone.shard.due_keys(&zone.engine, now_ms, 100).unwrap();
     zone.apply(vec![Op::Expire { keys }]);
 }
 
-fn query(zone: &Zone, query: &Query, now_ms: Option<u64>) -> ReadResult {
+fn query(zone: &TestZone, query: &Query, now_ms: Option<u64>) -> ReadResult {
     serve_at(&zone.engine, SHARD_PREFIX.keyspace, 1, query, now_ms).unwrap()
 }
 
 /// Returns the key's stored sibling set, as a get, a transaction's read and the Redis commands
 /// receive it.
-fn get(zone: &Zone, now_ms: Option<u64>) -> SiblingSet {
+fn get(zone: &TestZone, now_ms: Option<u64>) -> SiblingSet {
     let ReadResult::Key(set) = query(zone, &Query::Get { key: bytes("k") }, now_ms) else {
         panic!("a get returns a key");
     };
@@ -96,13 +96,13 @@ fn get(zone: &Zone, now_ms: Option<u64>) -> SiblingSet {
 }
 
 /// Returns the key's stored sibling set, as scans, parallel reads and exports receive it.
-fn scan(zone: &Zone, keys_only: bool, now_ms: Option<u64>) -> SiblingSet {
+fn scan(zone: &TestZone, keys_only: bool, now_ms: Option<u64>) -> SiblingSet {
     let scan = Query::Scan {
         shard: SHARD_PREFIX.shard,
         from: Bytes::new(),
         to: None,
         limit: 10,
-        filter: Filter::Live,
+        filter: ScanFilter::Live,
         keys_only,
     };
     let ReadResult::Page { mut keys, .. } = query(zone, &scan, now_ms) else {
@@ -119,11 +119,11 @@ fn visible(stored: &SiblingSet) -> Option<(Bytes, Option<u64>)> {
         !read.is_conflict() && !LWW.is_conflict(stored),
         "{stored:?}"
     );
-    let version = read.versions().into_iter().find(Version::is_live)?;
+    let version = read.versions().into_iter().find(GroupedVersion::is_live)?;
     Some((version.value()?, version.expires_at_ms()))
 }
 
-fn check_reads(zone: &Zone, now_ms: Option<u64>) {
+fn check_reads(zone: &TestZone, now_ms: Option<u64>) {
     let found = visible(&get(zone, now_ms));
     assert_eq!(visible(&scan(zone, false, now_ms)), found);
     let keys_only = scan(zone, true, now_ms);
@@ -137,11 +137,11 @@ fn check_reads(zone: &Zone, now_ms: Option<u64>) {
 
 /// Reads the key, and asserts that a transaction condition that expects the value read, or its
 /// absence, holds.
-fn check_comparison(zone: &Zone) {
+fn check_comparison(zone: &TestZone) {
     let key = bytes("k");
     let compare = match visible(&get(zone, None)) {
-        Some((value, _)) => Compare::Value { key, value },
-        None => Compare::Absent { key },
+        Some((value, _)) => TransactionComparison::Value { key, value },
+        None => TransactionComparison::Absent { key },
     };
     let validate = Query::Validate {
         shard: SHARD_PREFIX.shard,
@@ -151,7 +151,7 @@ fn check_comparison(zone: &Zone) {
 }
 
 /// Returns, for each watch event of the key, whether the event reports a value.
-fn watch_events(zone: &Zone) -> Vec<bool> {
+fn watch_events(zone: &TestZone) -> Vec<bool> {
     let group = zone.shard.group();
     let present = watch::current_position(&zone.engine, group)
         .unwrap()
@@ -160,7 +160,7 @@ fn watch_events(zone: &Zone) -> Vec<bool> {
         change: 0,
         ..present
     };
-    let limits = PageLimits {
+    let limits = WatchPageLimits {
         changes: u64::MAX,
         bytes: usize::MAX,
     };
@@ -168,7 +168,7 @@ fn watch_events(zone: &Zone) -> Vec<bool> {
         &zone.engine,
         group,
         start,
-        &Selection::Key(bytes("k")),
+        &WatchSelection::Key(bytes("k")),
         limits,
     );
     let WatchResult::Page { changes, .. } = page.unwrap() else {
@@ -189,16 +189,16 @@ proptest! {
         for (now_ms, (at, action)) in (10_000..).step_by(10).zip(steps) {
             zones[at].clock_ms = now_ms;
             match action {
-                Action::Write(content, ttl_ms) => {
+                ZoneAction::Write(content, ttl_ms) => {
                     let outcome = write(&mut zones[at], content, ttl_ms.map(|ttl_ms| now_ms + ttl_ms));
                     prop_assert_ne!(outcome, WriteOutcome::UpdateFailed(UpdateError::Conflict));
                 }
-                Action::Pull(from) => {
+                ZoneAction::Pull(from) => {
                     if let Ok([zone, source]) = zones.get_disjoint_mut([at, from]) {
                         zone.pull_all(source);
                     }
                 }
-                Action::Expire => expire(&mut zones[at], now_ms),
+                ZoneAction::Expire => expire(&mut zones[at], now_ms),
             }
             check_reads(&zones[at], None);
             check_reads(&zones[at], Some(now_ms));
@@ -214,7 +214,7 @@ proptest! {
 
 /// Makes two concurrent writes in two zones. Returns the zone of the later write, after it has
 /// received the earlier one.
-fn write_concurrently(level: FeatureLevel, writes: [(Content, Option<u64>); 2]) -> Zone {
+fn write_concurrently(level: FeatureLevel, writes: [(Content, Option<u64>); 2]) -> TestZone {
     let mut zones = lww_zones::<2>(level);
     for ((zone, clock_ms), (content, expires_at_ms)) in
         zones.iter_mut().zip([5_000, 6_000]).zip(writes)
@@ -227,7 +227,7 @@ fn write_concurrently(level: FeatureLevel, writes: [(Content, Option<u64>); 2]) 
     later
 }
 
-fn write_equal_values(level: FeatureLevel, expiries: [Option<u64>; 2]) -> Zone {
+fn write_equal_values(level: FeatureLevel, expiries: [Option<u64>; 2]) -> TestZone {
     write_concurrently(level, expiries.map(|expiry| (value("hello"), expiry)))
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn merge(zone: &mut Zone, from: &Zone, first: u64, count: usize) -> Applied {
+fn merge(zone: &mut TestZone, from: &TestZone, first: u64, count: usize) -> EntryResults {
     let incarnation = from.meta().incarnation;
     let effects = from
         .outbox(incarnation, first - 1)
@@ -16,8 +16,8 @@ fn merge(zone: &mut Zone, from: &Zone, first: u64, count: usize) -> Applied {
     }])
 }
 
-fn receiver_and_source() -> (Zone, Zone) {
-    let (a, mut b) = (Zone::new(1), Zone::new(2));
+fn receiver_and_source() -> (TestZone, TestZone) {
+    let (a, mut b) = (TestZone::new(1), TestZone::new(2));
     for n in 1..=5 {
         b.put(&format!("k{n}"), &n.to_string());
     }
@@ -37,11 +37,11 @@ fn merge_skips_received_effects_and_applies_the_rest() {
             .collect::<Vec<_>>(),
         [4]
     );
-    assert_eq!(applied.rewind, []);
+    assert_eq!(applied.rewind_incarnations, []);
     assert_eq!(a.received().get(incarnation(2)), 4);
     assert_eq!(
         merge(&mut a, &b, 1, 4),
-        Applied::default(),
+        EntryResults::default(),
         "nothing new, nothing done"
     );
     assert_eq!(
@@ -58,9 +58,9 @@ fn merge_after_a_gap_has_no_effect_and_requests_a_rewind() {
     let applied = merge(&mut a, &b, 3, 2);
     assert_eq!(
         applied,
-        Applied {
-            rewind: vec![incarnation(2)],
-            ..Applied::default()
+        EntryResults {
+            rewind_incarnations: vec![incarnation(2)],
+            ..EntryResults::default()
         }
     );
     assert_eq!(a.received().get(incarnation(2)), 1);
@@ -83,7 +83,7 @@ fn merge_ignores_own_effects_and_sequence_number_zero() {
             first,
             effects: effects.clone(),
         };
-        assert_eq!(a.apply(vec![merge]), Applied::default());
+        assert_eq!(a.apply(vec![merge]), EntryResults::default());
         assert_eq!(*a.received(), before);
     }
 }
@@ -91,7 +91,7 @@ fn merge_ignores_own_effects_and_sequence_number_zero() {
 #[test]
 fn merged_effects_are_relayed_unchanged() {
     let (mut a, b) = receiver_and_source();
-    let mut c = Zone::new(3);
+    let mut c = TestZone::new(3);
     a.pull_all(&b);
     c.pull_all(&a);
     assert_eq!(c.outbox(incarnation(2), 0), b.outbox(incarnation(2), 0));
@@ -100,7 +100,7 @@ fn merged_effects_are_relayed_unchanged() {
 
 #[test]
 fn effects_of_different_zones_can_be_merged_in_any_order() {
-    let (mut a, mut b, mut c) = (Zone::new(1), Zone::new(2), Zone::new(3));
+    let (mut a, mut b, mut c) = (TestZone::new(1), TestZone::new(2), TestZone::new(3));
     a.put("k", "a");
     b.pull_all(&a);
     b.put("k", "b");
@@ -114,14 +114,14 @@ fn effects_of_different_zones_can_be_merged_in_any_order() {
 
 #[test]
 fn injected_bug_loses_a_sibling_in_a_merge() {
-    let mut b = Zone::new(2);
+    let mut b = TestZone::new(2);
     b.put("k", "b");
     let bug = InjectedBugs {
         lose_sibling_in_merge: BugSwitch::ON,
         ..InjectedBugs::default()
     };
     for (injected_bugs, siblings) in [(InjectedBugs::default(), 2), (bug, 1)] {
-        let mut a = Zone::with_injected_bugs(1, injected_bugs);
+        let mut a = TestZone::with_injected_bugs(1, injected_bugs);
         a.put("k", "a");
         a.pull_all(&b);
         assert_eq!(a.values("k").len(), siblings);

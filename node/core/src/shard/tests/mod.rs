@@ -35,15 +35,15 @@ use meridian_storage::{Durability, Engine, MemoryEngine};
 use super::cleanup::tombstone_gc::{self, GcReport, StabilityTracker};
 use super::records::versions;
 use super::replication::{anti_entropy, outbox};
-use super::{Applied, Shard, load_meta};
-use crate::api::write::{Effect, Waiter, WriteIntent};
+use super::{EntryResults, Shard, load_meta};
+use crate::api::write::{Effect, ProposalWaiter, WriteIntent};
 use crate::config::{BugSwitch, InjectedBugs};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
-use crate::log::command::{Command, JoinAtOp, Op, WriteOp, WriteOutcome};
+use crate::log::command::{AntiEntropyJoinAtOp, Command, Op, WriteOp, WriteOutcome};
 use crate::store::keys::ShardPrefix;
 use crate::store::meta::ShardMeta;
-use crate::store::workspace::Workspace;
+use crate::store::workspace::WriteWorkspace;
 
 const SHARD_PREFIX: ShardPrefix = ShardPrefix {
     keyspace: KeyspaceId(1),
@@ -63,7 +63,7 @@ fn value(text: &str) -> Content {
 }
 
 /// One zone's copy of the shard under test, with the index of its last log entry.
-struct Zone {
+struct TestZone {
     engine: MemoryEngine,
     shard: Shard,
     index: u64,
@@ -82,7 +82,7 @@ struct Zone {
     agreed_ms: Option<u64>,
 }
 
-impl Zone {
+impl TestZone {
     fn new(zone: u16) -> Self {
         Self::with_injected_bugs(zone, InjectedBugs::default())
     }
@@ -130,8 +130,8 @@ impl Zone {
     ///
     /// Then asserts that the stored metadata equals the in-memory metadata. At every feature level,
     /// a restart must recover all metadata that the shard depends on.
-    fn run_turn<T>(&mut self, action: impl FnOnce(&mut Shard, &mut Workspace<'_>) -> T) -> T {
-        let mut work = Workspace::new(&self.engine, false);
+    fn run_turn<T>(&mut self, action: impl FnOnce(&mut Shard, &mut WriteWorkspace<'_>) -> T) -> T {
+        let mut work = WriteWorkspace::new(&self.engine, false);
         let result = action(&mut self.shard, &mut work);
         self.shard.save(&mut work);
         let batch = work.into_batch();
@@ -143,7 +143,7 @@ impl Zone {
         result
     }
 
-    fn try_apply(&mut self, ops: Vec<Op>) -> Result<Applied, Error> {
+    fn try_apply(&mut self, ops: Vec<Op>) -> Result<EntryResults, Error> {
         self.index += 1;
         self.clock_ms = self.clock_ms.max(1_000 + self.index);
         let command = Command {
@@ -156,7 +156,7 @@ impl Zone {
         self.run_turn(|shard, work| shard.apply(index, command, work))
     }
 
-    fn apply(&mut self, ops: Vec<Op>) -> Applied {
+    fn apply(&mut self, ops: Vec<Op>) -> EntryResults {
         self.try_apply(ops).unwrap()
     }
 
@@ -182,7 +182,7 @@ impl Zone {
             intent,
             op_id,
             expires_at_ms: None,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         };
         let mut applied = self.apply(vec![Op::Write(op)]);
         assert_eq!(applied.outcomes.len(), 1);
@@ -265,7 +265,7 @@ impl Zone {
 
     /// Replicates from `from` the writes of `incarnation` (the id under which a zone numbers its
     /// writes) that this zone has not received.
-    fn pull(&mut self, from: &Self, incarnation: Incarnation) -> Applied {
+    fn pull(&mut self, from: &Self, incarnation: Incarnation) -> EntryResults {
         let after = self.received().get(incarnation);
         let effects = from.outbox(incarnation, after);
         self.peer_received
@@ -324,7 +324,7 @@ impl Zone {
                         to,
                         states,
                     },
-                    Some(revive_after_ms) => Op::AntiEntropyJoinAt(Box::new(JoinAtOp {
+                    Some(revive_after_ms) => Op::AntiEntropyJoinAt(Box::new(AntiEntropyJoinAtOp {
                         expires_after_ms: revive_after_ms,
                         snapshot,
                         from,
@@ -406,7 +406,7 @@ impl Zone {
 }
 
 /// Replicates the writes of every zone to all other zones.
-fn replicate(zones: &mut [Zone]) {
+fn replicate(zones: &mut [TestZone]) {
     for _ in 0..2 {
         for to in 0..zones.len() {
             for from in 0..zones.len() {

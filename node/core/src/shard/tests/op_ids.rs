@@ -1,19 +1,19 @@
 //! Tests that op ids (idempotency keys) make a retried operation take effect at most once.
 
 use super::*;
-use crate::shard::op_ids::{EvictionLimits, plan_eviction};
+use crate::shard::op_ids::{OpIdEvictionLimits, plan_eviction};
 use crate::shard::replication::anti_entropy::{decode_op_id, read_op_ids};
 
 /// Returns limits that evict all but the newest `op_ids` op ids, however recent the others are.
-const fn retain_at_most(op_ids: u64) -> EvictionLimits {
-    EvictionLimits {
+const fn retain_at_most(op_ids: u64) -> OpIdEvictionLimits {
+    OpIdEvictionLimits {
         max_retained: op_ids,
         settled_through: u64::MAX,
         aged_through: 0,
     }
 }
 
-fn evict(zone: &mut Zone, limits: EvictionLimits) -> bool {
+fn evict(zone: &mut TestZone, limits: OpIdEvictionLimits) -> bool {
     let op = plan_eviction(&zone.engine, zone.meta(), zone.shard.group(), limits).unwrap();
     let has_evicted = op.is_some();
     zone.apply(op.into_iter().collect());
@@ -22,7 +22,7 @@ fn evict(zone: &mut Zone, limits: EvictionLimits) -> bool {
 
 #[test]
 fn retry_returns_the_result_of_the_first_attempt() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     let first = zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     let WriteOutcome::Written {
@@ -51,7 +51,7 @@ fn retry_returns_the_result_of_the_first_attempt() {
 
 #[test]
 fn retry_within_one_entry_takes_effect_once() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     let op = Op::Write(WriteOp {
         key: bytes("k"),
@@ -59,7 +59,7 @@ fn retry_within_one_entry_takes_effect_once() {
         intent: WriteIntent::Blind,
         op_id,
         expires_at_ms: None,
-        waiter: Waiter::default(),
+        waiter: ProposalWaiter::default(),
     });
     let applied = zone.apply(vec![op.clone(), op]);
     let repeats: Vec<_> = applied
@@ -72,7 +72,7 @@ fn retry_within_one_entry_takes_effect_once() {
 
 #[test]
 fn op_id_reused_for_another_key_is_rejected() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     assert_eq!(
@@ -84,7 +84,7 @@ fn op_id_reused_for_another_key_is_rejected() {
 
 #[test]
 fn retry_in_a_zone_that_has_merged_the_first_attempt_has_no_effect() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     let op_id = a.new_op_id();
     let first = a.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     b.pull_all(&a);
@@ -105,7 +105,7 @@ fn retry_in_a_zone_that_has_merged_the_first_attempt_has_no_effect() {
 
 #[test]
 fn attempts_applied_in_two_zones_count_as_one_version() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     let op_id = a.new_op_id();
     a.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     b.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
@@ -126,7 +126,7 @@ fn attempts_applied_in_two_zones_count_as_one_version() {
 
 #[test]
 fn oldest_op_ids_over_the_limit_are_evicted_and_raise_the_floor() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let ids: Vec<_> = (0..10)
         .map(|_| {
             let op_id = zone.new_op_id();
@@ -158,9 +158,9 @@ fn oldest_op_ids_over_the_limit_are_evicted_and_raise_the_floor() {
 
 #[test]
 fn op_ids_are_evicted_by_age_regardless_of_log_timestamps() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("k", "1");
-    let aged = |aged_through| EvictionLimits {
+    let aged = |aged_through| OpIdEvictionLimits {
         aged_through,
         ..retain_at_most(100)
     };
@@ -174,12 +174,12 @@ fn op_ids_are_evicted_by_age_regardless_of_log_timestamps() {
 
 #[test]
 fn recently_applied_op_ids_are_retained_even_over_the_limit() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     for _ in 0..10 {
         zone.put("k", "1");
     }
     let settled_through = zone.meta().applied - 3;
-    let limits = EvictionLimits {
+    let limits = OpIdEvictionLimits {
         settled_through,
         ..retain_at_most(0)
     };
@@ -190,7 +190,7 @@ fn recently_applied_op_ids_are_retained_even_over_the_limit() {
 
 #[test]
 fn max_op_id_time_covers_retained_and_evicted_op_ids_after_a_restart() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let ahead = OpId {
         stamp_ms: 86_400_000,
         id: 1,
@@ -205,7 +205,7 @@ fn max_op_id_time_covers_retained_and_evicted_op_ids_after_a_restart() {
 
 #[test]
 fn eviction_raises_the_floor_even_if_it_specifies_none() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     zone.apply(vec![Op::EvictOpIds {
@@ -223,7 +223,7 @@ fn eviction_raises_the_floor_even_if_it_specifies_none() {
 
 #[test]
 fn injected_bug_loses_op_ids_on_restart() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     zone.restart(InjectedBugs {
@@ -245,7 +245,7 @@ fn injected_bug_loses_op_ids_on_restart() {
 
 #[test]
 fn anti_entropy_transfers_the_op_ids_of_replaced_versions() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     let op_id = b.new_op_id();
     let first = b.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     let WriteOutcome::Written { dot, .. } = first else {
@@ -266,7 +266,7 @@ fn anti_entropy_transfers_the_op_ids_of_replaced_versions() {
 
 #[test]
 fn anti_entropy_adopts_the_op_id_floor_of_the_source() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     let op_id = b.new_op_id();
     b.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     for n in 0..10 {
@@ -281,7 +281,7 @@ fn anti_entropy_adopts_the_op_id_floor_of_the_source() {
 
 #[test]
 fn malformed_op_id_records_are_skipped() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let snapshot = VersionVector::new();
     let damaged = (bytes("id"), bytes("record"));
     zone.apply(vec![
@@ -300,7 +300,7 @@ fn malformed_op_id_records_are_skipped() {
 
 #[test]
 fn op_id_pages_can_resume_in_the_middle_of_an_entry() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let ids: Vec<OpId> = (0..10).map(|_| zone.new_op_id()).collect();
     for chunk in ids.chunks(4) {
         let writes = chunk.iter().map(|op_id| {
@@ -310,7 +310,7 @@ fn op_id_pages_can_resume_in_the_middle_of_an_entry() {
                 intent: WriteIntent::Blind,
                 op_id: *op_id,
                 expires_at_ms: None,
-                waiter: Waiter::default(),
+                waiter: ProposalWaiter::default(),
             })
         });
         zone.apply(writes.collect());
@@ -341,7 +341,7 @@ fn op_id_pages_can_resume_in_the_middle_of_an_entry() {
 
 #[test]
 fn retry_is_recognized_by_its_id_regardless_of_its_timestamp() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     let later = OpId {
@@ -364,16 +364,16 @@ fn index_false_positive_within_the_same_entry_is_treated_as_a_new_op_id() {
             intent: WriteIntent::Blind,
             op_id: OpId { stamp_ms: 1, id },
             expires_at_ms: None,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         })
     };
     let ids = 0..1_000_u128;
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.apply(ids.clone().map(write).collect());
     let index = &zone.shard.op_index;
     let colliding = (1_000..10_000_000).find(|id| index.candidates(*id).next().is_some());
     let colliding = colliding.expect("some id looks like another");
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let applied = zone.apply(ids.chain([colliding]).map(write).collect());
     assert_eq!(applied.effects.len(), 1_001);
 }

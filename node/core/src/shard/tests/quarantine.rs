@@ -17,20 +17,20 @@ struct StoreCopy {
     index: u64,
 }
 
-fn copy_store(zone: &Zone) -> StoreCopy {
+fn copy_store(zone: &TestZone) -> StoreCopy {
     StoreCopy {
         engine: zone.engine.fork(),
         index: zone.index,
     }
 }
 
-fn restore_store(zone: &mut Zone, copy: &StoreCopy) {
+fn restore_store(zone: &mut TestZone, copy: &StoreCopy) {
     zone.engine = copy.engine.fork();
     zone.index = copy.index;
     zone.restart(InjectedBugs::default());
 }
 
-fn enter_quarantine(zone: &mut Zone, resume: u64) {
+fn enter_quarantine(zone: &mut TestZone, resume: u64) {
     let incarnation = zone.meta().incarnation;
     zone.apply(vec![Op::Quarantine {
         incarnation,
@@ -39,7 +39,7 @@ fn enter_quarantine(zone: &mut Zone, resume: u64) {
     assert_eq!(zone.meta().quarantined, Some(resume));
 }
 
-fn switch_incarnation(zone: &mut Zone, new: Incarnation) -> Applied {
+fn switch_incarnation(zone: &mut TestZone, new: Incarnation) -> EntryResults {
     let old = zone.meta().incarnation;
     zone.apply(vec![Op::TakeIncarnation { old, new }])
 }
@@ -48,8 +48,8 @@ fn switch_incarnation(zone: &mut Zone, new: Incarnation) -> Applied {
 ///
 /// Zone 1 makes two writes that both other zones receive, and is then copied. It makes two more
 /// writes that only zone 3 receives, and is then restored from the copy.
-fn zones_after_restore() -> [Zone; 3] {
-    let (mut a, mut b, mut c) = (Zone::new(1), Zone::new(2), Zone::new(3));
+fn zones_after_restore() -> [TestZone; 3] {
+    let (mut a, mut b, mut c) = (TestZone::new(1), TestZone::new(2), TestZone::new(3));
     a.put("both", "1");
     b.put("foreign", "b");
     a.pull_all(&b);
@@ -63,7 +63,7 @@ fn zones_after_restore() -> [Zone; 3] {
     [a, b, c]
 }
 
-fn converge_and_check(mut zones: [Zone; 3], keys: &[&str]) -> [Zone; 3] {
+fn converge_and_check(mut zones: [TestZone; 3], keys: &[&str]) -> [TestZone; 3] {
     replicate(&mut zones);
     let [a, b, c] = &zones;
     for key in keys {
@@ -88,7 +88,7 @@ fn converge_and_check(mut zones: [Zone; 3], keys: &[&str]) -> [Zone; 3] {
 
 /// Asserts that the outbox (the replication backlog) contains exactly the received writes that have
 /// not been trimmed, and that its byte totals are consistent.
-fn check_outbox(zone: &Zone) {
+fn check_outbox(zone: &TestZone) {
     let meta = zone.meta();
     let mut bytes = 0;
     for (incarnation, received) in meta.received.iter() {

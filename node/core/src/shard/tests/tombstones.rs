@@ -3,8 +3,8 @@
 
 use super::*;
 
-fn zones_with_unreplicated_delete() -> (Zone, Zone) {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+fn zones_with_unreplicated_delete() -> (TestZone, TestZone) {
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     a.put("k", "1");
     b.pull_all(&a);
     a.delete("k");
@@ -26,7 +26,7 @@ fn tombstone_is_kept_until_every_zone_is_known_to_have_it() {
 #[test]
 fn old_effects_do_not_resurrect_a_dropped_key() {
     let (mut a, mut b) = zones_with_unreplicated_delete();
-    let mut c = Zone::new(3);
+    let mut c = TestZone::new(3);
     b.pull_all(&a);
     c.pull_all(&b);
     for from in [&b, &c] {
@@ -104,7 +104,7 @@ fn write_with_a_stale_context_replaces_a_tombstone_without_live_siblings() {
 
 #[test]
 fn tombstone_whose_context_covers_unreceived_writes_is_kept() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     let (_, ahead) = b.put("k", "b");
     let (dot, _) = a.write_ok("k", Content::Tombstone, WriteIntent::Context(ahead));
     a.apply(vec![Op::DropTombstones {
@@ -124,7 +124,7 @@ fn tombstone_whose_context_covers_unreceived_writes_is_kept() {
 
 #[test]
 fn tombstone_drop_with_wrong_dots_or_a_live_key_has_no_effect() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let (live, _) = zone.put("live", "1");
     let (dead, _) = zone.delete("dead");
     let key_with_dots = |key: &str, dots: &[Dot]| (bytes(key), dots.to_vec());

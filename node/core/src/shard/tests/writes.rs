@@ -1,13 +1,13 @@
 //! Tests of applying a client's puts and deletes.
 
 use super::*;
-use crate::api::write::SiblingOverflow;
+use crate::api::write::KeyLimitExceeded;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::limits::{SIBLINGS_MAX, VALUE_SIZE_BYTES_MAX};
 
 #[test]
 fn blind_write_replaces_the_current_version() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("k", "1");
     let (dot, context) = zone.put("k", "2");
     assert_eq!(dot.counter, 2);
@@ -19,7 +19,7 @@ fn blind_write_replaces_the_current_version() {
 
 #[test]
 fn write_with_a_stale_context_creates_a_sibling_and_a_conflict() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let (_, first) = zone.put("k", "1");
     zone.put("k", "2");
     zone.write_ok("k", value("3"), WriteIntent::Context(first));
@@ -35,7 +35,7 @@ fn write_with_a_stale_context_creates_a_sibling_and_a_conflict() {
 
 #[test]
 fn returned_context_does_not_cover_versions_the_writer_has_not_read() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let (_, first) = zone.put("k", "1");
     zone.put("k", "2");
     let (_, own) = zone.write_ok("k", value("3"), WriteIntent::Context(first));
@@ -45,7 +45,7 @@ fn returned_context_does_not_cover_versions_the_writer_has_not_read() {
 
 #[test]
 fn blind_write_in_a_conflict_replaces_only_the_newest_sibling_of_its_zone() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     a.put("k", "a1");
     b.put("k", "b1");
     a.pull_all(&b);
@@ -57,7 +57,7 @@ fn blind_write_in_a_conflict_replaces_only_the_newest_sibling_of_its_zone() {
 
 #[test]
 fn delete_concurrent_with_a_put_is_kept_as_a_conflicting_sibling() {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     a.delete("k");
     b.put("k", "b1");
     a.pull_all(&b);
@@ -71,7 +71,7 @@ fn delete_concurrent_with_a_put_is_kept_as_a_conflicting_sibling() {
 
 #[test]
 fn if_absent_holds_only_for_a_missing_or_deleted_key() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.write_ok("k", value("1"), WriteIntent::IfAbsent);
     let rejected = zone.write("k", value("2"), WriteIntent::IfAbsent);
     assert_eq!(
@@ -92,7 +92,7 @@ fn if_absent_holds_only_for_a_missing_or_deleted_key() {
 
 #[test]
 fn if_context_requires_a_context_that_covers_every_sibling() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let (_, first) = zone.put("k", "1");
     zone.write_ok("k", value("2"), WriteIntent::IfContext(first.clone()));
     let rejected = zone.write("k", value("3"), WriteIntent::IfContext(first));
@@ -105,7 +105,7 @@ fn if_context_requires_a_context_that_covers_every_sibling() {
 
 #[test]
 fn if_context_fails_after_the_version_was_deleted_and_collected() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let (_, read) = zone.put("k", "1");
     zone.delete("k");
     assert_eq!(zone.run_gc(&[1]), 1);
@@ -123,7 +123,7 @@ fn if_context_fails_after_the_version_was_deleted_and_collected() {
 
 #[test]
 fn sibling_limit_rejects_a_new_sibling_but_allows_a_replacement() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     for n in 0..SIBLINGS_MAX {
         zone.write_ok(
             "k",
@@ -134,7 +134,7 @@ fn sibling_limit_rejects_a_new_sibling_but_allows_a_replacement() {
     let rejected = zone.write("k", value("x"), WriteIntent::Context(CausalContext::new()));
     assert_eq!(
         rejected,
-        WriteOutcome::SiblingOverflow(SiblingOverflow::Number(SIBLINGS_MAX))
+        WriteOutcome::SiblingOverflow(KeyLimitExceeded::SiblingCount(SIBLINGS_MAX))
     );
     zone.put("k", "y");
     assert_eq!(zone.sibling_set("k").siblings().len(), SIBLINGS_MAX);
@@ -142,7 +142,7 @@ fn sibling_limit_rejects_a_new_sibling_but_allows_a_replacement() {
 
 #[test]
 fn reapplying_an_entry_has_no_effect() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("k", "1");
     let before = zone.meta().clone();
     let op = Op::TrimOutbox {
@@ -153,11 +153,11 @@ fn reapplying_an_entry_has_no_effect() {
         agreed_ms: None,
         ops: vec![op],
     };
-    let mut work = Workspace::new(&zone.engine, false);
+    let mut work = WriteWorkspace::new(&zone.engine, false);
     for index in 0..=zone.index {
         assert_eq!(
             zone.shard.apply(index, command.clone(), &mut work),
-            Ok(Applied::default())
+            Ok(EntryResults::default())
         );
     }
     assert!(work.is_empty());
@@ -166,7 +166,7 @@ fn reapplying_an_entry_has_no_effect() {
 
 #[test]
 fn empty_entry_only_advances_the_applied_index() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("k", "1");
     let before = zone.meta().clone();
     zone.shard.apply_empty(9);
@@ -181,14 +181,15 @@ fn empty_entry_only_advances_the_applied_index() {
 
 #[test]
 fn outbox_size_and_backlog_are_computed_without_a_scan() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let own = incarnation(1);
     let group = zone.shard.group();
     for n in 0..5 {
         zone.put("k", &n.to_string());
     }
-    let backlog =
-        |zone: &Zone, acked| outbox::backlog(&zone.engine, zone.meta(), group, own, acked).unwrap();
+    let backlog = |zone: &TestZone, acked| {
+        outbox::backlog(&zone.engine, zone.meta(), group, own, acked).unwrap()
+    };
     let (entries, bytes, oldest) = backlog(&zone, 0);
     assert_eq!(
         (entries, bytes, oldest),
@@ -229,7 +230,7 @@ fn outbox_size_and_backlog_are_computed_without_a_scan() {
 
 #[test]
 fn outbox_read_respects_the_byte_limit_but_returns_at_least_one_effect() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     for n in 0..4 {
         zone.put("k", &format!("{n:0>100}"));
     }
@@ -242,8 +243,8 @@ fn outbox_read_respects_the_byte_limit_but_returns_at_least_one_effect() {
 }
 
 /// Returns a zone at the feature level `level` in which one key has two siblings of 1 MiB each.
-fn zone_with_large_siblings(level: FeatureLevel) -> Zone {
-    let mut zone = Zone::new(1);
+fn zone_with_large_siblings(level: FeatureLevel) -> TestZone {
+    let mut zone = TestZone::new(1);
     zone.apply(vec![Op::RaiseLevel { level }]);
     for _ in 0..2 {
         add_large_sibling(&mut zone);
@@ -251,7 +252,7 @@ fn zone_with_large_siblings(level: FeatureLevel) -> Zone {
     zone
 }
 
-fn add_large_sibling(zone: &mut Zone) -> WriteOutcome {
+fn add_large_sibling(zone: &mut TestZone) -> WriteOutcome {
     let large = Content::Value(vec![7; VALUE_SIZE_BYTES_MAX].into());
     zone.write("k", large, WriteIntent::Context(CausalContext::new()))
 }
@@ -260,7 +261,8 @@ fn add_large_sibling(zone: &mut Zone) -> WriteOutcome {
 fn sibling_size_limit_rejects_a_growing_write_but_allows_a_shrinking_one() {
     let mut zone = zone_with_large_siblings(FeatureLevel::SIBLING_BYTES);
     add_large_sibling(&mut zone);
-    let overflow = WriteOutcome::SiblingOverflow(SiblingOverflow::Bytes(4 * VALUE_SIZE_BYTES_MAX));
+    let overflow =
+        WriteOutcome::SiblingOverflow(KeyLimitExceeded::SiblingBytes(4 * VALUE_SIZE_BYTES_MAX));
     assert_eq!(add_large_sibling(&mut zone), overflow);
     zone.put("k", "small");
     assert_eq!(zone.sibling_set("k").siblings().len(), 3);
@@ -280,8 +282,8 @@ fn sibling_size_is_unlimited_below_the_sibling_bytes_feature_level() {
 
 /// Returns the first of two zones that concurrently wrote the same value to a key, after it has
 /// received the other zone's write.
-fn zone_with_equal_siblings(level: FeatureLevel) -> Zone {
-    let (mut a, mut b) = (Zone::new(1), Zone::new(2));
+fn zone_with_equal_siblings(level: FeatureLevel) -> TestZone {
+    let (mut a, mut b) = (TestZone::new(1), TestZone::new(2));
     a.apply(vec![Op::RaiseLevel { level }]);
     a.put("k", "same");
     b.put("k", "same");
@@ -312,7 +314,7 @@ fn plain_write_replaces_only_the_local_sibling_below_the_equal_siblings_feature_
 
 #[test]
 fn raising_to_an_unknown_feature_level_fails() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let level = FeatureLevel(FeatureLevel::NEWEST.0 + 1);
     assert!(zone.try_apply(vec![Op::RaiseLevel { level }]).is_err());
 }

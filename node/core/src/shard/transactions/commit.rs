@@ -22,18 +22,18 @@ use meridian_storage::Read;
 use crate::api::internal::InternalResponse;
 use crate::api::request::Response;
 use crate::api::transaction::{
-    Action, ActionResult, Compare, TransactionId, TransactionPart, TransactionResult, TxnDecision,
-    Vote,
+    ActionResult, PrepareVote, TransactionAction, TransactionComparison, TransactionId,
+    TransactionPart, TransactionResult, TxnDecision,
 };
 use crate::api::write::Effect;
 use crate::error::Error;
-use crate::limits::PREPARED_MAX;
+use crate::limits::PREPARED_TRANSACTIONS_MAX;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
-use crate::shard::applier::{Applier, KeyState};
+use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::records::damaged_values::needs_value;
 use crate::shard::transactions::conditions;
 use crate::store::keys::{ConflictKey, DecisionKey, IntentKey, OpIdRecord, VersionKey};
-use crate::store::txn_records::{CommitDecision, Intent, IntentWrite};
+use crate::store::txn_records::{CommitDecision, IntentWrite, TransactionIntent};
 
 /// The marker that shows that a transaction ran its `then` branch, as `OTHERWISE_MARK` does for the
 /// other branch. It takes the place of the key hash in the record that deduplicates retries by op
@@ -52,7 +52,7 @@ pub(in crate::shard) const fn is_transaction(record: &OpIdRecord) -> bool {
 /// The outcome of this shard's part of a two-phase commit, with the records that it wrote. Read
 /// snapshots (views) that were opened while the part was still prepared need it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ResolvedPart {
+pub struct ResolvedTxnPart {
     /// The id of the transaction attempt.
     pub id: TransactionId,
     /// Whether the attempt committed or aborted.
@@ -64,7 +64,7 @@ pub struct ResolvedPart {
 
 /// The writes of a transaction branch whose conditions hold. Each keeps the sibling set that was
 /// loaded to check it, if that set is small, so that it is not loaded again.
-type WritePlan = Vec<(IntentWrite, Option<KeyState>)>;
+type WritePlan = Vec<(IntentWrite, Option<LoadedKey>)>;
 
 /// The size of the largest record that stays in memory between checking a transaction's write and
 /// applying it. It is limited because a transaction may replace thousands of large values.
@@ -115,7 +115,7 @@ impl Applier<'_, '_, '_> {
         Ok(())
     }
 
-    fn try_prepare(&mut self, op: &PrepareOp) -> Result<Result<Vote, Error>, Error> {
+    fn try_prepare(&mut self, op: &PrepareOp) -> Result<Result<PrepareVote, Error>, Error> {
         let store_key = IntentKey::encode(self.prefix, op.id);
         if let Some(record) = self.get(&store_key)? {
             let (_, intent) = IntentKey::decode_record(&store_key, &record)?;
@@ -138,7 +138,7 @@ impl Applier<'_, '_, '_> {
             (Ok(then), Ok(otherwise)) => (then, otherwise),
             (Err(error), _) | (_, Err(error)) => return Ok(Err(error)),
         };
-        let intent = Intent {
+        let intent = TransactionIntent {
             stamp_ms: op.op_id.stamp_ms,
             tag: op.op_id.id,
             anchor: op.anchor,
@@ -161,7 +161,7 @@ impl Applier<'_, '_, '_> {
     /// content, because too many transactions are prepared or because its prepare request arrived
     /// too late.
     fn prepare_rejection(&self, op: &PrepareOp) -> Result<Option<Error>, Error> {
-        if self.locks.prepared().len() >= PREPARED_MAX {
+        if self.locks.prepared().len() >= PREPARED_TRANSACTIONS_MAX {
             let what = "the table of prepared transactions".to_owned();
             return Ok(Some(Error::Overloaded { what }));
         }
@@ -175,11 +175,11 @@ impl Applier<'_, '_, '_> {
         Ok(is_late.then(|| conflict_error("the prepare request of the two-phase commit arrived after the transaction had ended")))
     }
 
-    fn build_vote(&self, intent: &Intent) -> Result<Vote, Error> {
+    fn build_vote(&self, intent: &TransactionIntent) -> Result<PrepareVote, Error> {
         let read = |keys: &[Bytes]| -> Result<Vec<SiblingSet>, Error> {
             keys.iter().map(|key| self.read_key(key)).collect()
         };
-        Ok(Vote {
+        Ok(PrepareVote {
             holds: intent.comparisons_hold,
             then: read(&intent.then_reads)?,
             otherwise: read(&intent.otherwise_reads)?,
@@ -253,7 +253,7 @@ impl Applier<'_, '_, '_> {
                 }
                 TxnDecision::Aborted => Vec::new(),
             };
-            self.applied.resolved.push(ResolvedPart {
+            self.applied.resolved_parts.push(ResolvedTxnPart {
                 id: op.id,
                 verdict: op.verdict,
                 records,
@@ -268,7 +268,7 @@ impl Applier<'_, '_, '_> {
     fn commit_intent(
         &mut self,
         id: TransactionId,
-        intent: &Intent,
+        intent: &TransactionIntent,
         succeeded: bool,
     ) -> Result<Vec<(Bytes, Option<Bytes>)>, Error> {
         let writes = intent.writes(succeeded).iter();
@@ -407,7 +407,7 @@ impl Applier<'_, '_, '_> {
         };
         for comparison in &part.compare {
             if self.injected_bugs.skip_range_validation.is_on()
-                && matches!(comparison, Compare::RangeUnchanged { .. })
+                && matches!(comparison, TransactionComparison::RangeUnchanged { .. })
             {
                 continue;
             }
@@ -427,10 +427,10 @@ impl Applier<'_, '_, '_> {
     /// Checks the writes of a transaction's `then` or `otherwise` branch, and determines the
     /// versions that each replaces. The inner result is an error if one of the writes is rejected,
     /// for example because its condition fails.
-    fn plan_branch(&self, branch: &[Action]) -> Result<Result<WritePlan, Error>, Error> {
+    fn plan_branch(&self, branch: &[TransactionAction]) -> Result<Result<WritePlan, Error>, Error> {
         let mut plan = WritePlan::new();
         for action in branch {
-            let Action::Write {
+            let TransactionAction::Write {
                 key,
                 content,
                 intent,
@@ -472,7 +472,11 @@ impl Applier<'_, '_, '_> {
         self.key_reader().load(key)
     }
 
-    fn read_branch(&self, branch: &[Action], plan: &WritePlan) -> Result<Vec<SiblingSet>, Error> {
+    fn read_branch(
+        &self,
+        branch: &[TransactionAction],
+        plan: &WritePlan,
+    ) -> Result<Vec<SiblingSet>, Error> {
         let read = |key: &Bytes| match plan.iter().find(|(write, _)| write.key == *key) {
             Some((_, Some(state))) if state.subkeys.is_none() && state.damaged.is_empty() => {
                 Ok(state.set.clone())
@@ -484,7 +488,7 @@ impl Applier<'_, '_, '_> {
 
     /// Loads the sibling set that `write` changes. A delete does not read the value that it
     /// replaces.
-    fn load_for_write(&self, write: &IntentWrite) -> Result<KeyState, Error> {
+    fn load_for_write(&self, write: &IntentWrite) -> Result<LoadedKey, Error> {
         if write.content == Content::Tombstone
             && let Some(state) = self.load_key_without_value(&write.key)?
             && state
@@ -521,7 +525,7 @@ impl Applier<'_, '_, '_> {
             if write.content == Content::SetExpiry {
                 self.require_values(&state)?;
             }
-            let replaced = self.with_dropped(write.replaced, &state.set);
+            let replaced = self.extend_to_tombstones(write.replaced, &state.set);
             let effect = Effect {
                 transaction: Some(tag),
                 ..self.build_effect(
@@ -543,7 +547,7 @@ impl Applier<'_, '_, '_> {
 /// Combines the read and write results of the transaction branch that ran, in the order of its
 /// actions.
 pub(crate) fn action_results(
-    branch: &[Action],
+    branch: &[TransactionAction],
     reads: impl IntoIterator<Item = SiblingSet>,
     writes: impl IntoIterator<Item = Option<(Dot, CausalContext)>>,
 ) -> Vec<ActionResult> {
@@ -551,8 +555,8 @@ pub(crate) fn action_results(
     branch
         .iter()
         .map(|action| match action {
-            Action::Get { .. } => ActionResult::Read(reads.next().unwrap_or_default()),
-            Action::Write { .. } => ActionResult::Written(writes.next().flatten()),
+            TransactionAction::Get { .. } => ActionResult::Read(reads.next().unwrap_or_default()),
+            TransactionAction::Write { .. } => ActionResult::Written(writes.next().flatten()),
         })
         .collect()
 }
@@ -567,7 +571,7 @@ fn conflict_error(reason: &str) -> Error {
     }
 }
 
-fn keys_to_get(branch: &[Action]) -> Vec<Bytes> {
+fn keys_to_get(branch: &[TransactionAction]) -> Vec<Bytes> {
     branch
         .iter()
         .filter(|action| !action.is_write())
@@ -576,7 +580,11 @@ fn keys_to_get(branch: &[Action]) -> Vec<Bytes> {
 }
 
 fn keys_to_read_lock(part: &TransactionPart) -> Vec<Bytes> {
-    let compared = part.compare.iter().filter_map(Compare::key).cloned();
+    let compared = part
+        .compare
+        .iter()
+        .filter_map(TransactionComparison::key)
+        .cloned();
     compared
         .chain(keys_to_get(&part.then))
         .chain(keys_to_get(&part.otherwise))
@@ -587,12 +595,14 @@ fn compared_ranges(part: &TransactionPart) -> Vec<(Bytes, Bytes)> {
     part.compare
         .iter()
         .filter_map(|compare| match compare {
-            Compare::RangeUnchanged { from, to, .. } => Some((from.clone(), to.clone())),
-            Compare::Unchanged { .. }
-            | Compare::Absent { .. }
-            | Compare::Exists { .. }
-            | Compare::Value { .. }
-            | Compare::Context { .. } => None,
+            TransactionComparison::RangeUnchanged { from, to, .. } => {
+                Some((from.clone(), to.clone()))
+            }
+            TransactionComparison::Unchanged { .. }
+            | TransactionComparison::Absent { .. }
+            | TransactionComparison::Exists { .. }
+            | TransactionComparison::Value { .. }
+            | TransactionComparison::Context { .. } => None,
         })
         .collect()
 }

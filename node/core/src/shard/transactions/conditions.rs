@@ -4,7 +4,7 @@ use meridian_causal::SiblingDedup;
 use meridian_storage::{Read, TolerantRead};
 
 use super::range;
-use crate::api::transaction::Compare;
+use crate::api::transaction::TransactionComparison;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
@@ -29,7 +29,7 @@ pub(crate) struct CompareRules {
 pub(crate) fn all_hold(
     read: &dyn Read,
     prefix: ShardPrefix,
-    comparisons: &[Compare],
+    comparisons: &[TransactionComparison],
 ) -> Result<bool, Error> {
     let meta = ShardMetaKey::load_latest(read, prefix)?;
     let rules = CompareRules {
@@ -53,12 +53,12 @@ pub(crate) fn all_hold(
 pub(crate) fn holds(
     read: &dyn Read,
     prefix: ShardPrefix,
-    compare: &Compare,
+    compare: &TransactionComparison,
     rules: CompareRules,
 ) -> Result<bool, Error> {
     let set = |key: &[u8]| {
         let key_reader = LogicalKeyReader::as_logged(read, prefix);
-        let set = if matches!(compare, Compare::Value { .. }) {
+        let set = if matches!(compare, TransactionComparison::Value { .. }) {
             key_reader.load(key)
         } else {
             key_reader.load_tolerant(key)
@@ -71,13 +71,17 @@ pub(crate) fn holds(
         })
     };
     Ok(match compare {
-        Compare::Unchanged { key, stamp } => versions::stamp(read, prefix, key)? == *stamp,
-        Compare::RangeUnchanged {
+        TransactionComparison::Unchanged { key, stamp } => {
+            versions::last_change_index(read, prefix, key)? == *stamp
+        }
+        TransactionComparison::RangeUnchanged {
             from, to, stamp, ..
         } => range::stamp(&TolerantRead(read), prefix, from, to)? == Some(*stamp),
-        Compare::Absent { key } => !set(key)?.has_live(),
-        Compare::Exists { key } => set(key)?.has_live(),
-        Compare::Value { key, value } => versions::has_single_value(&set(key)?, value, rules.dedup),
-        Compare::Context { key, context } => set(key)?.is_covered_by(context),
+        TransactionComparison::Absent { key } => !set(key)?.has_live(),
+        TransactionComparison::Exists { key } => set(key)?.has_live(),
+        TransactionComparison::Value { key, value } => {
+            versions::has_single_value(&set(key)?, value, rules.dedup)
+        }
+        TransactionComparison::Context { key, context } => set(key)?.is_covered_by(context),
     })
 }

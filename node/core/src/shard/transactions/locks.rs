@@ -15,11 +15,13 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use meridian_storage::Read;
 
-use crate::api::transaction::{Action, Compare, TransactionId, TransactionPart};
+use crate::api::transaction::{
+    TransactionAction, TransactionComparison, TransactionId, TransactionPart,
+};
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::store::keys::{DecisionKey, IntentKey, ShardPrefix};
-use crate::store::txn_records::{CommitDecision, Intent};
+use crate::store::txn_records::{CommitDecision, TransactionIntent};
 
 /// The transactions that hold a lock on one key.
 #[derive(Clone, Debug, Default)]
@@ -45,14 +47,14 @@ pub struct PreparedPart {
 /// The key locks that prepared transactions hold in a shard, and the commit decisions that the
 /// shard still stores for multi-shard transactions that it coordinated.
 #[derive(Clone, Debug, Default)]
-pub struct Locks {
+pub struct ShardLocks {
     prepared: BTreeMap<TransactionId, PreparedPart>,
     keys: BTreeMap<Bytes, KeyLockHolders>,
     ranges: Vec<(TransactionId, Bytes, Bytes)>,
     decided: BTreeMap<TransactionId, (u64, CommitDecision)>,
 }
 
-impl Locks {
+impl ShardLocks {
     /// Rebuilds the lock table from the shard's stored records of prepared transactions and commit
     /// decisions.
     pub(crate) fn load(read: &dyn Read, prefix: ShardPrefix) -> Result<Self, Error> {
@@ -77,7 +79,7 @@ impl Locks {
 
     /// Returns this shard's commit decisions that some participant may not have applied yet, each
     /// with the log index of the deciding entry.
-    pub fn decided(&self) -> &BTreeMap<TransactionId, (u64, CommitDecision)> {
+    pub fn commit_decisions(&self) -> &BTreeMap<TransactionId, (u64, CommitDecision)> {
         &self.decided
     }
 
@@ -86,7 +88,7 @@ impl Locks {
         self.prepared.is_empty()
     }
 
-    pub(in crate::shard) fn lock(&mut self, id: TransactionId, intent: &Intent) {
+    pub(in crate::shard) fn lock(&mut self, id: TransactionId, intent: &TransactionIntent) {
         let writes: BTreeSet<&Bytes> = intent
             .then
             .iter()
@@ -191,23 +193,23 @@ impl Locks {
         compared.or_else(|| {
             let mut actions = part.then.iter().chain(&part.otherwise);
             actions.find_map(|action| match action {
-                Action::Get { key } => self.writer_of(key),
-                Action::Write { key, .. } => self.holder_of(key),
+                TransactionAction::Get { key } => self.writer_of(key),
+                TransactionAction::Write { key, .. } => self.holder_of(key),
             })
         })
     }
 
-    fn find_compare_conflict(&self, compare: &Compare) -> Option<TransactionId> {
+    fn find_compare_conflict(&self, compare: &TransactionComparison) -> Option<TransactionId> {
         match compare {
-            Compare::RangeUnchanged { from, to, .. } => {
+            TransactionComparison::RangeUnchanged { from, to, .. } => {
                 let to = (!to.is_empty()).then_some(to.as_ref());
                 self.writers_in(from, to).first().copied()
             }
-            Compare::Unchanged { key, .. }
-            | Compare::Absent { key }
-            | Compare::Exists { key }
-            | Compare::Value { key, .. }
-            | Compare::Context { key, .. } => self.writer_of(key),
+            TransactionComparison::Unchanged { key, .. }
+            | TransactionComparison::Absent { key }
+            | TransactionComparison::Exists { key }
+            | TransactionComparison::Value { key, .. }
+            | TransactionComparison::Context { key, .. } => self.writer_of(key),
         }
     }
 }

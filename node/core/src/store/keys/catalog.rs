@@ -9,12 +9,12 @@ use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::catalog::Catalog;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::lease_grace::LeaseGrace;
-use crate::catalog::members::MemberStates;
+use crate::catalog::lease_grace::LeaseGraceState;
+use crate::catalog::members::MembershipChanges;
 use crate::catalog::zones::ZoneStates;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 /// The catalog's record format from feature level 10 on. It contains the catalog, the feature
 /// level, the membership changes, the conflict policies, the grace periods for lost leases, and the
@@ -47,7 +47,7 @@ impl CatalogKey {
 
     /// Encodes the catalog in the record format of its feature level, the cluster-wide version
     /// number that enables new formats.
-    pub fn encode_record(header: Header, catalog: &Catalog) -> Bytes {
+    pub fn encode_record(header: RecordHeader, catalog: &Catalog) -> Bytes {
         if catalog.level == FeatureLevel::FIRST {
             return record::encode(FORMAT_OLDEST, header, catalog, 1024);
         }
@@ -67,7 +67,10 @@ impl CatalogKey {
     }
 
     /// Decodes a catalog record in any supported format.
-    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, Catalog), Error> {
+    pub fn decode_record(
+        store_key: &[u8],
+        record: &[u8],
+    ) -> Result<(RecordHeader, Catalog), Error> {
         if record.first() == Some(&FORMAT_OLDEST) {
             return record::decode(record, FORMAT_OLDEST).map_err(corruption_at(store_key));
         }
@@ -76,9 +79,9 @@ impl CatalogKey {
                 record::decode(record, FORMAT_WITH_LEVEL).map_err(corruption_at(store_key))?;
             return Ok((header, Catalog { level, ..catalog }));
         }
-        type WithMembers = (Catalog, FeatureLevel, MemberStates);
-        type WithConflicts = (WithMembers, BTreeMap<KeyspaceId, ConflictPolicy>);
-        type LatestBody = (WithConflicts, LeaseGrace, ZoneStates);
+        type BodyWithMembers = (Catalog, FeatureLevel, MembershipChanges);
+        type BodyWithConflicts = (BodyWithMembers, BTreeMap<KeyspaceId, ConflictPolicy>);
+        type LatestBody = (BodyWithConflicts, LeaseGraceState, ZoneStates);
         let (header, body): (_, LatestBody) = match record.first() {
             Some(&FORMAT_WITH_MEMBERS) => {
                 let (header, members) = record::decode(record, FORMAT_WITH_MEMBERS)
@@ -86,7 +89,11 @@ impl CatalogKey {
                 let with_conflicts = (members, BTreeMap::new());
                 (
                     header,
-                    (with_conflicts, LeaseGrace::default(), ZoneStates::default()),
+                    (
+                        with_conflicts,
+                        LeaseGraceState::default(),
+                        ZoneStates::default(),
+                    ),
                 )
             }
             Some(&FORMAT_WITH_CONFLICTS) => {
@@ -94,7 +101,11 @@ impl CatalogKey {
                     .map_err(corruption_at(store_key))?;
                 (
                     header,
-                    (with_conflicts, LeaseGrace::default(), ZoneStates::default()),
+                    (
+                        with_conflicts,
+                        LeaseGraceState::default(),
+                        ZoneStates::default(),
+                    ),
                 )
             }
             Some(_) | None => record::decode(record, FORMAT).map_err(corruption_at(store_key))?,

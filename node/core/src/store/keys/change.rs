@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{RecordKind, ShardPrefix, begin_key, corruption_at, corruption_error, key_suffix};
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
 /// Maps `[Change][keyspace][shard][change u64 BE]` to a [`LocalChange`].
-pub struct ChangeKey;
+pub struct LocalChangeKey;
 
 /// A version that this shard turned into a tombstone without a client write, for example on expiry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub struct LocalChange {
     pub dot: Dot,
 }
 
-impl ChangeKey {
+impl LocalChangeKey {
     /// Returns the storage key of the change with sequence number `change`.
     pub fn encode(shard_prefix: ShardPrefix, change: u64) -> Vec<u8> {
         let mut key = begin_key(RecordKind::Change, shard_prefix, 8);
@@ -48,12 +48,15 @@ impl ChangeKey {
     }
 
     /// Encodes the record of a change that the shard made without a client write.
-    pub fn encode_record(header: Header, change: &LocalChange) -> Bytes {
+    pub fn encode_record(header: RecordHeader, change: &LocalChange) -> Bytes {
         record::encode(FORMAT, header, change, 32 + change.key.len())
     }
 
     /// Decodes the record of a change that the shard made without a client write.
-    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, LocalChange), Error> {
+    pub fn decode_record(
+        store_key: &[u8],
+        record: &[u8],
+    ) -> Result<(RecordHeader, LocalChange), Error> {
         record::decode(record, FORMAT).map_err(corruption_at(store_key))
     }
 }

@@ -7,7 +7,7 @@ use meridian_storage::prefix_end;
 
 use super::{RecordKind, ShardPrefix, begin_key, build_key, corruption_at, key_suffix};
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 /// The record format whose body lists the siblings that lost under last-writer-wins, with the time
 /// at which each lost.
@@ -48,7 +48,7 @@ impl ConflictKey {
 
     /// Encodes a key's entry in the conflict index. `losers` are its siblings that lost under
     /// last-writer-wins.
-    pub fn encode_record(header: Header, losers: &LwwLosers) -> Bytes {
+    pub fn encode_record(header: RecordHeader, losers: &LwwLosers) -> Bytes {
         if losers.is_empty() {
             return Bytes::from(record::begin(FORMAT_EMPTY, header, 0));
         }

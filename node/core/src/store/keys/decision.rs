@@ -8,7 +8,7 @@ use super::tombstone::id_suffix;
 use super::{RecordKind, ShardPrefix, build_key, corruption_at, kind_range};
 use crate::api::transaction::TransactionId;
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 use crate::store::txn_records::CommitDecision;
 
 const FORMAT: u8 = 1;
@@ -34,7 +34,7 @@ impl DecisionKey {
     }
 
     /// Encodes the record of a transaction's commit decision.
-    pub fn encode_record(header: Header, decision: &CommitDecision) -> Bytes {
+    pub fn encode_record(header: RecordHeader, decision: &CommitDecision) -> Bytes {
         record::encode(FORMAT, header, decision, 64)
     }
 
@@ -42,7 +42,7 @@ impl DecisionKey {
     pub fn decode_record(
         store_key: &[u8],
         record: &[u8],
-    ) -> Result<(Header, CommitDecision), Error> {
+    ) -> Result<(RecordHeader, CommitDecision), Error> {
         record::decode(record, FORMAT).map_err(corruption_at(store_key))
     }
 }

@@ -7,7 +7,7 @@ use super::{
     RecordKind, ShardPrefix, begin_key, corruption_at, corruption_error, key_suffix, kind_range,
 };
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -64,7 +64,7 @@ impl DeletionLogKey {
     }
 
     /// Encodes an entry of the deletion log.
-    pub fn encode_record(header: Header, logged_bytes: u64) -> Bytes {
+    pub fn encode_record(header: RecordHeader, logged_bytes: u64) -> Bytes {
         record::encode(FORMAT, header, &logged_bytes, 10)
     }
 

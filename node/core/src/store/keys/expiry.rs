@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::{RecordKind, ShardPrefix, begin_key, corruption_error, key_suffix};
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -42,7 +42,7 @@ impl ExpiryKey {
     }
 
     /// Encodes an index entry, which has no body.
-    pub fn encode_record(header: Header) -> Bytes {
+    pub fn encode_record(header: RecordHeader) -> Bytes {
         Bytes::from(record::begin(FORMAT, header, 0))
     }
 }

@@ -8,10 +8,10 @@ use meridian_storage::Read;
 use serde::{Deserialize, Serialize};
 
 use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
-use crate::api::handover::{HandoverPosition, LeasePosition};
+use crate::api::handover::{HandoverPageCursor, LeaseRecordCursor};
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -26,7 +26,7 @@ impl HandoverKey {
     }
 
     /// Encodes a shard's progress in copying leases and op ids from the keyspace that it replaces.
-    pub fn encode_record(header: Header, progress: &HandoverProgress) -> Bytes {
+    pub fn encode_record(header: RecordHeader, progress: &HandoverProgress) -> Bytes {
         record::encode(FORMAT, header, progress, 256)
     }
 
@@ -53,27 +53,27 @@ pub struct HandoverProgress {
     pub token_floor: u64,
     /// For each group being replaced, how far its op ids and leases have been copied. Only groups
     /// that take part in `round` have a lease position.
-    pub sources: BTreeMap<GroupId, HandoverPosition>,
+    pub sources: BTreeMap<GroupId, HandoverPageCursor>,
 }
 
 impl HandoverProgress {
     /// Returns the position at which the next page of op ids and leases from the old group `source`
     /// must start. `round` is the alter's attempt to seal the old groups against writes, or 0 while
     /// they still accept writes.
-    pub(crate) fn position(&self, source: GroupId, round: u64) -> HandoverPosition {
+    pub(crate) fn position(&self, source: GroupId, round: u64) -> HandoverPageCursor {
         let stored = self.sources.get(&source).cloned().unwrap_or_default();
         let leases = if round > self.round {
-            Some(LeasePosition::START)
+            Some(LeaseRecordCursor::START)
         } else {
             stored.leases.filter(|_| round == self.round)
         };
-        HandoverPosition { leases, ..stored }
+        HandoverPageCursor { leases, ..stored }
     }
 
     /// Returns whether all op ids and leases have been copied that the old group `source` had when
     /// it stopped accepting writes in sealing round `round`.
     pub(crate) fn is_complete(&self, source: GroupId, round: u64) -> bool {
-        self.position(source, round).leases == Some(LeasePosition::End)
+        self.position(source, round).leases == Some(LeaseRecordCursor::End)
     }
 
     /// Starts a sealing round: an attempt to stop writes to the old groups `sources` and copy their
@@ -82,7 +82,7 @@ impl HandoverProgress {
         self.round = round;
         self.sources.retain(|source, _| sources.contains(source));
         for source in sources {
-            self.sources.entry(*source).or_default().leases = Some(LeasePosition::START);
+            self.sources.entry(*source).or_default().leases = Some(LeaseRecordCursor::START);
         }
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::error::Error;
 use crate::ids::{NodeId, StoreGeneration};
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -25,7 +25,7 @@ pub struct NodeIdentity {
     pub store: u128,
     /// The node's store generation (the number of times that its disk was wiped), or `None` until
     /// the node has been admitted to the cluster.
-    pub admitted: Option<StoreGeneration>,
+    pub admitted_generation: Option<StoreGeneration>,
 }
 
 impl NodeIdentityKey {
@@ -36,7 +36,7 @@ impl NodeIdentityKey {
 
     /// Encodes the record of the node identity.
     pub fn encode_record(identity: &NodeIdentity) -> Bytes {
-        record::encode(FORMAT, Header::default(), identity, 64)
+        record::encode(FORMAT, RecordHeader::default(), identity, 64)
     }
 
     /// Decodes the record of the node identity.

@@ -8,8 +8,8 @@ use super::tombstone::id_suffix;
 use super::{RecordKind, ShardPrefix, build_key, corruption_at, kind_range};
 use crate::api::transaction::TransactionId;
 use crate::error::Error;
-use crate::store::record::{self, Header};
-use crate::store::txn_records::Intent;
+use crate::store::record::{self, RecordHeader};
+use crate::store::txn_records::TransactionIntent;
 
 const FORMAT: u8 = 1;
 
@@ -33,12 +33,15 @@ impl IntentKey {
     }
 
     /// Encodes the record of a shard's prepared part of a transaction.
-    pub fn encode_record(header: Header, intent: &Intent) -> Bytes {
+    pub fn encode_record(header: RecordHeader, intent: &TransactionIntent) -> Bytes {
         record::encode(FORMAT, header, intent, intent.encoded_bytes())
     }
 
     /// Decodes the record of a shard's prepared part of a transaction.
-    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, Intent), Error> {
+    pub fn decode_record(
+        store_key: &[u8],
+        record: &[u8],
+    ) -> Result<(RecordHeader, TransactionIntent), Error> {
         record::decode(record, FORMAT).map_err(corruption_at(store_key))
     }
 }

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::api::lease::{LeaseRecord, LeaseRef};
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -35,12 +35,15 @@ impl LeaseKey {
     }
 
     /// Encodes the record of a lease.
-    pub fn encode_record(header: Header, lease: &LeaseRecord) -> Bytes {
+    pub fn encode_record(header: RecordHeader, lease: &LeaseRecord) -> Bytes {
         record::encode(FORMAT, header, lease, 40)
     }
 
     /// Decodes the record of a lease.
-    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, LeaseRecord), Error> {
+    pub fn decode_record(
+        store_key: &[u8],
+        record: &[u8],
+    ) -> Result<(RecordHeader, LeaseRecord), Error> {
         record::decode(record, FORMAT).map_err(corruption_at(store_key))
     }
 }
@@ -89,7 +92,7 @@ impl LeasedKey {
 
     /// Encodes the record that attaches a key to a lease. `op_id` identifies the write that
     /// attached it.
-    pub fn encode_record(header: Header, op_id: OpId) -> Bytes {
+    pub fn encode_record(header: RecordHeader, op_id: OpId) -> Bytes {
         record::encode(FORMAT, header, &op_id, 24)
     }
 

@@ -15,10 +15,10 @@ use super::{
     PREFIX_BYTES, RecordKind, ShardPrefix, begin_key, build_key, corruption_at, corruption_error,
     key_suffix, kind_range, successor,
 };
-use crate::api::mirror::MirrorPointer;
+use crate::api::mirror::ServedGeneration;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -142,7 +142,7 @@ impl MirrorChangeKey {
 
     /// Encodes the record that marks a key as changed. It has no body.
     pub fn encode_record() -> Bytes {
-        Bytes::from(record::begin(FORMAT, Header::default(), 0))
+        Bytes::from(record::begin(FORMAT, RecordHeader::default(), 0))
     }
 }
 
@@ -219,12 +219,12 @@ impl MirrorShardKey {
 
     /// Returns the key range of the progress records of all keyspaces.
     pub fn all() -> (Vec<u8>, Vec<u8>) {
-        everywhere(RecordKind::MirrorShard)
+        kind_range_of_all_keyspaces(RecordKind::MirrorShard)
     }
 
     /// Encodes the progress record of a mirrored shard.
     pub fn encode_record(progress: &MirrorShardRecord) -> Bytes {
-        record::encode(SHARD_FORMAT, Header::default(), progress, 128)
+        record::encode(SHARD_FORMAT, RecordHeader::default(), progress, 128)
     }
 
     /// Decodes the progress record of a mirrored shard.
@@ -254,16 +254,16 @@ impl MirrorPointerKey {
     /// Returns the key range of the mirror pointers (the records of which snapshot this zone
     /// serves) of all keyspaces.
     pub fn all() -> (Vec<u8>, Vec<u8>) {
-        everywhere(RecordKind::MirrorPointer)
+        kind_range_of_all_keyspaces(RecordKind::MirrorPointer)
     }
 
     /// Encodes the record of which snapshot a mirror zone serves.
-    pub fn encode_record(pointer: &MirrorPointer) -> Bytes {
-        record::encode(FORMAT, Header::default(), pointer, 64)
+    pub fn encode_record(pointer: &ServedGeneration) -> Bytes {
+        record::encode(FORMAT, RecordHeader::default(), pointer, 64)
     }
 
     /// Decodes the record of which snapshot a mirror zone serves.
-    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<MirrorPointer, Error> {
+    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<ServedGeneration, Error> {
         record::decode(record, FORMAT)
             .map(|(_, pointer)| pointer)
             .map_err(corruption_at(store_key))
@@ -277,7 +277,7 @@ const fn first_shard(keyspace: KeyspaceId) -> ShardPrefix {
     }
 }
 
-fn everywhere(kind: RecordKind) -> (Vec<u8>, Vec<u8>) {
+fn kind_range_of_all_keyspaces(kind: RecordKind) -> (Vec<u8>, Vec<u8>) {
     let from = vec![kind.number()];
     let to = prefix_end(&from);
     (from, to)
@@ -406,7 +406,7 @@ mod tests {
         assert!(MirrorShardKey::decode_record(&store_key, &record[..4]).is_err());
         assert_eq!(MirrorShardKey::shard_prefix(&store_key), Ok(PREFIX));
 
-        let pointer = MirrorPointer {
+        let pointer = ServedGeneration {
             generation: 4,
             cut: Cut::default(),
             bytes: 1,

@@ -38,7 +38,7 @@ mod version;
 pub mod raft_log;
 
 pub use catalog::CatalogKey;
-pub use change::{ChangeKey, LocalChange};
+pub use change::{LocalChange, LocalChangeKey};
 pub use conflict::{ConflictKey, LwwLosers};
 pub use decision::DecisionKey;
 pub use deletion_log::DeletionLogKey;
@@ -52,8 +52,8 @@ pub use mirror::{
     MirrorVersionKey, PartialGeneration, mirror_ranges, mirror_shard_ranges,
 };
 pub use op_id::OpIdRecord;
-pub use op_order::{OpOrder, OpOrderKey, OpOrderSummary, RawOpOrder};
-pub use outbox::{OutboxFrame, OutboxKey, OutboxRecord};
+pub use op_order::{LogEntryOps, LogEntryOpsKey, LogEntryOpsSummary, RawLogEntryOps};
+pub use outbox::{OutboxKey, OutboxRecord, RawOutboxRecord};
 pub use peer_stores::PeerStoreKey;
 pub use recovered_write::RecoveredWriteKey;
 pub use shard_meta::ShardMetaKey;

@@ -10,7 +10,7 @@ use super::{
     OpIdRecord, RecordKind, ShardPrefix, build_key, corruption_at, corruption_error, key_suffix,
 };
 use crate::error::Error;
-use crate::store::record::{self, Header, RecordError};
+use crate::store::record::{self, RecordError, RecordHeader};
 
 const FORMAT: u8 = 2;
 
@@ -19,12 +19,12 @@ const FORMAT: u8 = 2;
 const OPERATION_BYTES: usize = 96;
 
 /// Maps `[OpOrder][keyspace][shard][log index u64 BE]` to a [`LogEntryOps`].
-pub struct OpOrderKey;
+pub struct LogEntryOpsKey;
 
 /// The op ids (idempotency keys) and results of the operations in one log entry, encoded as
 /// `[largest timestamp u64 BE][count u32 BE]([id u128 BE][bytes u32 BE][operation])*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OpOrder {
+pub struct LogEntryOps {
     /// The largest timestamp among the op ids of the log entry's operations.
     pub stamp_ms_max: u64,
     /// The id and result of each operation, in the order in which they were recorded.
@@ -33,7 +33,7 @@ pub struct OpOrder {
 
 /// A [`LogEntryOps`] whose results have not been decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RawOpOrder<'r> {
+pub struct RawLogEntryOps<'r> {
     /// The largest timestamp among the op ids of the log entry's operations.
     pub stamp_ms_max: u64,
     /// The id and encoded result of each operation.
@@ -42,14 +42,14 @@ pub struct RawOpOrder<'r> {
 
 /// The fields of a [`LogEntryOps`] that are needed to evict old op ids (idempotency keys).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OpOrderSummary {
+pub struct LogEntryOpsSummary {
     /// The largest timestamp among the op ids of the log entry's operations.
     pub stamp_ms_max: u64,
     /// The number of operations.
     pub operations: u32,
 }
 
-impl OpOrderKey {
+impl LogEntryOpsKey {
     /// Returns the storage key for the log entry `index`.
     pub fn encode(shard_prefix: ShardPrefix, index: u64) -> Vec<u8> {
         build_key(RecordKind::OpOrder, shard_prefix, &index.to_be_bytes())
@@ -75,7 +75,7 @@ impl OpOrderKey {
     }
 
     /// Encodes the operations of one log entry.
-    pub fn encode_record(header: Header, order: &OpOrder) -> Bytes {
+    pub fn encode_record(header: RecordHeader, order: &LogEntryOps) -> Bytes {
         let body_bytes = HEAD_BYTES + OPERATION_BYTES * order.operations.len();
         let mut record = record::begin(FORMAT, header, body_bytes);
         record.extend_from_slice(&order.stamp_ms_max.to_be_bytes());
@@ -98,7 +98,7 @@ impl OpOrderKey {
     pub fn parse_record<'r>(
         store_key: &[u8],
         record: &'r [u8],
-    ) -> Result<(Header, RawOpOrder<'r>), Error> {
+    ) -> Result<(RecordHeader, RawLogEntryOps<'r>), Error> {
         let (header, body) =
             record::parse_frame(record, FORMAT).map_err(corruption_at(store_key))?;
         let order =
@@ -107,13 +107,16 @@ impl OpOrderKey {
     }
 
     /// Decodes a record, including the results of its operations.
-    pub fn decode_record(store_key: &[u8], record: &[u8]) -> Result<(Header, OpOrder), Error> {
+    pub fn decode_record(
+        store_key: &[u8],
+        record: &[u8],
+    ) -> Result<(RecordHeader, LogEntryOps), Error> {
         let (header, raw) = Self::parse_record(store_key, record)?;
         let operations = raw.operations.into_iter().map(|(id, bytes)| {
             let operation = OpIdRecord::decode(bytes).map_err(corruption_at(store_key))?;
             Ok((id, operation))
         });
-        let order = OpOrder {
+        let order = LogEntryOps {
             stamp_ms_max: raw.stamp_ms_max,
             operations: operations.collect::<Result<_, Error>>()?,
         };
@@ -125,7 +128,7 @@ impl OpOrderKey {
     pub fn decode_summary(
         store_key: &[u8],
         record: &[u8],
-    ) -> Result<(Header, OpOrderSummary), Error> {
+    ) -> Result<(RecordHeader, LogEntryOpsSummary), Error> {
         let (header, body) =
             record::parse_frame(record, FORMAT).map_err(corruption_at(store_key))?;
         let (summary, _) =
@@ -145,17 +148,17 @@ const fn truncated_error(record: &[u8]) -> RecordError {
     RecordError::Truncated { len: record.len() }
 }
 
-fn parse_summary(body: &[u8]) -> Option<(OpOrderSummary, &[u8])> {
+fn parse_summary(body: &[u8]) -> Option<(LogEntryOpsSummary, &[u8])> {
     let (stamp, rest) = body.split_first_chunk()?;
     let (number, rest) = rest.split_first_chunk()?;
-    let summary = OpOrderSummary {
+    let summary = LogEntryOpsSummary {
         stamp_ms_max: u64::from_be_bytes(*stamp),
         operations: u32::from_be_bytes(*number),
     };
     Some((summary, rest))
 }
 
-fn parse_body(body: &[u8]) -> Option<RawOpOrder<'_>> {
+fn parse_body(body: &[u8]) -> Option<RawLogEntryOps<'_>> {
     let (summary, mut rest) = parse_summary(body)?;
     let mut operations = Vec::new();
     for _ in 0..summary.operations {
@@ -166,7 +169,7 @@ fn parse_body(body: &[u8]) -> Option<RawOpOrder<'_>> {
         operations.push((u128::from_be_bytes(*id), operation));
         rest = after;
     }
-    rest.is_empty().then_some(RawOpOrder {
+    rest.is_empty().then_some(RawLogEntryOps {
         stamp_ms_max: summary.stamp_ms_max,
         operations,
     })

@@ -14,7 +14,7 @@ use super::tombstone::{decode_dot, dot_key, dot_range};
 use super::{RecordKind, ShardPrefix, corruption_at};
 use crate::api::write::Effect;
 use crate::error::Error;
-use crate::store::record::{self, Header, RecordError};
+use crate::store::record::{self, RecordError, RecordHeader};
 
 const FORMAT: u8 = 2;
 
@@ -47,7 +47,7 @@ pub struct OutboxRecord {
 
 /// A record of the outbox (the replication backlog) whose write has not been decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OutboxFrame<'r> {
+pub struct RawOutboxRecord<'r> {
     /// The total bytes of the earlier writes of the same origin. See
     /// [`OutboxRecord::bytes_before`].
     pub bytes_before: u64,
@@ -59,7 +59,7 @@ pub struct OutboxFrame<'r> {
     pub effect: &'r [u8],
 }
 
-impl OutboxFrame<'_> {
+impl RawOutboxRecord<'_> {
     /// Decodes the committed write that the record contains.
     pub fn decode_effect(&self, store_key: &[u8]) -> Result<Effect, Error> {
         record::decode_body(self.effect).map_err(corruption_at(store_key))
@@ -91,7 +91,7 @@ impl OutboxKey {
     /// Encodes a write as a record of the outbox (the replication backlog). Returns the record, and
     /// `bytes_before` plus the encoded size of the write.
     pub fn encode_record(
-        header: Header,
+        header: RecordHeader,
         bytes_before: u64,
         change: u64,
         effect: &Effect,
@@ -129,7 +129,10 @@ impl OutboxKey {
 
     /// Parses a record of the outbox (the replication backlog) without decoding the write that it
     /// contains.
-    pub fn parse_record<'r>(store_key: &[u8], record: &'r [u8]) -> Result<OutboxFrame<'r>, Error> {
+    pub fn parse_record<'r>(
+        store_key: &[u8],
+        record: &'r [u8],
+    ) -> Result<RawOutboxRecord<'r>, Error> {
         let is_numbered = record.first() != Some(&FORMAT_UNNUMBERED);
         let format = if is_numbered {
             FORMAT
@@ -150,7 +153,7 @@ impl OutboxKey {
         let bytes_before = before.ok_or_else(|| {
             corruption_at(store_key)(RecordError::body("inconsistent byte offsets"))
         })?;
-        Ok(OutboxFrame {
+        Ok(RawOutboxRecord {
             bytes_before,
             bytes_through,
             change,

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::error::Error;
 use crate::ids::NodeId;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -40,7 +40,7 @@ impl PeerStoreKey {
 
     /// Encodes the record of a store id.
     pub fn encode_record(store: u128) -> Bytes {
-        record::encode(FORMAT, Header::default(), &store, 19)
+        record::encode(FORMAT, RecordHeader::default(), &store, 19)
     }
 
     /// Decodes the record of a store id.

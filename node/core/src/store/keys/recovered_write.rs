@@ -5,9 +5,9 @@ use bytes::Bytes;
 use meridian_storage::prefix_end;
 
 use super::{RecordKind, ShardPrefix, begin_key, build_key, corruption_at, key_suffix};
-use crate::api::recovered_writes::{RecoveredCounts, RecoveredWrite};
+use crate::api::recovered_writes::{RecoveredWrite, RecoveredWriteCounts};
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -40,19 +40,19 @@ impl RecoveredWriteKey {
     }
 
     /// Encodes the shard's counts of writes recovered from a former home zone.
-    pub fn encode_counts(header: Header, counts: RecoveredCounts) -> Bytes {
+    pub fn encode_counts(header: RecordHeader, counts: RecoveredWriteCounts) -> Bytes {
         record::encode(FORMAT, header, &counts, 16)
     }
 
     /// Decodes the shard's counts of writes recovered from a former home zone.
-    pub fn decode_counts(store_key: &[u8], record: &[u8]) -> Result<RecoveredCounts, Error> {
+    pub fn decode_counts(store_key: &[u8], record: &[u8]) -> Result<RecoveredWriteCounts, Error> {
         record::decode(record, FORMAT)
             .map(|(_, counts)| counts)
             .map_err(corruption_at(store_key))
     }
 
     /// Encodes the writes to one key that were recovered from a former home zone.
-    pub fn encode_record(header: Header, writes: &[RecoveredWrite]) -> Bytes {
+    pub fn encode_record(header: RecordHeader, writes: &[RecoveredWrite]) -> Bytes {
         record::encode(FORMAT, header, &writes, 64)
     }
 
@@ -69,7 +69,7 @@ mod tests {
     use meridian_causal::Incarnation;
 
     use super::*;
-    use crate::api::recovered_writes::RecoveryOutcome;
+    use crate::api::recovered_writes::RecoveredWriteOutcome;
     use crate::ids::{KeyspaceId, ShardId};
     use meridian_causal::Dot;
 
@@ -80,16 +80,16 @@ mod tests {
             shard: ShardId(1),
         };
         let writes = [
-            RecoveryOutcome::Newest,
-            RecoveryOutcome::Sibling,
-            RecoveryOutcome::Unseen,
+            RecoveredWriteOutcome::Newest,
+            RecoveredWriteOutcome::Sibling,
+            RecoveredWriteOutcome::Unseen,
         ]
         .map(|outcome| RecoveredWrite {
             dot: Dot::new(Incarnation::from_raw(9), 4),
             outcome,
         });
         let store_key = RecoveredWriteKey::encode(shard_prefix, b"k");
-        let record = RecoveredWriteKey::encode_record(Header::default(), &writes);
+        let record = RecoveredWriteKey::encode_record(RecordHeader::default(), &writes);
         assert_eq!(RecoveredWriteKey::user_key(&store_key).unwrap(), b"k");
         assert_eq!(
             RecoveredWriteKey::decode_record(&store_key, &record),
@@ -97,13 +97,13 @@ mod tests {
         );
         assert!(RecoveredWriteKey::decode_record(&store_key, &record[..record.len() - 1]).is_err());
         assert!(store_key < RecoveredWriteKey::range_end(shard_prefix));
-        let counts = RecoveredCounts {
+        let counts = RecoveredWriteCounts {
             writes: 3,
             versions: 2,
             keys: 1,
         };
         let totals_key = RecoveredWriteKey::counts_key(shard_prefix);
-        let record = RecoveredWriteKey::encode_counts(Header::default(), counts);
+        let record = RecoveredWriteKey::encode_counts(RecordHeader::default(), counts);
         assert_eq!(
             RecoveredWriteKey::decode_counts(&totals_key, &record),
             Ok(counts)

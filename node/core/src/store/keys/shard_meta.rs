@@ -12,7 +12,7 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::store::meta::{DeletionLogState, ShardMeta};
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 /// The record format of shard metadata from feature level 10 on. After the base fields it contains
 /// `feature_level`, `members_revision`, `deletion_log`, `conflict_policy`, `increment_floor_ms`,
@@ -68,7 +68,7 @@ impl ShardMetaKey {
     /// Encodes the metadata in the format of the shard's own feature level. The header identifies
     /// the last applied entry.
     pub fn encode_record(meta: &ShardMeta) -> Bytes {
-        let header = Header {
+        let header = RecordHeader {
             index: meta.applied,
             hlc: meta.hlc,
         };
@@ -109,12 +109,12 @@ impl ShardMetaKey {
                 ..meta
             });
         }
-        type WithMembers = (ShardMeta, FeatureLevel, u64);
-        type WithDeletions = (WithMembers, DeletionLogState);
-        type WithConflicts = (WithDeletions, (ConflictPolicy, u64));
+        type BodyWithMembers = (ShardMeta, FeatureLevel, u64);
+        type BodyWithDeletions = (BodyWithMembers, DeletionLogState);
+        type BodyWithConflicts = (BodyWithDeletions, (ConflictPolicy, u64));
         let format = record.first().copied();
         let ((((meta, feature_level, members_revision), deletion_log), conflicts), times): (
-            WithConflicts,
+            BodyWithConflicts,
             (u64, u64),
         ) = if format == Some(FORMAT_WITH_MEMBERS) {
             let (_, members) =

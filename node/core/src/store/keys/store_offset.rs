@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -23,7 +23,7 @@ impl StoreOffsetKey {
 
     /// Encodes the offset that a rolled-back store adds to its write sequence number.
     pub fn encode_record(offset: u64) -> Bytes {
-        record::encode(FORMAT, Header::default(), &offset, 8)
+        record::encode(FORMAT, RecordHeader::default(), &offset, 8)
     }
 
     /// Decodes the offset that a rolled-back store adds to its write sequence number.

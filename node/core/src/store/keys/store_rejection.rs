@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::api::store_validity::StoreRejection;
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -23,7 +23,7 @@ impl StoreRejectionKey {
 
     /// Encodes the reason why this store is permanently invalid.
     pub fn encode_record(rejection: StoreRejection) -> Bytes {
-        record::encode(FORMAT, Header::default(), &rejection, 1)
+        record::encode(FORMAT, RecordHeader::default(), &rejection, 1)
     }
 
     /// Decodes the reason why this store is permanently invalid.

@@ -17,12 +17,12 @@ use crate::api::write::Effect;
 use crate::catalog::Catalog;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::lease_grace::LeaseGrace;
-use crate::catalog::members::MemberStates;
+use crate::catalog::lease_grace::LeaseGraceState;
+use crate::catalog::members::MembershipChanges;
 use crate::catalog::users::{User, Users};
 use crate::ids::NodeId;
 use crate::store::meta::ShardMeta;
-use crate::store::record::Header;
+use crate::store::record::RecordHeader;
 
 fn any_shard_prefix() -> impl Strategy<Value = ShardPrefix> {
     any::<(u32, u16)>().prop_map(|(keyspace, shard)| ShardPrefix {
@@ -47,8 +47,8 @@ fn any_dot() -> impl Strategy<Value = Dot> {
         .prop_map(|(raw, counter)| Dot::new(Incarnation::from_raw(raw), counter))
 }
 
-fn any_header() -> impl Strategy<Value = Header> {
-    any::<(u64, u64)>().prop_map(|(index, hlc)| Header {
+fn any_header() -> impl Strategy<Value = RecordHeader> {
+    any::<(u64, u64)>().prop_map(|(index, hlc)| RecordHeader {
         index,
         hlc: Hlc(hlc),
     })
@@ -155,22 +155,22 @@ proptest! {
     fn op_order_round_trips_decoded_raw_and_as_summary(
         place in any_shard_prefix(), index: u64, stamp_ms_max: u64, operations in any_operations(), header in any_header(),
     ) {
-        let stored = OpOrderKey::encode(place, index);
-        let order = OpOrder { stamp_ms_max, operations };
-        let record = OpOrderKey::encode_record(header, &order);
-        prop_assert_eq!(OpOrderKey::index(&stored), Ok(index));
-        let (_, opened) = OpOrderKey::parse_record(&stored, &record).unwrap();
+        let stored = LogEntryOpsKey::encode(place, index);
+        let order = LogEntryOps { stamp_ms_max, operations };
+        let record = LogEntryOpsKey::encode_record(header, &order);
+        prop_assert_eq!(LogEntryOpsKey::index(&stored), Ok(index));
+        let (_, opened) = LogEntryOpsKey::parse_record(&stored, &record).unwrap();
         prop_assert_eq!(opened.operations.len(), order.operations.len());
         for ((id, bytes), (own, operation)) in opened.operations.iter().zip(&order.operations) {
             prop_assert_eq!((*id, OpIdRecord::decode(bytes)), (*own, Ok(operation.clone())));
             prop_assert_eq!(*bytes, operation.encode());
         }
-        let (_, summary) = OpOrderKey::decode_summary(&stored, &record).unwrap();
+        let (_, summary) = LogEntryOpsKey::decode_summary(&stored, &record).unwrap();
         let operations = u32::try_from(order.operations.len()).unwrap();
-        prop_assert_eq!(summary, OpOrderSummary { stamp_ms_max, operations });
-        prop_assert!(OpOrderKey::decode_record(&stored, &record[..record.len() - 1]).is_err());
-        prop_assert!(OpOrderKey::decode_record(&stored, &[&record[..], &[0]].concat()).is_err());
-        prop_assert_eq!(OpOrderKey::decode_record(&stored, &record), Ok((header, order)));
+        prop_assert_eq!(summary, LogEntryOpsSummary { stamp_ms_max, operations });
+        prop_assert!(LogEntryOpsKey::decode_record(&stored, &record[..record.len() - 1]).is_err());
+        prop_assert!(LogEntryOpsKey::decode_record(&stored, &[&record[..], &[0]].concat()).is_err());
+        prop_assert_eq!(LogEntryOpsKey::decode_record(&stored, &record), Ok((header, order)));
     }
 
     #[test]
@@ -192,14 +192,14 @@ proptest! {
     fn local_change_round_trips_and_sorts_by_number(
         place in any_shard_prefix(), change in 1..u64::MAX, key in any_bytes(), dot in any_dot(), header in any_header(),
     ) {
-        let stored = ChangeKey::encode(place, change);
+        let stored = LocalChangeKey::encode(place, change);
         let local = LocalChange { key, dot };
-        let record = ChangeKey::encode_record(header, &local);
-        prop_assert_eq!(ChangeKey::number(&stored), Ok(change));
-        prop_assert_eq!(ChangeKey::decode_record(&stored, &record), Ok((header, local)));
-        prop_assert!(ChangeKey::decode_record(&stored, &record[..record.len() - 1]).is_err());
+        let record = LocalChangeKey::encode_record(header, &local);
+        prop_assert_eq!(LocalChangeKey::number(&stored), Ok(change));
+        prop_assert_eq!(LocalChangeKey::decode_record(&stored, &record), Ok((header, local)));
+        prop_assert!(LocalChangeKey::decode_record(&stored, &record[..record.len() - 1]).is_err());
         let within = |first, last| {
-            let (from, to) = ChangeKey::range(place, first, last);
+            let (from, to) = LocalChangeKey::range(place, first, last);
             from <= stored && stored < to
         };
         prop_assert!(within(change, change) && !within(change + 1, u64::MAX) && !within(0, change - 1));
@@ -233,8 +233,8 @@ proptest! {
         let place = ShardPrefix::from(group);
         prop_assert!(within(VersionKey::encode(place, &key)) && within(ConflictKey::encode(place, &key)));
         prop_assert!(within(TombstoneKey::encode(place, dot)) && within(OutboxKey::encode(place, dot)));
-        prop_assert!(within(OpOrderKey::encode(place, 7)));
-        prop_assert!(within(ChangeKey::encode(place, 7)));
+        prop_assert!(within(LogEntryOpsKey::encode(place, 7)));
+        prop_assert!(within(LocalChangeKey::encode(place, 7)));
         prop_assert!(within(ShardMetaKey::encode(group)));
         let lease = LeaseRef { name: key.clone(), token: 1 };
         prop_assert!(within(LeaseKey::encode(place, &key)) && within(LeasedKey::encode(place, &lease, &key)));
@@ -299,10 +299,10 @@ proptest! {
             TombstoneKey::dot(&stored).is_ok(),
             TombstoneKey::decode_record(&stored, &record).is_ok(),
             OpIdRecord::decode(&record).is_ok(),
-            OpOrderKey::decode_record(&stored, &record).is_ok(),
+            LogEntryOpsKey::decode_record(&stored, &record).is_ok(),
             OutboxKey::decode_record(&stored, &record).is_ok(),
-            ChangeKey::number(&stored).is_ok(),
-            ChangeKey::decode_record(&stored, &record).is_ok(),
+            LocalChangeKey::number(&stored).is_ok(),
+            LocalChangeKey::decode_record(&stored, &record).is_ok(),
             ShardMetaKey::decode_record(&stored, &record).is_ok(),
             CatalogKey::decode_record(&stored, &record).is_ok(),
             UsersKey::decode_record(&stored, &record).is_ok(),
@@ -323,7 +323,7 @@ fn node_records_round_trip() {
         revision: 9,
         ..Catalog::default()
     };
-    let header = Header {
+    let header = RecordHeader {
         index: 3,
         hlc: Hlc(4),
     };
@@ -351,7 +351,7 @@ fn node_records_round_trip() {
         cluster: "c".into(),
         node: NodeId(4),
         store: u128::MAX,
-        admitted: Some(2),
+        admitted_generation: Some(2),
     };
     let record = NodeIdentityKey::encode_record(&identity);
     assert_eq!(
@@ -424,7 +424,7 @@ fn outbox_record_of_the_older_format_has_change_number_zero() {
     let store_key = OutboxKey::encode(prefix, Dot::new(Incarnation::from_raw(9), 1));
     let mut body = crate::store::record::append(Vec::new(), &effect);
     let bytes_through = 10 + u64::try_from(body.len()).unwrap();
-    let mut record = crate::store::record::begin(1, Header::default(), 40);
+    let mut record = crate::store::record::begin(1, RecordHeader::default(), 40);
     record.extend_from_slice(&bytes_through.to_be_bytes());
     record.append(&mut body);
     let expected = OutboxRecord {
@@ -491,20 +491,20 @@ fn formats_at(level: FeatureLevel) -> [u8; 2] {
     let catalog = Catalog {
         revision: 1,
         level,
-        members: MemberStates {
+        members: MembershipChanges {
             last_node: NodeId(if has_members { 7 } else { 0 }),
-            ..MemberStates::default()
+            ..MembershipChanges::default()
         },
         conflict_policies: policy
             .map(|policy| (KeyspaceId(1), policy))
             .into_iter()
             .collect(),
-        lease_grace: LeaseGrace {
+        lease_grace: LeaseGraceState {
             in_grace: (level >= FeatureLevel::AGREED_TIME)
                 .then_some(GroupId::CONTROL)
                 .into_iter()
                 .collect(),
-            ..LeaseGrace::default()
+            ..LeaseGraceState::default()
         },
         ..Catalog::default()
     };
@@ -524,7 +524,7 @@ fn formats_at(level: FeatureLevel) -> [u8; 2] {
         },
         ..ShardMeta::new(Incarnation::new(ZoneId(1), 7))
     };
-    let catalog_record = CatalogKey::encode_record(Header::default(), &catalog);
+    let catalog_record = CatalogKey::encode_record(RecordHeader::default(), &catalog);
     let meta_record = ShardMetaKey::encode_record(&meta);
     let read = CatalogKey::decode_record(&CatalogKey::encode(), &catalog_record);
     assert_eq!(read.map(|(_, read)| read), Ok(catalog));
@@ -554,7 +554,7 @@ fn catalog_with_an_unknown_feature_level_is_rejected() {
         level,
         ..Catalog::default()
     };
-    let record = CatalogKey::encode_record(Header::default(), &catalog);
+    let record = CatalogKey::encode_record(RecordHeader::default(), &catalog);
     let error = CatalogKey::decode_record(&CatalogKey::encode(), &record);
     let error = error.unwrap_err().to_string();
     assert!(error.contains("a newer release"), "{error}");

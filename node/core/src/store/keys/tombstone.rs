@@ -6,7 +6,7 @@ use meridian_causal::{Dot, Incarnation};
 
 use super::{RecordKind, ShardPrefix, begin_key, corruption_at, corruption_error, key_suffix};
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -40,7 +40,7 @@ impl TombstoneKey {
     }
 
     /// Encodes an index entry, whose body is `user_key`.
-    pub fn encode_record(header: Header, user_key: &[u8]) -> Bytes {
+    pub fn encode_record(header: RecordHeader, user_key: &[u8]) -> Bytes {
         let mut record = record::begin(FORMAT, header, user_key.len());
         record.extend_from_slice(user_key);
         Bytes::from(record)

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::catalog::users::Users;
 use crate::error::Error;
-use crate::store::record::{self, Header};
+use crate::store::record::{self, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -20,7 +20,7 @@ impl UsersKey {
     }
 
     /// Encodes the record of the users and roles.
-    pub fn encode_record(header: Header, users: &Users) -> Bytes {
+    pub fn encode_record(header: RecordHeader, users: &Users) -> Bytes {
         record::encode(FORMAT, header, users, 1024)
     }
 

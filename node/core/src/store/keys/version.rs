@@ -6,7 +6,7 @@ use meridian_storage::prefix_end;
 
 use super::{RecordKind, ShardPrefix, begin_key, build_key, corruption_at, key_suffix};
 use crate::error::Error;
-use crate::store::record::{self, Header, RecordError};
+use crate::store::record::{self, RecordError, RecordHeader};
 
 const FORMAT: u8 = 1;
 
@@ -46,14 +46,14 @@ impl VersionKey {
 
     /// Encodes a sibling set without a summary of subkeys (separately stored components, such as
     /// map fields). It is used for a subkey itself, and for a key that has none.
-    pub fn encode_record(header: Header, set: &SiblingSet) -> Bytes {
+    pub fn encode_record(header: RecordHeader, set: &SiblingSet) -> Bytes {
         Self::encode_with_summary(header, set, None)
     }
 
     /// Encodes the record of a key, with the summary of its subkeys (separately stored components,
     /// such as map fields) if it has any.
     pub fn encode_with_summary(
-        header: Header,
+        header: RecordHeader,
         set: &SiblingSet,
         summary: Option<SubkeySummary>,
     ) -> Bytes {
@@ -72,7 +72,10 @@ impl VersionKey {
     }
 
     /// Decodes a record. The values share the memory of `record`.
-    pub fn decode_record(store_key: &[u8], record: &Bytes) -> Result<(Header, SiblingSet), Error> {
+    pub fn decode_record(
+        store_key: &[u8],
+        record: &Bytes,
+    ) -> Result<(RecordHeader, SiblingSet), Error> {
         let (header, _, body) = parse_record(record).map_err(corruption_at(store_key))?;
         let set = SiblingSet::decode_shared(&record.slice_ref(body))
             .map_err(RecordError::body)
@@ -81,7 +84,10 @@ impl VersionKey {
     }
 
     /// Decodes a record that is borrowed from a scan. The values are copied.
-    pub fn decode_borrowed(store_key: &[u8], record: &[u8]) -> Result<(Header, SiblingSet), Error> {
+    pub fn decode_borrowed(
+        store_key: &[u8],
+        record: &[u8],
+    ) -> Result<(RecordHeader, SiblingSet), Error> {
         let (header, _, body) = parse_record(record).map_err(corruption_at(store_key))?;
         let set = SiblingSet::decode(body)
             .map_err(RecordError::body)
@@ -90,7 +96,7 @@ impl VersionKey {
     }
 
     /// Decodes only the header of a record, which identifies its last change.
-    pub fn header(store_key: &[u8], record: &[u8]) -> Result<Header, Error> {
+    pub fn header(store_key: &[u8], record: &[u8]) -> Result<RecordHeader, Error> {
         parse_record(record)
             .map(|(header, ..)| header)
             .map_err(corruption_at(store_key))
@@ -150,7 +156,9 @@ impl SubkeySummary {
     }
 }
 
-fn parse_record(record: &[u8]) -> Result<(Header, Option<SubkeySummary>, &[u8]), RecordError> {
+fn parse_record(
+    record: &[u8],
+) -> Result<(RecordHeader, Option<SubkeySummary>, &[u8]), RecordError> {
     if record
         .first()
         .is_none_or(|format| *format < FORMAT_WITH_SUBKEYS)

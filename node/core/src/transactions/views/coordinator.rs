@@ -6,18 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::Views;
+use super::ViewTable;
 use crate::api::internal::{InternalRequest, InternalResponse};
-use crate::api::origin::{Origin, Requester};
-use crate::api::output::Stage;
+use crate::api::origin::{RequestOrigin, Requester};
+use crate::api::output::CrashPoint;
 use crate::api::request::Response;
-use crate::api::transaction::{OpenView, TransactionId};
+use crate::api::transaction::{TransactionId, ViewHandle};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::limits::READ_VIEWS_MAX;
 use crate::node_context::NodeContext;
 use crate::time::Now;
-use crate::tracker::wait_reason::{InternalWait, PinTarget};
+use crate::tracker::wait_reason::{InternalWait, ViewPinTarget};
 use crate::tracker::{CallTarget, InternalCall, RequestTracker};
 
 /// The maximum number of attempts to open a view (a keyspace-wide read snapshot) before the client
@@ -37,7 +37,7 @@ const OPEN_STEP_MS: u64 = 500;
 #[derive(Debug)]
 pub(crate) struct ViewCoordinator {
     keyspace: KeyspaceId,
-    origin: Origin,
+    origin: RequestOrigin,
     deadline_ns: u64,
     attempts: u32,
     /// For each shard that has responded, the node that took its snapshot and the log index of that
@@ -48,12 +48,12 @@ pub(crate) struct ViewCoordinator {
 }
 
 impl ViewCoordinator {
-    pub(crate) const fn origin(&self) -> Origin {
+    pub(crate) const fn origin(&self) -> RequestOrigin {
         self.origin
     }
 }
 
-impl Views {
+impl ViewTable {
     /// Starts to open a view, a read snapshot of an entire keyspace. Returns the `ViewPin` calls
     /// that ask each shard's leader to take its snapshot.
     pub(crate) fn open(
@@ -120,7 +120,7 @@ impl Views {
                 shard,
                 id: view,
             };
-            let wait = InternalWait::ViewPin(PinTarget {
+            let wait = InternalWait::ViewPin(ViewPinTarget {
                 view,
                 shard,
                 node: leader,
@@ -143,10 +143,10 @@ impl Views {
         node: &NodeContext,
         tracker: &mut RequestTracker,
         rng: &mut StdRng,
-        target: PinTarget,
+        target: ViewPinTarget,
         result: Result<Response, Error>,
     ) -> Vec<InternalCall> {
-        let PinTarget {
+        let ViewPinTarget {
             view,
             shard,
             node: holder,
@@ -166,7 +166,7 @@ impl Views {
                 if opening.pins.len() < usize::from(opening.shards) {
                     return Vec::new();
                 }
-                tracker.observe_txn_stage(node, TransactionId(0), Stage::AllPinned);
+                tracker.observe_txn_stage(node, TransactionId(0), CrashPoint::AllPinned);
                 return opening.confirm_all(node.now, view);
             }
             Ok(_) => Error::NoQuorum,
@@ -265,8 +265,8 @@ impl ViewCoordinator {
         calls.collect()
     }
 
-    fn to_open_view(&self, view: u64) -> OpenView {
-        OpenView {
+    fn to_open_view(&self, view: u64) -> ViewHandle {
+        ViewHandle {
             id: view,
             keyspace: self.keyspace,
             pins: self.pins.values().map(|(holder, _)| *holder).collect(),
@@ -274,7 +274,7 @@ impl ViewCoordinator {
     }
 }
 
-impl OpenView {
+impl ViewHandle {
     /// Returns the `ViewDrop` calls that release each shard's snapshot once this view is no longer
     /// needed.
     pub(crate) fn drop_calls(&self) -> impl Iterator<Item = InternalCall> {

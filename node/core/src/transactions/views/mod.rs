@@ -38,7 +38,7 @@ use std::collections::BTreeMap;
 use coordinator::ViewCoordinator;
 use reads::BlockedRead;
 
-use crate::api::origin::Origin;
+use crate::api::origin::RequestOrigin;
 use crate::ids::{GroupId, RequestId};
 
 pub(crate) use participant::PinnedView;
@@ -46,7 +46,7 @@ pub(crate) use participant::PinnedView;
 /// A core's state for views (read snapshots of an entire keyspace): those that it is opening as
 /// coordinator, and those for which it holds shard snapshots.
 #[derive(Default)]
-pub(crate) struct Views {
+pub(crate) struct ViewTable {
     /// The views (keyspace-wide read snapshots) that this core is opening, by view id.
     opening: BTreeMap<u64, ViewCoordinator>,
     /// The store snapshots that this core holds for views (keyspace-wide read snapshots), by view
@@ -57,7 +57,7 @@ pub(crate) struct Views {
     blocked: BTreeMap<RequestId, BlockedRead>,
 }
 
-impl Views {
+impl ViewTable {
     /// Returns the store snapshot that this core holds for a view (a keyspace-wide read snapshot),
     /// if the view is still open.
     pub(crate) fn pinned_mut(&mut self, id: u64) -> Option<&mut PinnedView> {
@@ -74,7 +74,7 @@ impl Views {
 
     /// Abandons all views (keyspace-wide read snapshots) that are being opened, after a store
     /// failure. Returns the request senders that wait for them.
-    pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
+    pub(crate) fn take_origins(&mut self) -> Vec<RequestOrigin> {
         let opening = std::mem::take(&mut self.opening);
         opening.values().map(ViewCoordinator::origin).collect()
     }

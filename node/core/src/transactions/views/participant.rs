@@ -7,10 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_storage::View;
 
-use super::Views;
+use super::ViewTable;
 use super::reads::reads_key;
 use crate::api::internal::InternalResponse;
-use crate::api::output::{Observation, PinnedState, Stage};
+use crate::api::output::{CrashPoint, Observation, PinnedSnapshot};
 use crate::api::request::{Query, Response};
 use crate::api::transaction::{TransactionId, TxnDecision};
 use crate::consensus::preconditions::AccessKind;
@@ -19,10 +19,10 @@ use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use crate::limits::{MULTI_ZONE_BARRIER_MS_MAX, READ_VIEWS_MAX, VIEW_BARRIER_MS_MAX, VIEW_MS_MAX};
 use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
-use crate::shard::{PreparedPart, ResolvedPart};
+use crate::shard::{PreparedPart, ResolvedTxnPart};
 use crate::time::Now;
 use crate::tracker::wait_reason::WaitReason;
-use crate::tracker::{RequestTracker, Routed};
+use crate::tracker::{RequestTracker, RoutedRequest};
 
 /// One core's share of a view (a keyspace-wide read snapshot): a snapshot of the store for the
 /// groups that the core led when it was taken.
@@ -72,7 +72,7 @@ impl PinnedView {
         &mut self,
         now: Now,
         group: GroupId,
-    ) -> Option<(u64, Option<PinnedState>)> {
+    ) -> Option<(u64, Option<PinnedSnapshot>)> {
         let (index, _) = *self.groups.get(&group)?;
         if self.pins.is_empty() {
             return None;
@@ -83,7 +83,7 @@ impl PinnedView {
         Some((index, (!has_unresolved).then(|| self.read_state())))
     }
 
-    pub(super) fn record_resolution(&mut self, group: GroupId, resolved: &ResolvedPart) {
+    pub(super) fn record_resolution(&mut self, group: GroupId, resolved: &ResolvedTxnPart) {
         let Some(part) = self.unresolved.remove(&(group, resolved.id)) else {
             return;
         };
@@ -112,8 +112,8 @@ impl PinnedView {
         }
     }
 
-    pub(super) fn read_state(&self) -> PinnedState {
-        PinnedState {
+    pub(super) fn read_state(&self) -> PinnedSnapshot {
+        PinnedSnapshot {
             view: Arc::clone(&self.view),
             overlay: self
                 .overlay
@@ -124,7 +124,7 @@ impl PinnedView {
     }
 }
 
-impl Views {
+impl ViewTable {
     /// Handles `ViewPin`, the request to take a shard's snapshot for a view (a keyspace-wide read
     /// snapshot). The first request for a view takes one snapshot for all groups of the keyspace
     /// that this core leads.
@@ -133,7 +133,7 @@ impl Views {
         node: &NodeContext,
         tracker: &mut RequestTracker,
         groups: &mut Groups,
-        routed: &Routed,
+        routed: &RoutedRequest,
         id: u64,
     ) {
         let group_id = routed.group;
@@ -249,7 +249,7 @@ impl Views {
             replica.group.wake();
         }
         self.pinned.insert(id, view);
-        tracker.observe_txn_stage(node, TransactionId(0), Stage::Pinned);
+        tracker.observe_txn_stage(node, TransactionId(0), CrashPoint::Pinned);
         Ok(())
     }
 
@@ -261,7 +261,7 @@ impl Views {
         _: &NodeContext,
         tracker: &mut RequestTracker,
         groups: &mut Groups,
-        routed: &Routed,
+        routed: &RoutedRequest,
         id: u64,
         pins: Vec<(NodeId, u64)>,
     ) {

@@ -7,27 +7,27 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_storage::Engine;
 
-use super::{PinnedView, Views};
+use super::{PinnedView, ViewTable};
 use crate::api::backup::BackupSelection;
-use crate::api::output::PinnedState;
+use crate::api::output::PinnedSnapshot;
 use crate::api::request::{Query, Read};
-use crate::api::transaction::{Compare, TransactionId, TxnDecision};
+use crate::api::transaction::{TransactionComparison, TransactionId, TxnDecision};
 use crate::consensus::Group;
 use crate::consensus::preconditions::AccessKind;
 use crate::error::Error;
 use crate::ids::{GroupId, RequestId};
 use crate::node_context::NodeContext;
 use crate::shard::records::versions;
-use crate::shard::{Locks, ResolvedPart};
+use crate::shard::{ResolvedTxnPart, ShardLocks};
 use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::waiters::Waiter;
-use crate::tracker::{ReadyRead, RequestTracker, Routed};
+use crate::tracker::{ReadyRead, RequestTracker, RoutedRequest};
 
 /// A read that waits for prepared transactions to commit or abort.
 pub(crate) struct BlockedRead {
     pub(super) group: GroupId,
     blocked_by: BTreeSet<TransactionId>,
-    source: ReadSource,
+    source: BlockedReadSource,
     /// The group's applied index when the read was blocked by prepared transactions, or 0 for a
     /// read from a view (a keyspace-wide read snapshot).
     applied: u64,
@@ -35,10 +35,10 @@ pub(crate) struct BlockedRead {
 
 /// The state from which a read will be served once the prepared transactions that block it have
 /// finished.
-enum ReadSource {
+enum BlockedReadSource {
     /// A store snapshot from when the read was blocked, overlaid with the records of the blocking
     /// transactions that commit.
-    Pinned(PinnedState),
+    Pinned(PinnedSnapshot),
     /// The view (keyspace-wide read snapshot) with this id.
     View(u64),
 }
@@ -57,20 +57,20 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
         Query::BackupDelta(request) => request.selection != BackupSelection::KeepAlive,
         Query::Leases { .. } | Query::RecoveredWrites { .. } | Query::Invalidation(_) => false,
         Query::Validate { compare, .. } => compare.iter().any(|compare| match compare {
-            Compare::RangeUnchanged { from, to, .. } => {
+            TransactionComparison::RangeUnchanged { from, to, .. } => {
                 within(from, (!to.is_empty()).then_some(to.as_ref()))
             }
-            Compare::Unchanged { key: read, .. }
-            | Compare::Absent { key: read }
-            | Compare::Exists { key: read }
-            | Compare::Value { key: read, .. }
-            | Compare::Context { key: read, .. } => read == key,
+            TransactionComparison::Unchanged { key: read, .. }
+            | TransactionComparison::Absent { key: read }
+            | TransactionComparison::Exists { key: read }
+            | TransactionComparison::Value { key: read, .. }
+            | TransactionComparison::Context { key: read, .. } => read == key,
         }),
     }
 }
 
 /// Returns the prepared transactions that must be resolved before `query` can be served.
-fn blocking_transactions(locks: &Locks, query: &Query) -> BTreeSet<TransactionId> {
+fn blocking_transactions(locks: &ShardLocks, query: &Query) -> BTreeSet<TransactionId> {
     if locks.is_empty() {
         return BTreeSet::new();
     }
@@ -109,7 +109,7 @@ fn is_multi_key(query: &Query) -> bool {
         // released, so they need no snapshot.
         Query::Validate { compare, .. } => !compare
             .iter()
-            .all(|item| matches!(item, Compare::Unchanged { .. })),
+            .all(|item| matches!(item, TransactionComparison::Unchanged { .. })),
         Query::Get { .. }
         | Query::StampedGet { .. }
         | Query::Metadata { .. }
@@ -118,14 +118,14 @@ fn is_multi_key(query: &Query) -> bool {
     }
 }
 
-impl Views {
+impl ViewTable {
     /// Handles a read from a view (a keyspace-wide read snapshot) for which this core holds the
     /// shard's snapshot. Returns the read if it can be served now, or `None` if it was rejected or
     /// waits for prepared transactions.
     pub(crate) fn read_from_view(
         &mut self,
         tracker: &mut RequestTracker,
-        routed: &Routed,
+        routed: &RoutedRequest,
         read: Read,
         id: u64,
     ) -> Option<ReadyRead> {
@@ -145,7 +145,7 @@ impl Views {
         let blocked = BlockedRead {
             group: routed.group,
             blocked_by,
-            source: ReadSource::View(id),
+            source: BlockedReadSource::View(id),
             applied: 0,
         };
         self.blocked.insert(ticket, blocked);
@@ -182,7 +182,7 @@ impl Views {
         // A blocked read keeps a snapshot of the current state, because a later state may contain
         // writes whose outcomes the group holds back for a view.
         let pinned = match node.engine.view() {
-            Ok(view) => PinnedState {
+            Ok(view) => PinnedSnapshot {
                 view: Arc::from(view),
                 overlay: Vec::new(),
             },
@@ -197,7 +197,7 @@ impl Views {
         let blocked = BlockedRead {
             group: group.id,
             blocked_by,
-            source: ReadSource::Pinned(pinned),
+            source: BlockedReadSource::Pinned(pinned),
             applied,
         };
         self.blocked.insert(ticket, blocked);
@@ -212,7 +212,7 @@ impl Views {
         node: &NodeContext,
         tracker: &mut RequestTracker,
         group: GroupId,
-        resolved: &[ResolvedPart],
+        resolved: &[ResolvedTxnPart],
     ) -> Vec<ReadyRead> {
         for resolution in resolved {
             for view in self.pinned.values_mut() {
@@ -241,8 +241,8 @@ impl Views {
             return None;
         };
         let pinned = match blocked.source {
-            ReadSource::Pinned(pinned) => Some(pinned),
-            ReadSource::View(id) => self.pinned.get(&id).map(PinnedView::read_state),
+            BlockedReadSource::Pinned(pinned) => Some(pinned),
+            BlockedReadSource::View(id) => self.pinned.get(&id).map(PinnedView::read_state),
         };
         if pinned.is_none() {
             tracker.respond(waiter.origin, Err(Error::ViewLost));
@@ -262,11 +262,16 @@ impl BlockedRead {
     /// Stops waiting for a resolved transaction and, if it committed, adds its records to the
     /// read's snapshot. `engine` must contain all writes of the entry that resolved the
     /// transaction.
-    fn record_resolution(&mut self, group: GroupId, resolved: &ResolvedPart, engine: &dyn Engine) {
+    fn record_resolution(
+        &mut self,
+        group: GroupId,
+        resolved: &ResolvedTxnPart,
+        engine: &dyn Engine,
+    ) {
         if self.group != group || !self.blocked_by.remove(&resolved.id) {
             return;
         }
-        if let (ReadSource::Pinned(pinned), TxnDecision::Committed { .. }) =
+        if let (BlockedReadSource::Pinned(pinned), TxnDecision::Committed { .. }) =
             (&mut self.source, resolved.verdict)
         {
             let records = resolved.records.iter().map(|(stored, record)| {

@@ -6,7 +6,7 @@ use meridian_core::Now;
 use meridian_core::catalog::Policy;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::config::{
-    Bounds, ClusterSeed, CoreConfig, InjectedBugs, NodeSeed, Timing, ZoneSeed,
+    ClusterSeed, ConfigurableLimits, CoreConfig, InjectedBugs, NodeSeed, TimingConfig, ZoneSeed,
 };
 use meridian_core::ids::NodeId;
 
@@ -47,12 +47,12 @@ pub(crate) fn config(
         entropy: [start; 32],
         default_shards: shards,
         default_policy: policy.clone(),
-        timing: Timing {
+        timing: TimingConfig {
             // A short timeout is enough, because messages have no latency in these tests.
             store_validation_ms: 100,
-            ..Timing::default()
+            ..TimingConfig::default()
         },
-        bounds: Bounds::default(),
+        bounds: ConfigurableLimits::default(),
         announcement: VersionAnnouncement::default(),
         observe: false,
         injected_bugs: InjectedBugs::default(),

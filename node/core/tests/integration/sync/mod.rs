@@ -10,20 +10,20 @@ use meridian_core::api::lease::LeaseAcquire;
 use meridian_core::api::levels::AnnotatedRead;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{ReadLevel, ReadResult, Request, Response, ZoneLag};
-use meridian_core::api::transaction::{Action, Transaction};
+use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
-use meridian_core::catalog::{Ack, OnZoneLoss, Policy, shard_of};
+use meridian_core::catalog::{AckRequirement, OnZoneLoss, Policy, shard_of};
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::{COMMIT_NOTIFY_DELAY_MS, MULTI_ZONE_WAIT_MS_MAX};
 use meridian_storage::Durability;
-use world::{ELECTION_MS, TICK_MS, World};
+use world::{ELECTION_MS, SyncCluster, TICK_MS};
 
 const ALL_ZONES: [ZoneId; 3] = [ZoneId(1), ZoneId(2), ZoneId(3)];
 
 fn ack_all_policy(on_zone_loss: OnZoneLoss) -> Policy {
     Policy {
-        ack: Ack::All,
+        ack: AckRequirement::All,
         on_zone_loss,
         ..Policy::default()
     }
@@ -31,7 +31,7 @@ fn ack_all_policy(on_zone_loss: OnZoneLoss) -> Policy {
 
 #[test]
 fn write_through_any_node_reaches_two_zones_and_is_readable_through_every_node() {
-    let mut world = World::new(2, Policy::default());
+    let mut world = SyncCluster::new(2, Policy::default());
     for node in 0..6 {
         let value = format!("by {node}");
         let receipt = world.put_ok(node, &value);
@@ -45,7 +45,7 @@ fn write_through_any_node_reaches_two_zones_and_is_readable_through_every_node()
 
 #[test]
 fn node_without_a_replica_serves_eventual_reads_from_the_replica_in_its_zone() {
-    let mut world = World::new(2, Policy::default());
+    let mut world = SyncCluster::new(2, Policy::default());
     world.put_ok(0, "v");
     world.run(200);
     let non_replicas: Vec<usize> = (0..6)
@@ -59,7 +59,7 @@ fn node_without_a_replica_serves_eventual_reads_from_the_replica_in_its_zone() {
 
 #[test]
 fn followers_learn_of_a_commit_quickly_without_a_further_append() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     world.put_ok(0, "old");
     world.run(200);
     world.put_ok(0, "new");
@@ -77,7 +77,7 @@ fn followers_learn_of_a_commit_quickly_without_a_further_append() {
 
 #[test]
 fn response_does_not_wait_for_the_fsync_of_a_later_write() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     let leader = world.leader().unwrap();
     let first = world.submit_put(leader, "first");
     // Both followers persist the entry. Their acknowledgements are still in flight.
@@ -92,7 +92,7 @@ fn response_does_not_wait_for_the_fsync_of_a_later_write() {
 
 #[test]
 fn isolated_leader_fails_requests_in_bounded_time_and_still_serves_eventual_reads() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     world.put_ok(0, "old");
     let old = world.leader().unwrap();
     world.run(200);
@@ -124,7 +124,7 @@ fn isolated_leader_fails_requests_in_bounded_time_and_still_serves_eventual_read
 
 #[test]
 fn majority_serves_again_within_three_election_timeouts() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     world.put_ok(0, "old");
     let old = world.leader().unwrap();
     world.isolated[old] = true;
@@ -142,7 +142,7 @@ fn majority_serves_again_within_three_election_timeouts() {
 
 #[test]
 fn nodes_of_an_isolated_zone_return_no_quorum_even_without_a_replica() {
-    let mut world = World::new(2, Policy::default());
+    let mut world = SyncCluster::new(2, Policy::default());
     world.put_ok(0, "v");
     let leader = world.leader().unwrap();
     // Isolate both nodes of a zone other than the leader's. They reach no node, not even each
@@ -162,7 +162,7 @@ fn nodes_of_an_isolated_zone_return_no_quorum_even_without_a_replica() {
 
 #[test]
 fn ack_all_write_is_rejected_without_effect_while_a_zone_is_unreachable() {
-    let mut world = World::new(1, ack_all_policy(OnZoneLoss::Refuse));
+    let mut world = SyncCluster::new(1, ack_all_policy(OnZoneLoss::Refuse));
     assert_eq!(world.put_ok(0, "whole").zones, ALL_ZONES);
     let leader = world.leader().unwrap();
     let missing = (leader + 1) % 3;
@@ -187,7 +187,7 @@ fn ack_all_write_is_rejected_without_effect_while_a_zone_is_unreachable() {
 
 #[test]
 fn ack_all_write_that_misses_a_zone_stays_committed_and_returns_level_not_reached() {
-    let mut world = World::new(1, ack_all_policy(OnZoneLoss::Refuse));
+    let mut world = SyncCluster::new(1, ack_all_policy(OnZoneLoss::Refuse));
     world.put_ok(0, "old");
     let leader = world.leader().unwrap();
     let missing = (leader + 1) % 3;
@@ -205,7 +205,7 @@ fn ack_all_write_that_misses_a_zone_stays_committed_and_returns_level_not_reache
 
 #[test]
 fn ack_all_degrades_to_a_majority_and_recovers_when_the_zone_returns() {
-    let mut world = World::new(1, ack_all_policy(OnZoneLoss::Degrade));
+    let mut world = SyncCluster::new(1, ack_all_policy(OnZoneLoss::Degrade));
     assert!(!world.put_ok(0, "whole").degraded);
     let leader = world.leader().unwrap();
     let missing = (leader + 1) % 3;
@@ -230,7 +230,7 @@ fn ack_all_degrades_to_a_majority_and_recovers_when_the_zone_returns() {
 
 #[test]
 fn leadership_moves_to_the_zone_that_writes_and_stays_there() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     let first = world.leader().unwrap();
     let writer = (first + 1) % 3;
     for _ in 0..40 {
@@ -255,7 +255,7 @@ fn home_zone_regains_leadership_after_a_partition() {
         home: Some(ZoneId(3)),
         ..Policy::default()
     };
-    let mut world = World::new(1, home);
+    let mut world = SyncCluster::new(1, home);
     assert_eq!(world.leader(), Some(2));
     world.isolated[2] = true;
     world.run(3 * ELECTION_MS);
@@ -271,7 +271,7 @@ fn home_zone_with_a_full_disk_regains_leadership_once_space_is_free() {
         home: Some(ZoneId(3)),
         ..Policy::default()
     };
-    let mut world = World::new(1, home);
+    let mut world = SyncCluster::new(1, home);
     assert_eq!(world.leader(), Some(2));
     world.set_condition(2, NodeCondition::DiskLow);
     world.run(ELECTION_MS);
@@ -287,10 +287,10 @@ fn home_zone_with_a_full_disk_regains_leadership_once_space_is_free() {
 }
 
 /// Returns the replication lag of `zone`, as reported by the leader.
-fn zone_lag(world: &mut World, leader: usize, zone: ZoneId) -> ZoneLag {
+fn zone_lag(world: &mut SyncCluster, leader: usize, zone: ZoneId) -> ZoneLag {
     let lag = Request::Lag {
         keyspace: KeyspaceId::DEFAULT,
-        shard: ShardId(World::shard()),
+        shard: ShardId(SyncCluster::shard()),
     };
     let id = world.send(leader, lag);
     let Some(Ok(Response::Lag(lags))) = world.take_response(id) else {
@@ -301,7 +301,7 @@ fn zone_lag(world: &mut World, leader: usize, zone: ZoneId) -> ZoneLag {
 
 #[test]
 fn leader_reports_the_lag_of_an_unreachable_zone() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     world.put_ok(0, "old");
     let leader = world.leader().unwrap();
     let isolated = (leader + 1) % 3;
@@ -320,7 +320,7 @@ fn leader_reports_the_lag_of_an_unreachable_zone() {
 
 #[test]
 fn new_leader_reports_the_lag_of_a_zone_as_unknown_until_that_zone_responds() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     for _ in 0..5 {
         world.put_ok(0, "old");
     }
@@ -347,8 +347,8 @@ fn new_leader_reports_the_lag_of_a_zone_as_unknown_until_that_zone_responds() {
 
 #[test]
 fn lease_acquired_in_one_zone_excludes_all_zones_until_it_expires() {
-    let mut world = World::new(2, Policy::default());
-    let acquire = |world: &mut World, node: usize| {
+    let mut world = SyncCluster::new(2, Policy::default());
+    let acquire = |world: &mut SyncCluster, node: usize| {
         let acquire = LeaseAcquire {
             keyspace: KeyspaceId::DEFAULT,
             name: Bytes::from_static(b"lock"),
@@ -388,7 +388,7 @@ fn lease_acquired_in_one_zone_excludes_all_zones_until_it_expires() {
 
 #[test]
 fn view_opened_in_any_zone_includes_earlier_writes_and_no_later_ones() {
-    let mut world = World::new(2, Policy::default());
+    let mut world = SyncCluster::new(2, Policy::default());
     for node in 0..6 {
         world.put_ok(0, "before");
         let keyspace = KeyspaceId::DEFAULT;
@@ -419,7 +419,7 @@ fn values(annotated: &AnnotatedRead) -> Vec<Bytes> {
 
 #[test]
 fn write_waits_for_the_requested_zones_regardless_of_the_ack_policy() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     for node in 0..3 {
         for zones in [1, 2, 3] {
             let id = world.put_to_zones(node, &format!("{node} {zones}"), zones);
@@ -444,7 +444,7 @@ fn write_waits_for_the_requested_zones_regardless_of_the_ack_policy() {
 #[test]
 fn write_that_misses_its_level_stays_committed_and_lists_the_zones_that_have_it() {
     for forwarded in [false, true] {
-        let mut world = World::new(1, Policy::default());
+        let mut world = SyncCluster::new(1, Policy::default());
         world.put_ok(0, "old");
         world.run(200);
         let leader = world.leader().unwrap();
@@ -465,7 +465,7 @@ fn write_that_misses_its_level_stays_committed_and_lists_the_zones_that_have_it(
 
 #[test]
 fn write_to_more_zones_than_are_reachable_is_rejected_without_effect() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     world.put_ok(0, "old");
     let leader = world.leader().unwrap();
     world.isolated[(leader + 1) % 3] = true;
@@ -486,7 +486,7 @@ fn write_to_more_zones_than_are_reachable_is_rejected_without_effect() {
 
 #[test]
 fn multi_zone_read_through_any_node_returns_a_write_acknowledged_by_two_zones() {
-    let mut world = World::new(2, Policy::default());
+    let mut world = SyncCluster::new(2, Policy::default());
     for node in 0..6 {
         // Read right after the write. The followers have the entry by then, but learn of its commit
         // only later.
@@ -508,7 +508,7 @@ fn multi_zone_read_through_any_node_returns_a_write_acknowledged_by_two_zones() 
 
 #[test]
 fn multi_zone_read_with_too_few_responses_lists_the_zones_that_responded() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     world.put_ok(0, "v");
     world.run(200);
     let leader = world.leader().unwrap();
@@ -531,7 +531,7 @@ fn multi_zone_read_with_too_few_responses_lists_the_zones_that_responded() {
 
 #[test]
 fn multi_zone_read_does_not_return_an_uncommitted_write() {
-    let mut world = World::new(1, Policy::default());
+    let mut world = SyncCluster::new(1, Policy::default());
     world.put_ok(0, "old");
     world.run(200);
     let leader = world.leader().unwrap();
@@ -550,7 +550,7 @@ fn two_shard_transaction() -> Transaction {
         let mut in_shard = keys.filter(|key| shard_of(key.as_bytes(), 2).0 == shard);
         Bytes::from(in_shard.next().unwrap())
     };
-    let put = |shard| Action::Write {
+    let put = |shard| TransactionAction::Write {
         key: key(shard),
         content: Content::Value(Bytes::from_static(b"v")),
         intent: WriteIntent::Overwrite,
@@ -572,7 +572,7 @@ fn two_shard_transaction() -> Transaction {
 fn cross_shard_ack_all_transaction_waits_for_all_zones_whenever_a_partition_starts() {
     let (mut acknowledged, mut unknown) = (0, 0);
     for delivered in 0..120 {
-        let mut world = World::with_shards(1, ack_all_policy(OnZoneLoss::Refuse), 2);
+        let mut world = SyncCluster::with_shards(1, ack_all_policy(OnZoneLoss::Refuse), 2);
         let leader = world.leader().unwrap();
         let id = world.submit(leader, Request::Transact(Box::new(two_shard_transaction())));
         world.deliver(delivered);

@@ -11,7 +11,7 @@ use meridian_causal::{Content, OpId};
 use meridian_core::api::levels::AnnotatedRead;
 use meridian_core::api::message::PeerMessage;
 use meridian_core::api::node_condition::NodeCondition;
-use meridian_core::api::output::Notice;
+use meridian_core::api::output::OperatorNotice;
 use meridian_core::api::request::{
     GroupStatus, Query, Read, ReadLevel, ReadResult, Receipt, Request, Response, Write,
 };
@@ -29,11 +29,11 @@ pub(crate) const ELECTION_MS: u64 = 500;
 
 const SHARDS: u16 = 1;
 
-pub(crate) type Outcome = Result<Response, Error>;
+pub(crate) type RequestResult = Result<Response, Error>;
 
 /// A simulated cluster of three zones with a `sync` keyspace. Nodes are indexed from 0, zone by
 /// zone.
-pub(crate) struct World {
+pub(crate) struct SyncCluster {
     engines: Vec<Arc<MemoryEngine>>,
     cores: Vec<Core>,
     ms: u64,
@@ -41,10 +41,10 @@ pub(crate) struct World {
     messages: VecDeque<(usize, usize, PeerMessage)>,
     /// For each node, whether all its messages to and from other nodes are dropped.
     pub(crate) isolated: Vec<bool>,
-    responses: BTreeMap<u64, Outcome>,
+    responses: BTreeMap<u64, RequestResult>,
 }
 
-impl World {
+impl SyncCluster {
     /// Starts three zones of `per_zone` nodes with one shard, and runs them long enough to elect a
     /// leader.
     pub(crate) fn new(per_zone: usize, policy: Policy) -> Self {
@@ -112,7 +112,10 @@ impl World {
             }
         }
         for notice in &out.notices {
-            assert!(!matches!(notice, Notice::Damaged { .. }), "{notice:?}");
+            assert!(
+                !matches!(notice, OperatorNotice::Damaged { .. }),
+                "{notice:?}"
+            );
         }
         for (id, response) in out.replies {
             self.responses.insert(id.0, response);
@@ -235,7 +238,7 @@ impl World {
         self.requests
     }
 
-    pub(crate) fn take_response(&mut self, id: u64) -> Option<Outcome> {
+    pub(crate) fn take_response(&mut self, id: u64) -> Option<RequestResult> {
         self.responses.remove(&id)
     }
 

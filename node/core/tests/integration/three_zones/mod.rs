@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, Sibling, ZoneId};
 use meridian_core::api::internal::InternalResponse;
-use meridian_core::api::message::{PeerMessage, Replication};
-use meridian_core::api::output::Notice;
+use meridian_core::api::message::{PeerMessage, ReplicationMessage};
+use meridian_core::api::output::OperatorNotice;
 use meridian_core::api::request::{
     Query, Read, ReadLevel, ReadResult, Receipt, Request, Response, Write,
 };
@@ -19,7 +19,7 @@ use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::config::{CoreConfig, InjectedBugs};
 use meridian_core::ids::{GroupId, KeyspaceId, RequestId, ShardId};
 use meridian_core::reads::serve;
-use meridian_core::{Core, Error, Input, Now, Outputs, Turn};
+use meridian_core::{Core, Error, Input, Now, Outputs, TurnBatch};
 use meridian_storage::{Engine, MemoryEngine};
 
 use crate::cores;
@@ -27,13 +27,13 @@ use crate::cores;
 pub(crate) const ZONES: usize = 3;
 pub(crate) const TICK_MS: u64 = 50;
 
-pub(crate) struct Node {
+pub(crate) struct SimulatedNode {
     pub(crate) engine: Arc<MemoryEngine>,
     pub(crate) core: Option<Core>,
 }
 
-pub(crate) struct World {
-    pub(crate) nodes: Vec<Node>,
+pub(crate) struct SimulatedZones {
+    pub(crate) nodes: Vec<SimulatedNode>,
     pub(crate) ms: u64,
     starts: u8,
     shards: u16,
@@ -70,7 +70,7 @@ pub(crate) struct World {
 fn state_bytes(message: &PeerMessage) -> usize {
     let bytes = |pairs: &[(Bytes, Bytes)]| pairs.iter().map(|(k, v)| k.len() + v.len()).sum();
     if let PeerMessage::Replication { body, .. } = message
-        && let Replication::AntiEntropyStates { states, .. } = body
+        && let ReplicationMessage::AntiEntropyStates { states, .. } = body
     {
         return bytes(states);
     }
@@ -87,10 +87,10 @@ fn is_subscription(message: &PeerMessage) -> bool {
     let PeerMessage::Replication { body, .. } = message else {
         return false;
     };
-    matches!(body, Replication::Subscribe { .. })
+    matches!(body, ReplicationMessage::Subscribe { .. })
 }
 
-impl World {
+impl SimulatedZones {
     /// Bootstraps three zones of one node, with a keyspace `default` of `shards` shards.
     pub(crate) fn new(shards: u16) -> Self {
         Self::with_policy(shards, Policy::default())
@@ -127,7 +127,7 @@ impl World {
             clock_ahead_ms: vec![0; ZONES * per_zone],
         };
         for node in 0..ZONES * per_zone {
-            world.nodes.push(Node {
+            world.nodes.push(SimulatedNode {
                 engine: Arc::new(MemoryEngine::new()),
                 core: None,
             });
@@ -154,7 +154,7 @@ impl World {
             let node_id = cores::node_id(other);
             self.input(
                 node,
-                Input::Announced {
+                Input::VersionAnnounced {
                     node: node_id,
                     announcement,
                 },
@@ -187,7 +187,7 @@ impl World {
     /// Kills a node and restarts it with `image` as its store. Messages in flight to or from the
     /// node are dropped.
     pub(crate) fn replace_disk(&mut self, node: usize, image: MemoryEngine) {
-        self.nodes[node] = Node {
+        self.nodes[node] = SimulatedNode {
             engine: Arc::new(image),
             core: None,
         };
@@ -198,8 +198,8 @@ impl World {
 
     /// Removes a running node from the cluster and returns it, leaving a stopped node with an empty
     /// store at its index.
-    pub(crate) fn take_node(&mut self, node: usize) -> Node {
-        let stopped = Node {
+    pub(crate) fn take_node(&mut self, node: usize) -> SimulatedNode {
+        let stopped = SimulatedNode {
             engine: Arc::new(MemoryEngine::new()),
             core: None,
         };
@@ -222,7 +222,7 @@ impl World {
         let mut now = self.now();
         now.wall_ms += self.clock_ahead_ms[node];
         let mut out = Outputs::default();
-        let Node { engine, core } = &mut self.nodes[node];
+        let SimulatedNode { engine, core } = &mut self.nodes[node];
         if let Some(core) = core {
             if let Some(input) = input {
                 core.step(now, input, &mut out);
@@ -255,7 +255,7 @@ impl World {
             self.responses.push((id, result.map(Response::Read)));
         }
         for notice in &out.notices {
-            if let Notice::Damaged { detail } = notice {
+            if let OperatorNotice::Damaged { detail } = notice {
                 self.damage_reports.push(detail.clone());
             }
         }
@@ -405,7 +405,7 @@ impl World {
 
     /// Submits a write to a node and returns the turn (event-loop iteration) that the node starts
     /// for it. The turn's write batch is not written to the engine.
-    pub(crate) fn begin_write(&mut self, node: usize, key: &str, text: &str) -> Turn {
+    pub(crate) fn begin_write(&mut self, node: usize, key: &str, text: &str) -> TurnBatch {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
         let request = Request::Write(self.build_write(node, key, content));
         let (now, mut out) = (self.now(), Outputs::default());

@@ -8,8 +8,8 @@ use super::*;
 
 /// Returns a zone of two nodes in which each shard has a single replica, and two of its shards: one
 /// on the second node, then one on the first.
-fn two_node_zone() -> (World, [u16; 2]) {
-    let mut world = World::bootstrap(1, 0);
+fn two_node_zone() -> (TransactionCluster, [u16; 2]) {
+    let mut world = TransactionCluster::bootstrap(1, 0);
     let add = NodeRequest::Add(NodeAdd {
         id: None,
         name: "n1".to_owned(),
@@ -41,7 +41,7 @@ fn two_node_zone() -> (World, [u16; 2]) {
 
 /// Simulates a disk loss on the second node of the two-node test zone by restarting it with an
 /// empty disk. Then writes the test key of `shard` again, since it was lost with the disk.
-fn lose_disk(world: &mut World, shard: u16) {
+fn lose_disk(world: &mut TransactionCluster, shard: u16) {
     let node = 1;
     world.crash(node);
     world.engines[node] = Arc::new(MemoryEngine::new());
@@ -75,7 +75,7 @@ fn acknowledged_transaction_stays_committed_on_the_participant_with_an_intact_di
 fn undecided_attempt_that_started_after_the_disk_loss_is_aborted_as_usual() {
     let (mut world, shards) = two_node_zone();
     lose_disk(&mut world, shards[0]);
-    world.crash_at = Some(Stage::Deciding);
+    world.crash_at = Some(CrashPoint::Deciding);
     let _unknown = world.transact(&shards, "new");
     assert_eq!(world.crashed, Some(1));
     world.start(1);

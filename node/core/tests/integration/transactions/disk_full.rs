@@ -5,7 +5,7 @@ use meridian_core::api::node_condition::NodeCondition;
 
 use super::*;
 
-impl World {
+impl TransactionCluster {
     /// Sets the condition of a node (such as healthy, low on disk space or stopping) and notifies
     /// all nodes of it.
     fn set_condition(&mut self, node: usize, condition: NodeCondition) {
@@ -26,16 +26,16 @@ impl World {
         (0..SHARDS).map(|shard| self.leader(shard)).collect()
     }
 
-    fn try_put(&mut self, shard: u16) -> Outcome {
+    fn try_put(&mut self, shard: u16) -> RequestResult {
         let id = self.put(&shard_key(shard), "new");
         self.take_response(id).unwrap()
     }
 
     /// Deletes the test key of each of `shards`, with a plain delete for one shard and with a
     /// transaction for several.
-    fn try_delete(&mut self, shards: &[u16]) -> Outcome {
+    fn try_delete(&mut self, shards: &[u16]) -> RequestResult {
         let node = self.leader(shards[0]);
-        let delete = |shard: &u16| Action::Write {
+        let delete = |shard: &u16| TransactionAction::Write {
             key: to_bytes(&shard_key(*shard)),
             content: Content::Tombstone,
             intent: WriteIntent::Blind,
@@ -66,7 +66,7 @@ impl World {
 
 #[test]
 fn leader_low_on_space_transfers_leadership_and_retried_puts_succeed() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let full = world.leader(0);
     world.set_condition(full, NodeCondition::DiskLow);
     let rejected = world.try_put(0).unwrap_err();
@@ -83,7 +83,7 @@ fn leader_low_on_space_transfers_leadership_and_retried_puts_succeed() {
 
 #[test]
 fn write_in_flight_when_a_disk_fills_is_acknowledged() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let full = world.leader(0);
     world.delay_if = Some(|world, _, to, message| {
         matches!(message, PeerMessage::Raft { .. }) && to == world.leader(0)
@@ -106,7 +106,7 @@ fn write_in_flight_when_a_disk_fills_is_acknowledged() {
 
 #[test]
 fn full_node_does_not_lead_while_another_can_and_is_eligible_again_once_space_is_free() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let full = world.leader(0);
     world.set_condition(full, NodeCondition::DiskLow);
     world.run(LONG_MS);
@@ -129,9 +129,9 @@ fn full_node_does_not_lead_while_another_can_and_is_eligible_again_once_space_is
 
 #[test]
 fn with_all_disks_low_leaders_stay_and_deletes_are_accepted_until_the_disks_are_full() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let leaders = world.leaders();
-    let set_all = |world: &mut World, condition| {
+    let set_all = |world: &mut TransactionCluster, condition| {
         (0..NODES).for_each(|node| world.set_condition(node, condition));
         world.run(LONG_MS);
     };
@@ -153,7 +153,7 @@ fn with_all_disks_low_leaders_stay_and_deletes_are_accepted_until_the_disks_are_
 
 #[test]
 fn leader_with_free_space_rejects_puts_if_a_majority_is_low_on_space() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     for node in [0, 1] {
         world.set_condition(node, NodeCondition::DiskLow);
     }
@@ -167,7 +167,7 @@ fn leader_with_free_space_rejects_puts_if_a_majority_is_low_on_space() {
 
 #[test]
 fn stopping_node_transfers_leadership_and_accepts_puts_until_then() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let stopping = world.leader(0);
     world.set_condition(stopping, NodeCondition::Stopping);
     world.run(4 * TICK_MS);
@@ -178,7 +178,7 @@ fn stopping_node_transfers_leadership_and_accepts_puts_until_then() {
 
 #[test]
 fn follower_with_a_full_disk_stores_nothing_serves_reads_and_catches_up_later() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let full = (0..NODES).find(|node| *node != world.leader(0)).unwrap();
     world.set_condition(full, NodeCondition::DiskFull);
     world.run(LONG_MS);
@@ -188,7 +188,7 @@ fn follower_with_a_full_disk_stores_nothing_serves_reads_and_catches_up_later() 
     }
     world.run(LONG_MS);
     assert_eq!(world.engines[full].size_bytes().unwrap(), before);
-    let local_value = |world: &mut World| {
+    let local_value = |world: &mut TransactionCluster| {
         let read = world.read(full, 0, ReadLevel::Eventual);
         world.expect_value(read).unwrap()
     };
@@ -202,7 +202,7 @@ fn follower_with_a_full_disk_stores_nothing_serves_reads_and_catches_up_later() 
 
 #[test]
 fn full_node_with_the_only_complete_log_leads_until_another_node_has_caught_up() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let full = world.leader(0);
     let others: Vec<usize> = (0..NODES).filter(|node| *node != full).collect();
     world.raft_isolated = Some(others[0]);

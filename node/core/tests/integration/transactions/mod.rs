@@ -16,9 +16,11 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
 use meridian_core::api::internal::InternalRequest;
 use meridian_core::api::message::PeerMessage;
-use meridian_core::api::output::{Notice, Observation, Stage};
+use meridian_core::api::output::{CrashPoint, Observation, OperatorNotice};
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response, Write};
-use meridian_core::api::transaction::{Action, Compare, OpenView, Transaction};
+use meridian_core::api::transaction::{
+    Transaction, TransactionAction, TransactionComparison, ViewHandle,
+};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::config::CoreConfig;
@@ -35,12 +37,12 @@ const TICK_MS: u64 = 50;
 /// together.
 const LONG_MS: u64 = 10_000;
 
-type Outcome = Result<Response, Error>;
+type RequestResult = Result<Response, Error>;
 /// A predicate that selects the messages to delay. Its arguments are the cluster, the sender, the
 /// receiver and the message.
-type MessageFilter = fn(&World, usize, usize, &PeerMessage) -> bool;
+type MessageFilter = fn(&TransactionCluster, usize, usize, &PeerMessage) -> bool;
 
-struct World {
+struct TransactionCluster {
     /// The number of nodes that bootstrap the cluster. Any further nodes join it.
     initial_members: usize,
     engines: Vec<Arc<MemoryEngine>>,
@@ -53,9 +55,9 @@ struct World {
     delay_if: Option<MessageFilter>,
     /// A node whose Raft messages to and from other nodes are dropped.
     raft_isolated: Option<usize>,
-    responses: BTreeMap<u64, Outcome>,
+    responses: BTreeMap<u64, RequestResult>,
     /// The next node that reaches this stage of the transaction protocol crashes.
-    crash_at: Option<Stage>,
+    crash_at: Option<CrashPoint>,
     crashed: Option<usize>,
 }
 
@@ -71,8 +73,8 @@ fn shard_key(shard: u16) -> String {
         .unwrap()
 }
 
-fn put(key: &str, value: &str) -> Action {
-    Action::Write {
+fn put(key: &str, value: &str) -> TransactionAction {
+    TransactionAction::Write {
         key: to_bytes(key),
         content: Content::Value(to_bytes(value)),
         intent: WriteIntent::Blind,
@@ -103,14 +105,14 @@ fn internal_request(message: &PeerMessage) -> Option<&InternalRequest> {
     }
 }
 
-fn is_resolve(_: &World, _: usize, _: usize, message: &PeerMessage) -> bool {
+fn is_resolve(_: &TransactionCluster, _: usize, _: usize, message: &PeerMessage) -> bool {
     matches!(
         internal_request(message),
         Some(InternalRequest::Resolve { .. } | InternalRequest::QueryOutcome { .. })
     )
 }
 
-fn is_pin(_: &World, _: usize, _: usize, message: &PeerMessage) -> bool {
+fn is_pin(_: &TransactionCluster, _: usize, _: usize, message: &PeerMessage) -> bool {
     matches!(
         internal_request(message),
         Some(InternalRequest::ViewPin { .. })
@@ -118,7 +120,7 @@ fn is_pin(_: &World, _: usize, _: usize, message: &PeerMessage) -> bool {
 }
 
 fn is_pin_or_raft_to_second_leader(
-    world: &World,
+    world: &TransactionCluster,
     _: usize,
     to: usize,
     message: &PeerMessage,
@@ -131,11 +133,11 @@ fn is_pin_or_raft_to_second_leader(
         )
 }
 
-fn is_forward_response(_: &World, _: usize, _: usize, message: &PeerMessage) -> bool {
+fn is_forward_response(_: &TransactionCluster, _: usize, _: usize, message: &PeerMessage) -> bool {
     matches!(message, PeerMessage::ForwardResponse { .. })
 }
 
-impl World {
+impl TransactionCluster {
     /// Returns a cluster in which the first two shards have different leaders, and one key per
     /// shard has the value `old`.
     fn new() -> Self {
@@ -269,7 +271,10 @@ impl World {
             }
         }
         for notice in &out.notices {
-            assert!(!matches!(notice, Notice::Damaged { .. }), "{notice:?}");
+            assert!(
+                !matches!(notice, OperatorNotice::Damaged { .. }),
+                "{notice:?}"
+            );
         }
         for (id, response) in out.replies {
             assert!(
@@ -331,7 +336,7 @@ impl World {
         self.requests
     }
 
-    fn take_response(&mut self, id: u64) -> Option<Outcome> {
+    fn take_response(&mut self, id: u64) -> Option<RequestResult> {
         self.responses.remove(&id)
     }
 
@@ -362,7 +367,7 @@ impl World {
         let transaction = Transaction {
             keyspace: KeyspaceId::DEFAULT,
             op_id: self.op_id(),
-            compare: vec![Compare::Exists {
+            compare: vec![TransactionComparison::Exists {
                 key: to_bytes(&shard_key(shards[0])),
             }],
             then: shards
@@ -386,7 +391,7 @@ impl World {
         self.send(node, Request::Read(read))
     }
 
-    fn read_view(&mut self, view: &OpenView, shard: u16) -> u64 {
+    fn read_view(&mut self, view: &ViewHandle, shard: u16) -> u64 {
         let node = view.pins[usize::from(shard)];
         let index = usize::try_from(node.0).unwrap() - 1;
         self.read(index, shard, ReadLevel::View { id: view.id, node })
@@ -408,7 +413,7 @@ impl World {
         )
     }
 
-    fn expect_view(&mut self, id: u64) -> OpenView {
+    fn expect_view(&mut self, id: u64) -> ViewHandle {
         match self.take_response(id) {
             Some(Ok(Response::ViewOpened(view))) => view,
             other => panic!("not open: {other:?}"),
@@ -416,7 +421,7 @@ impl World {
     }
 
     /// Returns the value of each shard's test key in the read snapshot `view`.
-    fn view_values(&mut self, view: &OpenView, shards: &[u16]) -> Vec<String> {
+    fn view_values(&mut self, view: &ViewHandle, shards: &[u16]) -> Vec<String> {
         let reads: Vec<u64> = shards
             .iter()
             .map(|shard| self.read_view(view, *shard))
@@ -457,9 +462,9 @@ impl World {
     }
 }
 
-fn reaches_stage(crash_at: Option<Stage>, out: &Outputs) -> bool {
+fn reaches_stage(crash_at: Option<CrashPoint>, out: &Outputs) -> bool {
     out.observations.iter().any(|observation| {
-        let Observation::Stage { stage, .. } = observation else {
+        let Observation::CrashPointReached { stage, .. } = observation else {
             return false;
         };
         Some(*stage) == crash_at

@@ -6,18 +6,18 @@ use super::*;
 #[test]
 fn crash_at_any_stage_keeps_a_transaction_atomic_and_leaves_no_lock() {
     let stages = [
-        Stage::Began,
-        Stage::Prepared,
-        Stage::Voted,
-        Stage::Deciding,
-        Stage::Decided,
-        Stage::Announced,
-        Stage::Resolved,
-        Stage::Followed,
-        Stage::Forgotten,
+        CrashPoint::Began,
+        CrashPoint::Prepared,
+        CrashPoint::Voted,
+        CrashPoint::Deciding,
+        CrashPoint::Decided,
+        CrashPoint::DecisionAnnounced,
+        CrashPoint::Resolved,
+        CrashPoint::ResolvedEverywhere,
+        CrashPoint::DecisionDeleted,
     ];
     for stage in stages {
-        let mut world = World::new();
+        let mut world = TransactionCluster::new();
         world.crash_at = Some(stage);
         let id = world.transact(&[0, 1, 2], "new");
         world.run(500);
@@ -30,15 +30,15 @@ fn crash_at_any_stage_keeps_a_transaction_atomic_and_leaves_no_lock() {
             assert_eq!(value, "new", "{stage:?}");
         }
         let decided = [
-            Stage::Announced,
-            Stage::Resolved,
-            Stage::Followed,
-            Stage::Forgotten,
+            CrashPoint::DecisionAnnounced,
+            CrashPoint::Resolved,
+            CrashPoint::ResolvedEverywhere,
+            CrashPoint::DecisionDeleted,
         ];
         if decided.contains(&stage) {
             assert_eq!(value, "new", "{stage:?}");
         }
-        if [Stage::Began, Stage::Voted, Stage::Deciding].contains(&stage) {
+        if [CrashPoint::Began, CrashPoint::Voted, CrashPoint::Deciding].contains(&stage) {
             assert_eq!(value, "old", "{stage:?}");
         }
         world.assert_unlocked(&[0, 1, 2]);
@@ -50,7 +50,7 @@ fn crash_at_any_stage_keeps_a_transaction_atomic_and_leaves_no_lock() {
 
 #[test]
 fn transaction_without_failures_takes_effect_in_every_shard() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let id = world.transact(&[0, 1, 2, 3], "new");
     let Some(Ok(Response::Transacted(result))) = world.take_response(id) else {
         panic!("not answered")
@@ -65,7 +65,7 @@ fn transaction_without_failures_takes_effect_in_every_shard() {
 
 #[test]
 fn read_of_a_prepared_key_waits_and_returns_the_committed_value() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     world.delay_if = Some(is_resolve);
     let transaction = world.transact(&[0, 1], "new");
     assert!(matches!(
@@ -87,7 +87,7 @@ fn read_of_a_prepared_key_waits_and_returns_the_committed_value() {
 
 #[test]
 fn read_of_a_prepared_key_returns_the_old_value_if_the_transaction_aborts() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     world.delay_if = Some(is_forward_response);
     let transaction = world.transact(&[0, 1], "new");
     assert!(world.take_response(transaction).is_none());
@@ -108,7 +108,7 @@ fn read_of_a_prepared_key_returns_the_old_value_if_the_transaction_aborts() {
 
 #[test]
 fn plain_write_of_a_prepared_key_waits_and_is_applied_after_the_transaction() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     world.delay_if = Some(is_resolve);
     world.transact(&[0, 1], "new");
     let write = world.put(&shard_key(1), "plain");
@@ -125,7 +125,7 @@ fn plain_write_of_a_prepared_key_waits_and_is_applied_after_the_transaction() {
 
 #[test]
 fn retry_of_a_committed_transaction_is_reported_as_repeated() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let first = world.transact(&[0, 1], "new");
     assert!(matches!(
         world.take_response(first),

@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn view_over_two_leaders_is_consistent_whichever_shard_anchors_a_concurrent_transaction() {
     for shards in [[0, 1], [1, 0]] {
-        let mut world = World::new();
+        let mut world = TransactionCluster::new();
         world.delay_if = Some(is_pin);
         let coordinator = world.leader(0);
         let opening = world.open_view(coordinator);
@@ -41,7 +41,7 @@ fn view_over_two_leaders_is_consistent_whichever_shard_anchors_a_concurrent_tran
 
 #[test]
 fn view_includes_a_transaction_that_is_committed_but_not_yet_resolved() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     world.delay_if = Some(is_resolve);
     let transaction = world.transact(&[0, 1], "new");
     assert!(matches!(
@@ -59,7 +59,7 @@ fn view_includes_a_transaction_that_is_committed_but_not_yet_resolved() {
 
 #[test]
 fn stale_leader_cannot_open_a_view() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let old = world.leader(1);
     world.raft_isolated = Some(old);
     let other = (old + 1) % NODES;
@@ -86,8 +86,8 @@ fn stale_leader_cannot_open_a_view() {
 
 #[test]
 fn view_barrier_is_released_quickly_after_the_coordinator_crashes() {
-    let mut world = World::new();
-    world.crash_at = Some(Stage::AllPinned);
+    let mut world = TransactionCluster::new();
+    world.crash_at = Some(CrashPoint::AllPinned);
     let coordinator = world.leader(0);
     world.open_view(coordinator);
     assert_eq!(world.crashed, Some(coordinator));
@@ -102,7 +102,7 @@ fn view_barrier_is_released_quickly_after_the_coordinator_crashes() {
 
 #[test]
 fn concurrent_views_agree_on_the_order_of_two_writes() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     world.delay_if = Some(is_pin);
     let coordinators = [world.leader(0), world.leader(1)];
     let openings = coordinators.map(|node| world.open_view(node));
@@ -124,7 +124,7 @@ fn concurrent_views_agree_on_the_order_of_two_writes() {
 
 #[test]
 fn view_that_includes_a_write_withheld_for_another_view_opens_after_that_view() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     let coordinators = [world.leader(0), world.leader(1)];
     world.delay_if = Some(is_pin);
     let first = world.open_view(coordinators[0]);
@@ -146,7 +146,7 @@ fn view_that_includes_a_write_withheld_for_another_view_opens_after_that_view() 
 
 #[test]
 fn read_that_waited_for_a_lock_does_not_expose_a_write_withheld_for_a_view() {
-    let mut world = World::new();
+    let mut world = TransactionCluster::new();
     world.delay_if = Some(is_resolve);
     world.transact(&[0, 1], "new");
     let participant = world.leader(1);
@@ -193,7 +193,7 @@ fn pinned_shard(message: &PeerMessage) -> Option<u16> {
 fn pin_that_times_out_and_is_taken_again_does_not_produce_an_inconsistent_view() {
     // A node that leads no shard coordinates the view. Another node leads the two shards `first`
     // and `second`, and the third node leads `other`.
-    let find_roles = |world: &World| {
+    let find_roles = |world: &TransactionCluster| {
         let leaders = [0, 1, 2, 3].map(|shard| world.leader(shard));
         let coordinator = (0..NODES).find(|node| !leaders.contains(node))?;
         let first_index = leaders
@@ -205,7 +205,7 @@ fn pin_that_times_out_and_is_taken_again_does_not_produce_an_inconsistent_view()
         Some((coordinator, shard(first_index), shard(second), shard(other)))
     };
     let candidate = (0..20)
-        .map(World::with_follower_only_node)
+        .map(TransactionCluster::with_follower_only_node)
         .find(|world| find_roles(world).is_some());
     let mut world = candidate.unwrap();
     let (coordinator, first, second, other) = find_roles(&world).unwrap();

@@ -3,10 +3,10 @@
 use mlua::{Lua, LuaString, Value};
 
 use super::DEPTH_MAX;
-use crate::redis::scripts::run_state::{Buffer, ScriptRun};
+use crate::redis::scripts::run_state::{BudgetedBuffer, ScriptRun};
 
 pub(super) fn decode(lua: &Lua, run: &ScriptRun, text: &[u8]) -> mlua::Result<Value> {
-    let mut parser = Parser {
+    let mut parser = JsonParser {
         lua,
         run,
         text,
@@ -20,14 +20,14 @@ pub(super) fn decode(lua: &Lua, run: &ScriptRun, text: &[u8]) -> mlua::Result<Va
 }
 
 /// A recursive-descent parser that builds Lua values from JSON text.
-struct Parser<'a> {
+struct JsonParser<'a> {
     lua: &'a Lua,
     run: &'a ScriptRun,
     text: &'a [u8],
     position: usize,
 }
 
-impl<'a> Parser<'a> {
+impl<'a> JsonParser<'a> {
     fn rest(&self) -> &'a [u8] {
         self.text.get(self.position..).unwrap_or_default()
     }
@@ -119,7 +119,7 @@ impl<'a> Parser<'a> {
 
     /// Parses a string. The parser must be positioned at the opening quote.
     fn parse_string(&mut self) -> mlua::Result<LuaString> {
-        let mut out = Buffer::new(self.lua, self.run);
+        let mut out = BudgetedBuffer::new(self.lua, self.run);
         self.position += 1;
         loop {
             let rest = self.rest();

@@ -9,7 +9,7 @@
 use mlua::{Lua, LuaString, Table, Value};
 
 use super::DEPTH_MAX;
-use crate::redis::scripts::run_state::{Buffer, ScriptRun};
+use crate::redis::scripts::run_state::{BudgetedBuffer, ScriptRun};
 use crate::redis::scripts::values::{self, format_general};
 
 /// The number of significant digits in an encoded number, as in Redis.
@@ -23,7 +23,7 @@ const SPARSE_SAFE: usize = 10;
 const CHUNK_BYTES: usize = 16 << 10;
 
 pub(super) fn encode(lua: &Lua, run: &ScriptRun, value: &Value) -> mlua::Result<LuaString> {
-    let mut writer = Writer(Buffer::new(lua, run));
+    let mut writer = JsonEncoder(BudgetedBuffer::new(lua, run));
     writer.write_value(value, DEPTH_MAX)?;
     writer.0.finish()
 }
@@ -33,9 +33,9 @@ fn encode_error(message: &str) -> mlua::Error {
 }
 
 /// Encodes Lua values as JSON into a buffer.
-struct Writer<'a>(Buffer<'a>);
+struct JsonEncoder<'a>(BudgetedBuffer<'a>);
 
-impl Writer<'_> {
+impl JsonEncoder<'_> {
     fn write_value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
         self.0.run.step()?;
         match value {

@@ -12,7 +12,7 @@
 //! corruption from a crash. RocksDB merges concurrent batches into one record, and the mark of the
 //! first batch is used.
 
-use super::records::{Record, parse_record};
+use super::records::{WalRecord, parse_record};
 
 const MARK_KIND: u8 = 3;
 const MARK_BYTES: usize = 8;
@@ -44,7 +44,7 @@ pub(in crate::rocks) const fn sync_mark(synced: u64) -> [u8; MARK_BYTES] {
 
 /// Parses the batch at `offset`. On failure, returns the offset of the invalid data.
 pub(super) fn parse_batch(file: &[u8], offset: usize) -> Result<WalBatch, usize> {
-    let Record { bytes, end } = parse_record(file, offset)?;
+    let WalRecord { bytes, end } = parse_record(file, offset)?;
     let (first, rest) = split_u64(&bytes).ok_or(offset)?;
     let (count, writes) = rest.split_first_chunk().ok_or(offset)?;
     let mark_bytes = writes.strip_prefix(&[MARK_KIND, 8]);

@@ -30,14 +30,14 @@ const STRING_TAGS_START: u64 = 8192;
 
 /// The WAL metadata in RocksDB's manifest: which WAL files are live, and how far they were synced.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Manifest {
+pub(super) struct ManifestWalState {
     /// The number of the oldest live WAL file.
     pub(super) first_wal: u64,
     /// The position up to which the WAL is known to have been synced.
     pub(super) synced: WalPosition,
 }
 
-impl Manifest {
+impl ManifestWalState {
     /// Reads the manifest that RocksDB's `CURRENT` file names. Truncates its last record if a crash
     /// has torn it.
     pub(super) fn read(dir: &Path) -> Result<Self, StorageError> {

@@ -20,8 +20,8 @@ use std::path::{Path, PathBuf};
 
 use super::errors;
 use crate::StorageError;
-use manifest::Manifest;
-use verify::{FaultCause, WalScan};
+use manifest::ManifestWalState;
+use verify::{WalFaultCause, WalScan};
 
 pub(super) use batch::{SYNC_MARK_OVERHEAD_BYTES, sync_mark};
 
@@ -31,7 +31,7 @@ type WalPosition = (u64, u64);
 /// Truncates a WAL tail that a crash has torn. With `accept_loss`, also truncates a tail that may
 /// instead be corrupt.
 pub(super) fn repair(dir: &Path, accept_loss: bool) -> Result<(), StorageError> {
-    let manifest = Manifest::read(dir)?;
+    let manifest = ManifestWalState::read(dir)?;
     let wal_files = list_wal_files(dir, manifest.first_wal)?;
     let mut scan = WalScan::new(manifest.synced);
     for (number, path) in &wal_files {
@@ -42,7 +42,7 @@ pub(super) fn repair(dir: &Path, accept_loss: bool) -> Result<(), StorageError> 
     };
     let fault_location = || (dir.join(format!("{:06}.log", position.0)), position.1);
     match reason {
-        FaultCause::Corruption => {
+        WalFaultCause::Corruption => {
             let (log, at) = fault_location();
             Err(StorageError::Corruption {
                 detail: format!(
@@ -51,11 +51,11 @@ pub(super) fn repair(dir: &Path, accept_loss: bool) -> Result<(), StorageError> 
                 ),
             })
         }
-        FaultCause::Ambiguous if !accept_loss => {
+        WalFaultCause::Ambiguous if !accept_loss => {
             let (log, at) = fault_location();
             Err(StorageError::Torn { log, at })
         }
-        FaultCause::Ambiguous | FaultCause::Crash => truncate_wal(&wal_files, position),
+        WalFaultCause::Ambiguous | WalFaultCause::Crash => truncate_wal(&wal_files, position),
     }
 }
 

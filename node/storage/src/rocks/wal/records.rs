@@ -21,7 +21,7 @@ const SECTOR_BYTES: usize = 512;
 
 /// A complete record of a WAL file or manifest, whose checksums are valid.
 #[derive(Debug)]
-pub(super) struct Record {
+pub(super) struct WalRecord {
     pub(super) bytes: Vec<u8>,
     /// The file offset at which the next record begins.
     pub(super) end: usize,
@@ -47,7 +47,7 @@ impl FragmentHeader {
     }
 }
 
-struct Fragment<'a> {
+struct RecordFragment<'a> {
     is_first: bool,
     is_last: bool,
     bytes: &'a [u8],
@@ -63,7 +63,7 @@ pub(super) fn is_end(file: &[u8], offset: usize) -> bool {
 
 /// Parses the record at `offset`. On failure, returns the offset of the record's first invalid
 /// fragment (the part of a record that lies in one block).
-pub(super) fn parse_record(file: &[u8], offset: usize) -> Result<Record, usize> {
+pub(super) fn parse_record(file: &[u8], offset: usize) -> Result<WalRecord, usize> {
     let mut bytes = Vec::new();
     let mut fragment_offset = next_header_offset(offset);
     let mut is_first = true;
@@ -74,7 +74,7 @@ pub(super) fn parse_record(file: &[u8], offset: usize) -> Result<Record, usize> 
         bytes.extend_from_slice(fragment.bytes);
         if fragment.is_last {
             let end = fragment.end;
-            return Ok(Record { bytes, end });
+            return Ok(WalRecord { bytes, end });
         }
         fragment_offset = next_header_offset(fragment.end);
         is_first = false;
@@ -118,7 +118,7 @@ const fn block_end(offset: usize) -> usize {
     (offset / BLOCK_BYTES + 1) * BLOCK_BYTES
 }
 
-fn parse_fragment(file: &[u8], offset: usize) -> Option<Fragment<'_>> {
+fn parse_fragment(file: &[u8], offset: usize) -> Option<RecordFragment<'_>> {
     let (header, rest) = FragmentHeader::parse(file.get(offset..)?)?;
     let end = offset + HEADER_BYTES + header.length;
     let (is_first, is_last) = match header.kind {
@@ -132,7 +132,7 @@ fn parse_fragment(file: &[u8], offset: usize) -> Option<Fragment<'_>> {
         .get(..header.length)
         .filter(|_| end <= block_end(offset))?;
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&[header.kind]), bytes);
-    (mask_checksum(checksum) == header.checksum).then_some(Fragment {
+    (mask_checksum(checksum) == header.checksum).then_some(RecordFragment {
         is_first,
         is_last,
         bytes,

@@ -22,7 +22,7 @@ use super::{WalPosition, as_u64};
 
 /// The reason why the WAL has an invalid record or is missing writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FaultCause {
+pub(super) enum WalFaultCause {
     /// Synced writes are damaged or missing.
     Corruption,
     /// The machine lost power before the last, unsynced writes reached the disk.
@@ -33,12 +33,12 @@ pub(super) enum FaultCause {
 
 /// The first invalid record or sequence gap in the WAL.
 #[derive(Debug)]
-struct Fault {
+struct WalFault {
     /// The position up to which the WAL is valid.
     position: WalPosition,
     /// The sequence number of the first missing write, if it is known from a preceding batch.
     first_missing: Option<u64>,
-    cause: FaultCause,
+    cause: WalFaultCause,
 }
 
 /// The state of a scan that searches the WAL files for the first invalid record or missing write.
@@ -50,7 +50,7 @@ pub(super) struct WalScan {
     /// must follow that batch.
     valid_end: WalPosition,
     next_sequence: Option<u64>,
-    fault: Option<Fault>,
+    fault: Option<WalFault>,
 }
 
 impl WalScan {
@@ -92,19 +92,19 @@ impl WalScan {
 
     /// Returns the position at which the valid part of the WAL ends and why it ends there, or
     /// `None` if the whole WAL is valid.
-    pub(super) fn finish(self) -> Option<(WalPosition, FaultCause)> {
+    pub(super) fn finish(self) -> Option<(WalPosition, WalFaultCause)> {
         self.fault.map(|fault| (fault.position, fault.cause))
     }
 
     fn record_fault(&mut self, position: WalPosition, is_torn: bool) {
         let cause = if position < self.synced {
-            FaultCause::Corruption
+            WalFaultCause::Corruption
         } else if is_torn {
-            FaultCause::Crash
+            WalFaultCause::Crash
         } else {
-            FaultCause::Ambiguous
+            WalFaultCause::Ambiguous
         };
-        self.fault = Some(Fault {
+        self.fault = Some(WalFault {
             position,
             first_missing: self.next_sequence,
             cause,
@@ -116,7 +116,7 @@ impl WalScan {
     /// crash).
     fn scan_after_fault(&mut self, file: &[u8], mut offset: usize) {
         let Some(fault) = &mut self.fault else { return };
-        while fault.cause != FaultCause::Corruption && offset < file.len() {
+        while fault.cause != WalFaultCause::Corruption && offset < file.len() {
             match parse_batch(file, offset) {
                 Ok(batch) => {
                     fault.refine_cause(&batch);
@@ -128,16 +128,16 @@ impl WalScan {
     }
 }
 
-impl Fault {
+impl WalFault {
     fn refine_cause(&mut self, later_batch: &WalBatch) {
         // If no batch precedes the fault, the missing writes end where this batch begins.
         let missing = *self
             .first_missing
             .get_or_insert(later_batch.first_sequence.saturating_sub(1));
         match later_batch.synced_to {
-            Some(synced) if synced >= missing => self.cause = FaultCause::Corruption,
+            Some(synced) if synced >= missing => self.cause = WalFaultCause::Corruption,
             Some(_) => {}
-            None => self.cause = FaultCause::Ambiguous,
+            None => self.cause = WalFaultCause::Ambiguous,
         }
     }
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_storage::{
-    Engine, FileBackend, InjectedValueBugs, MemoryEngine, MemoryFiles, StorageError,
-    ValueLogEngine, ValueOptions,
+    Engine, InjectedValueBugs, MemoryEngine, MemoryFiles, StorageError, ValueFileBackend,
+    ValueLogEngine, ValueLogOptions,
 };
 
 /// A simulated disk that holds the records and the value files.
 #[derive(Debug, Default)]
-pub(crate) struct Disk {
+pub(crate) struct ValueLogDisk {
     pub(crate) records: Arc<MemoryEngine>,
     pub(crate) files: Arc<MemoryFiles>,
 }
@@ -31,10 +31,10 @@ pub(crate) fn locate(
 }
 
 pub(crate) fn new_engine() -> ValueLogEngine {
-    Disk::default().open(InjectedValueBugs::default())
+    ValueLogDisk::default().open(InjectedValueBugs::default())
 }
 
-impl Disk {
+impl ValueLogDisk {
     /// Opens an engine on this disk, with value files so small that each holds only a few values.
     pub(crate) fn open(&self, injected_bugs: InjectedValueBugs) -> ValueLogEngine {
         self.open_with(self.files.clone(), injected_bugs).unwrap()
@@ -43,17 +43,17 @@ impl Disk {
     /// Opens an engine on the records of this disk, but with `files` as its value files.
     pub(crate) fn open_with_files(
         &self,
-        files: Arc<dyn FileBackend>,
+        files: Arc<dyn ValueFileBackend>,
     ) -> Result<ValueLogEngine, StorageError> {
         self.open_with(files, InjectedValueBugs::default())
     }
 
     fn open_with(
         &self,
-        files: Arc<dyn FileBackend>,
+        files: Arc<dyn ValueFileBackend>,
         injected_bugs: InjectedValueBugs,
     ) -> Result<ValueLogEngine, StorageError> {
-        let options = ValueOptions {
+        let options = ValueLogOptions {
             locate,
             value_bytes_min: 2,
             write_bytes_min: 1,

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn run_expiry(zones: &mut [Zone; 2], now_ms: u64) {
+fn run_expiry(zones: &mut [TestZone; 2], now_ms: u64) {
     for zone in zones {
         zone.run_expiry(now_ms);
     }

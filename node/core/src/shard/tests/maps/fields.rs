@@ -3,7 +3,7 @@
 use meridian_causal::UpdateError;
 
 use super::*;
-use crate::api::write::SiblingOverflow;
+use crate::api::write::KeyLimitExceeded;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX};
 
@@ -163,14 +163,14 @@ fn write_changes_no_field_if_one_change_is_rejected() {
     ));
     assert!(matches!(
         try_write("big", put(&"x".repeat(MAP_BYTES_MAX))),
-        WriteOutcome::SiblingOverflow(SiblingOverflow::FieldBytes(_))
+        WriteOutcome::SiblingOverflow(KeyLimitExceeded::FieldBytes(_))
     ));
     assert_eq!(zone.visible_texts(), before);
 }
 
 #[test]
 fn map_merged_past_its_limit_accepts_only_writes_that_do_not_grow_it() {
-    let mut zones = [Zone::with_counters(1), Zone::with_counters(2)];
+    let mut zones = [TestZone::with_counters(1), TestZone::with_counters(2)];
     for (zone, letter) in zones.iter_mut().zip(["a", "b"]) {
         let names: Vec<_> = (0..MAP_FIELDS_MAX)
             .map(|n| format!("{letter}{n}"))
@@ -186,7 +186,7 @@ fn map_merged_past_its_limit_accepts_only_writes_that_do_not_grow_it() {
     let one_more = zones[0].write("k", field_changes(&[("c", put("1"))]), WriteIntent::Blind);
     assert_eq!(
         one_more,
-        WriteOutcome::SiblingOverflow(SiblingOverflow::Fields(2 * MAP_FIELDS_MAX + 1))
+        WriteOutcome::SiblingOverflow(KeyLimitExceeded::Fields(2 * MAP_FIELDS_MAX + 1))
     );
     let own = zones[0].meta().incarnation;
     let before = zones[0].received().get(own);

@@ -24,7 +24,7 @@ fn put(text: &str) -> FieldChange {
     FieldChange::Put(bytes(text))
 }
 
-impl Zone {
+impl TestZone {
     /// Changes fields of the map at the key `k`. Returns the new value for an increment, and
     /// otherwise the number of fields added or removed.
     fn write_fields(&mut self, fields: &[(&str, FieldChange)]) -> i64 {
@@ -76,8 +76,8 @@ impl Zone {
 }
 
 /// Returns two zones that both have the map `{"a":"1","b":"1"}` at the key `k`.
-fn zones_with_map() -> [Zone; 2] {
-    let mut zones = [Zone::with_counters(1), Zone::with_counters(2)];
+fn zones_with_map() -> [TestZone; 2] {
+    let mut zones = [TestZone::with_counters(1), TestZone::with_counters(2)];
     assert_eq!(
         zones[0].write_fields(&[("a", put("1")), ("b", put("1"))]),
         2
@@ -87,7 +87,7 @@ fn zones_with_map() -> [Zone; 2] {
 }
 
 #[track_caller]
-fn expect_everywhere(zones: &mut [Zone; 2], expected: &[&str]) {
+fn expect_everywhere(zones: &mut [TestZone; 2], expected: &[&str]) {
     replicate(zones);
     for zone in zones {
         assert_eq!(zone.visible_texts(), expected);
@@ -95,7 +95,7 @@ fn expect_everywhere(zones: &mut [Zone; 2], expected: &[&str]) {
 }
 
 /// Runs enough rounds of replication and garbage collection to drop all data that can be dropped.
-fn run_full_gc(zones: &mut [Zone; 2]) {
+fn run_full_gc(zones: &mut [TestZone; 2]) {
     for _ in 0..6 {
         replicate(zones);
         let reports = zones.each_mut().map(|zone| {

@@ -3,8 +3,8 @@
 use meridian_causal::{SUBKEY_RANGE_END, Sibling};
 
 use super::*;
-use crate::api::request::{Filter, Query, ReadResult};
-use crate::reads::watch::{self, PageLimits, Selection, WatchResult};
+use crate::api::request::{Query, ReadResult, ScanFilter};
+use crate::reads::watch::{self, WatchPageLimits, WatchResult, WatchSelection};
 
 #[test]
 fn scan_returns_a_map_as_one_key_and_continues_after_the_subkey_range() {
@@ -15,7 +15,7 @@ fn scan_returns_a_map_as_one_key_and_continues_after_the_subkey_range() {
         intent: WriteIntent::Blind,
         op_id: zone.new_op_id(),
         expires_at_ms: None,
-        waiter: Waiter::default(),
+        waiter: ProposalWaiter::default(),
     };
     zone.apply(vec![Op::Write(op)]);
     let query = Query::Scan {
@@ -23,7 +23,7 @@ fn scan_returns_a_map_as_one_key_and_continues_after_the_subkey_range() {
         from: Bytes::new(),
         to: None,
         limit: 10,
-        filter: Filter::Live,
+        filter: ScanFilter::Live,
         keys_only: false,
     };
     let Ok(ReadResult::Page { keys, .. }) =
@@ -41,7 +41,8 @@ fn scan_returns_a_map_as_one_key_and_continues_after_the_subkey_range() {
 #[test]
 fn key_stamp_changes_with_a_visible_field_but_not_with_a_field_tombstone() {
     let mut zones = zones_with_map();
-    let stamp = |zone: &Zone| versions::stamp(&zone.engine, SHARD_PREFIX, b"k").unwrap();
+    let stamp =
+        |zone: &TestZone| versions::last_change_index(&zone.engine, SHARD_PREFIX, b"k").unwrap();
     let before = stamp(&zones[0]);
     zones[0].write_fields(&[("a", FieldChange::Delete)]);
     let after = stamp(&zones[0]);
@@ -54,13 +55,13 @@ fn key_stamp_changes_with_a_visible_field_but_not_with_a_field_tombstone() {
 #[test]
 fn watcher_receives_the_complete_map_once_and_then_its_deletion() {
     let [mut zone, _] = zones_with_map();
-    let events_of = |zone: &mut Zone, action: fn(&mut Zone)| {
-        let (group, selection) = (zone.shard.group, Selection::Key(bytes("k")));
+    let events_of = |zone: &mut TestZone, action: fn(&mut TestZone)| {
+        let (group, selection) = (zone.shard.group, WatchSelection::Key(bytes("k")));
         let from = watch::current_position(&zone.engine, group)
             .unwrap()
             .unwrap();
         action(zone);
-        let limits = PageLimits {
+        let limits = WatchPageLimits {
             changes: 100,
             bytes: 1 << 20,
         };
@@ -92,7 +93,7 @@ fn maps_read_in_two_zones_survive_encoding_and_merge_field_by_field() {
     let mut zones = zones_with_map();
     zones[0].write_fields(&[("a", FieldChange::Delete), ("c", put("1"))]);
     zones[1].write_fields(&[("b", put("2"))]);
-    let round_trip = |zone: &Zone| {
+    let round_trip = |zone: &TestZone| {
         let mut bytes = Vec::new();
         zone.load_with_map().encode(&mut bytes);
         SiblingSet::decode(&bytes).unwrap()
@@ -116,7 +117,7 @@ fn delete_with_the_context_of_a_keys_only_scan_removes_all_fields() {
         from: Bytes::new(),
         to: None,
         limit: 10,
-        filter: Filter::Live,
+        filter: ScanFilter::Live,
         keys_only: true,
     };
     let Ok(ReadResult::Page { keys, .. }) =

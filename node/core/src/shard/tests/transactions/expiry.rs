@@ -4,7 +4,7 @@
 use super::*;
 use crate::catalog::feature_level::FeatureLevel;
 
-impl Zone {
+impl TestZone {
     /// Creates a zone in which the key `k` has the value 100 and expires at 5,000 ms. Later log
     /// entries carry `agreed_ms` as the time on which the nodes' clocks agree.
     fn with_expiring_key(agreed_ms: Option<u64>) -> Self {
@@ -25,14 +25,14 @@ impl Zone {
     }
 
     /// Runs a transaction with one comparison and one put. Returns whether its `then` branch ran.
-    fn comparison_holds(&mut self, compare: Compare) -> bool {
-        let write = Action::Write {
+    fn comparison_holds(&mut self, compare: TransactionComparison) -> bool {
+        let write = TransactionAction::Write {
             key: bytes("k"),
             content: value("2"),
             intent: WriteIntent::Overwrite,
             expires_at_ms: None,
         };
-        let get = Action::Get { key: bytes("k") };
+        let get = TransactionAction::Get { key: bytes("k") };
         let part = TransactionPart {
             compare: vec![compare],
             then: vec![write],
@@ -48,7 +48,7 @@ const AT_EXPIRY: Option<u64> = Some(5_000);
 #[test]
 fn if_absent_holds_once_the_agreed_time_reaches_the_expiry_time() {
     for (agreed_ms, should_write) in [(BEFORE_EXPIRY, false), (AT_EXPIRY, true), (None, false)] {
-        let mut zone = Zone::with_expiring_key(agreed_ms);
+        let mut zone = TestZone::with_expiring_key(agreed_ms);
         // A clock that was ahead has advanced the log's timestamps. They must not cause the key to
         // expire.
         zone.clock_ms = 90_000;
@@ -61,7 +61,7 @@ fn if_absent_holds_once_the_agreed_time_reaches_the_expiry_time() {
 
 #[test]
 fn increment_of_an_expired_counter_restarts_it_without_a_ttl() {
-    let mut zone = Zone::with_expiring_key(BEFORE_EXPIRY);
+    let mut zone = TestZone::with_expiring_key(BEFORE_EXPIRY);
     assert_eq!(zone.try_increment(1), Some(101));
     zone.agreed_ms = AT_EXPIRY;
     assert_eq!(zone.try_increment(1), Some(1));
@@ -76,7 +76,7 @@ fn increment_of_an_expired_counter_restarts_it_without_a_ttl() {
 
 #[test]
 fn changing_the_ttl_does_not_revive_an_expired_key() {
-    let mut zone = Zone::with_expiring_key(AT_EXPIRY);
+    let mut zone = TestZone::with_expiring_key(AT_EXPIRY);
     let outcome = zone.write("k", Content::SetExpiry, WriteIntent::Blind);
     assert!(
         matches!(outcome, WriteOutcome::UpdateFailed(_)),
@@ -90,11 +90,11 @@ fn changing_the_ttl_does_not_revive_an_expired_key() {
 fn comparisons_treat_an_expired_key_as_absent() {
     let key = || bytes("k");
     let value = bytes("100");
-    let compare: [(&dyn Fn() -> Compare, bool); 3] = [
-        (&|| Compare::Absent { key: key() }, true),
-        (&|| Compare::Exists { key: key() }, false),
+    let compare: [(&dyn Fn() -> TransactionComparison, bool); 3] = [
+        (&|| TransactionComparison::Absent { key: key() }, true),
+        (&|| TransactionComparison::Exists { key: key() }, false),
         (
-            &|| Compare::Value {
+            &|| TransactionComparison::Value {
                 key: key(),
                 value: value.clone(),
             },
@@ -103,11 +103,11 @@ fn comparisons_treat_an_expired_key_as_absent() {
     ];
     for (compare, holds_when_expired) in compare {
         assert_eq!(
-            Zone::with_expiring_key(BEFORE_EXPIRY).comparison_holds(compare()),
+            TestZone::with_expiring_key(BEFORE_EXPIRY).comparison_holds(compare()),
             !holds_when_expired
         );
         assert_eq!(
-            Zone::with_expiring_key(AT_EXPIRY).comparison_holds(compare()),
+            TestZone::with_expiring_key(AT_EXPIRY).comparison_holds(compare()),
             holds_when_expired
         );
     }
@@ -115,8 +115,8 @@ fn comparisons_treat_an_expired_key_as_absent() {
 
 #[test]
 fn write_does_not_expire_a_key_locked_by_a_transaction() {
-    let mut zone = Zone::with_expiring_key(BEFORE_EXPIRY);
-    let get = Action::Get { key: bytes("k") };
+    let mut zone = TestZone::with_expiring_key(BEFORE_EXPIRY);
+    let get = TransactionAction::Get { key: bytes("k") };
     zone.prepare(
         7,
         TransactionPart {
@@ -131,7 +131,7 @@ fn write_does_not_expire_a_key_locked_by_a_transaction() {
         intent: WriteIntent::IfAbsent,
         op_id: zone.new_op_id(),
         expires_at_ms: None,
-        waiter: Waiter::default(),
+        waiter: ProposalWaiter::default(),
     };
     assert_eq!(zone.apply(vec![Op::Write(op)]).blocked_writes.len(), 1);
     assert_eq!(zone.values("k"), ["100"]);

@@ -2,14 +2,14 @@
 //! keys that a prepared transaction may have changed.
 
 use super::*;
-use crate::api::invalidation::{ChangePosition, InvalidatedKeys, Invalidation};
+use crate::api::invalidation::{ChangePosition, InvalidatedKeys, InvalidationQuery};
 use crate::api::request::Query;
 use crate::limits::INVALIDATION_CHANGES_MAX;
 
-impl Zone {
+impl TestZone {
     fn read_invalidations(&self, prefix: &str, after: Option<ChangePosition>) -> InvalidatedKeys {
         let (shard, prefix) = (SHARD_PREFIX.shard, bytes(prefix));
-        let query = Query::Invalidation(Invalidation {
+        let query = Query::Invalidation(InvalidationQuery {
             shard,
             prefix,
             after,
@@ -27,7 +27,7 @@ impl Zone {
 
 #[test]
 fn changed_keys_with_the_prefix_are_invalidated_exactly_once() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("a/before", "1");
     let after = Some(zone.current_position());
     for key in ["a/2", "b/1", "a/1", "a/2"] {
@@ -46,7 +46,7 @@ fn changed_keys_with_the_prefix_are_invalidated_exactly_once() {
 
 #[test]
 fn keys_written_by_a_transaction_are_invalidated_once_it_is_prepared() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let after = Some(zone.current_position());
     zone.prepare(7, part(vec![absent("compared")], vec![put("k", "2")]));
     assert_eq!(zone.read_invalidations("", after).keys.unwrap(), ["k"]);
@@ -56,7 +56,7 @@ fn keys_written_by_a_transaction_are_invalidated_once_it_is_prepared() {
 
 #[test]
 fn missing_stale_future_or_foreign_position_invalidates_all_keys() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let first = Some(zone.current_position());
     for _ in 0..INVALIDATION_CHANGES_MAX {
         zone.put("k", "1");

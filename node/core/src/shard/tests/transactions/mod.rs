@@ -13,10 +13,10 @@ use super::*;
 use crate::api::internal::InternalResponse;
 use crate::api::request::{ReadResult, Response};
 use crate::api::transaction::{
-    Action, ActionResult, Compare, TransactionId, TransactionPart, TransactionResult, TxnDecision,
-    Vote,
+    ActionResult, PrepareVote, TransactionAction, TransactionComparison, TransactionId,
+    TransactionPart, TransactionResult, TxnDecision,
 };
-use crate::limits::PREPARED_MAX;
+use crate::limits::PREPARED_TRANSACTIONS_MAX;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
 use crate::shard::transactions::range;
 use crate::store::keys::IntentKey;
@@ -26,12 +26,12 @@ const COMMITTED: TxnDecision = TxnDecision::Committed {
     index: 1,
 };
 
-fn get(key: &str) -> Action {
-    Action::Get { key: bytes(key) }
+fn get(key: &str) -> TransactionAction {
+    TransactionAction::Get { key: bytes(key) }
 }
 
-fn put_if(key: &str, text: &str, intent: WriteIntent) -> Action {
-    Action::Write {
+fn put_if(key: &str, text: &str, intent: WriteIntent) -> TransactionAction {
+    TransactionAction::Write {
         key: bytes(key),
         content: value(text),
         intent,
@@ -39,12 +39,12 @@ fn put_if(key: &str, text: &str, intent: WriteIntent) -> Action {
     }
 }
 
-fn put(key: &str, text: &str) -> Action {
+fn put(key: &str, text: &str) -> TransactionAction {
     put_if(key, text, WriteIntent::Blind)
 }
 
-fn delete(key: &str) -> Action {
-    Action::Write {
+fn delete(key: &str) -> TransactionAction {
+    TransactionAction::Write {
         key: bytes(key),
         content: Content::Tombstone,
         intent: WriteIntent::Blind,
@@ -52,7 +52,7 @@ fn delete(key: &str) -> Action {
     }
 }
 
-fn part(compare: Vec<Compare>, then: Vec<Action>) -> TransactionPart {
+fn part(compare: Vec<TransactionComparison>, then: Vec<TransactionAction>) -> TransactionPart {
     TransactionPart {
         compare,
         then,
@@ -60,22 +60,22 @@ fn part(compare: Vec<Compare>, then: Vec<Action>) -> TransactionPart {
     }
 }
 
-fn absent(key: &str) -> Compare {
-    Compare::Absent { key: bytes(key) }
+fn absent(key: &str) -> TransactionComparison {
+    TransactionComparison::Absent { key: bytes(key) }
 }
 
-fn exists(key: &str) -> Compare {
-    Compare::Exists { key: bytes(key) }
+fn exists(key: &str) -> TransactionComparison {
+    TransactionComparison::Exists { key: bytes(key) }
 }
 
-fn value_equals(key: &str, text: &str) -> Compare {
-    Compare::Value {
+fn value_equals(key: &str, text: &str) -> TransactionComparison {
+    TransactionComparison::Value {
         key: bytes(key),
         value: bytes(text),
     }
 }
 
-impl Zone {
+impl TestZone {
     fn transact_with_op_id(
         &mut self,
         op_id: OpId,
@@ -84,7 +84,7 @@ impl Zone {
         let op = Op::Transact(Box::new(TransactOp {
             op_id,
             part,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         }));
         into_txn_result(self.apply_txn_op(op))
     }
@@ -108,16 +108,16 @@ impl Zone {
             parts: 2,
             abort_on_mismatch: part.otherwise.is_empty(),
             part,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         }
     }
 
-    fn try_prepare(&mut self, id: u128, part: TransactionPart) -> Result<Vote, Error> {
+    fn try_prepare(&mut self, id: u128, part: TransactionPart) -> Result<PrepareVote, Error> {
         let op = self.prepare_op(id, part);
         self.apply_prepare(op)
     }
 
-    fn apply_prepare(&mut self, op: PrepareOp) -> Result<Vote, Error> {
+    fn apply_prepare(&mut self, op: PrepareOp) -> Result<PrepareVote, Error> {
         let Response::Internal(inner) = self.apply_txn_op(Op::Prepare(Box::new(op)))? else {
             panic!("not a vote")
         };
@@ -131,14 +131,17 @@ impl Zone {
         assert!(self.try_prepare(id, part).unwrap().holds);
     }
 
-    fn resolve(&mut self, id: u128, verdict: TxnDecision) -> Applied {
+    fn resolve(&mut self, id: u128, verdict: TxnDecision) -> EntryResults {
         let applied = self.apply(vec![Op::Resolve(ResolveOp {
             id: TransactionId(id),
             verdict,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         })]);
         let resolved = Ok(InternalResponse::Resolved.into());
-        assert_eq!(applied.transactions, [(Waiter::default(), resolved)]);
+        assert_eq!(
+            applied.transactions,
+            [(ProposalWaiter::default(), resolved)]
+        );
         applied
     }
 
@@ -155,7 +158,7 @@ impl Zone {
             part,
             others: vec![ShardId(3), ShardId(5)],
             others_hold: true,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         }))))
     }
 
@@ -173,17 +176,18 @@ impl Zone {
             intent: WriteIntent::Blind,
             op_id: self.new_op_id(),
             expires_at_ms: None,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         }
     }
 
-    fn unchanged(&self, key: &str) -> Compare {
-        let stamp = versions::stamp(&self.engine, SHARD_PREFIX, key.as_bytes()).unwrap();
+    fn unchanged(&self, key: &str) -> TransactionComparison {
+        let stamp =
+            versions::last_change_index(&self.engine, SHARD_PREFIX, key.as_bytes()).unwrap();
         let key = bytes(key);
-        Compare::Unchanged { key, stamp }
+        TransactionComparison::Unchanged { key, stamp }
     }
 
-    fn range_unchanged(&self, from: &str, to: &str) -> Compare {
+    fn range_unchanged(&self, from: &str, to: &str) -> TransactionComparison {
         let (from, to) = (bytes(from), bytes(to));
         let bounds = (&from[..], Some(&to[..]));
         let read = range::read_page(&self.engine, SHARD_PREFIX, bounds, 1000).unwrap();
@@ -192,7 +196,7 @@ impl Zone {
         };
         assert!(!more);
         let shard = SHARD_PREFIX.shard;
-        Compare::RangeUnchanged {
+        TransactionComparison::RangeUnchanged {
             shard,
             from,
             to,
@@ -224,7 +228,7 @@ fn is_conflict<T>(result: &Result<T, Error>) -> bool {
 
 #[test]
 fn transaction_writes_are_applied_in_one_entry_with_consecutive_dots() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("b", "old");
     let before = zone.received().get(incarnation(1));
     let actions = vec![get("b"), put("a", "1"), delete("b"), put("c", "3")];
@@ -250,7 +254,7 @@ fn transaction_writes_are_applied_in_one_entry_with_consecutive_dots() {
 
 #[test]
 fn rejected_transaction_has_no_effect() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("taken", "x");
     let before = zone.received().clone();
     let writes = vec![
@@ -271,11 +275,11 @@ fn rejected_transaction_has_no_effect() {
 
 #[test]
 fn each_comparison_holds_exactly_when_its_condition_is_true() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let (_, first) = zone.put("k", "1");
     let stale = zone.unchanged("k");
     let (_, second) = zone.put("k", "2");
-    let context = |context: &CausalContext| Compare::Context {
+    let context = |context: &CausalContext| TransactionComparison::Context {
         key: bytes("k"),
         context: context.clone(),
     };
@@ -284,14 +288,14 @@ fn each_comparison_holds_exactly_when_its_condition_is_true() {
         (zone.unchanged("k"), stale),
         (
             zone.unchanged("gone"),
-            Compare::Unchanged {
+            TransactionComparison::Unchanged {
                 key: bytes("gone"),
                 stamp: None,
             },
         ),
         (
             zone.unchanged("never"),
-            Compare::Unchanged {
+            TransactionComparison::Unchanged {
                 key: bytes("never"),
                 stamp: Some(1),
             },
@@ -312,7 +316,7 @@ fn each_comparison_holds_exactly_when_its_condition_is_true() {
 
 #[test]
 fn value_comparison_fails_for_a_key_in_conflict() {
-    let [mut a, mut b] = [Zone::new(1), Zone::new(2)];
+    let [mut a, mut b] = [TestZone::new(1), TestZone::new(2)];
     a.put("k", "a");
     b.put("k", "b");
     a.pull_all(&b);
@@ -328,22 +332,22 @@ fn value_comparison_fails_for_a_key_in_conflict() {
 
 #[test]
 fn range_comparison_fails_only_for_changes_inside_the_range() {
-    type Change = fn(&mut Zone);
-    let changes: [(&str, Change); 4] = [
+    type ZoneMutation = fn(&mut TestZone);
+    let changes: [(&str, ZoneMutation); 4] = [
         ("a changed key", |zone| drop(zone.put("m1", "x"))),
         ("a new key", |zone| drop(zone.put("m2", "x"))),
         ("a key that went", |zone| drop(zone.delete("m1"))),
         ("the first key", |zone| drop(zone.put("m", "x"))),
     ];
     for (case, change) in changes {
-        let mut zone = Zone::new(1);
+        let mut zone = TestZone::new(1);
         zone.put("m1", "1");
         let range = zone.range_unchanged("m", "n");
         change(&mut zone);
         let rejected = zone.transact(part(vec![range], vec![put("out", "1")]));
         assert!(is_conflict(&rejected), "{case}");
     }
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("m1", "1");
     let range = zone.range_unchanged("m", "n");
     zone.put("n", "the end is not part of it");
@@ -356,7 +360,7 @@ fn range_comparison_fails_only_for_changes_inside_the_range() {
 
 #[test]
 fn range_comparison_fails_if_a_key_was_created_and_deleted() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("m1", "1");
     let range = zone.range_unchanged("m", "n");
     zone.put("m2", "came");
@@ -367,7 +371,7 @@ fn range_comparison_fails_if_a_key_was_created_and_deleted() {
 
 #[test]
 fn failed_comparison_runs_the_otherwise_branch() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("k", "1");
     let two_branches = |expected: &str| TransactionPart {
         compare: vec![value_equals("k", expected)],
@@ -388,7 +392,7 @@ fn failed_comparison_runs_the_otherwise_branch() {
 
 #[test]
 fn retried_transaction_has_no_effect_and_reports_the_branch_that_ran() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     let request = TransactionPart {
         compare: vec![exists("k")],
@@ -413,7 +417,7 @@ fn retried_transaction_has_no_effect_and_reports_the_branch_that_ran() {
 
 #[test]
 fn op_id_cannot_be_reused_between_a_write_and_a_transaction() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     zone.write_with_op_id(op_id, "k", value("1"), WriteIntent::Blind);
     let reused = zone.transact_with_op_id(op_id, part(vec![], vec![put("k", "2")]));
@@ -427,7 +431,7 @@ fn op_id_cannot_be_reused_between_a_write_and_a_transaction() {
 
 #[test]
 fn transaction_effects_carry_its_tag_and_are_replicated_together() {
-    let [mut a, mut b] = [Zone::new(1), Zone::new(2)];
+    let [mut a, mut b] = [TestZone::new(1), TestZone::new(2)];
     let op_id = a.new_op_id();
     a.put("before", "1");
     a.transact_with_op_id(op_id, part(vec![], vec![put("x", "1"), put("y", "1")]))

@@ -7,7 +7,7 @@ use crate::store::keys::VersionKey;
 #[test]
 fn prepared_write_locks_its_key_until_it_is_resolved() {
     for verdict in [COMMITTED, TxnDecision::Aborted] {
-        let mut zone = Zone::new(1);
+        let mut zone = TestZone::new(1);
         zone.put("k", "1");
         zone.prepare(7, part(vec![], vec![put("k", "2")]));
         assert!(zone.is_locked("k") && !zone.is_locked("other"));
@@ -19,8 +19,8 @@ fn prepared_write_locks_its_key_until_it_is_resolved() {
             &zone.try_prepare(8, part(vec![exists("k")], vec![]))
         ));
         let applied = zone.resolve(7, verdict);
-        assert_eq!(applied.resolved.len(), 1);
-        assert_eq!(applied.resolved[0].verdict, verdict);
+        assert_eq!(applied.resolved_parts.len(), 1);
+        assert_eq!(applied.resolved_parts[0].verdict, verdict);
         zone.expect_unlocked();
         let expected = if verdict == COMMITTED { "2" } else { "1" };
         assert_eq!(zone.values("k"), [expected]);
@@ -32,23 +32,26 @@ fn prepared_write_locks_its_key_until_it_is_resolved() {
 #[test]
 fn read_between_two_changes_of_one_entry_fails_validation() {
     let stamp_after = |writes_again: bool| {
-        let mut zone = Zone::new(1);
+        let mut zone = TestZone::new(1);
         zone.prepare(7, part(vec![], vec![put("k", "between")]));
         let mut ops = vec![Op::Resolve(ResolveOp {
             id: TransactionId(7),
             verdict: COMMITTED,
-            waiter: Waiter::default(),
+            waiter: ProposalWaiter::default(),
         })];
         if writes_again {
             ops.push(Op::Write(zone.write_op("k")));
         }
         let applied = zone.apply(ops);
-        let (store_key, record) = &applied.resolved[0].records[0];
+        let (store_key, record) = &applied.resolved_parts[0].records[0];
         let visible =
             versions::mark_if_overwritten(&zone.engine, store_key, record.as_ref().unwrap());
         let stamp = Some(VersionKey::header(store_key, &visible).unwrap().index);
         let key = bytes("k");
-        let unchanged = part(vec![Compare::Unchanged { key, stamp }], vec![put("w", "1")]);
+        let unchanged = part(
+            vec![TransactionComparison::Unchanged { key, stamp }],
+            vec![put("w", "1")],
+        );
         zone.transact(unchanged)
             .is_ok_and(|response| response.succeeded)
     };
@@ -58,7 +61,7 @@ fn read_between_two_changes_of_one_entry_fails_validation() {
 
 #[test]
 fn keys_compared_by_a_prepared_part_can_be_read_but_not_written() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("k", "1");
     let compared = || {
         part(
@@ -84,7 +87,7 @@ fn keys_compared_by_a_prepared_part_can_be_read_but_not_written() {
 
 #[test]
 fn range_lock_covers_keys_that_do_not_exist() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let range = zone.range_unchanged("m", "n");
     zone.prepare(7, part(vec![range], vec![put("w", "1")]));
     assert!(zone.is_locked("m") && zone.is_locked("mm"));
@@ -95,7 +98,7 @@ fn range_lock_covers_keys_that_do_not_exist() {
 
 #[test]
 fn range_comparison_conflicts_with_a_prepared_write_in_the_range() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let (inside, outside) = (
         zone.range_unchanged("m", "n"),
         zone.range_unchanged("n", "o"),
@@ -107,7 +110,7 @@ fn range_comparison_conflicts_with_a_prepared_write_in_the_range() {
 
 #[test]
 fn failed_comparison_rejects_a_prepare_unless_it_has_an_otherwise_branch() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let rejected = zone.try_prepare(7, part(vec![exists("k")], vec![put("k", "1")]));
     assert!(is_conflict(&rejected));
     zone.expect_unlocked();
@@ -129,7 +132,7 @@ fn failed_comparison_rejects_a_prepare_unless_it_has_an_otherwise_branch() {
 
 #[test]
 fn write_conditions_are_checked_at_prepare() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("k", "1");
     let write = |text: &str| {
         part(
@@ -147,7 +150,7 @@ fn write_conditions_are_checked_at_prepare() {
 
 #[test]
 fn merge_ignores_locks_and_becomes_a_sibling_of_the_committed_write() {
-    let [mut a, mut b] = [Zone::new(1), Zone::new(2)];
+    let [mut a, mut b] = [TestZone::new(1), TestZone::new(2)];
     a.put("k", "old");
     b.pull_all(&a);
     a.prepare(
@@ -169,11 +172,11 @@ fn merge_ignores_locks_and_becomes_a_sibling_of_the_committed_write() {
 
 #[test]
 fn resolving_an_unknown_or_resolved_transaction_has_no_effect() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("k", "1");
     let before = zone.received().clone();
     for verdict in [COMMITTED, TxnDecision::Aborted] {
-        assert!(zone.resolve(7, verdict).resolved.is_empty());
+        assert!(zone.resolve(7, verdict).resolved_parts.is_empty());
     }
     assert_eq!(zone.received(), &before);
     zone.prepare(8, part(vec![], vec![put("k", "2")]));
@@ -187,7 +190,7 @@ fn resolving_an_unknown_or_resolved_transaction_has_no_effect() {
 
 #[test]
 fn repeated_prepare_returns_the_same_vote_and_is_rejected_after_the_commit() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("k", "1");
     let op = zone.prepare_op(7, part(vec![exists("k")], vec![get("k"), put("k", "2")]));
     let vote = zone.apply_prepare(op.clone()).unwrap();
@@ -210,7 +213,7 @@ fn repeated_prepare_returns_the_same_vote_and_is_rejected_after_the_commit() {
 
 #[test]
 fn locks_and_decisions_are_reloaded_after_a_restart() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.put("k", "1");
     let range = zone.range_unchanged("m", "n");
     zone.prepare(7, part(vec![exists("k"), range], vec![put("w", "1")]));
@@ -226,7 +229,7 @@ fn locks_and_decisions_are_reloaded_after_a_restart() {
     for key in ["k", "w", "mm"] {
         assert!(zone.is_locked(key), "{key}");
     }
-    let decided = zone.shard.locks().decided();
+    let decided = zone.shard.locks().commit_decisions();
     let (index, decision) = decided.get(&TransactionId(9)).unwrap();
     assert_eq!((*index, decision.succeeded), (decided_at, true));
     assert_eq!(decision.others, [ShardId(3), ShardId(5)]);
@@ -234,7 +237,7 @@ fn locks_and_decisions_are_reloaded_after_a_restart() {
         ids: vec![TransactionId(9)],
     }]);
     zone.restart(InjectedBugs::default());
-    assert!(zone.shard.locks().decided().is_empty());
+    assert!(zone.shard.locks().commit_decisions().is_empty());
     zone.resolve(7, COMMITTED);
     zone.restart(InjectedBugs::default());
     zone.expect_unlocked();
@@ -243,7 +246,7 @@ fn locks_and_decisions_are_reloaded_after_a_restart() {
 
 #[test]
 fn injected_bug_loses_locks_on_restart() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.prepare(7, part(vec![], vec![put("k", "1")]));
     let injected_bugs = InjectedBugs {
         forget_locks_at_restart: BugSwitch::ON,
@@ -257,11 +260,11 @@ fn injected_bug_loses_locks_on_restart() {
 
 #[test]
 fn op_id_is_decided_once_and_a_rejected_decision_has_no_effect() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     let rejected = zone.decide(1, op_id, part(vec![exists("k")], vec![put("k", "1")]));
     assert!(is_conflict(&rejected));
-    assert!(zone.shard.locks().decided().is_empty());
+    assert!(zone.shard.locks().commit_decisions().is_empty());
     let response = zone
         .decide(2, op_id, part(vec![absent("k")], vec![put("k", "1")]))
         .unwrap();
@@ -270,7 +273,13 @@ fn op_id_is_decided_once_and_a_rejected_decision_has_no_effect() {
         .decide(3, op_id, part(vec![absent("k")], vec![put("k", "2")]))
         .unwrap();
     assert!(retry.repeated && retry.succeeded);
-    let attempts: Vec<_> = zone.shard.locks().decided().keys().copied().collect();
+    let attempts: Vec<_> = zone
+        .shard
+        .locks()
+        .commit_decisions()
+        .keys()
+        .copied()
+        .collect();
     assert_eq!(attempts, [TransactionId(2)]);
     assert_eq!(zone.values("k"), ["1"]);
     let tag = zone.sibling_set("k").siblings()[0].transaction.unwrap();
@@ -279,7 +288,7 @@ fn op_id_is_decided_once_and_a_rejected_decision_has_no_effect() {
 
 #[test]
 fn decision_conflicts_with_locks_like_any_other_part() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     zone.prepare(7, part(vec![], vec![put("k", "1")]));
     let op_id = zone.new_op_id();
     assert!(is_conflict(&zone.decide(
@@ -296,7 +305,7 @@ fn decision_conflicts_with_locks_like_any_other_part() {
 
 #[test]
 fn decision_without_local_writes_still_records_its_op_id() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op_id = zone.new_op_id();
     assert!(
         !zone
@@ -316,8 +325,8 @@ fn decision_without_local_writes_still_records_its_op_id() {
 
 #[test]
 fn prepare_over_the_limit_is_rejected_until_a_part_is_resolved() {
-    let mut zone = Zone::new(1);
-    let ids = 1..=u128::try_from(PREPARED_MAX).unwrap();
+    let mut zone = TestZone::new(1);
+    let ids = 1..=u128::try_from(PREPARED_TRANSACTIONS_MAX).unwrap();
     let ops = ids.map(|id| {
         Op::Prepare(Box::new(
             zone.prepare_op(id, part(vec![], vec![put(&format!("k{id}"), "1")])),
@@ -335,7 +344,7 @@ fn prepare_over_the_limit_is_rejected_until_a_part_is_resolved() {
 
 #[test]
 fn incarnation_switch_renames_the_context_of_a_prepared_write() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let old = zone.meta().incarnation;
     zone.put("k", "kept");
     let resume = zone.received().get(old);
@@ -364,7 +373,7 @@ fn incarnation_switch_renames_the_context_of_a_prepared_write() {
 
 #[test]
 fn locked_version_does_not_expire_until_its_transaction_is_resolved() {
-    let mut zone = Zone::new(1);
+    let mut zone = TestZone::new(1);
     let op = WriteOp {
         expires_at_ms: Some(5_000),
         ..zone.write_op("k")
