@@ -4,7 +4,7 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
-use meridian_causal::token::{self, TokenScope};
+use meridian_causal::context_token::{self, TokenScope};
 use meridian_causal::{
     CausalContext, Content, Dot, Hlc, Incarnation, OpId, ReplaceMode, Sibling, SiblingDedup,
     SiblingSet, TokenKey, VersionVector, ZoneId, put_context,
@@ -100,12 +100,12 @@ fn bench_decode(c: &mut Criterion) {
 fn bench_tokens(c: &mut Criterion) {
     let key = TokenKey::new([7; 32]);
     let context = conflicting_siblings(3).0.read_context();
-    let sealed = token::seal(&key, SCOPE, b"key-0000000001", &context);
+    let sealed = context_token::seal(&key, SCOPE, b"key-0000000001", &context);
     c.bench_function("seal a token", |b| {
-        b.iter(|| token::seal(&key, SCOPE, b"key-0000000001", black_box(&context)));
+        b.iter(|| context_token::seal(&key, SCOPE, b"key-0000000001", black_box(&context)));
     });
     c.bench_function("open a token", |b| {
-        b.iter(|| token::open(&key, SCOPE, b"key-0000000001", black_box(&sealed)));
+        b.iter(|| context_token::open(&key, SCOPE, b"key-0000000001", black_box(&sealed)));
     });
 }
 

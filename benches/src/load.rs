@@ -24,7 +24,7 @@ use wire::operation::Operation;
 use wire::outcome::Outcome;
 
 use crate::latency;
-use crate::values::ValueGenerator;
+use crate::value_generator::ValueGenerator;
 
 /// The kind of operation that a load sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

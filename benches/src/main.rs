@@ -15,14 +15,14 @@
 )]
 
 mod compare;
-mod cpu;
-mod disk;
-mod grants;
-mod lag;
+mod cpu_usage;
+mod fdatasync_latency;
 mod latency;
 mod load;
+mod replication_backlog;
 mod report;
-mod values;
+mod restricted_user;
+mod value_generator;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -30,18 +30,18 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand, ValueEnum};
 use meridian_chaos::processes::cluster::{Cluster, ClusterConfig};
-use meridian_chaos::processes::signals::ShutdownSignals;
+use meridian_chaos::processes::shutdown_signals::ShutdownSignals;
 use meridian_chaos::processes::topology::ClusterShape;
 use meridian_client::Client;
 use tempfile::TempDir;
 use tokio::task::LocalSet;
 
 use crate::compare::CompareArgs;
-use crate::cpu::CpuSample;
-use crate::lag::BacklogHistory;
+use crate::cpu_usage::CpuSample;
 use crate::load::{LoadResult, LoadSpec, OpKind, ShardSpan, TxnForm};
+use crate::replication_backlog::BacklogHistory;
 use crate::report::{BenchReport, PhaseResult};
-use crate::values::ValueGenerator;
+use crate::value_generator::ValueGenerator;
 
 /// The global allocator is jemalloc, because busy clients and stores fragment the system
 /// allocator's heap.
@@ -235,18 +235,18 @@ async fn run(args: &Args) -> Result<BenchReport, String> {
     let fdatasync = target
         .dir
         .as_ref()
-        .map(|dir| disk::measure(dir.path(), FDATASYNC_WRITERS, FDATASYNC_TIME))
+        .map(|dir| fdatasync_latency::measure(dir.path(), FDATASYNC_WRITERS, FDATASYNC_TIME))
         .transpose()?;
     eprintln!("measuring sequential puts …");
     let single_put = bench.phase("single put", bench.single_put_load()).await.0;
     eprintln!("measuring puts …");
     let (puts, samples) = bench.phase("puts", bench.load(OpKind::Put)).await;
     let drained_after_s = match &target.admin {
-        Some(client) => lag::wait_for_drain(client, DRAIN_TIME_MAX).await,
+        Some(client) => replication_backlog::wait_for_drain(client, DRAIN_TIME_MAX).await,
         None => None,
     };
     let backlog = BacklogHistory {
-        grows: lag::is_growing(&samples, puts.per_second),
+        grows: replication_backlog::is_growing(&samples, puts.per_second),
         samples,
         drained_after_s,
     };
@@ -317,14 +317,14 @@ impl PhaseRunner<'_> {
         &self,
         name: &'static str,
         load: LoadSpec,
-    ) -> (PhaseResult, Vec<lag::BacklogSample>) {
+    ) -> (PhaseResult, Vec<replication_backlog::BacklogSample>) {
         let before = CpuSample::now(&self.target.pids);
         let started = Instant::now();
         let deadline = started + load.duration;
         let sampler = self.target.admin.clone();
         let sampler = tokio::task::spawn_local(async move {
             match sampler {
-                Some(client) => lag::sample_until(&client, started, deadline).await,
+                Some(client) => replication_backlog::sample_until(&client, started, deadline).await,
                 None => Vec::new(),
             }
         });
@@ -400,13 +400,13 @@ async fn start_cluster(args: &Args) -> Result<BenchCluster, String> {
 /// authenticated as that user.
 async fn restricted_clients(cluster: &Cluster, clients: &[Client]) -> Result<Vec<Client>, String> {
     let first = clients.first().ok_or("the cluster has no zones")?;
-    let created = grants::create_user(&first.admin()).await;
+    let created = restricted_user::create_user(&first.admin()).await;
     created.map_err(|error| error.to_string())?;
     let mut restricted = Vec::new();
     for zone in cluster.topology.zones() {
         let builder = cluster
             .client_builder(&zone)
-            .user(grants::USER, grants::USER);
+            .user(restricted_user::USER, restricted_user::USER);
         let client = builder.timeout(CALL_TIME_MAX).connect().await;
         restricted.push(client.map_err(|error| error.to_string())?);
     }

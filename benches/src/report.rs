@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use crate::cpu::CpuUsage;
-use crate::disk::FdatasyncStats;
-use crate::lag::BacklogHistory;
+use crate::cpu_usage::CpuUsage;
+use crate::fdatasync_latency::FdatasyncStats;
 use crate::latency::LatencySummary;
 use crate::load::LoadResult;
+use crate::replication_backlog::BacklogHistory;
 
 /// The throughput targets. They assume two CPUs, three nodes, 100-byte values and 256 requests in
 /// flight.

@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 use clap::{Args, Parser, Subcommand};
 use meridian_chaos::experiments;
 use meridian_chaos::histories::check::Workload;
-use meridian_chaos::histories::report::check_file;
-use meridian_chaos::histories::simulated;
+use meridian_chaos::histories::check_output::check_file;
+use meridian_chaos::histories::simulator_export;
 use meridian_chaos::sim::injected_bugs::InjectedBug;
+use meridian_chaos::sim::parallel_seeds::{SwarmLimits, SwarmTotals, run_seeds};
 use meridian_chaos::sim::run::{RunReport, run};
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
-use meridian_chaos::sim::swarm::{SwarmLimits, SwarmTotals, run_seeds};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 
@@ -264,7 +264,7 @@ fn run_sim(args: &SimArgs) -> Result<bool, std::io::Error> {
     let report = run(args.common.options(args.seed), trace);
     if let Some(path) = &args.history {
         let mut file = BufWriter::new(File::create(path)?);
-        simulated::write(&report, args.workload, &mut file)?;
+        simulator_export::write(&report, args.workload, &mut file)?;
     }
     if let Some(path) = &args.operations {
         report

@@ -9,7 +9,7 @@ use meridian_client::{Client, DEFAULT_KEYSPACE, ReadLevel, ReadOptions, SessionT
 
 use crate::args::{KeyArgs, RangeArgs};
 use crate::exit::Failure;
-use crate::out::OutputStreams;
+use crate::output_streams::OutputStreams;
 use crate::settings::{CertificatePaths, ConnectionSettings};
 
 /// Minimum length of a `--session` value that is treated as a token. A shorter value names a

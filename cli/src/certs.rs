@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::args::{CertIssueArgs, CertsCommand};
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::out::OutputStreams;
+use crate::output_streams::OutputStreams;
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 
@@ -259,7 +259,7 @@ mod tests {
 
     use super::*;
     use crate::args::{Cli, Command};
-    use crate::out::CapturedOutput;
+    use crate::output_streams::CapturedOutput;
 
     /// Runs `kv certs` with the arguments in `line` on the directory `dir`.
     fn run_certs(dir: &Path, line: &str) -> CommandResult {
@@ -287,7 +287,7 @@ mod tests {
     fn error_message(dir: &Path, line: &str) -> String {
         let failure = run_certs(dir, line).err();
         let failure = failure.unwrap_or_else(|| panic!("{line} is taken"));
-        crate::human::failure(&failure).unwrap()
+        crate::human_format::failure(&failure).unwrap()
     }
 
     #[test]

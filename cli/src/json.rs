@@ -16,7 +16,7 @@ use meridian_client::{
 use serde_json::{Map, Value, json};
 
 use crate::exit::Failure;
-use crate::human;
+use crate::human_format;
 
 /// Sets the field `name` to `bytes` as text. If the bytes are not UTF-8, sets `<name>_base64`
 /// instead.
@@ -339,7 +339,7 @@ pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
         {
             object.insert(name.to_owned(), setting.clone().into());
         }
-        let read_level = human::read_level(policy);
+        let read_level = human_format::read_level(policy);
         object.insert("read_level".to_owned(), read_level.into());
         if policy.conflicts == "newest" {
             object.insert("conflicts".to_owned(), "newest".into());

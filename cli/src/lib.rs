@@ -25,10 +25,10 @@ mod certs;
 mod commands;
 mod demo;
 mod exit;
-mod human;
+mod human_format;
 mod json;
-mod manual;
-mod out;
+mod man_pages;
+mod output_streams;
 mod parse;
 mod password;
 mod profile;
@@ -44,7 +44,7 @@ use clap::Parser as _;
 use crate::app::{App, ClientCache};
 use crate::args::{Cli, Command};
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::out::OutputStreams;
+use crate::output_streams::OutputStreams;
 use crate::settings::ConnectionSettings;
 
 /// Runs `kv` with `args`, whose first item is the program name, and returns the exit code.
@@ -106,7 +106,7 @@ async fn run(cli: Cli, command_line: Vec<String>, out: &mut OutputStreams) -> Co
         Command::Profile(command) => profile::run(command, &cli.global, out),
         Command::Certs(command) => certs::run(command, out),
         Command::Completions(args) => print_completions(args.shell, out),
-        Command::Manual { folder: dir } => manual::write(&dir),
+        Command::Manual { folder: dir } => man_pages::write(&dir),
         Command::Demo(args) => {
             let settings = ConnectionSettings::for_demo(&cli.global)?;
             Box::pin(demo::run(args, settings, out)).await

@@ -17,7 +17,7 @@ use toml::Table;
 
 use crate::args::{GlobalArgs, ProfileCommand};
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::out::OutputStreams;
+use crate::output_streams::OutputStreams;
 
 /// One named set of connection settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -258,7 +258,7 @@ mod tests {
         let profiles = Profiles::load_from(&path).unwrap();
         let resolve = |name: &str| profiles.resolve(Some(&name.to_owned()));
         assert_eq!(resolve("home").unwrap().endpoints, ["a:1"]);
-        let failure = crate::human::failure(&resolve("later").unwrap_err()).unwrap();
+        let failure = crate::human_format::failure(&resolve("later").unwrap_err()).unwrap();
         assert!(
             failure.contains("`colour`") && !failure.contains("MIGH"),
             "{failure}"
@@ -286,7 +286,11 @@ mod tests {
     fn invalid_file_is_named_in_the_error() {
         let (_dir, path) = write_profile_file("curent = 1");
         let failure = Profiles::load_from(&path).unwrap_err();
-        assert!(crate::human::failure(&failure).unwrap().contains("kv.toml"));
+        assert!(
+            crate::human_format::failure(&failure)
+                .unwrap()
+                .contains("kv.toml")
+        );
     }
 
     #[test]

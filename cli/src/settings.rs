@@ -309,7 +309,7 @@ mod tests {
                 code: 14,
                 ..wire::Error::default()
             };
-            crate::human::failure(&settings.connect_failure(unavailable.into())).unwrap()
+            crate::human_format::failure(&settings.connect_failure(unavailable.into())).unwrap()
         };
         let advice = message_for(&GlobalArgs::default());
         for option in ["KV_ENDPOINTS=", "--endpoints", "profile ("] {

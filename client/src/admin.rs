@@ -21,8 +21,8 @@ use crate::client::{Client, LinkPool, SharedClientState};
 use crate::endpoints::Endpoints;
 use crate::error::{Effect, Error, ErrorKind};
 use crate::link;
-use crate::login::AuthenticatedChannel;
 use crate::node_address::{NodeAddress, TransportSettings};
+use crate::password_auth::AuthenticatedChannel;
 use crate::reason;
 use crate::retry::{ATTEMPTS_MAX, backoff};
 

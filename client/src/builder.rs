@@ -7,12 +7,12 @@ use std::time::Duration;
 use crate::DEFAULT_KEYSPACE;
 use crate::admin::is_first_endpoint_alive;
 use crate::client::{Client, LinkPool, SharedClientState};
-use crate::discover::discover_initial;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
-use crate::login::LoginInterceptor;
 use crate::node_address::TransportSettings;
+use crate::password_auth::LoginInterceptor;
 use crate::routes::RoutingTable;
+use crate::topology_discovery::discover_initial;
 
 /// Maximum number of endpoints. It is limited because endpoints are contacted in parallel.
 const ENDPOINTS_MAX: usize = 64;

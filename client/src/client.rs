@@ -12,18 +12,18 @@ use wire::outcome::Outcome;
 
 use crate::builder::ClientBuilder;
 use crate::cache::registry::CacheRegistry;
-use crate::discover::discover;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
-use crate::identity::ServerIdentity;
-use crate::ids::SessionToken;
 use crate::link::{Link, OperationReply};
 use crate::node_address::{NodeAddress, TransportSettings};
 use crate::results::ServedBy;
 use crate::retry::{RetryBudget, attempt_timeout};
 use crate::retry_loop::{RetryLoop, can_fail_over};
 use crate::routes::{RoutingScope, RoutingTable};
+use crate::server_identity::ServerIdentity;
 use crate::session::{RequestTokens, Session};
+use crate::tokens_and_op_ids::SessionToken;
+use crate::topology_discovery::discover;
 
 /// Minimum interval between background refreshes of the topology.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);

@@ -10,11 +10,11 @@ use wire::outcome::Outcome;
 use crate::client::{Client, wrong_result_type};
 use crate::entry::{Entry, not_a_number, parse_counter};
 use crate::error::Error;
-use crate::ids::OpId;
-use crate::keys::copy_bytes;
+use crate::key_operations::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::{Intent, ReadOptions, WriteOptions, millis};
 use crate::results::Written;
+use crate::tokens_and_op_ids::OpId;
 
 /// The result of [`Client::add`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,8 +11,8 @@ use meridian_proto::kv::v1 as wire;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use crate::ids::OpId;
 use crate::reason;
+use crate::tokens_and_op_ids::OpId;
 
 /// Whether a failed operation changed any data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

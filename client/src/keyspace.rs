@@ -9,12 +9,12 @@ use std::time::Duration;
 use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::Error;
-use crate::keys::copy_bytes;
+use crate::key_operations::copy_bytes;
 use crate::lease::{Lease, LeaseOptions};
 use crate::options::{Intent, ReadLevel, ReadOptions, ScanQuery, WriteOptions};
+use crate::result_streams::{Changes, Entries, Follow};
 use crate::results::Written;
 use crate::session::Session;
-use crate::streams::{Changes, Entries, Follow};
 use crate::transaction::{Txn, TxnOptions, View};
 use crate::watch::{WatchQuery, follow};
 

@@ -66,66 +66,66 @@
 //! To read the source, start with `retry_loop`, then `routes` (node selection), `link` (the
 //! stream), `node_address` (connections), `transaction` and `watch`.
 
+mod abort_on_drop;
 mod admin;
 mod builder;
 mod cache;
-mod change;
-mod channel;
 mod client;
 mod counter;
-mod discover;
 mod endpoints;
 mod entry;
 mod error;
-mod failures;
-mod identity;
-mod ids;
-mod keys;
+mod failed_attempts;
+mod key_operations;
 mod keyspace;
 mod lease;
 mod link;
-mod login;
 mod map;
 mod node_address;
 mod options;
 mod parts;
+mod password_auth;
 pub mod reason;
+mod result_streams;
 mod results;
 mod retry;
 mod retry_loop;
 mod routes;
 mod scan;
+mod server_identity;
 mod session;
-mod streams;
-mod task;
+mod tokens_and_op_ids;
+mod topology_discovery;
 mod transaction;
-mod unary;
+mod unary_calls;
 mod update;
+mod update_change;
+mod verified_channel;
 mod watch;
 
 pub use admin::{Admin, Failed, Health, NodeAdmin};
 pub use builder::ClientBuilder;
 pub use cache::{Cache, CacheOptions, CacheStats};
-pub use change::Change;
 pub use client::Client;
 pub use counter::Added;
 pub use entry::{Entry, Expiry, LostField, Map};
 pub use error::{Effect, Error, ErrorKind};
-pub use ids::{Context, OpId, Revision, SessionToken, TokenError};
-pub use keys::Write;
+pub use key_operations::Write;
 pub use keyspace::Keyspace;
 pub use lease::{Lease, LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 pub use map::{Fields, FieldsChanged};
 pub use options::{Intent, OnBehind, ReadLevel, ReadOptions, ScanQuery, WriteLevel, WriteOptions};
 pub use parts::{Moment, Part, PartRows, Parts, PartsQuery, RowPage};
+pub use result_streams::{Changes, Entries, Follow};
 pub use results::{MirrorStamp, Page, Receipt, ServedBy, Sibling, Versions, Written, ZoneMirrored};
 pub use scan::Scan;
 pub use session::Session;
-pub use streams::{Changes, Entries, Follow};
+pub use tokens_and_op_ids::{Context, OpId, Revision, SessionToken, TokenError};
 pub use transaction::{
     Action, ActionOutcome, Committed, Compare, KeyRange, Transaction, TransactionOutcome, Txn,
     TxnOptions, View,
 };
+pub use update_change::Change;
 pub use watch::{Followed, Watch, WatchBatch, WatchEvent, WatchKeys, WatchQuery};
 
 /// The protobuf messages and gRPC stubs, for callers that use the wire protocol directly.

@@ -11,11 +11,11 @@ use wire::outcome::Outcome;
 
 use crate::client::{Client, wrong_result_type};
 use crate::error::Error;
-use crate::ids::OpId;
-use crate::keys::copy_bytes;
+use crate::key_operations::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::{WireIntent, WriteOptions, millis};
 use crate::results::Written;
+use crate::tokens_and_op_ids::OpId;
 
 /// A set of changes to the fields of one map, applied atomically by [`Keyspace::change_fields`].
 ///

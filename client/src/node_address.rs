@@ -7,10 +7,10 @@ use std::time::Duration;
 use meridian_tls::{CertFiles, CertReloader, Dialer as TlsDialer};
 use tonic::transport::Endpoint;
 
-use crate::channel::{Dialer, PinnedCluster, VerifiedChannel};
 use crate::error::Error;
-use crate::identity::ServerIdentity;
-use crate::login::{AuthenticatedChannel, LoginInterceptor};
+use crate::password_auth::{AuthenticatedChannel, LoginInterceptor};
+use crate::server_identity::ServerIdentity;
+use crate::verified_channel::{Dialer, PinnedCluster, VerifiedChannel};
 
 pub(crate) const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;

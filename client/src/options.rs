@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
-use crate::ids::{Context, OpId, SessionToken};
 use crate::lease::LeaseRef;
+use crate::tokens_and_op_ids::{Context, OpId, SessionToken};
 
 /// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

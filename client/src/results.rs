@@ -6,8 +6,8 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
 use crate::entry::{Entry, Expiry, Map};
-use crate::ids::{Context, OpId, SessionToken};
 use crate::options::{ReadLevel, WriteLevel};
+use crate::tokens_and_op_ids::{Context, OpId, SessionToken};
 
 /// The node that served a request, and its zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,13 +10,13 @@ use wire::outcome::Outcome;
 
 use crate::client::SharedClientState;
 use crate::error::{Error, ErrorKind};
-use crate::failures::FailedAttempts;
-use crate::ids::OpId;
+use crate::failed_attempts::FailedAttempts;
 use crate::link::{OperationReply, payload_size};
 use crate::options::millis;
 use crate::reason;
 use crate::retry::{attempt_timeout, backoff, delay_after_rejection};
 use crate::routes::{RouteNode, RoutingScope, RoutingTable};
+use crate::tokens_and_op_ids::OpId;
 use crate::transaction::{ShardRef, shard_for_compare, shard_for_transact};
 
 /// How long to retry `NO_QUORUM` for a keyspace whose shards span zones.

@@ -34,7 +34,7 @@ struct KeyspaceRoutes {
     /// Whether each shard is one Raft group across zones. If so, no node of a partitioned zone can
     /// reach a quorum.
     spans_zones: bool,
-    /// For each shard, the index of its leader in `Routes::nodes`, or [`UNKNOWN_LEADER`].
+    /// For each shard, the index of its leader in `RoutingTable::nodes`, or [`UNKNOWN_LEADER`].
     leaders: Vec<AtomicUsize>,
 }
 

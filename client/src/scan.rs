@@ -6,10 +6,10 @@ use futures::{Stream, TryStreamExt as _, stream};
 use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::Error;
-use crate::ids::SessionToken;
 use crate::options::ScanQuery;
+use crate::result_streams::Entries;
 use crate::results::{Page, Versions, parse_scan_response};
-use crate::streams::Entries;
+use crate::tokens_and_op_ids::SessionToken;
 
 /// A paginated scan of a key range, returned by [`Client::scan`].
 ///

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use crate::ids::SessionToken;
+use crate::tokens_and_op_ids::SessionToken;
 
 /// The first byte of an encoded bundle of several session tokens. A single token never starts with
 /// this byte.

@@ -19,15 +19,15 @@ use std::time::Instant;
 
 use tokio::time::sleep;
 
-use crate::change::Change;
 use crate::entry::Entry;
 use crate::error::Error;
-use crate::keys::copy_bytes;
+use crate::key_operations::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::{Intent, ReadLevel, WriteOptions};
 use crate::reason;
 use crate::results::Written;
 use crate::retry::backoff;
+use crate::update_change::Change;
 
 impl Keyspace {
     /// Reads a key, passes it to `change`, and writes the result. Use it for keys that other

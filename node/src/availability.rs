@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{GroupStatus, RejectReasons};
-use meridian_core::catalog::mirrors::mirror_node;
+use meridian_core::catalog::mirror_placement::mirror_node;
 use meridian_core::catalog::{AckRequirement, Catalog, GroupRecord, Keyspace, Mode, OnZoneLoss};
 use meridian_core::ids::{GroupId, NodeId, ReplicaId, ShardId};
 
@@ -151,7 +151,7 @@ impl AvailabilityCheck<'_> {
 pub(crate) mod tests {
     use meridian_causal::Incarnation;
     use meridian_core::api::request::ShardKeyStats;
-    use meridian_core::catalog::members::GroupReconfiguration;
+    use meridian_core::catalog::membership::GroupReconfiguration;
     use meridian_core::catalog::{NodeRecord, Policy};
     use meridian_core::ids::KeyspaceId;
 

@@ -64,7 +64,7 @@ pub(crate) struct CoreClient {
 }
 
 impl CoreClient {
-    /// Creates the `Ticket` for `call`: the record that accompanies a pending request and routes
+    /// Creates the `ResponseTicket` for `call`: the record that accompanies a pending request and routes
     /// its response to `replies`. The fields that are only needed to encode a client response, such
     /// as the key and the session token, are left empty.
     pub(crate) fn new_ticket(

@@ -10,7 +10,7 @@ use meridian_tls::{
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::config::{NodeConfig, TlsMode};
-use crate::links::log_limit::LogLimiter;
+use crate::links::log_limiter::LogLimiter;
 use crate::metrics::{RejectionCounters, RejectionReason};
 use crate::task::AbortOnDrop;
 

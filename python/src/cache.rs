@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 
 use crate::errors::{CallError, ErrorValue};
 use crate::keyspace::Keyspace;
-use crate::pending::{Pending, locked};
+use crate::pending_call::{Pending, locked};
 use crate::results::EntryDict;
 use crate::runtime::{ProcessLocal, runtime};
 

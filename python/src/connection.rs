@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 
 use crate::errors::CallError;
 use crate::options::ConnectionSettings;
-use crate::pending::{locked, wait_for};
+use crate::pending_call::{locked, wait_for};
 use crate::runtime::ProcessLocal;
 
 pub(crate) struct Connection {

@@ -11,7 +11,7 @@ use crate::errors::{CallError, ErrorValue};
 use crate::options::{
     ConnectionSettings, ConsistencyLevel, WriteParams, read_options, value_error,
 };
-use crate::pending::Pending;
+use crate::pending_call::Pending;
 use crate::results::{EntryDict, WriteResultDict};
 use crate::runtime::ProcessLocal;
 use crate::update::update;

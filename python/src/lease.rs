@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 
 use crate::errors::CallError;
 use crate::keyspace::Keyspace;
-use crate::pending::{Pending, locked};
+use crate::pending_call::{Pending, locked};
 use crate::runtime::ProcessLocal;
 
 struct ActiveLease {

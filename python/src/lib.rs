@@ -22,21 +22,21 @@
 //! `pending_call` drives calls from blocking and asynchronous Python, and `keyspace` defines the
 //! single-key operations.
 
+mod arrow_batch;
 mod cache;
-mod columns;
 mod connection;
 mod errors;
-mod feed;
 mod keyspace;
 mod lease;
 mod options;
-mod parts;
-mod pending;
+mod parallel_read;
+mod pending_call;
+mod result_feed;
 mod results;
 mod runtime;
+mod snapshot_view;
 mod transaction;
 mod update;
-mod view;
 mod waker;
 
 use pyo3::pymodule;
@@ -49,17 +49,17 @@ mod _native {
     #[pymodule_export]
     use super::cache::Cache;
     #[pymodule_export]
-    use super::feed::Feed;
-    #[pymodule_export]
     use super::keyspace::{Keyspace, connect, unconnected};
     #[pymodule_export]
     use super::lease::{Lease, acquire};
     #[pymodule_export]
-    use super::parts::{PartRows, Parts, open_parts};
+    use super::parallel_read::{PartRows, Parts, open_parts};
     #[pymodule_export]
-    use super::pending::Pending;
+    use super::pending_call::Pending;
+    #[pymodule_export]
+    use super::result_feed::Feed;
+    #[pymodule_export]
+    use super::snapshot_view::{View, open_view};
     #[pymodule_export]
     use super::transaction::Transaction;
-    #[pymodule_export]
-    use super::view::{View, open_view};
 }

@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 use crate::errors::CallError;
 use crate::keyspace::Keyspace;
 use crate::options::KeyRangeParams;
-use crate::pending::Pending;
+use crate::pending_call::Pending;
 use crate::results::EntryDict;
 use crate::runtime::ProcessLocal;
 

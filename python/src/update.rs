@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 use tokio::task::block_in_place;
 
 use crate::errors::CallError;
-use crate::pending::Pending;
+use crate::pending_call::Pending;
 use crate::results::{EntryDict, WriteResultDict};
 
 /// The return value of the Python callback that computes a key's new value. `None` leaves the key

@@ -14,9 +14,9 @@ use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep_until};
 
 use super::store::{StoreClient, StoreConfig};
-use crate::cpu::CpuSample;
+use crate::cpu_usage::CpuSample;
 use crate::latency::{self, LatencySummary};
-use crate::values::ValueGenerator;
+use crate::value_generator::ValueGenerator;
 
 /// Number of concurrent puts that preload the keys before gets are measured.
 const FILL_IN_FLIGHT: usize = 64;

@@ -19,10 +19,10 @@ use meridian_causal::{SiblingSet, ZoneId};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::ids::ShardId;
 
-use super::cuts::CutHistory;
+use super::cut_history::CutHistory;
 use crate::sim::backup::restore::{VisibleVersion, visible_versions};
 use crate::sim::backup::{CompletedBackup, ShardBackup};
-use crate::sim::keys::{TTL_COUNTER_PREFIX, TTL_PREFIX};
+use crate::sim::key_prefixes::{TTL_COUNTER_PREFIX, TTL_PREFIX};
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// Checks that a backup contains the state that each shard had when the backup's snapshot was
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
     use meridian_causal::{CausalContext, Content, Dot, Hlc, Incarnation, Sibling, VersionVector};
     use meridian_core::api::backup::LogPosition;
-    use meridian_core::api::output::Observation;
+    use meridian_core::api::inputs_outputs::Observation;
     use meridian_core::ids::GroupId;
 
     /// Returns a sibling set with one write from each of `zones`.

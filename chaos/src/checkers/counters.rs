@@ -13,8 +13,8 @@ use meridian_causal::{Dot, GroupedVersion, OpId};
 
 use super::dots::ObservedEffect;
 use super::final_state::FinalClusterState;
-use super::visibility::WriteVisibility;
-use crate::sim::keys::TTL_COUNTER_PREFIX;
+use super::write_visibility::WriteVisibility;
+use crate::sim::key_prefixes::TTL_COUNTER_PREFIX;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// An increment or a reset that a client sent to a counter.

@@ -16,7 +16,7 @@ use meridian_causal::{NEVER_MS, OpId};
 
 use super::final_state::FinalClusterState;
 use crate::sim::history::{ClientAction, format_set};
-use crate::sim::keys::RATE_LIMIT_KEY;
+use crate::sim::key_prefixes::RATE_LIMIT_KEY;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 

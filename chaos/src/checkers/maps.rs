@@ -16,8 +16,8 @@ use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::GroupId;
 
 use super::final_state::FinalClusterState;
-use super::visibility::WriteVisibility;
-use crate::sim::keys::MAP_PREFIX;
+use super::write_visibility::WriteVisibility;
+use crate::sim::key_prefixes::MAP_PREFIX;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// A write that a client sent to a map.

@@ -20,7 +20,7 @@ use meridian_core::api::request::ReadResult;
 use meridian_core::catalog::shard_of;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-use super::cuts::CutHistory;
+use super::cut_history::CutHistory;
 use crate::sim::history::ClientAction;
 use crate::sim::keyspace_history::PromotedKeyspace;
 use crate::sim::violation::{CheckerResult, Violation};
@@ -157,7 +157,7 @@ mod tests {
     use meridian_causal::{
         CausalContext, Content, Dot, Hlc, Incarnation, Sibling, SiblingSet, VersionVector,
     };
-    use meridian_core::api::output::Observation;
+    use meridian_core::api::inputs_outputs::Observation;
     use meridian_core::api::request::ReadLevel;
     use meridian_core::ids::GroupId;
 

@@ -20,15 +20,14 @@
 //! without a causal context, where the store decides, are they taken from the write's response, and
 //! `no_lost_updates` checks that decision against protocol rule 2.
 
-mod alter;
-mod apply;
+mod apply_determinism;
 mod backups;
 mod bit_set;
 mod caches;
 mod causal_history;
 mod convergence;
 mod counters;
-mod cuts;
+mod cut_history;
 mod dots;
 mod durability;
 mod expiry;
@@ -39,6 +38,7 @@ mod locks;
 mod lww_losers;
 mod maps;
 mod mirrors;
+mod mode_changes;
 mod no_lost_updates;
 mod op_ids;
 mod placement;
@@ -47,14 +47,14 @@ mod registers;
 mod sessions;
 mod sync_durability;
 mod tombstones;
-mod visibility;
+mod write_visibility;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use causal_history::{CausalHistory, describe_key};
 use meridian_causal::{OpId, ZoneId};
-use meridian_core::api::output::Observation;
+use meridian_core::api::inputs_outputs::Observation;
 use meridian_core::api::request::Write;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{Catalog, Policy};
@@ -62,7 +62,7 @@ use meridian_core::ids::{GroupId, KeyspaceId};
 
 use crate::sim::backup::CompletedBackup;
 use crate::sim::history::{ClientAction, OperationHistory};
-use crate::sim::keys::COUNTER_PREFIX;
+use crate::sim::key_prefixes::COUNTER_PREFIX;
 use crate::sim::keyspace_history::{KeyspaceLineage, PromotedKeyspace};
 use crate::sim::rng::MS;
 use crate::sim::transact::program::is_transactional;
@@ -80,12 +80,12 @@ pub use sync_durability::WriteAck;
 /// Receives the events of a simulated run and passes them to the checkers.
 #[derive(Debug, Default)]
 pub struct RunObserver {
-    apply: apply::ApplyChecker,
+    apply: apply_determinism::ApplyChecker,
     dots: dots::DotChecker,
     op_ids: op_ids::OpIdChecker,
     sync: sync_durability::SyncDurabilityChecker,
     causal_history: CausalHistory,
-    cuts: cuts::CutHistory,
+    cuts: cut_history::CutHistory,
     mirrors: mirrors::MirrorChecker,
     lineage: KeyspaceLineage,
     expiry: expiry::ExpiryChecker,
@@ -256,10 +256,12 @@ impl RunObserver {
                 group,
                 index,
                 writes_hash,
-            } => {
-                self.apply
-                    .check_applied(now, node, apply::LogEntryId { group, index }, writes_hash)
-            }
+            } => self.apply.check_applied(
+                now,
+                node,
+                apply_determinism::LogEntryId { group, index },
+                writes_hash,
+            ),
             Observation::Effect {
                 group,
                 index,
@@ -274,33 +276,7 @@ impl RunObserver {
                     key,
                     op_id,
                 };
-                self.sync.record_effect(group, index, dot);
-                if effect.key.starts_with(COUNTER_PREFIX) {
-                    self.counters
-                        .record_effect(&effect, self.lineage.era(group.keyspace));
-                    self.maps.record_effect(group, op_id);
-                }
-                if !self.dots.check_effect(now, node, &effect)? {
-                    return Ok(());
-                }
-                if effect.key.starts_with(COUNTER_PREFIX) {
-                    return Ok(());
-                }
-                if is_transactional(&effect.key) || self.lineage.policy(group.keyspace).is_none() {
-                    // Transactional keys are checked through the reads of transactions, and a
-                    // restored keyspace is checked against its backup.
-                    return Ok(());
-                }
-                if effect.op_id.is_none() {
-                    let now_ms = now / MS + self.expiry.skipped_ms;
-                    self.losers.check_removal(now, now_ms, &effect.key)?;
-                    self.keys_with_removed_losers.insert(effect.key);
-                    return Ok(());
-                }
-                alter::check_no_early_write(now, &effect, &self.causal_history, &self.lineage)?;
-                self.op_ids.check_effect(now, &effect, &self.lineage)?;
-                self.causal_history.record_effect(now, effect);
-                Ok(())
+                self.observe_effect(now, node, effect)
             }
             Observation::Committed { group, op_id } => {
                 self.op_ids
@@ -323,6 +299,43 @@ impl RunObserver {
                 Ok(())
             }
         }
+    }
+
+    /// Passes a write that a node has applied to the checkers that use it.
+    fn observe_effect(
+        &mut self,
+        now: u64,
+        node: usize,
+        effect: dots::ObservedEffect,
+    ) -> CheckerResult {
+        self.sync
+            .record_effect(effect.group, effect.index, effect.dot);
+        if effect.key.starts_with(COUNTER_PREFIX) {
+            self.counters
+                .record_effect(&effect, self.lineage.era(effect.group.keyspace));
+            self.maps.record_effect(effect.group, effect.op_id);
+        }
+        if !self.dots.check_effect(now, node, &effect)? {
+            return Ok(());
+        }
+        if effect.key.starts_with(COUNTER_PREFIX) {
+            return Ok(());
+        }
+        if is_transactional(&effect.key) || self.lineage.policy(effect.group.keyspace).is_none() {
+            // Transactional keys are checked through the reads of transactions, and a
+            // restored keyspace is checked against its backup.
+            return Ok(());
+        }
+        if effect.op_id.is_none() {
+            let now_ms = now / MS + self.expiry.skipped_ms;
+            self.losers.check_removal(now, now_ms, &effect.key)?;
+            self.keys_with_removed_losers.insert(effect.key);
+            return Ok(());
+        }
+        mode_changes::check_no_early_write(now, &effect, &self.causal_history, &self.lineage)?;
+        self.op_ids.check_effect(now, &effect, &self.lineage)?;
+        self.causal_history.record_effect(now, effect);
+        Ok(())
     }
 
     /// Checks that a response from a read-only mirror matches the snapshot of the home zone that it
@@ -365,7 +378,7 @@ impl RunObserver {
                 durability::check,
                 tombstones::check,
                 linearizability::check_order,
-                alter::check_key,
+                mode_changes::check_key,
                 promotions::check_recovered,
             ];
             for check in checks {
@@ -375,7 +388,7 @@ impl RunObserver {
             }
         }
         op_ids::check_receipts(history)?;
-        alter::check_cutover(history, &state.lineage, state.at_ns)?;
+        mode_changes::check_cutover(history, &state.lineage, state.at_ns)?;
         promotions::check_fence(history, &state.lineage, state.at_ns)?;
         sessions::check(history, &state.lineage)?;
         registers::check(history, &state.lineage, &self.wiped_zones)

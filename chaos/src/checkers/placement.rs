@@ -115,7 +115,7 @@ fn find_imbalance(catalog: &Catalog, zone: ZoneId, loads: &ShardsPerNode) -> Opt
 mod tests {
     use super::*;
     use meridian_core::catalog::feature_level::FeatureLevel;
-    use meridian_core::catalog::mirrors::MirrorPlacement;
+    use meridian_core::catalog::mirror_placement::MirrorPlacement;
     use meridian_core::catalog::{GroupRecord, NodeRecord, Policy};
     use meridian_core::ids::{GroupId, KeyspaceId, ReplicaId, ShardId};
 

@@ -25,13 +25,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{Content, Dot, SiblingSet};
-use meridian_core::api::levels::AnnotatedRead;
+use meridian_core::api::read_levels::AnnotatedRead;
 use meridian_core::api::request::{ReadLevel, ReadResult};
 use meridian_core::ids::KeyspaceId;
 
 use super::causal_history::{describe_action, describe_outcome};
 use crate::sim::history::{ClientAction, Operation, OperationHistory, OperationOutcome};
-use crate::sim::keys::TTL_PREFIX;
+use crate::sim::key_prefixes::TTL_PREFIX;
 use crate::sim::keyspace_history::KeyspaceLineage;
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};

@@ -16,16 +16,16 @@
 mod builtin;
 mod command;
 mod counterexample;
-mod coverage;
 pub mod experiment;
 pub mod file;
 pub mod guarantee;
+mod guarantee_coverage;
 mod html_report;
-mod operation;
 mod outages;
 pub mod outcome;
 #[cfg(feature = "local")]
 mod real;
+mod recorded_op;
 mod simulated;
 mod summary;
 mod text_report;

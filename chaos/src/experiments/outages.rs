@@ -25,8 +25,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::operation::RecordedOp;
 use super::outcome::{OpKind, Outages, TimeInterval};
+use super::recorded_op::RecordedOp;
 
 const STEP_MS: u64 = 250;
 const STEADY_MS: u64 = 2_000;
@@ -227,7 +227,7 @@ fn ended_between(operations: &[TimeInterval], from_ms: u64, to_ms: u64) -> &[Tim
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::histories::samples::OperationSample;
+    use crate::histories::operation_sample::OperationSample;
 
     const LENGTH_MS: u64 = 30_000;
     const NONE: [(u64, u64); 0] = [];

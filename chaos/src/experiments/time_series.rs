@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::operation::RecordedOp;
 use super::outages;
 use super::outcome::{OpKind, OpSeries, Outages, TimeInterval, ZoneSeries};
-use crate::histories::samples::OperationSample;
+use super::recorded_op::RecordedOp;
+use crate::histories::operation_sample::OperationSample;
 
 /// The approximate number of time intervals (steps) into which a chart divides a run.
 const STEPS: u64 = 100;

@@ -12,7 +12,7 @@ use meridian_core::catalog::Mode;
 use super::experiment::{
     ClusterTopology, Experiment, ExperimentKeyspace, Fault, FaultTarget, FaultType,
 };
-use super::operation::RecordedOp;
+use super::recorded_op::RecordedOp;
 
 /// The interval at which the fault schedule is sampled, to find the periods in which a zone is
 /// isolated.
@@ -128,7 +128,7 @@ fn blocks_link(
 mod tests {
     use super::*;
     use crate::experiments::file::parse;
-    use crate::histories::samples::OperationSample;
+    use crate::histories::operation_sample::OperationSample;
 
     /// Returns how long, at most, the writes of `zone` stay unreplicated under `faults`, if the
     /// zone acknowledges one write every 100 ms for 20 s.

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::transactions::{self, KeyType};
-use super::{HistoryError, bank_transfers, jepsen_log, registers, set};
+use super::{HistoryError, bank_transfers, jepsen_log, registers, set_additions};
 use crate::serializability::{self, Finding};
 
 /// The kind of operations that the clients in a history performed.
@@ -40,7 +40,7 @@ impl Workload {
             Self::Register
         } else if has_function(bank_transfers::TRANSFER) {
             Self::Bank
-        } else if has_function(set::ADD) {
+        } else if has_function(set_additions::ADD) {
             Self::Set
         } else {
             match KeyType::detect(text) {
@@ -124,7 +124,7 @@ pub fn check_registers(records: &[registers::RegisterRecord]) -> HistoryCheckRes
 
 /// Checks a history of the set workload.
 pub fn check_set(entries: &[jepsen_log::JepsenOperation]) -> HistoryCheckResult {
-    let findings = set::check(entries);
+    let findings = set_additions::check(entries);
     let undecided = match &findings {
         Some(_) => Vec::new(),
         None => vec!["the history has no successful read of the set".to_owned()],

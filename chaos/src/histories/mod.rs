@@ -13,13 +13,13 @@
 
 pub mod bank_transfers;
 pub mod check;
+pub mod check_output;
 pub mod edn;
 pub mod jepsen_log;
+pub mod operation_sample;
 pub mod registers;
-pub mod report;
-pub mod samples;
-pub mod set;
-pub mod simulated;
+pub mod set_additions;
+pub mod simulator_export;
 pub mod transactions;
 
 use std::fmt;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use meridian_client::{Client, ClientBuilder, ReadOptions};
 
-use super::process::{LaunchConfig, NodeProcess};
+use super::node_process::{LaunchConfig, NodeProcess};
 use super::tls::TlsSetup;
 use super::topology::{ClusterShape, Topology, TopologyNode};
 

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomaly::{Anomaly, Finding};
-use super::model::OperationStatus;
+use super::history_model::OperationStatus;
 
 /// The maximum number of findings reported for each kind of anomaly.
 const FINDINGS_MAX: usize = 5;

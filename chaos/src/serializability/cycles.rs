@@ -11,8 +11,8 @@
 use std::collections::VecDeque;
 
 use super::anomaly::{CycleKind, CycleOrder};
-use super::graph::{DependencyGraph, Edge, EdgeKind, EvidenceLayer, PerNodeArray};
-use super::scc::find_components;
+use super::dependency_graph::{DependencyGraph, Edge, EdgeKind, EvidenceLayer, PerNodeArray};
+use super::strongly_connected::find_components;
 
 /// The maximum number of cycles that are reported. Each comes from a different strongly connected
 /// component.

@@ -19,7 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomaly::{Anomaly, Finding};
-use super::model::OperationStatus;
+use super::history_model::OperationStatus;
 
 /// The maximum number of search configurations (a register value plus the pending operations that
 /// have taken effect) at one time. Beyond it, the check gives up and reports that it is undecided.

@@ -23,16 +23,16 @@
 
 pub mod anomaly;
 pub mod bank;
+mod cycle_explanation;
 mod cycles;
-mod explain;
-mod graph;
+mod dependency_graph;
+pub mod history_model;
 pub mod linearizability;
 mod lists;
 pub mod long_fork;
-pub mod model;
 mod registers;
-mod scc;
 pub mod sets;
+mod strongly_connected;
 #[cfg(test)]
 mod tests;
 mod time_order;
@@ -40,9 +40,9 @@ mod write_index;
 pub mod write_skew;
 
 pub use anomaly::{Anomaly, Finding, findings_to_result};
-pub use model::{MicroOp, OperationStatus, Txn};
+pub use history_model::{MicroOp, OperationStatus, Txn};
 
-use graph::GraphBuilder;
+use dependency_graph::GraphBuilder;
 use lists::ListHistories;
 use registers::RegisterHistories;
 use write_index::WriteIndex;
@@ -68,7 +68,11 @@ pub fn find_anomalies(txns: &[Txn]) -> Vec<Finding> {
     time_order::add_process_edges(&index, &mut graph);
     time_order::add_real_time_edges(&index, &mut graph);
     let cycles = cycles::find_cycles(&graph.build());
-    findings.extend(cycles.iter().map(|cycle| explain::explain(cycle, &index)));
+    findings.extend(
+        cycles
+            .iter()
+            .map(|cycle| cycle_explanation::explain(cycle, &index)),
+    );
     findings
 }
 

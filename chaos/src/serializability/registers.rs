@@ -17,8 +17,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomaly::{Anomaly, Finding};
-use super::graph::{Edge, EdgeKind, EdgeLabel, EvidenceLayer, GraphBuilder};
-use super::model::{MicroOp, OperationStatus, Txn};
+use super::dependency_graph::{Edge, EdgeKind, EdgeLabel, EvidenceLayer, GraphBuilder};
+use super::history_model::{MicroOp, OperationStatus, Txn};
 use super::time_order::{JunctionTimeline, pass_through};
 use super::write_index::WriteIndex;
 

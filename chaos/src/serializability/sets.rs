@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::anomaly::{Anomaly, Finding};
-use super::model::OperationStatus;
+use super::history_model::OperationStatus;
 
 /// The maximum number of lost or unexpected elements that the message of one anomaly lists.
 const LISTED_ELEMENTS_MAX: usize = 10;

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use super::graph::{Edge, EdgeKind, EdgeLabel, EvidenceLayer, GraphBuilder};
+use super::dependency_graph::{Edge, EdgeKind, EdgeLabel, EvidenceLayer, GraphBuilder};
 use super::write_index::WriteIndex;
 
 /// Represents real time in the dependency graph as a chain of junctions: auxiliary nodes, one for

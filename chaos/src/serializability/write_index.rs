@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomaly::{Anomaly, Finding};
-use super::model::{OperationStatus, Txn};
+use super::history_model::{OperationStatus, Txn};
 
 /// The transaction that wrote a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, OpId, SessionVector};
 use meridian_core::Error;
-use meridian_core::api::levels::{OnReplicaBehind, ShardSession};
+use meridian_core::api::read_levels::{OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{
     Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter, Write,
 };
@@ -23,7 +23,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 
 use crate::sim::history::{ClientAction, OperationOutcome};
-use crate::sim::keys::TTL_PREFIX;
+use crate::sim::key_prefixes::TTL_PREFIX;
 use crate::sim::rng::RandomDraws;
 use crate::sim::scenario::{Scenario, WorkloadProfile};
 
@@ -291,7 +291,7 @@ impl KeyValueClient {
                 self.session.join_dot(shard, receipt.dot);
             }
             OperationOutcome::Read(ReadResult::Key(set)) => {
-                self.session.join_context(shard, set.context())
+                self.session.join_context(shard, set.context());
             }
             OperationOutcome::Read(ReadResult::Annotated(annotated)) => {
                 if let ReadResult::Key(set) = &annotated.result

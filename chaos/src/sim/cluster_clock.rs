@@ -8,7 +8,7 @@ use meridian_core::time::clock_sample::ClockReport;
 use meridian_core::time::cluster_clock::{AgreedClock, ClusterClock};
 use meridian_core::time::op_id_clock::OpIdClock;
 
-use crate::sim::clock::NodeClock;
+use crate::sim::hardware_clock::NodeClock;
 
 /// The message with clock readings that nodes send to each other once a second.
 #[derive(Clone, Copy, Debug)]

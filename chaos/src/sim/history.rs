@@ -15,7 +15,7 @@ use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::KeyspaceId;
 use serde::Serialize;
 
-use super::keys::COUNTER_PREFIX;
+use super::key_prefixes::COUNTER_PREFIX;
 use crate::sim::transact::program::is_transactional;
 
 /// The request of a client operation.

@@ -11,7 +11,7 @@
 //! *era*.
 //!
 //! This module checks nothing. The guarantees from one keyspace to the next are checked in
-//! `checkers::alter` and `checkers::promotions`.
+//! `checkers::mode_changes` and `checkers::promotions`.
 //!
 //! Invariant: keyspace ids increase, so of two keyspaces in a lineage, the one with the greater id
 //! is the later one.

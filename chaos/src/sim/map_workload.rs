@@ -9,7 +9,7 @@ use meridian_core::api::write::WriteIntent;
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use super::keys::{MAP_PREFIX, TTL_MAP_PREFIX};
+use super::key_prefixes::{MAP_PREFIX, TTL_MAP_PREFIX};
 use super::rng::RandomDraws;
 
 /// One write to a map key.

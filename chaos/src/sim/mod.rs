@@ -11,28 +11,28 @@
 //! Start with `scenario` (the configuration derived from a seed), `world` (the event loop) and
 //! `node` (one simulated machine).
 
-pub mod arrivals;
 pub mod backup;
 pub mod client;
-pub mod clock;
 pub mod cluster_clock;
 pub mod disk;
+pub mod event_queue;
+pub mod fault_script;
+pub mod hardware_clock;
 pub mod history;
 pub mod injected_bugs;
-pub mod keys;
+pub mod key_prefixes;
 pub mod keyspace_history;
 pub mod map_workload;
 pub mod membership_plan;
 pub mod nemesis;
 pub mod network;
 pub mod node;
-pub mod operator;
-pub mod queue;
+pub mod operator_plan;
+pub mod parallel_seeds;
+pub mod replication_lag;
 pub mod rng;
 pub mod run;
 pub mod scenario;
-pub mod script;
-pub mod swarm;
 pub mod trace;
 pub mod transact;
 pub mod violation;

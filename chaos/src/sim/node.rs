@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meridian_causal::ZoneId;
+use meridian_core::api::inputs_outputs::{Observation, ReleasedRead};
 use meridian_core::api::node_condition::NodeCondition;
-use meridian_core::api::output::{Observation, ReleasedRead};
 use meridian_core::api::replica_health::ReplicaHealth;
 use meridian_core::api::request::ReadResult;
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
@@ -28,9 +28,9 @@ use meridian_storage::{Durability, Engine, StorageError};
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use crate::sim::clock::NodeClock;
 use crate::sim::cluster_clock::SimClusterClock;
 use crate::sim::disk::SimDisk;
+use crate::sim::hardware_clock::NodeClock;
 use crate::sim::rng::{RandomDraws, RngStreams};
 use crate::sim::scenario::{DiskProfile, Scenario, Topology};
 

@@ -4,9 +4,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use meridian_core::ids::KeyspaceId;
 
-use crate::sim::arrivals::EffectArrivals;
 use crate::sim::history::OperationHistory;
 use crate::sim::injected_bugs::InjectedBug;
+use crate::sim::replication_lag::EffectArrivals;
 use crate::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
 use crate::sim::trace::TraceWriter;
 use crate::sim::violation::Violation;
@@ -24,7 +24,7 @@ pub struct RunReport {
     /// The client requests and their responses. Empty after a panic.
     pub history: OperationHistory,
     /// The transactions of the run. Empty after a panic.
-    pub records: Vec<crate::sim::transact::check::TxnRecord>,
+    pub records: Vec<crate::sim::transact::anomaly_checks::TxnRecord>,
     /// The first keyspace that was created by promoting a mirror to be the home zone, if any.
     pub first_promoted: Option<KeyspaceId>,
     /// The violated guarantee, if the run failed.

@@ -6,7 +6,7 @@
 use std::fmt::{self, Write as _};
 use std::io::Write;
 
-use meridian_core::api::message::{
+use meridian_core::api::peer_message::{
     AdmissionMessage, PeerMessage, RaftSnapshotMessage, ReplicationMessage,
 };
 

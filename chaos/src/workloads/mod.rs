@@ -16,16 +16,16 @@
 mod args;
 mod bank;
 mod key_pool;
-mod lists;
 pub mod register;
 mod retry;
 mod run;
 mod session;
 mod set;
+mod txn_workloads;
 mod workers;
 
 pub use args::DriveArgs;
 pub use bank::{BankRun, OutcomeCounts, drive as drive_bank};
-pub use lists::drive as drive_lists;
 pub use run::main;
 pub use session::{OutcomeCounters, WorkloadSession, WorkloadSettings};
+pub use txn_workloads::drive as drive_lists;

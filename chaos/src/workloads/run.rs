@@ -15,12 +15,12 @@ use meridian_client::{Client, ReadLevel};
 
 use super::args::DriveArgs;
 use super::session::{WorkloadSession, WorkloadSettings};
-use super::{bank, lists, register, set};
+use super::{bank, register, set, txn_workloads};
 use crate::histories::check::{HistoryCheckResult, Workload, check_registers, check_set};
-use crate::histories::report::print_result;
+use crate::histories::check_output::print_result;
 use crate::histories::transactions::KeyType;
 use crate::histories::{bank_transfers, jepsen_log, registers, transactions};
-use crate::processes::signals::ShutdownSignals;
+use crate::processes::shutdown_signals::ShutdownSignals;
 use crate::serializability::anomaly::Finding;
 use crate::serializability::{self, Anomaly, Txn};
 
@@ -133,10 +133,13 @@ async fn run_workload(
             with_context(registers::write(&records, out))?;
             Ok(check_registers(&records))
         }
-        Workload::Append => write_and_check_txns(lists::drive(session, KeyType::Lists).await?, out),
-        Workload::RegisterTxns => {
-            write_and_check_txns(lists::drive(session, KeyType::Registers).await?, out)
+        Workload::Append => {
+            write_and_check_txns(txn_workloads::drive(session, KeyType::Lists).await?, out)
         }
+        Workload::RegisterTxns => write_and_check_txns(
+            txn_workloads::drive(session, KeyType::Registers).await?,
+            out,
+        ),
         Workload::Bank => {
             let run = bank::drive(session).await?;
             with_context(jepsen_log::write(&run.entries, out))?;

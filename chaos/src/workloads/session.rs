@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use meridian_client::{Client, Effect, Error, Versions};
 
-use crate::histories::samples::OperationSample;
+use crate::histories::operation_sample::OperationSample;
 use crate::serializability::OperationStatus;
 use crate::sim::rng::RngStreams;
 

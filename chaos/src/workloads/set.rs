@@ -12,7 +12,7 @@ use super::session::{WorkloadSession, write_status};
 use super::workers::{self, Worker};
 use crate::histories::edn::Edn;
 use crate::histories::jepsen_log::{JepsenOperation, JepsenProcess};
-use crate::histories::set::{ADD, READ};
+use crate::histories::set_additions::{ADD, READ};
 use crate::serializability::OperationStatus;
 
 struct SetWorker {

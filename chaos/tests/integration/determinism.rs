@@ -11,7 +11,7 @@ use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::config::InjectedBugs;
 
-/// An in-memory trace output that remains readable after the `Trace` that wrote to it is dropped.
+/// An in-memory trace output that remains readable after the `TraceWriter` that wrote to it is dropped.
 #[derive(Clone, Default)]
 struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 

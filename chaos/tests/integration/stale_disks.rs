@@ -4,10 +4,10 @@
 //! disk is not lost. They also check that the checkers detect a node that serves from any store
 //! that it finds.
 
+use meridian_chaos::sim::fault_script::ScriptedFault;
 use meridian_chaos::sim::nemesis::{FaultAction, FaultKind};
 use meridian_chaos::sim::rng::SEC;
 use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
-use meridian_chaos::sim::script::ScriptedFault;
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::sim::world::{RunResult, World};
 use meridian_core::catalog::Mode;

@@ -28,24 +28,24 @@
 
 mod id;
 mod inventory;
-mod lww;
+mod keyspace_settings;
+mod last_writer_wins;
 mod manifest;
 mod merge;
 mod object;
 pub mod paths;
-mod settings;
 mod stats;
 
 pub use id::{BackupId, InvalidBackupId};
 pub use inventory::{ABANDONED_AFTER_MS, BackupInventory, RunningMarker};
-pub use lww::lww_winners;
+pub use keyspace_settings::Settings;
+pub use last_writer_wins::lww_winners;
 pub use manifest::{
     BackupLayer, FORMAT, FORMAT_WITH_MAPS, KeyspaceManifest, LAYERS_MAX, LogPosition, Manifest,
     MissingKeyspace, ObjectRef, ShardManifest,
 };
 pub use merge::{LayerMerger, MergeStep};
 pub use object::{EncodedObject, FrameReader, ObjectEncoder};
-pub use settings::Settings;
 pub use stats::{ContentDigest, EntryCounts, EntryStats};
 
 /// The reason why a backup file cannot be read.

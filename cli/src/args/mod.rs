@@ -17,18 +17,18 @@ mod counter;
 mod examples;
 mod fault;
 mod help_sections;
+mod import_export;
 mod keys;
 mod keyspace;
 mod lease_watch;
-mod local;
+mod local_tools;
 mod map;
 mod mirror;
 mod node;
-mod policy;
 mod promote;
+mod replication_policy;
 #[cfg(test)]
 mod tests;
-mod transfer;
 mod txn;
 mod users;
 
@@ -41,24 +41,24 @@ pub(crate) use confirm::ConfirmArgs;
 pub(crate) use counter::CounterCommand;
 pub(crate) use fault::{FaultArgs, FaultCommand, ZonePairArgs};
 pub(crate) use help_sections::{command_list, command_sections};
+pub(crate) use import_export::{
+    Base64Fields, ExportArgs, ExportFormat, ImportArgs, ImportFormat, InputEncoding, Nulls,
+    ParseArgs, TtlUnit,
+};
 pub(crate) use keys::{
     ConflictsArgs, DeleteArgs, GetArgs, KeyArgs, PutArgs, RangeArgs, ResolveArgs, ScanArgs,
     WriteArgs,
 };
 pub(crate) use keyspace::KeyspaceCommand;
 pub(crate) use lease_watch::{LeaseAcquireArgs, LeaseCommand, LockArgs, WatchArgs};
-pub(crate) use local::{CompletionsArgs, DemoArgs, ProfileCommand, ShellArgs};
+pub(crate) use local_tools::{CompletionsArgs, DemoArgs, ProfileCommand, ShellArgs};
 pub(crate) use map::{MapCommand, MapWriteArgs};
 pub(crate) use mirror::MirrorCommand;
 pub(crate) use node::{DrainArgs, NodeCommand, RetireArgs, ZoneCommand};
-pub(crate) use policy::{AlterArgs, PolicyArgs};
-#[cfg(test)]
-pub(crate) use policy::{ConflictPolicy, Mode};
 pub(crate) use promote::{DivergenceArgs, PromoteArgs};
-pub(crate) use transfer::{
-    Base64Fields, ExportArgs, ExportFormat, ImportArgs, ImportFormat, InputEncoding, Nulls,
-    ParseArgs, TtlUnit,
-};
+pub(crate) use replication_policy::{AlterArgs, PolicyArgs};
+#[cfg(test)]
+pub(crate) use replication_policy::{ConflictPolicy, Mode};
 pub(crate) use txn::TxnArgs;
 pub(crate) use users::{GrantArgs, GrantScopeArgs, RoleCommand, UserCommand};
 

@@ -15,18 +15,18 @@
 //! `shard_reader` (merges a shard's full and incremental backups) and `restore`.
 
 mod cluster;
-mod compare;
 mod create;
 mod dest;
-mod index;
+mod find_backups;
 mod known_destinations;
-mod nodes;
 mod prune;
-mod reader;
 mod rehearse;
 mod restore;
+mod shard_reader;
 mod show;
+mod verify_restore;
 mod view_reader;
+mod zone_nodes;
 
 pub(crate) use create::run as create;
 pub(crate) use prune::run as prune;
@@ -38,7 +38,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use meridian_backup::ReadError;
 
 use crate::exit::Failure;
-use crate::out::OutputStreams;
+use crate::output_streams::OutputStreams;
 
 /// Number of shards that are copied concurrently, so that the others make progress while one waits
 /// for a node or for the backup destination.

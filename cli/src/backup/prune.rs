@@ -7,14 +7,14 @@ use meridian_backup::{BackupId, BackupInventory, paths};
 use serde_json::json;
 
 use super::dest::BackupDestination;
-use super::{index, now_ms};
+use super::{find_backups, now_ms};
 use crate::app::App;
 use crate::args::BackupPruneArgs;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 
 pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> CommandResult {
     let dest = BackupDestination::open_for_read(&args.dest.place).await?;
-    let mut inventory = index::read_inventory(&dest).await?;
+    let mut inventory = find_backups::read_inventory(&dest).await?;
     // Cap the current time at that of the destination's most recent write. Otherwise, a local clock
     // that is ahead could make a running backup look abandoned.
     let written_ms = inventory.written_ms.values().max().copied();
@@ -66,7 +66,7 @@ async fn restore_needed_manifests(
     now_ms: u64,
 ) -> Result<BTreeSet<BackupId>, Failure> {
     let known = inventory.manifests.keys().copied().collect();
-    inventory.running = index::read_markers(dest, &dest.list().await?, &known).await?;
+    inventory.running = find_backups::read_markers(dest, &dest.list().await?, &known).await?;
     for id in inventory.active_bases(now_ms) {
         if let Some(manifest) = inventory.manifests.get(&id)
             && deleted.remove(&id)

@@ -9,19 +9,19 @@ use meridian_backup::Manifest;
 use meridian_client::proto::admin::v1::Policy;
 use serde_json::json;
 
-use super::compare;
 use super::dest::BackupDestination;
-use super::index;
+use super::find_backups;
 use super::restore::{
     LoadStats, RestorePlan, TargetCluster, TtlPolicy, applicable_args, load, resolve_policy,
 };
 use super::show::require_complete;
+use super::verify_restore;
 use crate::app::App;
 use crate::args::BackupRehearseArgs;
 use crate::commands::keyspaces::await_keyspace;
 use crate::commands::signals::SignalListener;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::human;
+use crate::human_format;
 
 /// Maximum length of a keyspace name.
 const NAME_CHARS_MAX: usize = 63;
@@ -44,8 +44,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> CommandR
     let requested = args.keyspace.as_deref();
     let is_match =
         |manifest: &Manifest| requested.is_none_or(|name| manifest.keyspace(name).is_some());
-    let manifest = index::find(&dest, args.at.at, is_match).await?;
-    let manifest = manifest.ok_or_else(|| index::no_backup_error(&dest))?;
+    let manifest = find_backups::find(&dest, args.at.at, is_match).await?;
+    let manifest = manifest.ok_or_else(|| find_backups::no_backup_error(&dest))?;
     let target = TargetCluster::connect(app).await?;
     let now_ms = target.client.time_ms().await?;
     let chosen = manifest.keyspaces.iter();
@@ -139,7 +139,7 @@ async fn rehearse_keyspace(
         }
         let restore_time = started_at.elapsed();
         await_keyspace(app, &target.client.admin(), &name).await;
-        Box::pin(compare::run(app, target, &name, &stats)).await?;
+        Box::pin(verify_restore::run(app, target, &name, &stats)).await?;
         Ok(RehearsalResult {
             name: from,
             keys: stats.keys,
@@ -183,13 +183,15 @@ fn print_report(
         [
             result.name.clone(),
             result.keys.to_string(),
-            human::age(result.restore_time),
+            human_format::age(result.restore_time),
         ]
     });
     let rows: Vec<_> = rows.collect();
-    app.out
-        .line(&human::table(["keyspace", "keys", "restore time"], &rows))?;
-    let (age, restore_time) = (human::age(age), human::age(restore_time));
+    app.out.line(&human_format::table(
+        ["keyspace", "keys", "restore time"],
+        &rows,
+    ))?;
+    let (age, restore_time) = (human_format::age(age), human_format::age(restore_time));
     app.out.line(&format!(
         "restore test of backup {} finished: the restore took {restore_time}; the data was backed up {age} ago",
         manifest.id

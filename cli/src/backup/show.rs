@@ -6,17 +6,21 @@ use meridian_backup::{KeyspaceManifest, Manifest, MissingKeyspace, ObjectRef, pa
 use serde_json::json;
 
 use super::dest::BackupDestination;
-use super::index;
+use super::find_backups;
 use crate::app::App;
 use crate::args::{BackupShowArgs, DestArgs};
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human, json};
+use crate::{human_format, json};
 
 pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> CommandResult {
     let dest = BackupDestination::open_for_read(&args.place).await?;
     let listing = dest.list().await?;
     let (mut rows, mut unreadable) = (Vec::new(), Vec::new());
-    for (id, manifest) in index::newest_first(&dest, &listing).await.into_iter().rev() {
+    for (id, manifest) in find_backups::newest_first(&dest, &listing)
+        .await
+        .into_iter()
+        .rev()
+    {
         let manifest = match manifest {
             Ok(manifest) => manifest,
             Err(failure) => {
@@ -32,7 +36,7 @@ pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> CommandResult {
     }
     if !rows.is_empty() {
         let header = ["backup", "keyspaces", "cluster", "size", "restore size"];
-        app.out.line(&human::table(header, &rows))?;
+        app.out.line(&human_format::table(header, &rows))?;
     }
     for path in listing.keys() {
         if let Some(paths::FileKind::Running(id)) = paths::classify(path)
@@ -44,7 +48,7 @@ pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> CommandResult {
         }
     }
     for (id, failure) in &unreadable {
-        let reason = human::failure_reason(failure);
+        let reason = human_format::failure_reason(failure);
         app.out
             .note(&format!("backup {id} cannot be read: {reason}"));
     }
@@ -68,8 +72,8 @@ fn table_row(manifest: &Manifest) -> [String; 5] {
         manifest.id.to_string(),
         names,
         manifest.cluster.clone(),
-        human::bytes(written_bytes(manifest)),
-        human::bytes(total_bytes(manifest.objects())),
+        human_format::bytes(written_bytes(manifest)),
+        human_format::bytes(total_bytes(manifest.objects())),
     ]
 }
 
@@ -107,8 +111,8 @@ fn total_bytes<'a>(objects: impl Iterator<Item = &'a ObjectRef>) -> u64 {
 
 pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> CommandResult {
     let dest = BackupDestination::open_for_read(&args.dest.place).await?;
-    let manifest = index::find(&dest, args.at.at, |_| true).await?;
-    let manifest = manifest.ok_or_else(|| index::no_backup_error(&dest))?;
+    let manifest = find_backups::find(&dest, args.at.at, |_| true).await?;
+    let manifest = manifest.ok_or_else(|| find_backups::no_backup_error(&dest))?;
     if app.out.json {
         for keyspace in &manifest.keyspaces {
             app.out.object(&keyspace_json(&manifest, keyspace))?;
@@ -128,7 +132,7 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> CommandResu
             policy(keyspace).mode,
             keyspace.shards.len().to_string(),
             layers.max().unwrap_or(0).to_string(),
-            human::bytes(total_bytes(keyspace.objects())),
+            human_format::bytes(total_bytes(keyspace.objects())),
         ]
     });
     let header = [
@@ -141,7 +145,7 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> CommandResu
         "restore size",
     ];
     app.out
-        .line(&human::table(header, &rows.collect::<Vec<_>>()))?;
+        .line(&human_format::table(header, &rows.collect::<Vec<_>>()))?;
     for keyspace in manifest
         .keyspaces
         .iter()
@@ -184,13 +188,13 @@ fn keyspace_json(manifest: &Manifest, keyspace: &KeyspaceManifest) -> serde_json
 /// Runs `kv backup verify`, which reads and verifies every data file that a backup needs.
 pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> CommandResult {
     let dest = BackupDestination::open_for_read(&args.dest.place).await?;
-    let manifest = index::find(&dest, args.at.at, |_| true).await?;
-    let manifest = manifest.ok_or_else(|| index::no_backup_error(&dest))?;
+    let manifest = find_backups::find(&dest, args.at.at, |_| true).await?;
+    let manifest = manifest.ok_or_else(|| find_backups::no_backup_error(&dest))?;
     let bar = super::progress_bar(app.out);
     let mut rows = Vec::new();
     for keyspace in &manifest.keyspaces {
         bar.set_message(keyspace.name.clone());
-        let counts = super::reader::verify(&dest, keyspace, &bar).await?;
+        let counts = super::shard_reader::verify(&dest, keyspace, &bar).await?;
         if app.out.json {
             app.out.object(&json!({
                 "id": manifest.id.to_string(),
@@ -219,7 +223,7 @@ pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> CommandRe
             "expiring",
             "leased (excluded)",
         ];
-        app.out.line(&human::table(header, &rows))?;
+        app.out.line(&human_format::table(header, &rows))?;
         let id = manifest.id;
         app.out.line(&format!(
             "backup {id} verified: all files match their checksums"

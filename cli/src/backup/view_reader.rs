@@ -8,7 +8,7 @@ use meridian_backup::ContentDigest;
 use meridian_client::Error;
 use meridian_client::proto::admin::v1 as wire;
 
-use super::nodes::{self, ZoneNodes};
+use super::zone_nodes::{self, ZoneNodes};
 
 /// Interval between the requests that keep a view (read snapshot) open. Nodes close a view that has
 /// not been used for 30 s.
@@ -55,7 +55,7 @@ impl ViewReader<'_> {
                 .read_page(shard, wire::Want::Digest, None, from)
                 .await?;
             let range = ContentDigest::from_wire(&page.digest);
-            digest = digest.combine(range.ok_or_else(|| nodes::invalid_response("digest"))?);
+            digest = digest.combine(range.ok_or_else(|| zone_nodes::invalid_response("digest"))?);
             if page.next.is_empty() {
                 return Ok(digest);
             }

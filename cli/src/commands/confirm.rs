@@ -15,7 +15,7 @@ use rustix::process::{getpgrp, getpid};
 use crate::app::App;
 use crate::args::ConfirmArgs;
 use crate::exit::Failure;
-use crate::human;
+use crate::human_format;
 
 /// Maximum number of keys to count when a confirmation prompt states how many keys a command would
 /// delete.
@@ -100,7 +100,7 @@ pub(super) async fn describe_key_count(client: &Client, prefix: Bytes) -> String
                 return Some(format!("more than {COUNT_KEYS_MAX} keys"));
             }
         }
-        Some(human::keys(found))
+        Some(human_format::keys(found))
     };
     let counted = tokio::time::timeout(COUNT_TIME_MAX, counting).await;
     let counted = counted.ok().flatten();

@@ -14,7 +14,7 @@ use super::zone_query::{self, POLL_INTERVAL, ZoneQueryError, ZoneQueryResult};
 use crate::app::App;
 use crate::args::ReplicationWaitArgs;
 use crate::exit::CommandResult;
-use crate::{human, json};
+use crate::{human_format, json};
 
 pub(crate) async fn run(app: &mut App<'_>, args: ReplicationWaitArgs) -> CommandResult {
     let admin = app.client().await?.admin();
@@ -156,7 +156,7 @@ fn show(
         ]
     });
     let header = ["zone", "keyspace", "keys", "conflicts", "digest"];
-    let table = human::table(header, &cells.collect::<Vec<_>>());
+    let table = human_format::table(header, &cells.collect::<Vec<_>>());
     app.out.line(&table)?;
     for line in comparison.verdict() {
         app.out.hint(&line);

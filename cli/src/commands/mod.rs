@@ -76,9 +76,11 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
         ClusterCommand::Failover { keyspace, to, wait } => {
             Box::pin(keyspaces::failover(app, keyspace, to, wait)).await
         }
-        ClusterCommand::Promote(args) => Box::pin(keyspaces::promote::promote(app, args)).await,
+        ClusterCommand::Promote(args) => {
+            Box::pin(keyspaces::promote_mirror::promote(app, args)).await
+        }
         ClusterCommand::Divergence(args) => {
-            Box::pin(keyspaces::promote::divergence(app, args)).await
+            Box::pin(keyspaces::promote_mirror::divergence(app, args)).await
         }
         ClusterCommand::Status => status::run(app).await,
         ClusterCommand::Console => cluster::console::run(app).await,
@@ -86,7 +88,7 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
         ClusterCommand::Health { local: false } => status::health(app).await,
         ClusterCommand::Lag(args) => lag::run(app, args).await,
         ClusterCommand::Digest(args) => digest::run(app, args).await,
-        ClusterCommand::Fault(command) => cluster::fault::run(app, command).await,
+        ClusterCommand::Fault(command) => cluster::network_faults::run(app, command).await,
         ClusterCommand::Node(command) => Box::pin(cluster::node::run(app, command)).await,
         ClusterCommand::Zones(command) => cluster::node::run_zone(app, command).await,
         ClusterCommand::Upgrade(command) => cluster::upgrade::run(app, command).await,

@@ -14,7 +14,7 @@ use meridian_client::{Admin, Effect, Error, Failed, NodeAdmin, reason};
 
 use crate::app::App;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human, json};
+use crate::{human_format, json};
 
 /// Interval between repetitions of a query.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -242,7 +242,7 @@ pub(super) fn finish(
         let error = if app.out.json {
             json::error(&failed.error).to_string()
         } else {
-            human::error(&failed.error)
+            human_format::error(&failed.error)
         };
         let same = |(zone, known, _): &&mut (&str, String, Vec<&str>)| {
             *zone == failed.zone && *known == error

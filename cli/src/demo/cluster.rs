@@ -10,7 +10,7 @@ use meridian_client::{Admin, Client, NodeAdmin};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::process::{DemoNodeProcess, NodePaths};
+use super::node_process::{DemoNodeProcess, NodePaths};
 use super::readiness;
 use super::topology::{DELAYS_MS, DemoNode, DemoTopology, ZONES};
 use crate::exit::Failure;

@@ -2,9 +2,9 @@
 //! latency between the zones.
 
 pub(crate) mod cluster;
-mod process;
+mod free_subnet;
+mod node_process;
 mod readiness;
-mod subnet;
 mod topology;
 
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use self::cluster::DemoCluster;
 use self::topology::{DELAYS_MS, DemoTopology, ZONES};
 use crate::args::DemoArgs;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::out::OutputStreams;
+use crate::output_streams::OutputStreams;
 use crate::settings::{ConnectionSettings, DEMO_STATE_VARIABLE};
 use crate::shell;
 
@@ -36,7 +36,7 @@ pub(crate) async fn run(
     let dir = tempfile::Builder::new()
         .prefix("meridian-demo-")
         .tempdir()?;
-    let topology = subnet::find_free_topology(args.nodes)?;
+    let topology = free_subnet::find_free_topology(args.nodes)?;
     let mut cluster = DemoCluster::create(dir.path().to_owned(), topology)?;
     out.hint("starting three zones …");
     let mut signals = ShutdownSignals::new()?;
@@ -166,7 +166,7 @@ async fn detach(nodes: u8, out: &mut OutputStreams) -> CommandResult {
         }
         previous.stop().await;
     }
-    let topology = subnet::find_free_topology(nodes)?;
+    let topology = free_subnet::find_free_topology(nodes)?;
     let mut cluster = DemoCluster::create(dir, topology)?;
     let mut signals = ShutdownSignals::new()?;
     tokio::select! {

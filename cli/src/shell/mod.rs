@@ -9,8 +9,8 @@
 //!
 //! A missing key, a key in conflict and a broken output pipe do not count as failures.
 
+mod line_source;
 mod parse;
-mod source;
 
 use std::time::Duration;
 
@@ -18,15 +18,15 @@ use clap::Parser as _;
 use meridian_client::proto::admin::v1::TopologyRequest;
 use rustix::process::Signal;
 
+pub(crate) use self::line_source::LineSource;
 use self::parse::{ShellLine, parse};
-pub(crate) use self::source::LineSource;
 use crate::app::{App, ClientCache};
 use crate::args::{Cli, ClusterCommand, Command, ShellArgs, command_list};
 use crate::commands;
 use crate::commands::signals::SignalListener;
 use crate::demo::cluster::DemoCluster;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::out::{CapturedOutput, OutputStreams};
+use crate::output_streams::{CapturedOutput, OutputStreams};
 use crate::settings::{ConnectionSettings, DEMO_STATE_VARIABLE};
 
 /// Maximum time that `use ZONE` spends checking whether the zone exists.

@@ -17,14 +17,14 @@ use indicatif::ProgressBar;
 use meridian_client::{DEFAULT_KEYSPACE, Entry, ScanQuery};
 use serde_json::json;
 
+use super::export_destination::{ExportDestination, part_file_path};
 use super::records::{Record, file_footer, file_header, write_record};
 use super::resume::{ExportProgress, KeyspaceIdentity, ResumeFile};
 use super::source::{AmbiguityDetector, END_OF_EXPORT};
-use super::target::{ExportDestination, part_file_path};
 use crate::app::{App, CommandSession};
 use crate::args::{ExportArgs, ExportFormat};
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::human;
+use crate::human_format;
 
 const PAGE_KEYS: u32 = 1000;
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -56,7 +56,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> CommandResult {
         query.from = key_after(&saved.last_key)?;
         app.out.hint(&format!(
             "resuming the export after {}",
-            human::records(saved.exported)
+            human_format::records(saved.exported)
         ));
         progress = saved;
     }
@@ -211,7 +211,8 @@ impl ExportRun {
         if let Some(key) = last_key {
             self.progress.last_key = BASE64.encode(key);
         }
-        self.bar.set_message(human::records(self.progress.exported));
+        self.bar
+            .set_message(human_format::records(self.progress.exported));
         self.bar.tick();
         if self.saved_at.elapsed() >= SAVE_INTERVAL {
             self.save_progress()?;
@@ -272,7 +273,7 @@ impl ExportRun {
         }
         if is_stream {
             app.out
-                .hint(&format!("exported {}", human::records(exported)));
+                .hint(&format!("exported {}", human_format::records(exported)));
         } else if app.out.json {
             app.out.object(&json!({
                 "exported": exported,
@@ -283,7 +284,7 @@ impl ExportRun {
         } else {
             app.out.line(&format!(
                 "exported {} in {seconds:.1} s",
-                human::records(exported)
+                human_format::records(exported)
             ))?;
         }
         Ok(CommandStatus::Success)
@@ -304,14 +305,14 @@ fn data_loss_hints(format: ExportFormat, conflicts: u64, expiring: u64, maps: u6
         };
         hints.push(format!(
             "{} conflicting values (siblings), and each value was exported as a separate record{warning}",
-            human::pluralize(conflicts, "key has", "keys have")
+            human_format::pluralize(conflicts, "key has", "keys have")
         ));
     }
     if expiring > 0 && !is_lossless {
         hints.push(format!(
             "{} TTL and will not expire if this file is imported; use \
              --format jsonl to preserve TTLs",
-            human::pluralize(
+            human_format::pluralize(
                 expiring,
                 "record was exported without its",
                 "records were exported without their"
@@ -322,7 +323,7 @@ fn data_loss_hints(format: ExportFormat, conflicts: u64, expiring: u64, maps: u6
         hints.push(format!(
             "{} (like Redis hashes), but this export format stores maps as text, so importing the file will \
              create plain strings; use --format jsonl to preserve maps",
-            human::pluralize(maps, "record is a map", "records are maps")
+            human_format::pluralize(maps, "record is a map", "records are maps")
         ));
     }
     hints

@@ -10,7 +10,7 @@ use clap::Parser as _;
 use console::{Key, Term};
 use serde_json::Value;
 
-use super::preview;
+use super::import_preview;
 use super::source::{ImportSource, OptionProposal, RejectedImportSource, SourceOptions};
 use crate::app::App;
 use crate::args::{Cli, ClusterCommand, Command, ImportArgs};
@@ -92,7 +92,7 @@ fn format_command(app: &App<'_>, proposal: &OptionProposal) -> String {
 fn print_proposals(app: &mut App<'_>, failure: &Failure, proposals: &[OptionProposal]) {
     if app.out.json {
         let object = |one: &OptionProposal| {
-            let mut object = preview::to_json(&one.source);
+            let mut object = import_preview::to_json(&one.source);
             object.insert("command".to_owned(), format_command(app, one).into());
             Value::Object(object)
         };
@@ -111,7 +111,7 @@ fn print_proposals(app: &mut App<'_>, failure: &Failure, proposals: &[OptionProp
     for (number, proposal) in (1..).zip(proposals) {
         let command = format_command(app, proposal);
         app.out.note(&format!("\n{number}) {command}"));
-        for line in preview::short_preview(&proposal.source.findings) {
+        for line in import_preview::short_preview(&proposal.source.findings) {
             app.out.note(&line);
         }
     }

@@ -15,18 +15,20 @@ use indicatif::ProgressBar;
 use meridian_client::{Client, DEFAULT_KEYSPACE, ErrorKind};
 
 use super::flow_control::SendWindow;
+use super::import_stats::{ImportStats, StopReason};
+use super::import_writes::{
+    OutageTimer, PendingWrite, WriteAttemptResult, is_congestion, remaining_ttl,
+};
 use super::records::Record;
 use super::resume::{ImportIdentity, ImportProgress, KeyspaceIdentity, ResumeFile, is_stream};
-use super::send::{OutageTimer, PendingWrite, WriteAttemptResult, is_congestion, remaining_ttl};
-use super::siblings::SiblingTracker;
+use super::sibling_tracker::SiblingTracker;
 use super::source::{EntryReceiver, ImportSource, ParsedEntry, RecordParseError};
-use super::stats::{ImportStats, StopReason};
-use super::{format_prompt, preview};
+use super::{format_prompt, import_preview};
 use crate::app::App;
 use crate::args::ImportArgs;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::out::OutputStreams;
-use crate::{human, json};
+use crate::output_streams::OutputStreams;
+use crate::{human_format, json};
 
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of failures that are reported individually. Further failures are only counted.
@@ -37,9 +39,9 @@ const DEFAULT_FAILURES_MAX: u64 = 1000;
 pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> CommandResult {
     let (source, args) = format_prompt::open_source(app, args).await?;
     if args.preview {
-        return preview::print_full(app, &source);
+        return import_preview::print_full(app, &source);
     }
-    preview::print_intro(app, &source);
+    import_preview::print_intro(app, &source);
     let mut import = ImportRun::new(app, &args, source).await?;
     let end = import.transfer(app.out).await?;
     import.bar.finish_and_clear();
@@ -112,7 +114,7 @@ impl ImportRun {
             app.out.hint(&format!(
                 "resuming the import after {location} {last} of the input; also retrying {} not confirmed \
                  as imported",
-                human::pluralize(left, "earlier record that was", "earlier records that were")
+                human_format::pluralize(left, "earlier record that was", "earlier records that were")
             ));
         }
         let is_usable = |resume: &ResumeFile| {
@@ -277,7 +279,11 @@ impl ImportRun {
             self.stats.skipped += 1;
             return None;
         }
-        let reason = format!("{}: {}", human::text(&key), human::error(&error));
+        let reason = format!(
+            "{}: {}",
+            human_format::text(&key),
+            human_format::error(&error)
+        );
         if error.kind() == ErrorKind::InvalidArgument {
             self.unfinished.remove(&number);
         } else {
@@ -325,7 +331,8 @@ impl ImportRun {
 
     fn tick(&self) -> Result<(), Failure> {
         self.bar.set_position(self.entries.bytes_read());
-        self.bar.set_message(human::records(self.stats.imported));
+        self.bar
+            .set_message(human_format::records(self.stats.imported));
         self.save_progress()
     }
 
@@ -351,7 +358,7 @@ impl ImportRun {
         if !finished && self.resume.is_some() {
             let left = self.unfinished.len();
             out.hint(&if end == StopReason::Complete {
-                let left = human::pluralize(left, "record that was", "records that were");
+                let left = human_format::pluralize(left, "record that was", "records that were");
                 format!("run the same command again to retry only the {left} not imported")
             } else {
                 "run the same command again to resume the import".to_owned()

@@ -1,17 +1,17 @@
 //! The `kv import` and `kv export` commands, which copy records between a keyspace and a file.
 
 mod export;
+mod export_destination;
 mod flow_control;
 mod format_prompt;
 mod import;
-mod preview;
+mod import_preview;
+mod import_stats;
+mod import_writes;
 mod records;
 mod resume;
-mod send;
-mod siblings;
+mod sibling_tracker;
 mod source;
-mod stats;
-mod target;
 
 #[cfg(test)]
 mod round_trip_tests;
@@ -24,7 +24,7 @@ use std::path::Path;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::args::{ExportFormat, ImportFormat};
-use crate::out::OutputStreams;
+use crate::output_streams::OutputStreams;
 
 /// Returns the export format that the file's extension implies, if any.
 fn export_format_for(file: &Path) -> Option<ExportFormat> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use crate::args::ExportFormat;
-use crate::human;
+use crate::human_format;
 use crate::json::{set_bytes, set_fields, time};
 
 /// A key and one of its values, as read from an import file or written to an export file.
@@ -119,7 +119,7 @@ fn check_utf8(record: &Record) -> Result<(), String> {
     if is_text(&record.key) && is_text(&record.value) {
         return Ok(());
     }
-    let key = human::escaped(&record.key);
+    let key = human_format::escaped(&record.key);
     Err(format!(
         "cannot export key {key} as CSV because its key or value is not valid UTF-8; use --format jsonl, which supports binary data"
     ))

@@ -38,7 +38,7 @@ fn import_from_bytes(
     runtime.unwrap().block_on(async {
         let source = ImportSource::open(path.path(), options).await;
         let source =
-            source.map_err(|rejected| crate::human::failure(&rejected.failure).unwrap())?;
+            source.map_err(|rejected| crate::human_format::failure(&rejected.failure).unwrap())?;
         let mut entries = source.entries().map_err(|failure| format!("{failure:?}"))?;
         let mut records = Vec::new();
         while let Some(entry) = entries.next().await.unwrap() {

@@ -7,8 +7,8 @@ mod backups;
 #[path = "../../../proto/tls/tests/integration/broken/mod.rs"]
 mod broken;
 mod commands;
+mod import_export;
 mod locks;
+mod private_key_leaks;
 mod scripts;
-mod secrets;
 mod support;
-mod transfer;

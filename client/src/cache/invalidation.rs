@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::options::millis;
 use crate::retry::{attempt_timeout, backoff};
-use crate::unary::{self, NodeChoice, UnaryAttempt};
+use crate::unary_calls::{self, NodeChoice, UnaryAttempt};
 
 /// Divides the cache's staleness bound, `max_age`, to give the time that a long poll for changed
 /// keys may wait at the node. The rest of `max_age` is left for the round trip.
@@ -48,7 +48,8 @@ pub(super) async fn poll_invalidations(
     loop {
         let (sent_at, timeout) = (Instant::now(), wait + attempt_timeout(inner.timeout));
         let call = |attempt| send_poll(attempt, request.clone());
-        match unary::call_once(inner, NodeChoice { name: "", rotation }, timeout, call).await {
+        match unary_calls::call_once(inner, NodeChoice { name: "", rotation }, timeout, call).await
+        {
             Ok(response) => {
                 let waited = Duration::from_millis(response.waited_ms.into());
                 let keys = (!response.everything).then_some(response.keys.as_slice());

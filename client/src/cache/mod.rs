@@ -24,13 +24,13 @@ use tokio::sync::watch;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
+use crate::abort_on_drop::AbortOnDropTask;
 use crate::client::{Client, wrong_result_type};
 use crate::entry::Entry;
 use crate::error::Error;
-use crate::keys::copy_bytes;
+use crate::key_operations::copy_bytes;
 use crate::keyspace::Keyspace;
 use crate::options::ReadLevel;
-use crate::task::AbortOnDropTask;
 use invalidation::LastPoll;
 use registry::CacheState;
 use store::CacheStore;

@@ -24,13 +24,13 @@ use wire::kv_client::KvClient;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::failures::FailedAttempts;
-use crate::ids::OpId;
+use crate::failed_attempts::FailedAttempts;
 use crate::link::status_to_error;
 use crate::options::millis;
 use crate::reason;
 use crate::retry::backoff;
 use crate::routes::{RouteNode, RoutingScope};
+use crate::tokens_and_op_ids::OpId;
 
 pub use types::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 
@@ -38,7 +38,7 @@ pub use types::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 /// this time, the request is sent again, in case the node has lost it.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
-type NodeClient = KvClient<crate::login::AuthenticatedChannel>;
+type NodeClient = KvClient<crate::password_auth::AuthenticatedChannel>;
 
 /// A distributed lock with a TTL and a fencing token, renewed in the background.
 ///

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
-use crate::ids::OpId;
+use crate::tokens_and_op_ids::OpId;
 
 /// Options for acquiring a lease.
 #[derive(Clone, Debug)]

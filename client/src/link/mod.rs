@@ -10,7 +10,7 @@
 //! * The link reports that a failed operation had no effect only if the operation was never written
 //!   to the stream.
 
-mod stream;
+mod operate_stream;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -23,13 +23,13 @@ use tokio::time::timeout_at;
 use tonic::metadata::MetadataValue;
 
 use crate::MESSAGE_SIZE_BYTES_MAX;
-use crate::channel::Dialer;
 use crate::error::Error;
-use crate::login::AuthenticatedChannel;
 use crate::node_address::{NodeAddress, TransportSettings};
-use stream::OperateStream;
+use crate::password_auth::AuthenticatedChannel;
+use crate::verified_channel::Dialer;
+use operate_stream::OperateStream;
 
-pub(crate) use stream::payload_size;
+pub(crate) use operate_stream::payload_size;
 
 const OPEN_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long after a node has failed the client prefers other nodes to it.

@@ -10,22 +10,22 @@
 //! `split_shards` divides shards. The protocol is described in
 //! `docs/internals/parallel-reads-and-caches.md`.
 
-mod part;
-mod rows;
-mod split;
+mod descriptor;
+mod part_reader;
+mod split_shards;
 
 use meridian_proto::kv::v1 as wire;
 use wire::readers_client::ReadersClient;
 
+use crate::abort_on_drop::AbortOnDropTask;
 use crate::client::Client;
 use crate::error::Error;
 use crate::keyspace::Keyspace;
-use crate::task::AbortOnDropTask;
 use crate::transaction::{KeyRange, close_view};
-use crate::unary::{self, UnaryAttempt};
+use crate::unary_calls::{self, UnaryAttempt};
 
-pub use part::{Moment, Part};
-pub use rows::{PartRows, RowPage};
+pub use descriptor::{Moment, Part};
+pub use part_reader::{PartRows, RowPage};
 
 /// Maximum number of key ranges (parts) into which a parallel read divides one shard. More parts
 /// would only queue at the shard's node.
@@ -92,11 +92,13 @@ impl Keyspace {
             to: query.range.to.clone(),
             ..wire::PartReadRequest::default()
         };
-        let renewal_task =
-            AbortOnDropTask::spawn(rows::keep_snapshot_alive(client.clone(), request.clone()));
+        let renewal_task = AbortOnDropTask::spawn(part_reader::keep_snapshot_alive(
+            client.clone(),
+            request.clone(),
+        ));
         let shards = (0..).zip(opened.nodes);
         let shards = shards.map(|(shard, node)| Part::new(&request, shard, node, query.moment));
-        let all = split::split_shards(&client, shards.collect(), query.per_shard).await?;
+        let all = split_shards::split_shards(&client, shards.collect(), query.per_shard).await?;
         Ok(Parts {
             client,
             moment,
@@ -137,5 +139,5 @@ async fn open_parts(client: &Client, any_time: bool) -> Result<wire::PartsOpenRe
             .parts_open(request)
             .await
     };
-    unary::call_with_retries(client.inner(), "", call).await
+    unary_calls::call_with_retries(client.inner(), "", call).await
 }

@@ -20,23 +20,23 @@
 //! `write_set` the read and write sets, `one_shot` one-shot transactions, and `snapshot_view`
 //! read-only snapshots.
 
-mod anchor;
+mod conflict_retry;
+mod interactive;
+mod key_range;
 mod one_shot;
 mod options;
 mod outcome;
-mod range;
 mod read_interval;
-mod reads;
-mod run;
-mod txn;
-mod view;
-mod writes;
+mod read_set;
+mod shard_routing;
+mod snapshot_view;
+mod write_set;
 
-pub(crate) use anchor::{ShardRef, shard_for_compare, shard_for_transact};
+pub use interactive::Txn;
+pub use key_range::KeyRange;
 pub use one_shot::{Action, Compare, Transaction};
 pub use options::TxnOptions;
 pub use outcome::{ActionOutcome, Committed, TransactionOutcome};
-pub use range::KeyRange;
-pub use txn::Txn;
-pub use view::View;
-pub(crate) use view::close as close_view;
+pub(crate) use shard_routing::{ShardRef, shard_for_compare, shard_for_transact};
+pub use snapshot_view::View;
+pub(crate) use snapshot_view::close as close_view;

@@ -8,15 +8,15 @@ use meridian_proto::kv::v1 as wire;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
+use super::conflict_retry::{is_conflict, wait_before_restart};
 use super::options::TxnOptions;
 use super::outcome::TransactionOutcome;
-use super::run::{is_conflict, wait_before_restart};
-use super::writes::add_action;
+use super::write_set::add_action;
 use crate::client::{Client, wrong_result_type};
 use crate::error::Error;
-use crate::ids::{Context, OpId};
-use crate::keys::copy_bytes;
+use crate::key_operations::copy_bytes;
 use crate::options::Intent;
+use crate::tokens_and_op_ids::{Context, OpId};
 
 /// A condition on one key in a [`Transaction`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
 use crate::error::Error;
-use crate::ids::OpId;
 use crate::results::{Receipt, ServedBy, Versions};
+use crate::tokens_and_op_ids::OpId;
 
 /// The result of an executed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]

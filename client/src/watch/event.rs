@@ -4,8 +4,8 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
 use crate::entry::Entry;
-use crate::ids::Revision;
 use crate::results::ServedBy;
+use crate::tokens_and_op_ids::Revision;
 
 /// One change to one key: a put, a delete or an expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,9 +16,9 @@
 
 mod dedup;
 mod event;
-mod follow;
 mod query;
 mod reconnect;
+mod scan_then_watch;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,17 +32,17 @@ use wire::kv_client::KvClient;
 use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::client::{Client, SharedClientState};
 use crate::error::Error;
-use crate::ids::Revision;
 use crate::link::{request_with_size_limit, status_to_error};
 use crate::reason;
+use crate::result_streams::Changes;
 use crate::retry::backoff;
 use crate::routes::{RouteNode, RoutingScope};
-use crate::streams::Changes;
+use crate::tokens_and_op_ids::Revision;
 use reconnect::ReconnectBudget;
 
 pub use event::{Followed, WatchBatch, WatchEvent};
-pub(crate) use follow::follow;
 pub use query::{WatchKeys, WatchQuery};
+pub(crate) use scan_then_watch::follow;
 
 /// Timeout for opening a watch stream on a node.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(4);

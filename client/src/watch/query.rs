@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
-use crate::ids::Revision;
+use crate::tokens_and_op_ids::Revision;
 
 /// The keys that a [`Watch`](crate::Watch) observes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -28,44 +28,44 @@
 
 mod codec;
 mod context;
+pub mod context_token;
 mod counter;
-mod digest;
 mod hlc;
 mod ids;
+mod key_digest;
 mod lww;
 mod map;
 mod op_id;
 mod rename_actor;
 mod resolve_write;
-mod session;
-mod set_codec;
+mod session_token;
 mod sibling;
 mod sibling_set;
+mod sibling_set_codec;
 mod subkey;
-pub mod token;
-mod version;
+mod version_grouping;
 mod version_vector;
 mod write_context;
 
 pub use codec::DecodeError;
 pub use context::CausalContext;
+pub use context_token::{TokenError, TokenKey, TokenScope};
 pub use counter::expiry::{CounterWrite, OverdueCounterMerge};
 pub use counter::{CounterState, parse_integer};
-pub use digest::content_digest;
 pub use hlc::Hlc;
 pub use ids::{Dot, Incarnation, ZoneId};
+pub use key_digest::content_digest;
 pub use map::{FieldChange, FieldVersion, Map, MapBuilder, MapChange};
 pub use op_id::{OP_ID_TEXT_BYTES_MAX, OpId, OpIdError};
 pub use rename_actor::{ActorRenaming, CounterSplit};
 pub use resolve_write::UpdateError;
-pub use session::SessionVector;
+pub use session_token::SessionVector;
 pub use sibling::{Content, Sibling, TransactionTag};
 pub use sibling_set::SiblingSet;
 pub use subkey::{
     SUBKEY_OVERHEAD_BYTES, SUBKEY_PREFIX, SUBKEY_RANGE_END, Subkey, SubkeyKind, parent_key,
     subkey_prefix,
 };
-pub use token::{TokenError, TokenKey, TokenScope};
-pub use version::{GroupedVersion, NEVER_MS, SiblingDedup};
+pub use version_grouping::{GroupedVersion, NEVER_MS, SiblingDedup};
 pub use version_vector::VersionVector;
 pub use write_context::{ReplaceMode, put_context};

@@ -189,7 +189,7 @@ impl ActorRenaming {
         })
     }
 
-    /// Returns a set with the same writes under their new dots. See [`Renaming::rename_content`]
+    /// Returns a set with the same writes under their new dots. See [`ActorRenaming::rename_content`]
     /// for `split`.
     pub fn rename_set(self, set: &SiblingSet, split: Option<CounterSplit>) -> SiblingSet {
         let siblings = set.siblings().iter().map(|sibling| Sibling {

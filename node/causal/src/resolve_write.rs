@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use crate::counter::expiry;
 use crate::counter::parse_integer;
-use crate::version::NEVER_MS;
+use crate::version_grouping::NEVER_MS;
 use crate::{CausalContext, Content, CounterState, Dot, Sibling, SiblingSet};
 
 /// The reason why an increment, a TTL change or a change of map fields cannot be applied to a key's

@@ -1,7 +1,7 @@
 //! Determines which of a key's siblings a write replaces, and the causal context that is returned
 //! to the writer.
 
-use crate::version::{GroupedVersion, SiblingDedup};
+use crate::version_grouping::{GroupedVersion, SiblingDedup};
 use crate::{CausalContext, Dot, SiblingSet, ZoneId};
 
 /// Specifies the siblings that a write replaces.

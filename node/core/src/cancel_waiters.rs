@@ -5,7 +5,7 @@
 //! is either in the core's table of waiters, with a reason that names its group
 //! (`WaitReason::group`), or is returned by the group's `LeaderState`.
 
-use crate::api::origin::RequestOrigin;
+use crate::api::request_origin::RequestOrigin;
 use crate::consensus::LeadershipChange;
 use crate::core::Core;
 use crate::error::Error;

@@ -6,7 +6,7 @@ pub use meridian_storage::BugSwitch;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::feature_level::VersionAnnouncement;
-use crate::catalog::policy::Policy;
+use crate::catalog::replication_policy::Policy;
 use crate::ids::{GroupId, NodeId};
 
 /// A zone, as listed in the cluster's configuration file.
@@ -304,7 +304,7 @@ pub struct CoreConfig {
     pub bounds: ConfigurableLimits,
     /// The information about its release that this node announces to other nodes.
     pub announcement: VersionAnnouncement,
-    /// Whether to report internal events as [`Observation`](crate::api::output::Observation)s,
+    /// Whether to report internal events as [`Observation`](crate::api::inputs_outputs::Observation)s,
     /// which tests use to check invariants.
     pub observe: bool,
     /// The bugs that a test has enabled on purpose, to verify that its checkers detect them.

@@ -54,7 +54,7 @@ mod tracker;
 mod transactions;
 mod turn;
 
-pub use api::output::{Input, Outputs, TurnBatch};
+pub use api::inputs_outputs::{Input, Outputs, TurnBatch};
 pub use config::CoreConfig;
 pub use core::Core;
 pub use error::{Error, OpenError};

@@ -3,7 +3,7 @@
 
 use rand::Rng;
 
-use crate::api::output::OperatorNotice;
+use crate::api::inputs_outputs::OperatorNotice;
 use crate::control;
 use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;

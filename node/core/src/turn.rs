@@ -1,7 +1,7 @@
 //! The turn: one iteration of a core's event loop. It collects the writes of all of the core's Raft
 //! groups into one batch, and sends the outputs that depend on the batch once it is written.
 //!
-//! The order of the steps within one group is defined in `consensus::ready`.
+//! The order of the steps within one group is defined in `consensus::group_turn`.
 //!
 //! Invariant: after `turn` has returned a batch, the driver calls nothing else before
 //! `on_batch_written`.
@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 use meridian_storage::{Batch, Durability};
 
-use crate::api::output::{OperatorNotice, Outputs, TurnBatch};
+use crate::api::inputs_outputs::{OperatorNotice, Outputs, TurnBatch};
 use crate::consensus::{Group, TurnContext};
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::leader::view_barrier::ReadyResponses;
+use crate::leader::read_view_barrier::ReadyResponses;
 use crate::replication::Replicator;
 use crate::store::record_cache::CachedReader;
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 use crate::time::Now;
 
 impl Core {

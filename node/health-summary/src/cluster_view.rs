@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use meridian_proto::admin::v1 as pb;
 
 use crate::format::format_time;
-use crate::remedy;
+use crate::recovery_commands;
 
 /// A node of the cluster, with its status if it responded to the status request.
 #[derive(Clone, Copy, Debug)]
@@ -91,14 +91,15 @@ impl<'a> ClusterView<'a> {
 
     pub(crate) fn is_quorum_lost(&self) -> bool {
         let statuses: Vec<_> = self.statuses().collect();
-        remedy::is_quorum_lost(&statuses)
+        recovery_commands::is_quorum_lost(&statuses)
     }
 
     /// Returns the `kv promote` command that makes a mirror of `keyspace` its new home zone. If no
     /// mirror responded to the status request, the command has a placeholder for the zone.
     pub(crate) fn promote_command(&self, keyspace: &str) -> String {
         let statuses: Vec<_> = self.statuses().collect();
-        let zone = remedy::mirror_to_promote(self.topology, &statuses, keyspace).unwrap_or("ZONE");
+        let zone = recovery_commands::mirror_to_promote(self.topology, &statuses, keyspace)
+            .unwrap_or("ZONE");
         format!("kv promote {keyspace} --zone {zone} --force")
     }
 

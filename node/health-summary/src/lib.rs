@@ -19,10 +19,10 @@
 
 mod client_impact;
 mod cluster_view;
-mod degraded;
 mod finding;
 mod format;
-mod remedy;
+mod node_problems;
+mod recovery_commands;
 #[cfg(test)]
 mod tests;
 mod unreachable;
@@ -33,7 +33,7 @@ use serde::Serialize;
 use cluster_view::ClusterView;
 pub use finding::{Finding, Severity};
 use format::pluralize;
-pub use remedy::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
+pub use recovery_commands::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
 
 /// A short description of a cluster's health, with the list of problems behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -56,12 +56,12 @@ impl HealthSummary {
     ) -> Self {
         let view = ClusterView::new(topology, statuses, now_ms);
         let mut findings = unreachable::findings(&view);
-        findings.extend(degraded::findings(&view));
+        findings.extend(node_problems::findings(&view));
         if findings
             .iter()
             .all(|finding| finding.severity < Severity::Bad)
         {
-            findings.extend(degraded::check_serving(&view));
+            findings.extend(node_problems::check_serving(&view));
         }
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         let (severity, text) = match findings.first() {

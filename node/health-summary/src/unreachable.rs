@@ -4,7 +4,7 @@
 use crate::cluster_view::{ClusterView, NodeWithStatus};
 use crate::finding::Finding;
 use crate::format::join_names;
-use crate::remedy::RETIRE_NEEDS_QUORUM;
+use crate::recovery_commands::RETIRE_NEEDS_QUORUM;
 
 const NETWORK_ADVICE: &str =
     "Check the network. Pending writes are replicated when the connection is restored.";

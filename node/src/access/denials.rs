@@ -1,6 +1,6 @@
 //! Metrics and audit log lines for denied requests.
 
-use crate::links::log_limit::LogLimiter;
+use crate::links::log_limiter::LogLimiter;
 use crate::metrics::{RejectionCounters, RejectionReason};
 
 /// Counts denied requests, and logs missing permissions at a limited rate.

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use clap::Parser;
 
-use super::file::LogFormat;
+use super::node_file::LogFormat;
 
 /// The release version, followed by the commit if `KV_COMMIT` was set at build time.
 static VERSION: LazyLock<String> = LazyLock::new(|| {

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::cluster::check_address;
+use super::cluster_file::check_address;
 use super::error::ConfigError;
 use super::{Args, ConfigFile, TlsConfig, data_dir};
 

@@ -11,13 +11,13 @@
 //! `args` defines the flags.
 
 mod args;
-mod cluster;
+mod cluster_file;
 mod error;
-mod file;
-mod grants;
+mod grant_policy;
 mod join;
 mod listen;
 mod loopback_names;
+mod node_file;
 #[cfg(test)]
 pub(crate) mod reference_tests;
 #[cfg(test)]
@@ -35,14 +35,14 @@ use meridian_core::config::{ClusterSeed, ConfigurableLimits, NodeSeed, TimingCon
 use meridian_core::limits::SHARDS_MAX;
 
 pub use args::Args;
-pub use cluster::ValidatedClusterFile;
-pub(crate) use cluster::check_address;
+pub use cluster_file::ValidatedClusterFile;
+pub(crate) use cluster_file::check_address;
 pub use error::ConfigError;
-pub use file::{ConfigFile, LogFormat};
-pub use grants::GrantPolicy;
+pub use grant_policy::GrantPolicy;
 pub use join::JoinConfig;
 use listen::{AddressResolver, ListenAddrs};
 pub use loopback_names::LoopbackName;
+pub use node_file::{ConfigFile, LogFormat};
 pub use tls::{TlsConfig, TlsMode};
 
 /// Maximum number of core threads, which run the shards' Raft groups. It exceeds the number of CPUs

@@ -9,7 +9,7 @@ use meridian_tls::{AcceptedStream, AppProtocol, Credentials, HandshakeError, Pee
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::stream::MaybeTlsStream;
+use super::maybe_tls_stream::MaybeTlsStream;
 use crate::access::Caller;
 use crate::tls::NodeTls;
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tonic::transport::server::Connected;
 
 use super::acceptor::Acceptor;
-use super::stream::MaybeTlsStream;
+use super::maybe_tls_stream::MaybeTlsStream;
 use crate::access::{Caller, ConnectionPrincipals};
 
 /// A connection that receives nothing for this long is closed. The server pings the client every 10

@@ -12,8 +12,8 @@
 mod acceptor;
 mod connection;
 pub(crate) mod fd_budget;
+mod maybe_tls_stream;
 mod serve;
-mod stream;
 
 use std::future::poll_fn;
 use std::io;
@@ -32,10 +32,10 @@ use tonic::{Request, Status};
 
 use crate::access::Caller;
 use crate::convert::ApiError;
-use crate::links::log_limit::LogLimiter;
+use crate::links::log_limiter::LogLimiter;
 
 use acceptor::AcceptedConnection;
-use stream::MaybeTlsStream;
+use maybe_tls_stream::MaybeTlsStream;
 
 pub(crate) use acceptor::Acceptor;
 pub(crate) use connection::{Connection, RemoteInfo};

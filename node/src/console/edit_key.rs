@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::actions::{RETRY_TIMEOUT, with_retries};
-use super::resolution::{ResolvedValue, dots, map_fields};
+use super::admin_actions::{RETRY_TIMEOUT, with_retries};
+use super::resolved_value::{ResolvedValue, dots, map_fields};
 use super::user::ConsoleUser;
-use super::{encoding, resolve};
+use super::{encoding, resolve_conflicts};
 
 /// A requested change to one key. Byte strings are base64-encoded.
 #[derive(Debug, Deserialize, Serialize)]
@@ -46,13 +46,19 @@ pub(super) fn live_dots(found: &kv::GetResponse) -> Vec<String> {
     live.flat_map(dots).map(|dot| dot.text.clone()).collect()
 }
 
+/// Decodes the name and the value of a map field in an edit.
+fn decode_field(field: &Value) -> Result<(Bytes, Bytes), Status> {
+    let name = encoding::bytes_field(field, "name")?;
+    Ok((name, encoding::bytes_field(field, "value")?))
+}
+
 pub(super) async fn apply_edit(user: &ConsoleUser<'_>, params: &Value) -> Result<Value, Status> {
     let edit = KeyEdit::deserialize(params)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     let key = encoding::bytes_field(params, "id")?;
     let (keyspace, deadline) = (&*edit.keyspace, Instant::now() + RETRY_TIMEOUT);
-    let found =
-        resolve::read_key(user, keyspace, deadline, resolve::linearizable_get(&key)).await?;
+    let get = resolve_conflicts::linearizable_get(&key);
+    let found = resolve_conflicts::read_key(user, keyspace, deadline, get).await?;
     let before = version_to_replace(&found, &edit.dots)?;
     let old_expiry_ms = before.map_or(0, |version| version.expires_at_ms);
     let value = edit
@@ -65,18 +71,9 @@ pub(super) async fn apply_edit(user: &ConsoleUser<'_>, params: &Value) -> Result
         Some(_) => (found.context.clone(), kv::Intent::IfContext),
         None => (Bytes::new(), kv::Intent::IfAbsent),
     };
-    let field = |field: &Value| {
-        Ok((
-            encoding::bytes_field(field, "name")?,
-            encoding::bytes_field(field, "value")?,
-        ))
-    };
-    let fields = edit
-        .fields
-        .iter()
-        .map(field)
-        .collect::<Result<_, Status>>()?;
-    let written = resolve::write_key(
+    let fields = edit.fields.iter().map(decode_field);
+    let fields = fields.collect::<Result<_, Status>>()?;
+    let written = resolve_conflicts::write_key(
         user,
         keyspace,
         deadline,

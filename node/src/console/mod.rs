@@ -22,26 +22,26 @@
 //! * No data is returned and no action is performed without a session.
 //! * A page from another site cannot call the API, even in a browser that has a session.
 
-mod actions;
+mod admin_actions;
 mod backup_rehearsal;
-mod browse;
-mod cluster;
+mod cluster_overview;
 mod conflicts;
 mod csrf;
 mod edit_key;
 mod encoding;
 mod error;
-mod events;
-mod history;
+mod event_timeline;
+mod key_browser;
 mod key_counts;
 mod key_versions;
-mod resolution;
-mod resolve;
+mod metrics_history;
+mod resolve_conflicts;
+mod resolved_value;
 mod routes;
-mod series;
 mod server;
 mod sessions;
 mod status_cache;
+mod time_series;
 mod user;
 mod zone_link;
 

@@ -6,7 +6,10 @@ use serde_json::{Value, json};
 
 use super::error::ConsoleError;
 use super::user::ConsoleUser;
-use super::{actions, browse, cluster, conflicts, edit_key, history, key_versions, resolve};
+use super::{
+    admin_actions, cluster_overview, conflicts, edit_key, key_browser, key_versions,
+    metrics_history, resolve_conflicts,
+};
 use crate::access::ProtectedResource;
 
 impl ConsoleUser<'_> {
@@ -21,19 +24,19 @@ impl ConsoleUser<'_> {
                 self.console.sessions.end(&self.session.id);
                 Ok(json!({}))
             }
-            "cluster" => cluster::overview(self).await,
-            "hour" => history::last_hour(self, params).await,
-            "keys" => browse::list_keys(self, params).await,
+            "cluster" => cluster_overview::overview(self).await,
+            "hour" => metrics_history::last_hour(self, params).await,
+            "keys" => key_browser::list_keys(self, params).await,
             "edit" => edit_key::apply_edit(self, params).await,
             "rehearsal" => self
                 .console
                 .rehearsal
                 .handle(&self.session.principal, params),
             "conflicts" => conflicts::list_conflicts(self, params).await,
-            "settle" => resolve::resolve_conflicts(self, params).await,
+            "settle" => resolve_conflicts::resolve_conflicts(self, params).await,
             "versions" => key_versions::read_versions(self, params).await,
-            "node" => actions::node_action(self, params).await,
-            "keyspace" => actions::alter_keyspace(self, params).await,
+            "node" => admin_actions::node_action(self, params).await,
+            "keyspace" => admin_actions::alter_keyspace(self, params).await,
             _ => {
                 return Err(ConsoleError::new(
                     StatusCode::NOT_FOUND,

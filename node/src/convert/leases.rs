@@ -7,8 +7,8 @@ use meridian_core::ids::ShardId;
 use meridian_core::limits::{LEASE_NAME_BYTES_MAX, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN};
 use meridian_proto::kv::v1 as kv;
 
-use super::failure::ApiError;
-use super::scope::{PreparedRequest, RequestScope};
+use super::api_error::ApiError;
+use super::request_scope::{PreparedRequest, RequestScope};
 use crate::access::{Authorized, ProtectedResource};
 
 impl RequestScope<'_> {

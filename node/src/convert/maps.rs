@@ -1,11 +1,11 @@
 //! Wire conversions for maps: field changes in writes, and fields in responses.
 
 use meridian_causal::{Content, FieldChange, FieldVersion, Map, MapChange};
-use meridian_core::api::fields::check_fields;
+use meridian_core::api::map_validation::check_fields;
 use meridian_proto::kv::v1 as kv;
 
-use super::failure::ApiError;
-use super::scope::RequestScope;
+use super::api_error::ApiError;
+use super::request_scope::RequestScope;
 
 /// Validates the field changes of a write and converts them to the write's content.
 pub(super) fn content_from_wire(

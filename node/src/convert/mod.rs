@@ -11,27 +11,27 @@
 //!   position, and the writes that a client has seen.
 //! * `keyspace_policy`: the replication policies of keyspaces.
 
+pub(crate) mod api_error;
 pub(crate) mod backups;
 pub(crate) mod clocks;
-pub(crate) mod failure;
+pub(crate) mod keyspace_policy;
 pub(crate) mod leases;
 mod maps;
 pub(crate) mod operations;
 pub(crate) mod peer;
-pub(crate) mod policy;
 mod raft;
 mod replication;
+pub(crate) mod request_scope;
 pub(crate) mod responses;
-pub(crate) mod revisions;
-pub(crate) mod scope;
 pub(crate) mod sessions;
 #[cfg(test)]
 mod tests;
 pub(crate) mod transactions;
 #[cfg(test)]
-mod unknown_enums;
+mod unknown_enum_tests;
 pub(crate) mod users;
-pub(crate) mod views;
-pub(crate) mod wire;
+pub(crate) mod view_tokens;
+pub(crate) mod watch_revisions;
+pub(crate) mod wire_helpers;
 
-pub(crate) use failure::ApiError;
+pub(crate) use api_error::ApiError;

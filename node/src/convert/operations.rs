@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::fields::check_unreserved;
+use meridian_core::api::map_validation::check_unreserved;
 use meridian_core::api::request::{Query, Read, ReadLevel, Request, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::users::Permission;
@@ -11,9 +11,9 @@ use meridian_core::ids::ShardId;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 use meridian_proto::kv::v1 as kv;
 
-use super::failure::ApiError;
-use super::scope::{PreparedRequest, RequestScope};
-use super::{leases, maps, views};
+use super::api_error::ApiError;
+use super::request_scope::{PreparedRequest, RequestScope};
+use super::{leases, maps, view_tokens};
 use crate::limits::{OP_ID_AHEAD_MS_MAX, SESSION_SIZE_BYTES_MAX};
 
 impl RequestScope<'_> {
@@ -82,7 +82,7 @@ impl RequestScope<'_> {
             check_stamped(get.stamped, level)?;
             return Ok(level);
         }
-        let level = views::read_level_for(&self.open_view_token(&get.view)?, shard)?;
+        let level = view_tokens::read_level_for(&self.open_view_token(&get.view)?, shard)?;
         check_stamped(get.stamped, level)?;
         Ok(level)
     }

@@ -4,18 +4,18 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::message::{
+use meridian_core::api::message_relay::RelayedMessage;
+use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::api::peer_message::{
     AdmissionMessage, BootstrapState, PeerMessage, RaftSnapshotMessage,
 };
-use meridian_core::api::node_condition::NodeCondition;
-use meridian_core::api::relay::RelayedMessage;
 use meridian_core::api::request::Response;
 use meridian_core::api::transaction::ActionResult;
 use meridian_core::ids::{KeyspaceId, NodeId, ReplicationEndpoint, RequestId, ShardId};
 use meridian_proto::peer::v1 as pb;
 use pb::peer_message::Message as Wire;
 
-use super::wire::{
+use super::wire_helpers::{
     WireError, group_from_wire, group_to_wire, pack, pairs_from_wire, pairs_to_wire,
     require_variant, u16_from_wire, u128_from_wire, u128_to_wire, unpack,
 };

@@ -3,7 +3,7 @@
 use meridian_proto::peer::v1 as pb;
 use raft::eraftpb;
 
-use super::wire::{WireError, require_field};
+use super::wire_helpers::{WireError, require_field};
 
 pub(crate) fn to_wire(message: eraftpb::Message) -> pb::RaftMessage {
     pb::RaftMessage {

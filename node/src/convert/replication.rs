@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_causal::{Content, Hlc, Incarnation, OpId, TransactionTag, VersionVector};
-use meridian_core::api::message::ReplicationMessage;
+use meridian_core::api::peer_message::ReplicationMessage;
 use meridian_core::api::write::Effect;
 use meridian_proto::peer::v1 as pb;
 use pb::exchange::Body;
 
-use super::wire::{
+use super::wire_helpers::{
     WireError, context_from_wire, context_to_wire, pack, pairs_from_wire, pairs_to_wire,
     require_variant, u16_from_wire, u128_from_wire, u128_to_wire, unpack, vector_from_wire,
     vector_to_wire,

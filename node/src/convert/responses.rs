@@ -2,15 +2,15 @@
 //! responses of the client API.
 
 use bytes::Bytes;
-use meridian_causal::{Dot, GroupedVersion, OpId, SiblingDedup, SiblingSet, ZoneId, token};
+use meridian_causal::{Dot, GroupedVersion, OpId, SiblingDedup, SiblingSet, ZoneId, context_token};
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::{ReadLevel, Receipt};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::reads::watch::WatchedChange;
 use meridian_proto::kv::v1 as kv;
 
-use super::failure::op_id_to_wire;
-use super::scope::RequestScope;
+use super::api_error::op_id_to_wire;
+use super::request_scope::RequestScope;
 
 /// The metadata of a response: the node that served it, and the timestamp and session token that
 /// the client uses in its next requests.
@@ -85,7 +85,8 @@ impl RequestScope<'_> {
         receipt: &Receipt,
         meta: ResponseMeta,
     ) -> kv::WriteResponse {
-        let context = token::seal(&self.token_key(), self.token_scope(), key, &receipt.context);
+        let context =
+            context_token::seal(&self.token_key(), self.token_scope(), key, &receipt.context);
         let zones = self.zone_names(&receipt.zones);
         kv::WriteResponse {
             receipt: Some(kv::Receipt {
@@ -153,7 +154,7 @@ impl RequestScope<'_> {
     }
 
     fn seal_context(&self, key: &[u8], set: &SiblingSet) -> Bytes {
-        token::seal(
+        context_token::seal(
             &self.token_key(),
             self.token_scope(),
             key,

@@ -10,17 +10,17 @@
 use bytes::Bytes;
 use meridian_causal::{CausalContext, SessionVector, VersionVector, ZoneId};
 use meridian_core::Error;
-use meridian_core::api::levels::{AnnotatedRead, OnReplicaBehind, ShardSession};
 use meridian_core::api::mirror::MirrorReadInfo;
+use meridian_core::api::read_levels::{AnnotatedRead, OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{ReadLevel, ReadResult, Receipt, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 
-use super::failure::ApiError;
+use super::api_error::ApiError;
 use super::operations::check_session;
+use super::request_scope::RequestScope;
 use super::responses::mirror_to_wire;
-use super::scope::RequestScope;
 use crate::limits::SESSION_SIZE_BYTES_MAX;
 
 /// The token that a client sends to start a read-your-writes session.

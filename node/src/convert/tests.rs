@@ -4,12 +4,12 @@ use bytes::Bytes;
 use meridian_causal::{
     CausalContext, Content, Dot, Hlc, Incarnation, OpId, TransactionTag, VersionVector, ZoneId,
 };
-use meridian_core::api::internal::InternalResponse;
-use meridian_core::api::message::{
+use meridian_core::api::internal_requests::InternalResponse;
+use meridian_core::api::message_relay::RelayedMessage;
+use meridian_core::api::mirror::MirrorPage;
+use meridian_core::api::peer_message::{
     AdmissionMessage, BootstrapState, PeerMessage, RaftSnapshotMessage, ReplicationMessage,
 };
-use meridian_core::api::mirror::MirrorPage;
-use meridian_core::api::relay::RelayedMessage;
 use meridian_core::api::request::{Request, Response, Write};
 use meridian_core::api::write::{Effect, WriteIntent};
 use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ReplicationEndpoint, RequestId, ShardId};

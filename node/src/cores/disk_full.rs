@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use meridian_core::error::{EffectStatus, Error};
 use meridian_storage::{Batch, Durability, StorageError};
 
+use super::event_loop::{CoreThread, LoopControl};
 use super::response_queue::CompletedRequest;
 use super::response_queue::ResponseTicket;
-use super::thread::{CoreThread, LoopControl};
 use super::{CoreSubmission, InboxItem};
 
 /// Interval between retries of a write that failed because the disk is full.

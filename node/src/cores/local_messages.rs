@@ -5,8 +5,8 @@
 
 use std::sync::atomic::Ordering;
 
-use meridian_core::api::address;
-use meridian_core::api::message::PeerMessage;
+use meridian_core::api::core_routing;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::catalog::Catalog;
 
 use super::{Cores, Inbox, InboxItem};
@@ -57,7 +57,7 @@ fn group_by_core(
     batches.resize_with(cores, Default::default);
     for message in messages {
         let size = estimate_size(&message);
-        let (index, message) = address::incoming(message, catalog, cores);
+        let (index, message) = core_routing::incoming(message, catalog, cores);
         if let Some((batch, bytes)) = batches.get_mut(index) {
             batch.push(message);
             *bytes += size;
@@ -88,11 +88,11 @@ mod tests {
     #[test]
     fn request_reaches_another_core_and_its_response_returns() {
         let catalog = Catalog::default();
-        let requests = group_by_core(vec![address::outgoing(forward(6), 2)], &catalog, 4);
+        let requests = group_by_core(vec![core_routing::outgoing(forward(6), 2)], &catalog, 4);
         let sizes: Vec<_> = requests.iter().map(|(batch, _)| batch.len()).collect();
         assert_eq!(sizes, [0, 0, 1, 0]);
 
-        let requests = group_by_core(vec![address::outgoing(forward(5), 2)], &catalog, 4);
+        let requests = group_by_core(vec![core_routing::outgoing(forward(5), 2)], &catalog, 4);
         let (batch, bytes) = requests.into_iter().nth(1).unwrap();
         assert!(bytes > 0);
         let Some(PeerMessage::Forward { id, .. }) = batch.into_iter().next() else {

@@ -12,11 +12,11 @@
 //! outputs, `response_queue` collects responses, and `local_messages` passes messages between the
 //! cores of this node.
 
-mod deliver;
 mod disk_full;
+mod event_loop;
 mod local_messages;
+mod output_dispatch;
 pub(crate) mod response_queue;
-mod thread;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,11 +24,11 @@ use std::sync::mpsc::{SendError, Sender};
 use std::time::Duration;
 
 use meridian_core::Error;
-use meridian_core::api::address;
-use meridian_core::api::message::PeerMessage;
+use meridian_core::api::core_routing;
+use meridian_core::api::inputs_outputs::ReleasedRead;
+use meridian_core::api::message_relay::RelayRoutes;
 use meridian_core::api::node_condition::NodeCondition;
-use meridian_core::api::output::ReleasedRead;
-use meridian_core::api::relay::RelayRoutes;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::Request;
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Catalog;
@@ -39,8 +39,8 @@ use crate::convert::transactions;
 use crate::limits::{CORE_PEER_BYTES_MAX, CORE_REQUESTS_MAX, TURN_BYTES_MAX};
 use crate::node_state::NodeState;
 
+pub(crate) use event_loop::{CoreStartError, start};
 pub(crate) use response_queue::{CompletedRequest, RequestKind, ResponseQueue, ResponseTicket};
-pub(crate) use thread::{CoreStartError, start};
 
 /// How long peer messages may wait for capacity in a core's inbox before they are dropped.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -254,7 +254,7 @@ impl Cores {
         by_core.resize_with(self.inboxes.len(), Vec::new);
         let catalog = self.shared.catalog();
         for message in messages {
-            let (index, message) = address::incoming(message, &catalog, self.inboxes.len());
+            let (index, message) = core_routing::incoming(message, &catalog, self.inboxes.len());
             if let Some(batch) = by_core.get_mut(index) {
                 batch.push(message);
             }

@@ -13,7 +13,7 @@ use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
 use tokio::sync::Notify;
 
 use crate::access::Authorized;
-use crate::convert::scope::ActionKeys;
+use crate::convert::request_scope::ActionKeys;
 
 /// The kind of a request, which determines how its response is encoded and how it is labeled in
 /// metrics.

@@ -5,7 +5,7 @@
 //! events    faults and cluster changes
 //! ```
 //!
-//! The history is lost on restart. Monitoring and alerts use `metrics` instead. `run/history.rs`
+//! The history is lost on restart. Monitoring and alerts use `metrics` instead. `run/history_sampler.rs`
 //! takes one sample per step, which is a sampling interval of `STEP_MS`.
 //!
 //! Invariants: steps are in ascending order, and both their number and their total size are

@@ -57,8 +57,8 @@ mod tests {
         CausalContext, Content, Dot, Hlc, Incarnation, OpId, Sibling, SiblingSet, VersionVector,
     };
     use meridian_core::Error;
-    use meridian_core::api::message::{PeerMessage as CoreMessage, RaftSnapshotMessage};
-    use meridian_core::api::relay::RelayedMessage;
+    use meridian_core::api::message_relay::RelayedMessage;
+    use meridian_core::api::peer_message::{PeerMessage as CoreMessage, RaftSnapshotMessage};
     use meridian_core::api::request::{ReadResult, Response};
     use meridian_core::api::transaction::{ActionResult, TransactionResult};
     use meridian_core::ids::{GroupId, NodeId, RequestId};

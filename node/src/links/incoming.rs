@@ -23,13 +23,13 @@ use super::acl_propagation;
 use super::handshake::{
     LinkRejection, PROTOCOL, check_certificate, rejection_status, validate_handshake,
 };
-use super::log_limit::LogLimiter;
+use super::log_limiter::LogLimiter;
 use super::peer_address::PeerAddress;
 use super::peer_status::StatusProvider;
 use crate::access::Caller;
 use crate::clock::PeerClockReport;
 use crate::connections::RemoteInfo;
-use crate::convert::wire::WireError;
+use crate::convert::wire_helpers::WireError;
 use crate::convert::{clocks, peer};
 use crate::cores::Cores;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;

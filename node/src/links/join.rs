@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use meridian_core::api::node::{NodeAdd, NodeRequest};
+use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
 use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse};
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::FeatureLevel;

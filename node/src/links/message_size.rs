@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use meridian_causal::Content;
 use meridian_core::api::backup::{BackupQuery, BackupRequest};
-use meridian_core::api::internal::{InternalRequest, InternalResponse};
-use meridian_core::api::message::{PeerMessage, RaftSnapshotMessage, ReplicationMessage};
+use meridian_core::api::internal_requests::{InternalRequest, InternalResponse};
+use meridian_core::api::peer_message::{PeerMessage, RaftSnapshotMessage, ReplicationMessage};
 use meridian_core::api::request::{Query, ReadResult, Request, Response};
 use meridian_core::api::transaction::ActionResult;
 use meridian_core::api::write::Effect;

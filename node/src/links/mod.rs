@@ -19,14 +19,14 @@ mod framing;
 mod handshake;
 mod incoming;
 mod join;
-pub(crate) mod log_limit;
+pub(crate) mod log_limiter;
 mod message_size;
 mod outgoing;
 mod peer_address;
 mod peer_rpc;
 mod peer_status;
 mod peer_versions;
-mod queue;
+mod send_queue;
 
 pub(crate) use message_size::estimate_size;
 
@@ -34,7 +34,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use meridian_causal::ZoneId;
-use meridian_core::api::message::PeerMessage;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::catalog::Catalog;
 use meridian_core::config::ClusterSeed;
 use meridian_core::ids::NodeId;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use meridian_core::api::message::PeerMessage;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_client::PeerClient;
@@ -22,9 +22,9 @@ use super::delay_queue::DelayQueue;
 use super::fault_injection::{FaultInjector, FaultRule};
 use super::framing;
 use super::handshake::PROTOCOL;
-use super::log_limit::LogLimiter;
+use super::log_limiter::LogLimiter;
 use super::peer_address::PeerAddress;
-use super::queue::SendQueue;
+use super::send_queue::SendQueue;
 use crate::clock::PeerClockReport;
 use crate::convert::{clocks, peer};
 use crate::limits::{LINK_MESSAGE_BYTES_DEFAULT, LINK_MESSAGE_BYTES_MAX};
@@ -439,7 +439,7 @@ fn new_rng() -> SmallRng {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::api::message::RaftSnapshotMessage;
+    use meridian_core::api::peer_message::RaftSnapshotMessage;
     use meridian_core::ids::GroupId;
 
     fn messages(count: u64) -> Vec<PeerMessage> {

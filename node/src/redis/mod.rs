@@ -40,12 +40,12 @@ use tokio::task::JoinSet;
 
 use crate::access::{PasswordService, UserDirectory};
 use crate::connections::{LimitedListener, wait_for_shutdown};
-use crate::links::log_limit::LogLimiter;
+use crate::links::log_limiter::LogLimiter;
 use crate::service::KvService;
 use crate::task::AbortOnDrop;
-use backend::cursors::ScanCursors;
+use backend::scan_cursors::ScanCursors;
 use introspection::key_count_cache::KeyCountCache;
-use introspection::unique_times::UniqueTimestamps;
+use introspection::unique_timestamps::UniqueTimestamps;
 use scripts::ScriptEngine;
 use transactions::key_latches::KeyLatches;
 use transactions::script_batching::ScriptBatcher;

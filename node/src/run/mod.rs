@@ -10,16 +10,16 @@
 //! ```
 
 mod bootstrap;
-mod clocks;
-mod damage;
-mod disk;
-mod history;
-mod identity_check;
-mod ready;
-mod reflection;
-mod removed;
+mod clock_monitor;
+mod corruption_monitor;
+mod disk_space_monitor;
+mod grpc_reflection;
+mod history_sampler;
+mod readiness;
+mod removal_monitor;
 mod servers;
 mod shutdown;
+mod stored_catalog;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -195,18 +195,18 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
     let max_connections = fd_budget::allocate(config.cluster.nodes.len());
     let engine = DiskEngine::open(dir.store_dir(), &config.store, value_locator::locate)?;
     let engine: Arc<dyn Engine> = Arc::new(engine);
-    let config = identity_check::apply_stored_zone(config, &*engine);
+    let config = stored_catalog::apply_stored_zone(config, &*engine);
     let listeners = BoundListeners::bind(&config, max_connections, &tls).await?;
     let node = RunningNode::start(&config, engine, &tls).await?;
     let _certificates = tls.spawn_reloader();
     let shutdown_signals = ShutdownSignals::register(&node.calls.shared)?;
     let servers = servers::start(&config, &node, listeners).await?;
-    let _clocks = clocks::spawn(&node.calls.shared);
-    let _disk = disk::spawn(&dir.store_dir(), &config.store, &node.calls);
-    let _damage = damage::spawn(&node.calls, &node.engine);
-    let _removed = removed::spawn(&node.calls);
-    let history = history::spawn(&node.calls, &node.engine);
-    let health_task = ready::announce(&config, &node.calls, &servers);
+    let _clocks = clock_monitor::spawn(&node.calls.shared);
+    let _disk = disk_space_monitor::spawn(&dir.store_dir(), &config.store, &node.calls);
+    let _damage = corruption_monitor::spawn(&node.calls, &node.engine);
+    let _removed = removal_monitor::spawn(&node.calls);
+    let history = history_sampler::spawn(&node.calls, &node.engine);
+    let health_task = readiness::announce(&config, &node.calls, &servers);
     let reason = shutdown_signals.wait().await;
     // From here on, only the shutdown sequence may update the health status.
     drop(history);
@@ -324,7 +324,7 @@ impl RunningNode {
     ) -> Result<Self, RunError> {
         let clock = Clock::start(config.node.id, config.cluster.nodes.len());
         let shared = NodeState::new(config, clock, tls);
-        if identity_check::is_bootstrapping(&*engine, shared.announcement.level) && !config.joins {
+        if stored_catalog::is_bootstrapping(&*engine, shared.announcement.level) && !config.joins {
             shared.begin_bootstrap();
         }
         let links = Links::start(&config.cluster, &shared);

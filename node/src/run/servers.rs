@@ -21,7 +21,7 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tower::layer::util::{Identity, Stack};
 
-use super::{BoundListeners, RunError, RunningNode, reflection};
+use super::{BoundListeners, RunError, RunningNode, grpc_reflection};
 use crate::access::{AccessLayer, DenialRecorder, UserDirectory};
 use crate::config::{GrantPolicy, NodeConfig};
 use crate::connections::{LimitedListener, reject_if_over_limit, serve, wait_for_shutdown};
@@ -214,7 +214,7 @@ fn client_server(
     shutdown: watch::Receiver<bool>,
 ) -> Result<impl Future<Output = ()> + Send + use<>, RunError> {
     let services = server_builder(access).add_routes(services);
-    let services = reflection::add(services).map_err(|error| RunError::System {
+    let services = grpc_reflection::add(services).map_err(|error| RunError::System {
         action: "set up gRPC reflection",
         detail: error.to_string(),
     })?;

@@ -27,6 +27,7 @@
 
 mod batch;
 mod bug_switch;
+mod damage_tolerant_read;
 mod directory;
 mod engine;
 mod error;
@@ -34,11 +35,11 @@ mod keys;
 mod memory;
 #[cfg(feature = "rocks")]
 mod rocks;
-mod tolerant;
 mod value_log;
 
 pub use batch::{Batch, Op};
 pub use bug_switch::BugSwitch;
+pub use damage_tolerant_read::TolerantRead;
 pub use directory::create_dir_durably;
 pub use engine::{Durability, Engine, PartialScanCallback, Read, ScanCallback, View};
 pub use error::StorageError;
@@ -46,7 +47,6 @@ pub use keys::{LOG_FAMILY_FIRST, prefix_end};
 pub use memory::MemoryEngine;
 #[cfg(feature = "rocks")]
 pub use rocks::{DiskEngine, RocksEngine, RocksOptions};
-pub use tolerant::TolerantRead;
 pub use value_log::{
     DamagedRecord, DamagedValue, InjectedValueBugs, MemoryFiles, PartialRecord, ValueFileBackend,
     ValueLocator, ValueLogEngine, ValueLogOptions, checksum,

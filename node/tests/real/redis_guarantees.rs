@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use meridian_client::{Client as KvClient, Keyspace};
-use meridian_core::api::script_keys::PREFIX;
+use meridian_core::api::redis_script_keys::PREFIX;
 use meridian_proto::admin::v1 as admin;
 use meridian_proto::admin::v1::nodes_client::NodesClient;
 

@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::cert_files::TlsError;
 use crate::credentials::{Credentials, OwnCert};
-use crate::files::TlsError;
 use crate::handshake_error::HandshakeError;
 use crate::identity::{self, Identity};
 use crate::provider;

@@ -13,11 +13,11 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, SanType,
 };
 
-use crate::description::CertInfo;
-use crate::file_error::{CertFileError, PemKind};
-use crate::files::{TlsError, read};
-pub use crate::host::parse_host;
-use crate::host::subject_alt_name;
+use crate::cert_file_error::{CertFileError, PemKind};
+use crate::cert_files::{TlsError, read};
+use crate::cert_info::CertInfo;
+pub use crate::host_names::parse_host;
+use crate::host_names::subject_alt_name;
 use crate::identity::{self, Identity, Role};
 use crate::pem::{parse_certificates, parse_keys};
 

@@ -8,7 +8,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{Error, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::files::{CertFileContents, CertFiles, TlsError};
+use crate::cert_files::{CertFileContents, CertFiles, TlsError};
 use crate::identity::{self, Identity};
 use crate::pem::{parse_certificates, parse_keys};
 use crate::provider;

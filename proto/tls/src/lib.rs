@@ -19,34 +19,34 @@
 mod accept;
 #[cfg(feature = "authority")]
 pub mod authority;
+mod cert_file_error;
+mod cert_files;
+mod cert_info;
 mod credentials;
-mod description;
 mod diagnostic_stream;
 mod dial;
-mod file_error;
-mod files;
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "rustls has dozens of errors, and will have more"
 )]
 mod handshake_error;
 #[cfg(feature = "authority")]
-mod host;
+mod host_names;
 mod identity;
+mod own_cert_check;
+mod parse_error_redaction;
 mod pem;
-mod redact;
 mod reload;
-mod self_check;
 
 pub use accept::{AcceptedStream, AppProtocol, PeerCert, accept};
+pub use cert_files::{CertFiles, TlsError};
+pub use cert_info::CertInfo;
 pub use credentials::{Credentials, OwnCert};
-pub use description::CertInfo;
 pub use diagnostic_stream::DiagnosticStream;
 pub use dial::{Dialer, connect_plain, connector};
-pub use files::{CertFiles, TlsError};
 pub use handshake_error::HandshakeError;
 pub use identity::{Identity, Role};
-pub use redact::{format_parse_error, redact_parse_error};
+pub use parse_error_redaction::{format_parse_error, redact_parse_error};
 pub use reload::{CertReloader, ReloadOutcome};
 
 use std::sync::{Arc, LazyLock};

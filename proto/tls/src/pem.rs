@@ -5,8 +5,8 @@ use std::path::Path;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::file_error::{CertFileError, PemKind};
-use crate::files::TlsError;
+use crate::cert_file_error::{CertFileError, PemKind};
+use crate::cert_files::TlsError;
 
 /// Parses all certificates in a file. Fails if there is none.
 pub(crate) fn parse_certificates(

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use crate::cert_files::{CertFileContents, CertFiles, TlsError};
 use crate::credentials::Credentials;
-use crate::files::{CertFileContents, CertFiles, TlsError};
 
 /// The result of polling the certificate files.
 #[derive(Debug)]

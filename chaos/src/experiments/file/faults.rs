@@ -5,7 +5,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::error::ParseError;
-use super::units::{LENGTH_MS_MAX, duration_ms, offset_ms, zone_indexes};
+use super::value_parsers::{LENGTH_MS_MAX, duration_ms, offset_ms, zone_indexes};
 use crate::experiments::experiment::{ClusterTopology, Fault, FaultTarget, FaultType};
 use meridian_core::catalog::Mode;
 

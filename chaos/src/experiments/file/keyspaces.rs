@@ -6,7 +6,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::error::{ParseError, parse_choice};
-use super::units::duration_ms;
+use super::value_parsers::duration_ms;
 use crate::experiments::experiment::{
     ClusterTopology, ExperimentKeyspace, ExperimentLoad, ReadConsistency,
 };

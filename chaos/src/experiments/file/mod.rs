@@ -11,7 +11,7 @@ mod load;
 #[cfg(test)]
 mod tests;
 mod topology;
-mod units;
+mod value_parsers;
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ use faults::{RawFault, parse_faults};
 use keyspaces::{RawKeyspace, parse_keyspaces};
 use load::{RawLoad, parse_load};
 use topology::{RawLink, parse_topology};
-use units::{LENGTH_MS_MAX, duration_ms};
+use value_parsers::{LENGTH_MS_MAX, duration_ms};
 
 /// Maximum number of operations in an experiment. The checkers keep all of them in memory.
 const OPERATIONS_MAX: u64 = 2_000_000;
@@ -150,7 +150,7 @@ fn build_experiment(
         defaulted.for_each(|keyspace| {
             keyspace
                 .guarantees
-                .retain(|one| *one != Guarantee::SurvivesModeChange)
+                .retain(|one| *one != Guarantee::SurvivesModeChange);
         });
     }
     Ok(Experiment {

@@ -6,7 +6,7 @@ use toml::Spanned;
 
 use super::RawFile;
 use super::error::{ParseError, parse_in_range};
-use super::units::{duration_ms, zone_indexes};
+use super::value_parsers::{duration_ms, zone_indexes};
 use crate::experiments::experiment::ClusterTopology;
 
 /// Maximum number of zones, limited by the capacity of the simulator and of a single machine.

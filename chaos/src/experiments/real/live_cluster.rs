@@ -9,9 +9,9 @@ use meridian_client::{Admin, Client};
 
 use super::backend::ClusterBackend;
 use super::error_text;
-use super::keyspace::KEYSPACE;
-use super::links::ZoneLinks;
-use super::timeline::TimelineStep;
+use super::fault_timeline::TimelineStep;
+use super::keyspace_setup::KEYSPACE;
+use super::zone_links::ZoneLinks;
 use crate::experiments::experiment::{Experiment, FaultTarget};
 
 /// Timeout of an admin call, so that a paused node cannot block the experiment for longer.

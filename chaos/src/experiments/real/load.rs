@@ -18,12 +18,12 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::op_classifier::OpClassifier;
 use crate::experiments::experiment::{self, Experiment, ExperimentKeyspace, ReadConsistency};
-use crate::experiments::operation::RecordedOp;
+use crate::experiments::recorded_op::RecordedOp;
 use crate::histories::jepsen_log::JepsenOperation;
 use crate::histories::registers::RegisterRecord;
 use crate::histories::transactions::KeyType;
 use crate::processes::acked_writes::{WriteAttempt, WriteLedger};
-use crate::processes::workload::RecordingWriter;
+use crate::processes::recording_writer::RecordingWriter;
 use crate::serializability::Txn;
 use crate::workloads::{self, WorkloadSession, WorkloadSettings};
 

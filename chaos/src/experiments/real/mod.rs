@@ -19,15 +19,15 @@
 
 mod backend;
 mod containers;
-mod keyspace;
-mod links;
+mod fault_timeline;
+mod keyspace_setup;
 mod live_cluster;
 mod load;
 mod op_classifier;
-mod orphans;
+mod orphaned_nodes;
 mod processes;
-mod timeline;
 mod verdicts;
+mod zone_links;
 
 use std::time::Duration;
 
@@ -35,21 +35,21 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Client, ReadLevel, WriteOptions};
 use meridian_core::catalog::Mode;
 
-use super::coverage::FaultPeriod;
 use super::experiment::{Experiment, ExperimentKeyspace};
+use super::guarantee_coverage::FaultPeriod;
 use super::outcome::KeyspaceRun;
 use super::{time_series, unreplicated_writes};
 use crate::processes::acked_writes::WriteLedger;
-use crate::processes::converge::{check_zone, wait_for_convergence};
-use crate::processes::signals::ShutdownSignals;
+use crate::processes::convergence_checks::{check_zone, wait_for_convergence};
+use crate::processes::shutdown_signals::ShutdownSignals;
 use backend::ClusterBackend;
 pub(super) use containers::adapt_to_containers;
 pub(super) use containers::undo::restore_containers;
-use keyspace::{KEYSPACE, wait_until_serving};
+use fault_timeline::TimelineStep;
+use keyspace_setup::{KEYSPACE, wait_until_serving};
 use live_cluster::LiveCluster;
 use load::{RunningLoad, zones_by_store};
-pub(super) use orphans::kill_all;
-use timeline::TimelineStep;
+pub(super) use orphaned_nodes::kill_all;
 use verdicts::{FinalStateProblems, build_verdicts};
 
 /// Timeout of a client operation.
@@ -101,7 +101,7 @@ impl RealTrial<'_> {
     ) -> Result<KeyspaceRun, String> {
         let mut cluster = LiveCluster::new(self.experiment, backend).await?;
         let clients = cluster.clients(OPERATION_TIMEOUT).await?;
-        Box::pin(keyspace::create(
+        Box::pin(keyspace_setup::create(
             self.keyspace,
             cluster.backend.zones(),
             &clients,

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use super::load::ClientHistory;
 use crate::experiments::experiment::ReadConsistency;
-use crate::experiments::operation::RecordedOp;
 use crate::experiments::outcome::OpKind;
-use crate::histories::samples::OperationSample;
+use crate::experiments::recorded_op::RecordedOp;
+use crate::histories::operation_sample::OperationSample;
 
 /// Determines the kind of an operation from its start time. It stores the start times of the
 /// transactions and eventual reads; any other operation is a plain write or a linearizable read.

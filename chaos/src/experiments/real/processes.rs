@@ -7,8 +7,8 @@ use std::time::Duration;
 use meridian_client::Client;
 
 use super::backend::ClusterBackend;
-use super::timeline::schedule_steps;
-use super::{RealTrial, error_text, orphans, until_interrupted};
+use super::fault_timeline::schedule_steps;
+use super::{RealTrial, error_text, orphaned_nodes, until_interrupted};
 use crate::experiments::experiment::ClusterTopology;
 use crate::experiments::outcome::KeyspaceRun;
 use crate::processes::cluster::{Cluster, ClusterConfig};
@@ -21,9 +21,9 @@ impl RealTrial<'_> {
         &self,
         program: Option<PathBuf>,
     ) -> Result<KeyspaceRun, String> {
-        orphans::kill_all()?;
+        orphaned_nodes::kill_all()?;
         let steps = schedule_steps(&self.experiment.faults)?;
-        let dir = orphans::create_owned_dir()?;
+        let dir = orphaned_nodes::create_owned_dir()?;
         until_interrupted(async {
             self.print_status("starting the nodes");
             let cluster = start_cluster(&self.experiment.topology, dir.path(), program).await?;

@@ -8,10 +8,10 @@ use meridian_core::catalog::{Mode, PolicyChange};
 use super::BOOTSTRAP_NS;
 use crate::experiments::experiment::{ClusterTopology, Fault, FaultTarget, FaultType};
 use crate::experiments::file::RESTART_EVERY_MS;
+use crate::sim::fault_script::ScriptedFault;
 use crate::sim::nemesis::FaultAction;
 use crate::sim::node::zone_id;
 use crate::sim::rng::{MS, SEC};
-use crate::sim::script::ScriptedFault;
 
 /// The downtime of each node in a rolling restart.
 const RESTART_DOWNTIME_NS: u64 = SEC;

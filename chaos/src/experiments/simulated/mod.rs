@@ -4,8 +4,8 @@
 //! All of the simulator's checkers are applied, in addition to any checks that the experiment
 //! requires.
 
+mod client_operations;
 mod faults;
-mod samples;
 mod verdicts;
 
 use meridian_core::api::request::ReadLevel;
@@ -17,6 +17,7 @@ use super::experiment::{
 };
 use super::outcome::KeyspaceRun;
 use super::{time_series, unreplicated_writes};
+use crate::sim::fault_script::{ScriptedFault, count_alters};
 use crate::sim::nemesis::FaultKind;
 use crate::sim::node::zone_id;
 use crate::sim::rng::{MS, SEC};
@@ -25,10 +26,9 @@ use crate::sim::scenario::{
     DiskProfile, FaultProfile, NetworkProfile, OperationMix, RunOptions, Scenario, ScenarioToggle,
     Topology, WorkloadProfile,
 };
-use crate::sim::script::{ScriptedFault, count_alters};
 use crate::sim::trace::TraceWriter;
+use client_operations::{collect_operations, count_keys_in_conflict};
 use faults::script_fault;
-use samples::{collect_operations, count_keys_in_conflict};
 use verdicts::build_verdicts;
 
 /// The time reserved for bootstrap, which needs all nodes of the cluster. Faults and reported

@@ -8,12 +8,12 @@ use meridian_core::ids::KeyspaceId;
 
 use super::{BOOTSTRAP_NS, SimulatedTrial, to_read_level};
 use crate::experiments::counterexample::format_counterexample;
-use crate::experiments::coverage::{FaultPeriod, GuaranteeAssessment, GuaranteeCoverage};
 use crate::experiments::guarantee::Guarantee;
-use crate::experiments::operation::RecordedOp;
+use crate::experiments::guarantee_coverage::{FaultPeriod, GuaranteeAssessment, GuaranteeCoverage};
 use crate::experiments::outcome::GuaranteeVerdict;
+use crate::experiments::recorded_op::RecordedOp;
 use crate::histories::registers;
-use crate::histories::simulated::{REGISTER_PREFIX, register_records};
+use crate::histories::simulator_export::{REGISTER_PREFIX, register_records};
 use crate::serializability::OperationStatus;
 use crate::serializability::anomaly::Finding;
 use crate::sim::history::{ClientAction, Operation, OperationOutcome};

@@ -8,7 +8,7 @@ use meridian_client::{Cache, Entry, Keyspace, Write, WriteOptions};
 use tokio::task::{JoinSet, yield_now};
 
 use super::report::PhaseStats;
-use crate::processes::three_zones::error_text;
+use crate::processes::three_zone_cluster::error_text;
 
 /// The number of writers. Each writer has its own keys, and starts at most one put per
 /// `WRITE_INTERVAL`.

@@ -27,8 +27,8 @@ use clap::Args;
 use meridian_client::Client;
 use meridian_client::proto::admin::v1 as admin;
 
-use super::experiment::ExperimentRunner;
-use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, error_text, three_delays};
+use super::experiment_runner::ExperimentRunner;
+use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, error_text, three_delays};
 use load::CacheLoad;
 use report::CacheReport;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::processes::experiment::{ExperimentFailures, ExperimentReport};
-use crate::processes::table;
+use crate::processes::experiment_runner::{ExperimentFailures, ExperimentReport};
+use crate::processes::markdown_table;
 
 /// The read and write statistics of one phase of the cache experiment, such as the time during a
 /// partition.
@@ -57,7 +57,10 @@ impl CacheReport {
     pub(super) fn new(phases: Vec<PhaseStats>, max_age: Duration) -> Self {
         let mut failures = ExperimentFailures::default();
         for phase in phases.iter().filter(|phase| phase.oldest > max_age) {
-            let (oldest, bound) = (table::ms(phase.oldest), table::ms(max_age));
+            let (oldest, bound) = (
+                markdown_table::ms(phase.oldest),
+                markdown_table::ms(max_age),
+            );
             failures.broken.push(format!(
                 "{}: a cached value was out of date by {oldest}, more than the cache's maximum age of {bound}",
                 phase.name
@@ -97,7 +100,7 @@ impl ExperimentReport for CacheReport {
                 ),
                 phase.from_store.to_string(),
                 phase.failed.to_string(),
-                table::ms(phase.oldest),
+                markdown_table::ms(phase.oldest),
             ]
         };
         let header = [
@@ -108,7 +111,7 @@ impl ExperimentReport for CacheReport {
             "failed",
             "max staleness",
         ];
-        table::print(header, &self.phases.iter().map(row).collect::<Vec<_>>());
+        markdown_table::print(header, &self.phases.iter().map(row).collect::<Vec<_>>());
     }
 }
 

@@ -18,7 +18,7 @@
 //! succeed meanwhile, and that all zones have the same data afterwards.
 
 mod report;
-mod run;
+mod run_measurements;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -28,14 +28,14 @@ use bytes::Bytes;
 use clap::Args;
 use meridian_client::DEFAULT_KEYSPACE;
 
-use super::backlog;
 use super::cpu_steal::{CpuTicks, stolen_percent};
-use super::experiment::{ExperimentRunner, raise_cpu_priority};
-use super::max_rate::{MaxPutRate, measure_max_rate};
+use super::experiment_runner::{ExperimentRunner, raise_cpu_priority};
+use super::max_put_rate::{MaxPutRate, measure_max_rate};
 use super::put_load::PutLoad;
-use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
+use super::replication_backlog;
+use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
 use report::CatchUpReport;
-use run::{CatchUpRunResult, PhaseCpuSteal, PhaseTimes};
+use run_measurements::{CatchUpRunResult, PhaseCpuSteal, PhaseTimes};
 
 /// The put rate during each run, as a fraction of the maximum rate that the cluster can replicate.
 const LOAD_FRACTION: f64 = 0.25;
@@ -162,13 +162,13 @@ async fn measure(args: &CatchUpArgs, dir: &Path) -> Result<CatchUpReport, String
         },
         None => measure_max_rate(&zones, &puts, args.in_flight, args.rate_seconds).await?,
     };
-    backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
+    replication_backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
     let mut runs = Vec::new();
     for _ in 0..args.runs.max(1) {
         runs.push(run_once(args, &zones, &puts, max_rate.replicated * LOAD_FRACTION).await?);
-        backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
+        replication_backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
     }
-    let convergence = backlog::wait_for_convergence(&zones, DRAIN_TIME_MAX).await;
+    let convergence = replication_backlog::wait_for_convergence(&zones, DRAIN_TIME_MAX).await;
     Ok(CatchUpReport::new(max_rate, runs, convergence.err()))
 }
 
@@ -193,18 +193,19 @@ async fn run_phases(args: &CatchUpArgs, zones: &ThreeZoneCluster) -> Result<Phas
     let (baseline_start, baseline_ticks) = (Instant::now(), CpuTicks::now());
     let mut baseline_backlog = 0;
     while baseline_start.elapsed() < Duration::from_secs(args.quiet_seconds.max(1)) {
-        baseline_backlog = baseline_backlog.max(backlog::total_entries(zones).await.unwrap_or(0));
-        tokio::time::sleep(backlog::POLL_INTERVAL).await;
+        baseline_backlog =
+            baseline_backlog.max(replication_backlog::total_entries(zones).await.unwrap_or(0));
+        tokio::time::sleep(replication_backlog::POLL_INTERVAL).await;
     }
     let (partitioned, partitioned_ticks) = (Instant::now(), CpuTicks::now());
     zones.partition(PARTITIONED_ZONE).await?;
     tokio::time::sleep(Duration::from_secs(args.seconds)).await;
-    let backlog = backlog::total_entries(zones)
+    let backlog = replication_backlog::total_entries(zones)
         .await
         .ok_or("a zone did not report its replication backlog")?;
     let (healed, healed_ticks) = (Instant::now(), CpuTicks::now());
     zones.heal(PARTITIONED_ZONE).await?;
-    backlog::wait_until_at_most(zones, baseline_backlog, DRAIN_TIME_MAX).await?;
+    replication_backlog::wait_until_at_most(zones, baseline_backlog, DRAIN_TIME_MAX).await?;
     Ok(PhaseTimes {
         baseline_start,
         partitioned,

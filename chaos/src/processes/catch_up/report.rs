@@ -3,11 +3,11 @@
 
 use serde::Serialize;
 
-use super::run::CatchUpRunResult;
-use crate::processes::experiment::{ExperimentFailures, ExperimentReport};
-use crate::processes::max_rate::MaxPutRate;
+use super::run_measurements::CatchUpRunResult;
+use crate::processes::experiment_runner::{ExperimentFailures, ExperimentReport};
+use crate::processes::markdown_table::print;
+use crate::processes::max_put_rate::MaxPutRate;
 use crate::processes::repeated_runs::MedianOfRuns;
-use crate::processes::table::print;
 
 /// The results of all runs of the catch-up experiment.
 #[derive(Debug, Serialize)]
@@ -119,7 +119,7 @@ fn format_row(run: &CatchUpRunResult) -> [String; 9] {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::super::run::{PhaseCpuSteal, PhaseTimes};
+    use super::super::run_measurements::{PhaseCpuSteal, PhaseTimes};
     use super::*;
     use crate::processes::put_load::{AckedPut, PutLoadResults};
 

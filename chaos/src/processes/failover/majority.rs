@@ -8,8 +8,8 @@ use tokio::sync::mpsc;
 use tokio::time::{interval, timeout_at};
 
 use super::{HOME, KEYSPACE};
-use crate::processes::probe::{TimedClient, read_level_of};
-use crate::processes::three_zones::ThreeZoneCluster;
+use crate::processes::three_zone_cluster::ThreeZoneCluster;
+use crate::processes::timed_client::{TimedClient, read_level_of};
 
 /// The interval between two puts to the same shard from the same zone.
 const PUT_INTERVAL: Duration = Duration::from_millis(20);

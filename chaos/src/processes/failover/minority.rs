@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::KEYSPACE;
-use crate::processes::probe::{TimedClient, TimedResult, read_level_of};
+use crate::processes::timed_client::{TimedClient, TimedResult, read_level_of};
 
 /// The pause between two requests of the same kind.
 const REQUEST_PAUSE: Duration = Duration::from_millis(50);

@@ -37,8 +37,8 @@ use meridian_client::proto::routing::shard_of;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::experiment::ExperimentRunner;
-use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
+use super::experiment_runner::ExperimentRunner;
+use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
 use majority::MajoritySide;
 use minority::MinoritySide;
 use report::{FailoverReport, PartitionResult};

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::minority::MinorityResults;
-use crate::processes::experiment::{ExperimentFailures, ExperimentReport};
+use crate::processes::experiment_runner::{ExperimentFailures, ExperimentReport};
+use crate::processes::markdown_table::{median_and_max, print};
 use crate::processes::put_load::percentile;
-use crate::processes::table::{median_and_max, print};
 
 /// The target for the median failover time, in election timeouts. `WORST_TIMEOUTS_MAX` is the limit
 /// for the slowest shard.

@@ -30,12 +30,12 @@ use bytes::Bytes;
 use clap::Args;
 use meridian_client::DEFAULT_KEYSPACE;
 
-use super::backlog;
 use super::cpu_steal::{CpuTicks, stolen_percent};
-use super::experiment::{ExperimentRunner, raise_cpu_priority};
-use super::max_rate::{MaxPutRate, measure_max_rate};
+use super::experiment_runner::{ExperimentRunner, raise_cpu_priority};
+use super::max_put_rate::{MaxPutRate, measure_max_rate};
 use super::put_load::PutLoad;
-use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
+use super::replication_backlog;
+use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
 use report::{LagReport, LagRunResult};
 use samples::LagSampler;
 
@@ -159,7 +159,7 @@ async fn measure(args: &LagArgs, dir: &Path) -> Result<LagReport, String> {
         },
         None => measure_max_rate(&zones, &puts, args.in_flight, args.rate_seconds).await?,
     };
-    backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
+    replication_backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
     let mut runs = Vec::new();
     for run in 0..args.runs.max(1) {
         runs.push(
@@ -172,7 +172,7 @@ async fn measure(args: &LagArgs, dir: &Path) -> Result<LagReport, String> {
             )
             .await?,
         );
-        backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
+        replication_backlog::wait_until_drained(&zones, DRAIN_TIME_MAX).await?;
     }
     Ok(LagReport::new(&zones, max_rate, runs))
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::samples::LagSample;
-use crate::processes::experiment::{ExperimentFailures, ExperimentReport};
-use crate::processes::max_rate::MaxPutRate;
+use crate::processes::experiment_runner::{ExperimentFailures, ExperimentReport};
+use crate::processes::markdown_table::print;
+use crate::processes::max_put_rate::MaxPutRate;
 use crate::processes::put_load::{PutLoadResults, percentile};
 use crate::processes::repeated_runs::MedianOfRuns;
-use crate::processes::table::print;
-use crate::processes::three_zones::ThreeZoneCluster;
+use crate::processes::three_zone_cluster::ThreeZoneCluster;
 
 /// The raw measurements of one run of the lag experiment.
 pub(super) struct LagRunResult {

@@ -10,9 +10,9 @@ use tokio::task::JoinHandle;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
-use crate::processes::probe::read_level_of;
 use crate::processes::put_load::put;
-use crate::processes::three_zones::ThreeZoneCluster;
+use crate::processes::three_zone_cluster::ThreeZoneCluster;
+use crate::processes::timed_client::read_level_of;
 
 /// The pause between two polls for a key in another zone. On average it adds half of this time to
 /// the measured lag. It is not shorter because polling uses the same CPUs as the nodes.

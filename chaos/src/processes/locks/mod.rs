@@ -22,7 +22,7 @@ use clap::Args;
 use tokio::net::UnixListener;
 
 use super::cluster::{Cluster, ClusterConfig};
-use super::signals::ShutdownSignals;
+use super::shutdown_signals::ShutdownSignals;
 use super::topology::ClusterShape;
 pub use contender::contend;
 use fenced_register::FencedRegister;

@@ -33,9 +33,9 @@ use meridian_client::proto::admin::v1 as admin;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::experiment::ExperimentRunner;
-use super::process::log_tail;
-use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, error_text, three_delays};
+use super::experiment_runner::ExperimentRunner;
+use super::node_process::log_tail;
+use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, error_text, three_delays};
 use super::topology::TopologyNode;
 use readers::MirrorReaders;
 use report::MirrorsReport;

@@ -9,8 +9,8 @@ use serde::Serialize;
 use super::KillCounts;
 use super::readers::MirrorReaderState;
 use super::writers::WriteSummary;
-use crate::processes::experiment::{ExperimentFailures, ExperimentReport};
-use crate::processes::table::print;
+use crate::processes::experiment_runner::{ExperimentFailures, ExperimentReport};
+use crate::processes::markdown_table::print;
 
 /// The read statistics of one mirror.
 #[derive(Debug, Serialize)]

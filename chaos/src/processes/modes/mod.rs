@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::signals::ShutdownSignals;
-use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
+use super::shutdown_signals::ShutdownSignals;
+use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
 use phases::ModesBenchmark;
 
 /// Measures the modes on real processes with slow links.

@@ -8,9 +8,9 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::kv::v1 as wire;
 use wire::read_level::Kind;
 
-use crate::processes::probe::{TimedClient, TimedResult, format_result, read_level_of};
-use crate::processes::table::{median_and_max, ms, print};
-use crate::processes::three_zones::{ThreeZoneCluster, error_text};
+use crate::processes::markdown_table::{median_and_max, ms, print};
+use crate::processes::three_zone_cluster::{ThreeZoneCluster, error_text};
+use crate::processes::timed_client::{TimedClient, TimedResult, format_result, read_level_of};
 
 /// The time within which a put or linearizable get that cannot succeed must be rejected. The
 /// guarantee is an immediate rejection, bounded by one second; the rest is a margin for a slow

@@ -31,9 +31,9 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::experiment::{ExperimentFailures, ExperimentReport, ExperimentRunner};
-use super::probe::read_level_of;
-use super::three_zones::{ThreeZoneCluster, ThreeZoneOptions, error_text};
+use super::experiment_runner::{ExperimentFailures, ExperimentReport, ExperimentRunner};
+use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, error_text};
+use super::timed_client::read_level_of;
 use super::topology::TopologyNode;
 use connection::NonRetryingConnection;
 use workload::{RedisOperation, ReplyOutcome, SHARED_KEY};

@@ -9,8 +9,8 @@
     reason = "a command line tool reports on standard output"
 )]
 
-mod load;
-mod sequence;
+mod sequence_checker;
+mod writers;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -24,10 +24,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::cluster::{Cluster, ClusterConfig};
-use super::signals::ShutdownSignals;
+use super::shutdown_signals::ShutdownSignals;
 use super::topology::{ClusterShape, TopologyNode};
-use load::{FinalKeyState, WriterProgress};
-use sequence::SequenceChecker;
+use sequence_checker::SequenceChecker;
+use writers::{FinalKeyState, WriterProgress};
 
 const SHAPE: ClusterShape = ClusterShape {
     zones: 1,
@@ -151,7 +151,7 @@ fn start_writers(
     progress: &Arc<WriterProgress>,
 ) -> Vec<JoinHandle<Vec<FinalKeyState>>> {
     let writer = |number: u32| {
-        let write = load::run_writer(number.to_string(), client.clone(), Arc::clone(progress));
+        let write = writers::run_writer(number.to_string(), client.clone(), Arc::clone(progress));
         tokio::spawn(write)
     };
     (1..=count).map(writer).collect()

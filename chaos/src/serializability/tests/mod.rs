@@ -2,11 +2,11 @@
 //! histories that must pass or must fail.
 
 mod lists;
-mod random;
+mod random_histories;
 mod registers;
 
 use super::anomaly::Finding;
-use super::model::{MicroOp, OperationStatus, Txn};
+use super::history_model::{MicroOp, OperationStatus, Txn};
 
 fn append(key: u64, value: u64) -> MicroOp {
     MicroOp::Append { key, value }

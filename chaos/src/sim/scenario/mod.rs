@@ -6,7 +6,7 @@
 //! resource limits. Rarely used mechanisms (anti-entropy, Raft snapshots, eviction) are therefore
 //! active in many seeds and absent in many others.
 
-mod changes;
+mod cluster_changes;
 mod environment;
 mod options;
 mod profiles;
@@ -23,10 +23,10 @@ pub use profiles::{DiskProfile, FaultProfile, NetworkProfile, OperationMix, Work
 pub use topology::Topology;
 pub use zone_retirement::{ZoneFailure, ZoneRetirement};
 
+use crate::sim::fault_script::FaultScript;
 use crate::sim::nemesis::FaultKind;
 use crate::sim::rng::{RandomDraws, RngStreams, SEC};
-use crate::sim::script::FaultScript;
-use changes::{
+use cluster_changes::{
     draw_absent, draw_alters, draw_disk_poll_ns, draw_expiry, draw_members, draw_snapshot_policy,
     draw_sole_disk_loss, draw_stale_disks, draw_sync_policy,
 };

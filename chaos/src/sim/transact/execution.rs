@@ -21,8 +21,8 @@ use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
 use super::program::{self, TxnProgram, TxnReadMode};
-use super::stamps::{self, ShardLogIds, UnchangedLogRange};
-use super::values;
+use super::read_stamps::{self, ShardLogIds, UnchangedLogRange};
+use super::value_encoding;
 use crate::serializability::OperationStatus;
 use crate::sim::client::should_retry;
 
@@ -444,7 +444,7 @@ impl TxnExecution {
     /// and have an index in common.
     fn has_consistent_reads(&self) -> bool {
         let spans: Vec<_> = self.reads.iter().map(|read| read.span).collect();
-        self.ranges.is_empty() && stamps::spans_overlap(&spans)
+        self.ranges.is_empty() && read_stamps::spans_overlap(&spans)
     }
 
     /// Returns the comparisons that validate the reads so far, grouped by shard.
@@ -524,7 +524,7 @@ impl TxnExecution {
         Request::Write(Write {
             keyspace: KeyspaceId::DEFAULT,
             key,
-            content: Content::Value(values::encode_number(value)),
+            content: Content::Value(value_encoding::encode_number(value)),
             intent: WriteIntent::Overwrite,
             op_id: self.op_id,
             expires_at_ms: None,
@@ -549,10 +549,10 @@ impl TxnExecution {
             let other = program::register_key(self.key_zone, other);
             let compare = TransactionComparison::Value {
                 key: key.clone(),
-                value: values::encode_number(expected),
+                value: value_encoding::encode_number(expected),
             };
             let get = |key: &Bytes| TransactionAction::Get { key: key.clone() };
-            let put = |key: &Bytes, value| write_action(key, values::encode_number(value));
+            let put = |key: &Bytes, value| write_action(key, value_encoding::encode_number(value));
             return Some((
                 vec![compare],
                 vec![put(&key, first), put(&other, second)],
@@ -564,12 +564,12 @@ impl TxnExecution {
                 let key = program::register_key(self.key_zone, step.key);
                 match step.write {
                     None => TransactionAction::Get { key },
-                    Some(value) => write_action(&key, values::encode_number(value)),
+                    Some(value) => write_action(&key, value_encoding::encode_number(value)),
                 }
             });
             return Some((Vec::new(), actions.collect(), Vec::new()));
         }
-        let writes = values::build_writes(&self.program, self.key_zone, &self.reads)?;
+        let writes = value_encoding::build_writes(&self.program, self.key_zone, &self.reads)?;
         Some((self.compares(), writes, Vec::new()))
     }
 

@@ -10,11 +10,11 @@
 //! `world::txn_clients` sends the requests and receives the responses. The checkers for transaction
 //! histories are in `serializability`.
 
-pub mod check;
+pub mod anomaly_checks;
 pub mod execution;
 pub mod program;
-pub mod stamps;
-pub mod values;
+pub mod read_stamps;
+pub mod value_encoding;
 
 use meridian_causal::OpId;
 use rand::Rng;
@@ -115,7 +115,7 @@ impl TxnClient {
         let seen = txn
             .reads
             .iter()
-            .filter_map(|read| values::decode_register(&read.set))
+            .filter_map(|read| value_encoding::decode_register(&read.set))
             .next_back();
         self.last_seen = seen.unwrap_or(self.last_seen);
     }

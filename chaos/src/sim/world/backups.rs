@@ -14,7 +14,7 @@ use crate::serializability::OperationStatus;
 use crate::sim::backup::CompletedBackup;
 use crate::sim::backup::client::BackupClient;
 use crate::sim::rng::{MS, RngStreams, SEC};
-use crate::sim::transact::check::TxnRecord;
+use crate::sim::transact::anomaly_checks::TxnRecord;
 use crate::sim::transact::execution::TxnRead;
 use crate::sim::transact::program::TxnProgram;
 

@@ -4,7 +4,7 @@
 //! `checkers::caches` checks that every change is covered by an invalidation.
 
 use bytes::Bytes;
-use meridian_core::api::invalidation::{ChangePosition, InvalidationQuery};
+use meridian_core::api::cache_invalidation::{ChangePosition, InvalidationQuery};
 use meridian_core::api::request::{
     Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter,
 };

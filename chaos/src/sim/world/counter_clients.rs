@@ -20,11 +20,11 @@ use rand::rngs::SmallRng;
 
 use super::World;
 use super::event::Event;
-use super::name_resolution::KEYSPACE_NAME;
 use super::request_ids::COUNTERS;
+use super::request_translation::KEYSPACE_NAME;
 use crate::checkers::CounterUpdate;
 use crate::sim::client::should_retry;
-use crate::sim::keys::{RATE_LIMIT_KEY, TTL_COUNTER_PREFIX};
+use crate::sim::key_prefixes::{RATE_LIMIT_KEY, TTL_COUNTER_PREFIX};
 use crate::sim::map_workload::{self, MapWrite};
 use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 

@@ -13,7 +13,7 @@ use meridian_core::ids::NodeId;
 use super::World;
 use super::event::Event;
 use crate::sim::nemesis::FaultKind;
-use crate::sim::operator::OperatorAction;
+use crate::sim::operator_plan::OperatorAction;
 use crate::sim::rng::{MS, RandomDraws};
 
 impl World {

@@ -1,14 +1,14 @@
 //! The events in the simulator's queue.
 
-use meridian_core::api::message::PeerMessage;
-use meridian_core::api::output::ReleasedRead;
+use meridian_core::api::inputs_outputs::ReleasedRead;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{Request, Response};
 use meridian_core::error::Error;
 
 use super::faults::FaultStep;
 use super::zone_retirement::RetirementStep;
 use crate::sim::cluster_clock::ClockMessage;
-use crate::sim::operator::OperatorAction;
+use crate::sim::operator_plan::OperatorAction;
 
 /// An event that is scheduled for a point in simulated time.
 #[derive(Debug)]

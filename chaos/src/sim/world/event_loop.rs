@@ -2,16 +2,16 @@
 //! machines inside the nodes).
 
 use meridian_core::Input;
-use meridian_core::api::address;
-use meridian_core::api::message::PeerMessage;
-use meridian_core::api::output::ReleasedRead;
+use meridian_core::api::core_routing;
+use meridian_core::api::inputs_outputs::ReleasedRead;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{Request, Response};
 use meridian_core::ids::RequestId;
 
 use super::World;
 use super::event::Event;
 use crate::sim::node::NextCoreStep;
-use crate::sim::operator;
+use crate::sim::operator_plan;
 use crate::sim::rng::{MS, RandomDraws, RngStreams};
 use crate::sim::violation::{CheckerResult, Violation};
 
@@ -31,7 +31,7 @@ impl World {
             self.queue.at(*at, Event::Scripted(number));
         }
         for (at, action) in
-            operator::plan_actions(&self.scenario, RngStreams::new(self.scenario.seed))
+            operator_plan::plan_actions(&self.scenario, RngStreams::new(self.scenario.seed))
         {
             self.queue.at(at, Event::Operate { action, attempt: 0 });
         }
@@ -160,7 +160,7 @@ impl World {
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
         let catalog = self.catalog_of(to);
         let catalog = catalog.as_deref().unwrap_or(&self.catalog);
-        let (core, message) = address::incoming(message, catalog, cores);
+        let (core, message) = core_routing::incoming(message, catalog, cores);
         let from = self.node_id_of(from);
         self.push_input(to, core, Input::Peer { from, message })
     }

@@ -39,14 +39,14 @@ use meridian_storage::Read as _;
 
 use super::World;
 use super::event::Event;
-use super::name_resolution::KEYSPACE_NAME;
 use super::request_ids::WORLD_CLIENT;
+use super::request_translation::KEYSPACE_NAME;
 use crate::sim::client::build_request;
 use crate::sim::history::{ClientAction, Operation, OperationOutcome};
 use crate::sim::node::{node_index, zone_id};
-use crate::sim::operator::OperatorAction;
+use crate::sim::operator_plan::OperatorAction;
 use crate::sim::rng::{MS, SEC};
-use crate::sim::transact::check::check_transactions;
+use crate::sim::transact::anomaly_checks::check_transactions;
 use crate::sim::violation::{CheckerResult, Violation};
 
 /// The interval between two convergence checks.

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use meridian_causal::ZoneId;
-use meridian_core::api::node::{NodeAdd, NodeRequest};
+use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{NodeId, ReplicaId};
 

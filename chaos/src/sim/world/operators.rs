@@ -11,11 +11,11 @@ use rand::rngs::SmallRng;
 
 use super::World;
 use super::event::Event;
-use super::name_resolution::KEYSPACE_NAME;
 use super::request_ids::OPERATOR;
+use super::request_translation::KEYSPACE_NAME;
 use crate::sim::nemesis::FaultKind;
 use crate::sim::node::zone_id;
-use crate::sim::operator::{self, OperatorAction};
+use crate::sim::operator_plan::{self, OperatorAction};
 use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 
 /// Maximum number of attempts for one operator action. Each attempt goes to a newly chosen node.
@@ -74,7 +74,7 @@ impl World {
         }
         let policy = self.policy_in(zone);
         let change = match action {
-            OperatorAction::Alter(_) => AlterAction::Change(operator::draw_policy_change(
+            OperatorAction::Alter(_) => AlterAction::Change(operator_plan::draw_policy_change(
                 topology,
                 &policy,
                 &mut self.operator.rng,
@@ -126,7 +126,7 @@ impl World {
     /// partitions the home zone, which keeps running on its own for a while.
     fn promotion_request(&mut self, policy: &Policy, attempt: u32) -> Option<AlterAction> {
         let topology = self.scenario.topology;
-        let zone = operator::draw_promotion_zone(topology, policy, &mut self.operator.rng)?;
+        let zone = operator_plan::draw_promotion_zone(topology, policy, &mut self.operator.rng)?;
         if attempt == 0 && self.operator.rng.chance(0.7) {
             let for_ns = self.operator.rng.between(1_000, 20_000) * MS;
             let home =

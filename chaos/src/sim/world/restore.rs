@@ -13,7 +13,7 @@ use meridian_core::error::Error;
 
 use super::World;
 use super::event::Event;
-use super::name_resolution::KEYSPACE_NAME;
+use super::request_translation::KEYSPACE_NAME;
 use crate::checkers::check_restored;
 use crate::sim::backup::CompletedBackup;
 use crate::sim::backup::restore::{RestoreClient, RestoreStep};

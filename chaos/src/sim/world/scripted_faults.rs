@@ -6,9 +6,9 @@ use meridian_core::ids::ShardId;
 
 use super::World;
 use super::event::Event;
+use crate::sim::fault_script::ScriptedFault;
 use crate::sim::node::node_index;
-use crate::sim::operator::OperatorAction;
-use crate::sim::script::ScriptedFault;
+use crate::sim::operator_plan::OperatorAction;
 
 impl World {
     pub(super) fn run_scripted_fault(&mut self, index: usize) {

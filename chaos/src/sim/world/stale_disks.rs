@@ -19,9 +19,9 @@ use meridian_core::store::keys::{NodeIdentity, NodeIdentityKey};
 use meridian_storage::Read as _;
 
 use super::World;
+use super::core_outputs::response_in;
 use super::event::Event;
 use super::faults::FaultStep;
-use super::outputs::response_in;
 use crate::sim::node::SimNode;
 use crate::sim::rng::{MS, RandomDraws};
 use crate::sim::violation::{CheckerResult, Violation};

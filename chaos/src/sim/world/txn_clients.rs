@@ -10,9 +10,9 @@ use super::event::Event;
 use super::request_ids::txn_request_id;
 use crate::serializability::OperationStatus;
 use crate::sim::rng::{MS, RandomDraws};
-use crate::sim::transact::check::TxnRecord;
+use crate::sim::transact::anomaly_checks::TxnRecord;
 use crate::sim::transact::execution::{NextTxnStep, TxnExecution};
-use crate::sim::transact::stamps::ShardLogIds;
+use crate::sim::transact::read_stamps::ShardLogIds;
 
 /// Added to a client's process id after a transaction with an unknown outcome, so that the client
 /// continues as a new process in the history.

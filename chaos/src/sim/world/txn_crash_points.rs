@@ -2,7 +2,7 @@
 //! reaches the stage, before any output of that step is sent.
 
 use meridian_core::Outputs;
-use meridian_core::api::output::{CrashPoint, Observation};
+use meridian_core::api::inputs_outputs::{CrashPoint, Observation};
 
 use super::World;
 use crate::sim::rng::{MS, RandomDraws};

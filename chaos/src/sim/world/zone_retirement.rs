@@ -9,7 +9,7 @@
 
 use std::borrow::Cow;
 
-use meridian_core::api::node::NodeRequest;
+use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::api::request::Request;
 use meridian_core::catalog::feature_level::FeatureLevel;
 
@@ -19,7 +19,7 @@ use super::faults::FaultStep;
 use crate::sim::history::{Operation, OperationHistory, OperationOutcome};
 use crate::sim::network::Network;
 use crate::sim::node::zone_id;
-use crate::sim::operator::OperatorAction;
+use crate::sim::operator_plan::OperatorAction;
 use crate::sim::rng::{MS, RandomDraws, SEC};
 use crate::sim::scenario::ZoneFailure;
 

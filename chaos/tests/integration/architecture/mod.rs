@@ -3,14 +3,14 @@
 //!
 //! The checks scan the source text without a compiler, so they rely on rustfmt's formatting.
 
-mod calls;
-mod crates;
-mod cycles;
+mod crate_dependencies;
 mod impl_blocks;
+mod import_cycles;
 mod injected_bugs;
 mod layers;
-mod names;
-mod pure;
+mod name_resolution;
+mod pure_crates;
+mod upward_calls;
 
 use std::fs;
 use std::path::{Path, PathBuf};

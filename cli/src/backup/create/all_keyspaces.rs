@@ -6,11 +6,11 @@
 use meridian_backup::{KeyspaceManifest, MissingKeyspace};
 use meridian_client::proto::admin::v1 as wire;
 
-use super::base;
 use super::keyspace::BackupContext;
+use super::start_backup;
 use crate::app::App;
 use crate::exit::Failure;
-use crate::human;
+use crate::human_format;
 
 /// The keyspaces that were copied, and those that were requested but could not be copied.
 #[derive(Default)]
@@ -39,7 +39,7 @@ pub(super) async fn copy(
         ctx.backup.rewrite_marker(ctx.dest).await?;
         result.missing.push(MissingKeyspace {
             name: keyspace.name.clone(),
-            why: human::failure_reason(&failure),
+            why: human_format::failure_reason(&failure),
         });
         first_failure.get_or_insert(failure);
     }
@@ -63,7 +63,8 @@ async fn check_objects_exist(
 ) -> Result<(), Failure> {
     let listing = ctx.dest.list().await?;
     let mut keyspaces = keyspaces.iter();
-    let Some(incomplete) = keyspaces.find(|keyspace| !base::has_all_objects(keyspace, &listing))
+    let Some(incomplete) =
+        keyspaces.find(|keyspace| !start_backup::has_all_objects(keyspace, &listing))
     else {
         return Ok(());
     };

@@ -7,11 +7,11 @@ use meridian_client::{Client, NodeAdmin};
 
 use super::super::cluster;
 use super::super::dest::BackupDestination;
-use super::super::nodes::{self, ZoneNodes};
 use super::await_zones::{self, UnconfirmedZone};
-use super::base::StartedBackup;
-use super::cut::CutCopier;
+use super::cut_copier::CutCopier;
+use super::start_backup::StartedBackup;
 use crate::app::App;
+use crate::backup::zone_nodes::{self, ZoneNodes};
 use crate::exit::Failure;
 
 /// The state shared by the copies of all keyspaces in one backup.
@@ -37,7 +37,7 @@ impl BackupContext<'_> {
         self.bar.set_message(name.clone());
         let policy = keyspace.policy.clone().unwrap_or_default();
         let zone = cluster::reachable_zone(&policy, &self.nearest.zone(), self.unreachable);
-        let zone = zone.map_err(|zone| nodes::unreachable_error(&zone))?;
+        let zone = zone.map_err(|zone| zone_nodes::unreachable_error(&zone))?;
         let client = cluster::zone_client(app, &zone, name).await?;
         send_backup_begin(app, &client, name).await;
         let unconfirmed = await_other_zones(app, &client, name, &policy).await;

@@ -10,13 +10,13 @@
 
 mod all_keyspaces;
 mod await_zones;
-mod base;
-mod cut;
+mod cut_copier;
 mod keyspace;
-mod layer;
+mod layer_writer;
 mod new_destination;
 mod report;
-mod shard;
+mod shard_copier;
+mod start_backup;
 
 use std::time::Instant;
 
@@ -25,12 +25,12 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Client, NodeAdmin};
 
 use self::all_keyspaces::CopiedKeyspaces;
-use self::base::{BackupSpec, StartedBackup};
 use self::keyspace::BackupContext;
+use self::start_backup::{BackupSpec, StartedBackup};
 use super::cluster::ClusterOverview;
 use super::dest::BackupDestination;
 use super::known_destinations;
-use super::nodes::{self, ZoneNodes};
+use super::zone_nodes::{self, ZoneNodes};
 use crate::app::App;
 use crate::args::BackupCreateArgs;
 use crate::commands::signals::SignalListener;
@@ -56,7 +56,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> CommandRes
         new_destination::warn_if_backed_up(app, &client.admin(), location).await;
     }
     let bar = super::progress_bar(app.out);
-    let unreachable = nodes::unreachable_zones(&client.admin(), &cluster.zones).await;
+    let unreachable = zone_nodes::unreachable_zones(&client.admin(), &cluster.zones).await;
     let ctx = BackupContext {
         dest: &dest,
         backup: &started,

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::app::App;
 use crate::exit::Failure;
-use crate::{human, json};
+use crate::{human_format, json};
 
 /// Prints the report of a finished backup.
 pub(super) fn print(
@@ -36,8 +36,8 @@ pub(super) fn print(
     }
     let cells: Vec<_> = rows.iter().map(KeyspaceReport::cells).collect();
     let header = ["keyspace", "source zone", "type", "keys", "size"];
-    app.out.line(&human::table(header, &cells))?;
-    let (stored, elapsed) = (human::bytes(bytes), human::age(elapsed));
+    app.out.line(&human_format::table(header, &cells))?;
+    let (stored, elapsed) = (human_format::bytes(bytes), human_format::age(elapsed));
     let id = manifest.id;
     let missing = manifest.missing_names().join(", ");
     app.out.line(&if missing.is_empty() {
@@ -88,7 +88,7 @@ impl<'a> KeyspaceReport<'a> {
             (0, _) => "incremental".to_owned(),
             (full, _) => format!(
                 "incremental ({} full)",
-                human::pluralize(full, "shard", "shards")
+                human_format::pluralize(full, "shard", "shards")
             ),
         };
         [
@@ -96,7 +96,7 @@ impl<'a> KeyspaceReport<'a> {
             self.keyspace.zone.clone(),
             kind,
             (self.counts.keys + self.counts.gone).to_string(),
-            human::bytes(self.bytes),
+            human_format::bytes(self.bytes),
         ]
     }
 

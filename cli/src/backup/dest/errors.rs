@@ -2,7 +2,7 @@
 
 use object_store::Error;
 
-use super::transport::root_cause;
+use super::s3_transport::root_cause;
 use crate::backup::now_ms;
 use crate::json;
 

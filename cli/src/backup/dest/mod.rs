@@ -6,14 +6,14 @@
 //! * A put is atomic and durable: the file is either complete and on disk, or not written at all.
 
 mod addressing;
-mod bucket;
-mod claim;
+mod claim_backup_id;
 mod errors;
 mod location;
 mod open;
+mod s3_client;
+mod s3_transport;
 #[cfg(test)]
 mod tests;
-mod transport;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,8 +31,8 @@ use object_store::path::Path;
 use object_store::{Error, Extensions, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions};
 use reqwest::header::HeaderValue;
 
-pub(super) use self::bucket::endpoint;
-use self::transport::{ContentMd5, root_cause};
+pub(super) use self::s3_client::endpoint;
+use self::s3_transport::{ContentMd5, root_cause};
 use crate::exit::Failure;
 
 /// Maximum number of concurrent deletes.

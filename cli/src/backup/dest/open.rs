@@ -8,8 +8,8 @@ use meridian_backup::{FORMAT, paths};
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 
-use super::bucket::{self, BucketClients};
 use super::location::DestinationLocation;
+use super::s3_client::{self, BucketClients};
 use super::{BackupDestination, RetryPolicy, errors};
 use crate::backup::known_destinations;
 use crate::exit::Failure;
@@ -122,7 +122,7 @@ impl BackupDestination {
         let BucketClients {
             store,
             checksum_store,
-        } = bucket::open(bucket_name, prefix, environment, retry)?;
+        } = s3_client::open(bucket_name, prefix, environment, retry)?;
         Ok(Self {
             store,
             checksum_store,

@@ -7,24 +7,24 @@
 //!   -> RestoreEnd: publish the keyspace under its name
 //! ```
 
-mod filter;
-mod grants;
-mod load;
+mod load_keyspace;
 mod plans;
-mod policy;
+mod preserve_grants;
+mod replication_policy;
 mod report;
-mod sender;
-mod split;
-mod stream;
+mod send_buffer;
+mod split_maps;
 mod target_cluster;
+mod version_filter;
+mod zone_sender;
 
 use std::time::Instant;
 
-use self::grants::KeyspaceGrants;
-use self::load::LoadedKeyspace;
-pub(super) use self::load::{LoadStats, TtlPolicy, load, visible_digest};
+use self::load_keyspace::LoadedKeyspace;
+pub(super) use self::load_keyspace::{LoadStats, TtlPolicy, load, visible_digest};
 pub(super) use self::plans::RestorePlan;
-pub(super) use self::policy::{applicable_args, resolve_policy};
+use self::preserve_grants::KeyspaceGrants;
+pub(super) use self::replication_policy::{applicable_args, resolve_policy};
 pub(super) use self::target_cluster::TargetCluster;
 use super::dest::BackupDestination;
 use crate::app::App;

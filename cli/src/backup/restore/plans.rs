@@ -6,13 +6,13 @@ use meridian_client::proto::admin::v1 as wire;
 
 use super::super::cluster::{self, ClusterOverview};
 use super::super::dest::BackupDestination;
-use super::policy;
+use super::replication_policy;
 use super::target_cluster::TargetCluster;
 use crate::app::App;
 use crate::args::RestoreArgs;
-use crate::backup::index;
+use crate::backup::find_backups;
 use crate::exit::Failure;
-use crate::out::OutputStreams;
+use crate::output_streams::OutputStreams;
 
 /// The plan for restoring one keyspace: its source in the backup, its new name and its policy.
 pub(in crate::backup) struct RestorePlan<'a> {
@@ -50,7 +50,7 @@ pub(super) async fn select_backup(
             None => manifest.all || !args.all,
         }
     };
-    let found = index::find(dest, args.at.at, is_match).await?;
+    let found = find_backups::find(dest, args.at.at, is_match).await?;
     if let Some(manifest) = found {
         reject_partial(&manifest, dest.name(), args)?;
         for newer in skipped {
@@ -107,12 +107,16 @@ pub(super) fn build<'a>(
     let plan = |from: &'a KeyspaceManifest, name: &str| {
         let original: wire::Policy = from.settings.clone().into();
         let overrides = if args.all {
-            policy::applicable_args(&args.policy, &original.mode)
+            replication_policy::applicable_args(&args.policy, &original.mode)
         } else {
             args.policy.clone()
         };
-        let mut policy =
-            policy::resolve_policy(&from.name, original, &overrides, &target.cluster.zones)?;
+        let mut policy = replication_policy::resolve_policy(
+            &from.name,
+            original,
+            &overrides,
+            &target.cluster.zones,
+        )?;
         target.validate_policy(&from.name, &policy)?;
         // Zones that the user selected explicitly are never left out.
         let may_exclude = args.policy.zones.is_empty();

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{LoadedKeyspace, RestorePlan};
 use crate::app::App;
 use crate::exit::Failure;
-use crate::{human, json};
+use crate::{human_format, json};
 
 /// Prints the report for the restored keyspaces, in the order in which the backup lists them.
 pub(super) fn print(
@@ -45,7 +45,7 @@ pub(super) fn print(
         ]
     });
     let rows: Vec<_> = rows.collect();
-    app.out.line(&human::table(
+    app.out.line(&human_format::table(
         ["keyspace", "keys", "source keyspace", "snapshot time"],
         &rows,
     ))?;
@@ -54,7 +54,7 @@ pub(super) fn print(
             app.out.hint(&hint);
         }
     }
-    let (id, elapsed) = (manifest.id, human::age(elapsed));
+    let (id, elapsed) = (manifest.id, human_format::age(elapsed));
     app.out
         .line(&format!("restored from backup {id} in {elapsed}"))?;
     Ok(())

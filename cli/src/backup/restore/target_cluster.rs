@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Client, Error, NodeAdmin, reason};
 
-use super::load::LoadedKeyspace;
+use super::load_keyspace::LoadedKeyspace;
 use super::plans::RestorePlan;
-use super::policy;
+use super::replication_policy;
 use crate::app::App;
 use crate::backup::cluster::ClusterOverview;
-use crate::backup::nodes::{self, ZoneNodes};
+use crate::backup::zone_nodes::{self, ZoneNodes};
 use crate::exit::Failure;
 
 /// How long to wait for all nodes to learn of a new keyspace. Nodes that take longer are
@@ -36,7 +36,7 @@ impl TargetCluster {
         let client = app.client().await?;
         let cluster = ClusterOverview::fetch(&client.admin()).await?;
         Ok(Self {
-            unreachable_zones: nodes::unreachable_zones(&client.admin(), &cluster.zones).await,
+            unreachable_zones: zone_nodes::unreachable_zones(&client.admin(), &cluster.zones).await,
             nodes: ZoneNodes::new(&client.admin(), &client.zone()),
             cluster,
             client,
@@ -50,7 +50,7 @@ impl TargetCluster {
         keyspace: &str,
         policy: &wire::Policy,
     ) -> Result<(), Failure> {
-        policy::validate(keyspace, policy, &self.unreachable_zones)
+        replication_policy::validate(keyspace, policy, &self.unreachable_zones)
     }
 
     /// Removes the unreachable zones from an `async` policy, and returns them.

@@ -16,7 +16,7 @@ use crate::commands::control::topology::fetch_topology;
 use crate::commands::control::{self, ResendPolicy};
 use crate::commands::status::replica_health::{self, ReplicaHealth};
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::human;
+use crate::human_format;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -154,7 +154,7 @@ async fn prepare_restart(
         ),
         _ => format!(
             "node {name} still leads {}, because no other node can take over the leadership",
-            human::pluralize(led, "shard", "shards")
+            human_format::pluralize(led, "shard", "shards")
         ),
     };
     if app.out.json {

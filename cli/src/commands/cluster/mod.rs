@@ -9,7 +9,7 @@
 mod await_replication;
 pub(super) mod console;
 mod drain;
-pub(super) mod fault;
+pub(super) mod network_faults;
 pub(super) mod node;
-pub(super) mod retire;
+pub(super) mod retire_zone;
 pub(super) mod upgrade;

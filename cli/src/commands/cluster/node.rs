@@ -4,7 +4,7 @@ use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
 
-use super::{await_replication, drain, retire};
+use super::{await_replication, drain, retire_zone};
 use crate::app::App;
 use crate::args::{NodeCommand, ZoneCommand};
 use crate::commands::confirm;
@@ -12,7 +12,7 @@ use crate::commands::control::topology::fetch_topology;
 use crate::commands::control::{self, ResendPolicy};
 use crate::commands::status::replica_health;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::human;
+use crate::human_format;
 
 pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> CommandResult {
     let admin = control::connect(app).await?;
@@ -135,7 +135,7 @@ async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> CommandResult
 pub(crate) async fn run_zone(app: &mut App<'_>, command: ZoneCommand) -> CommandResult {
     let admin = app.client().await?.admin();
     let (name, line) = match command {
-        ZoneCommand::Retire(args) => return Box::pin(retire::run(app, &admin, args)).await,
+        ZoneCommand::Retire(args) => return Box::pin(retire_zone::run(app, &admin, args)).await,
         ZoneCommand::Add { name, witness } => {
             let request = wire::ZoneAddRequest { name: name.clone() };
             let response = control::change(&admin, ResendPolicy::Safe, |node| {
@@ -223,7 +223,7 @@ async fn list(app: &mut App<'_>, admin: &Admin) -> CommandResult {
         })
         .collect();
     let header = ["zone", "node", "address", "state", "replicas"];
-    app.out.line(&human::table(header, &rows))?;
+    app.out.line(&human_format::table(header, &rows))?;
     if topology.moving > 0 {
         let moving = topology.moving;
         app.out

@@ -4,7 +4,7 @@
 //! `catalog_survey` finds the nodes that are in the majority, and `topology` reads the cluster
 //! topology from them.
 
-pub(super) mod survey;
+pub(super) mod catalog_survey;
 pub(crate) mod topology;
 
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::app::App;
 use crate::exit::Failure;
 use crate::settings::ConnectionSettings;
-use survey::CatalogSurvey;
+use catalog_survey::CatalogSurvey;
 use topology::fetch_topology_with;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

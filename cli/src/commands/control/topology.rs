@@ -4,7 +4,7 @@
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error, NodeAdmin};
 
-use super::survey::CatalogSurvey;
+use super::catalog_survey::CatalogSurvey;
 
 pub(crate) async fn fetch_topology(admin: &Admin) -> Result<wire::TopologyResponse, Error> {
     fetch_topology_with(&CatalogSurvey::take(admin).await, admin).await

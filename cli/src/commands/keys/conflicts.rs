@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::app::{App, CommandSession};
 use crate::args::ConflictsArgs;
 use crate::exit::{CommandResult, CommandStatus};
-use crate::{human, json};
+use crate::{human_format, json};
 
 pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> CommandResult {
     let session = CommandSession::from_settings(&app.settings)?;
@@ -37,7 +37,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> CommandResult
         let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
         let line = format!(
             "{} with conflicting values in keyspace {keyspace}",
-            human::keys(count)
+            human_format::keys(count)
         );
         app.out.hint(&line);
     }
@@ -52,10 +52,10 @@ fn show(app: &mut App<'_>, versions: &Versions) -> std::io::Result<()> {
     }
     let line = format!(
         "{}\t{} siblings\t{}\t{} ago",
-        human::escaped(&versions.key),
+        human_format::escaped(&versions.key),
         versions.siblings.len(),
         zones.join(", "),
-        human::age(age),
+        human_format::age(age),
     );
     app.out.line(&line)
 }

@@ -11,8 +11,8 @@ use crate::app::{App, CommandSession, optional_bytes};
 use crate::args::DeleteArgs;
 use crate::commands::confirm;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::human;
-use crate::out::OutputStreams;
+use crate::human_format;
+use crate::output_streams::OutputStreams;
 
 const PAGE_KEYS: u32 = 1000;
 const IN_FLIGHT: usize = 256;
@@ -30,7 +30,7 @@ pub(in crate::commands) async fn run(app: &mut App<'_>, args: &DeleteArgs) -> Co
     if !args.yes {
         let count = confirm::describe_key_count(&client, prefix.clone()).await;
         let scope = match &args.prefix {
-            Some(_) => format!(" with the prefix {:?}", human::text(&prefix)),
+            Some(_) => format!(" with the prefix {:?}", human_format::text(&prefix)),
             None => String::new(),
         };
         let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
@@ -100,7 +100,7 @@ impl DeleteStats {
         if out.json {
             out.object(&json!({"deleted": deleted, "failed": failed}))?;
         } else {
-            out.line(&format!("deleted {}", human::keys(deleted)))?;
+            out.line(&format!("deleted {}", human_format::keys(deleted)))?;
         }
         if failed > 0 || !is_complete {
             return Err(Failure::some_failed());

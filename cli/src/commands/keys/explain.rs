@@ -6,14 +6,14 @@ use meridian_client::{Entry, ReadLevel, ReadOptions};
 use crate::app::App;
 use crate::args::KeyArgs;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human, json};
+use crate::{human_format, json};
 
 pub(crate) async fn run(app: &mut App<'_>, key: KeyArgs) -> CommandResult {
     let entry = read_all_versions(app, &key).await?;
     if app.out.json {
         app.out.object(&json::versions(&entry))?;
     } else {
-        app.out.line(&human::explanation(&entry))?;
+        app.out.line(&human_format::explanation(&entry))?;
     }
     Ok(if entry.found {
         CommandStatus::Success

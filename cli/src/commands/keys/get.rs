@@ -11,8 +11,8 @@ use meridian_client::Entry;
 use crate::app::{App, CommandSession};
 use crate::args::GetArgs;
 use crate::exit::{CommandResult, CommandStatus};
-use crate::out::OutputStreams;
-use crate::{human, json};
+use crate::output_streams::OutputStreams;
+use crate::{human_format, json};
 
 pub(crate) async fn run(app: &mut App<'_>, args: GetArgs) -> CommandResult {
     let key = args.key.bytes()?;
@@ -47,9 +47,9 @@ fn show(
         return out.bytes(value);
     }
     // A value that was stored from a file already ends with a newline; do not print a second one.
-    let printable = text.map_or_else(|| human::text(value), str::to_owned);
+    let printable = text.map_or_else(|| human_format::text(value), str::to_owned);
     let printable = printable.strip_suffix('\n').unwrap_or(&printable);
-    out.result(printable, &human::origin(entry))
+    out.result(printable, &human_format::origin(entry))
 }
 
 /// Explains why the key has no single value: it is absent or in conflict.
@@ -59,7 +59,7 @@ fn explain_no_value(
     raw: bool,
     keyspace: Option<&str>,
 ) -> io::Result<()> {
-    let explanation = human::versions(entry);
+    let explanation = human_format::versions(entry);
     if out.is_terminal && !raw {
         out.line(&explanation)?;
     } else {

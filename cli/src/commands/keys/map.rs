@@ -8,7 +8,7 @@ use meridian_client::{Fields, FieldsChanged, Intent, Map, ReadLevel, WriteOption
 use crate::app::{App, CommandSession};
 use crate::args::{KeyArgs, MapCommand, MapWriteArgs};
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human, json};
+use crate::{human_format, json};
 
 pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> CommandResult {
     match command {
@@ -32,13 +32,13 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> CommandResult
                 write,
             )
             .await?;
-            print_write_result(app, &changed, &human::written(&changed.written))
+            print_write_result(app, &changed, &human_format::written(&changed.written))
         }
         MapCommand::Delete { key, fields, write } => {
             let fields = fields.iter().map(|name| name.as_bytes());
             let fields = fields.fold(Fields::new(), Fields::delete);
             let changed = write_fields(app, &key, fields, Intent::Blind, write).await?;
-            print_write_result(app, &changed, &human::written(&changed.written))
+            print_write_result(app, &changed, &human_format::written(&changed.written))
         }
         MapCommand::Add {
             key,
@@ -151,11 +151,15 @@ fn print_fields(app: &mut App<'_>, map: &Map, is_single_field: bool) -> std::io:
         Some(value) if std::str::from_utf8(value).is_err() && !app.out.is_terminal => {
             app.out.bytes(value)?;
         }
-        Some(value) => app.out.line(&human::text(value))?,
+        Some(value) => app.out.line(&human_format::text(value))?,
         None => print_lines(
             app,
             map.fields.iter().map(|(name, value)| {
-                format!("{}\t{}", human::escaped(name), human::escaped(value))
+                format!(
+                    "{}\t{}",
+                    human_format::escaped(name),
+                    human_format::escaped(value)
+                )
             }),
         )?,
     }
@@ -169,7 +173,10 @@ fn print_fields(app: &mut App<'_>, map: &Map, is_single_field: bool) -> std::io:
 
 fn lww_loser_lines(map: &Map) -> impl Iterator<Item = String> {
     map.lost.iter().map(|lost| {
-        let (name, value) = (human::escaped(&lost.name), human::escaped(&lost.value));
+        let (name, value) = (
+            human_format::escaped(&lost.name),
+            human_format::escaped(&lost.value),
+        );
         format!(
             "{name}\t{value}\t{}\t{}",
             lost.zone,

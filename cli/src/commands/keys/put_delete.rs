@@ -10,7 +10,7 @@ use super::delete_many;
 use crate::app::{App, CommandSession, arg_bytes, parse_key};
 use crate::args::{DeleteArgs, PutArgs, WriteArgs};
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human, json};
+use crate::{human_format, json};
 
 /// Maximum number of bytes to read from standard input or a file. Nodes accept no larger message.
 /// Below this limit, the node itself reports a value that is too large.
@@ -62,7 +62,7 @@ fn print_receipt(app: &mut App<'_>, written: &Written, session: &CommandSession)
     if app.out.json {
         app.out.object(&json::written(written))?;
     } else {
-        app.out.line(&human::written(written))?;
+        app.out.line(&human_format::written(written))?;
     }
     Ok(CommandStatus::Success)
 }

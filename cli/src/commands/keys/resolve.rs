@@ -21,7 +21,7 @@ use crate::app::{App, CommandSession, parse_key};
 use crate::args::ResolveArgs;
 use crate::commands::process_tree;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human, json};
+use crate::{human_format, json};
 
 /// Maximum number of failed keys that `kv resolve --all` prints. Further failures are only counted.
 const FAILURES_PRINTED_MAX: u64 = 20;
@@ -63,7 +63,7 @@ async fn resolve_one(app: &mut App<'_>, key: Bytes, strategy: &ResolveStrategy) 
     let client = app.client().await?;
     let versions = client.every_version(key, &options).await?;
     if versions.siblings.is_empty() {
-        app.out.hint(&human::versions(&versions));
+        app.out.hint(&human_format::versions(&versions));
         return Ok(CommandStatus::NotFound);
     }
     if !versions.in_conflict() {
@@ -111,15 +111,19 @@ async fn resolve_all(app: &mut App<'_>, strategy: &ResolveStrategy, jobs: usize)
             (key, Err(failure)) => {
                 failed += 1;
                 if failed <= FAILURES_PRINTED_MAX {
-                    app.out
-                        .note(&format!("could not resolve key {}", human::text(&key)));
+                    app.out.note(&format!(
+                        "could not resolve key {}",
+                        human_format::text(&key)
+                    ));
                     app.out.failure(&failure);
                 }
             }
         }
     }
-    app.out
-        .hint(&format!("{} resolved, {failed} failed", human::keys(done)));
+    app.out.hint(&format!(
+        "{} resolved, {failed} failed",
+        human_format::keys(done)
+    ));
     if failed == 0 {
         Ok(CommandStatus::Success)
     } else {
@@ -131,7 +135,7 @@ fn show(app: &mut App<'_>, written: &Written) -> io::Result<()> {
     if app.out.json {
         app.out.object(&json::written(written))
     } else {
-        app.out.line(&human::written(written))
+        app.out.line(&human_format::written(written))
     }
 }
 

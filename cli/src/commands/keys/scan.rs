@@ -7,7 +7,7 @@ use meridian_client::{ScanQuery, Versions};
 use crate::app::{App, CommandSession};
 use crate::args::ScanArgs;
 use crate::exit::{CommandResult, CommandStatus};
-use crate::{human, json};
+use crate::{human_format, json};
 
 const PAGE_KEYS: u32 = 1000;
 
@@ -44,8 +44,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
             let line = match (app.out.json, args.keys_only) {
                 (true, true) => json::key_only(&entry).to_string(),
                 (true, false) => json::entry(&entry).to_string(),
-                (false, true) => human::escaped(&entry.key),
-                (false, false) => human::entry(&entry),
+                (false, true) => human_format::escaped(&entry.key),
+                (false, false) => human_format::entry(&entry),
             };
             lines.extend_from_slice(line.as_bytes());
             lines.push(b'\n');
@@ -64,7 +64,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
         app.out.hint(&format!(
             "found {} with conflicting values (each such key is {marking}). List conflicts with `kv conflicts`, and merge \
              them with `kv resolve --all --with COMMAND`",
-            human::keys(in_conflict)
+            human_format::keys(in_conflict)
         ));
     }
     Ok(CommandStatus::Success)

@@ -13,8 +13,8 @@ use crate::args::WatchArgs;
 use crate::commands::broken_pipe;
 use crate::commands::signals::SignalListener;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::out::OutputStreams;
-use crate::{human, json};
+use crate::output_streams::OutputStreams;
+use crate::{human_format, json};
 
 /// Delay between attempts to reconnect to an unavailable zone.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -94,7 +94,7 @@ impl WatchPrinter {
                     if !std::mem::replace(&mut self.is_interrupted, true) {
                         out.hint(&format!(
                             "the watch is interrupted and will keep retrying: {}",
-                            human::error(&error)
+                            human_format::error(&error)
                         ));
                     }
                 }
@@ -156,6 +156,6 @@ fn format_event(event: &WatchEvent, out: &OutputStreams) -> String {
     if out.json {
         json::event(event).to_string()
     } else {
-        human::event(event, !out.is_terminal)
+        human_format::event(event, !out.is_terminal)
     }
 }

@@ -10,7 +10,7 @@ use meridian_client::{Admin, Error};
 use super::alter_warnings;
 use crate::app::App;
 use crate::args::AlterArgs;
-use crate::commands::control::survey::CatalogSurvey;
+use crate::commands::control::catalog_survey::CatalogSurvey;
 use crate::commands::control::{self, CatalogPoller, LaggingNodes, ResendPolicy};
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::json;

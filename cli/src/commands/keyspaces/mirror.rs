@@ -6,13 +6,15 @@ use meridian_client::proto::admin::v1 as wire;
 use crate::app::App;
 use crate::args::MirrorCommand;
 use crate::exit::{CommandResult, CommandStatus};
-use crate::{human, json};
+use crate::{human_format, json};
 
 pub(crate) async fn run(app: &mut App<'_>, command: MirrorCommand) -> CommandResult {
     let (keyspace, now) = match command {
         MirrorCommand::Status { keyspace } => (keyspace, false),
         MirrorCommand::Now { keyspace } => (keyspace, true),
-        MirrorCommand::Promote(args) => return Box::pin(super::promote::promote(app, args)).await,
+        MirrorCommand::Promote(args) => {
+            return Box::pin(super::promote_mirror::promote(app, args)).await;
+        }
     };
     let admin = app.client().await?.admin();
     let request = wire::MirrorRequest {
@@ -29,7 +31,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: MirrorCommand) -> CommandRes
         if app.out.json {
             app.out.object(&json::mirror(&keyspace, &mirrors, zone))?;
         } else {
-            app.out.line(&human::mirror(&keyspace, zone))?;
+            app.out.line(&human_format::mirror(&keyspace, zone))?;
         }
     }
     Ok(CommandStatus::Success)

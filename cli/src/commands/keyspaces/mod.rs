@@ -7,7 +7,7 @@
 mod alter;
 mod alter_warnings;
 pub(super) mod mirror;
-pub(super) mod promote;
+pub(super) mod promote_mirror;
 
 use std::time::{Duration, Instant};
 
@@ -16,12 +16,12 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, ErrorKind};
 
 use super::confirm;
-use super::control::survey::CatalogSurvey;
+use super::control::catalog_survey::CatalogSurvey;
 use super::control::{self, ResendPolicy};
 use crate::app::App;
 use crate::args::{AlterArgs, ConfirmArgs, KeyspaceCommand, PolicyArgs};
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human, json};
+use crate::{human_format, json};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -185,7 +185,7 @@ pub(super) fn show(app: &mut App<'_>, keyspaces: &[wire::Keyspace]) -> std::io::
             ]
         })
         .collect();
-    app.out.line(&human::table(
+    app.out.line(&human_format::table(
         ["keyspace", "mode", "shards", "options"],
         &rows,
     ))
@@ -219,8 +219,9 @@ pub(crate) async fn failover(
 /// flags. If a policy change is in progress, appends its progress.
 fn format_options(keyspace: &wire::Keyspace) -> String {
     let policy = keyspace.policy.clone().unwrap_or_default();
-    let duration = human::duration;
-    let read_level = Some(human::read_level(&policy)).filter(|level| level != "linearizable");
+    let duration = human_format::duration;
+    let read_level =
+        Some(human_format::read_level(&policy)).filter(|level| level != "linearizable");
     let conflicts = Some(policy.conflicts.clone()).filter(|name| name != "siblings");
     let flags = [
         ("zones", policy.zones.join(",")),

@@ -1,6 +1,6 @@
 //! `kv lag`: reports the replication backlog from each zone to each other zone.
 
-mod backlog;
+mod catch_up_tracker;
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,8 @@ use super::zone_query::{self, POLL_INTERVAL, ZoneQueryError, ZoneQueryResult};
 use crate::app::App;
 use crate::args::ReplicationWaitArgs;
 use crate::exit::{CommandResult, Failure};
-use crate::{human, json};
-use backlog::CatchUpTracker;
+use crate::{human_format, json};
+use catch_up_tracker::CatchUpTracker;
 
 pub(crate) async fn run(app: &mut App<'_>, args: ReplicationWaitArgs) -> CommandResult {
     let admin = app.client().await?.admin();
@@ -138,7 +138,7 @@ fn show(app: &mut App<'_>, rows: &[wire::LagRow]) -> std::io::Result<()> {
         })
         .collect();
     let header = ["from", "to", "keyspace", "lag", "entries", "bytes"];
-    app.out.line(&human::table(header, &cells))
+    app.out.line(&human_format::table(header, &cells))
 }
 
 #[cfg(test)]

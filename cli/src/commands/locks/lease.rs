@@ -10,7 +10,7 @@ use meridian_client::{LeaseOptions, LeaseRef, LeaseShown};
 use crate::app::{App, arg_bytes};
 use crate::args::{LeaseAcquireArgs, LeaseCommand};
 use crate::exit::{CommandResult, CommandStatus};
-use crate::{human, json};
+use crate::{human_format, json};
 
 pub(crate) async fn run(app: &mut App<'_>, command: LeaseCommand) -> CommandResult {
     let client = app.client().await?;
@@ -60,7 +60,7 @@ fn print(
     if app.out.json {
         app.out.object(&json::lease(lease, ttl, acquired_at_ms))?;
     } else {
-        let name = human::text(&lease.name);
+        let name = human_format::text(&lease.name);
         let ttl = humantime::format_duration(ttl);
         let lease = format!("{name}:{}", lease.token);
         app.out.result(&lease, &format!("   TTL {ttl}"))?;

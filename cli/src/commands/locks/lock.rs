@@ -24,7 +24,7 @@ use crate::args::LockArgs;
 use crate::commands::process_tree::ProcessTree;
 use crate::commands::signals::SignalListener;
 use crate::exit::{self, CommandResult, CommandStatus, Failure, SIGNALLED};
-use crate::human;
+use crate::human_format;
 
 /// The exit codes that shells use for a command that was not found (127) or cannot be executed
 /// (126).
@@ -62,7 +62,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: LockArgs) -> CommandResult {
     }
     // The cluster may grant the lease to another client once the last tenth of its TTL has passed.
     tree.terminate(args.acquire.ttl / 10).await?;
-    let name = human::text(&name);
+    let name = human_format::text(&name);
     app.out.note(&format!(
         "error: the lease on lock {name} was lost, so the command was killed. Its work may be incomplete"
     ));
@@ -198,7 +198,7 @@ async fn release(app: &mut App<'_>, lease: Lease) {
     if let Err(error) = lease.end().await {
         app.out.hint(&format!(
             "note: the lease could not be released and will expire after its TTL: {}",
-            human::error(&error)
+            human_format::error(&error)
         ));
     }
 }

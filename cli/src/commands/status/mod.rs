@@ -5,12 +5,12 @@
 //! faults of disks, shards and clocks, and `tls_warnings` and `loopback_warnings` the configuration
 //! warnings.
 
-mod loopback_names;
-mod partitions;
-mod problems;
+mod loopback_warnings;
+mod network_partitions;
+mod node_problems;
 pub(super) mod replica_health;
 mod summary;
-mod tls;
+mod tls_warnings;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -19,13 +19,13 @@ use meridian_client::{Error, Health, NodeAdmin};
 use meridian_health_summary::HealthSummary;
 use serde_json::{Value, json};
 
-use super::cluster::{retire, upgrade};
+use super::cluster::{retire_zone, upgrade};
 use super::control;
 use crate::app::App;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human, json};
-use partitions::NodeConnectivity;
-use problems::{
+use crate::{human_format, json};
+use network_partitions::NodeConnectivity;
+use node_problems::{
     breaches_json, clock_skew_json, clock_skew_lines, degraded_json, disk_loss_json,
     keyspace_warnings, lock_waits_json, rejection_lines, rejections_json, unconnected_peers,
 };
@@ -131,14 +131,14 @@ fn node_json((node, response): &NodeStatusResult, replicas: &ReplicaHealth) -> V
             "disk_lost": disk_loss_json(status),
             "locks_wait": lock_waits_json(status),
             "unconnected_peers": unconnected_peers(status),
-            "unheard": partitions::unreachable_json(status),
-            "waiting": partitions::backlog_json(status),
+            "unheard": network_partitions::unreachable_json(status),
+            "waiting": network_partitions::backlog_json(status),
             "differences": status.differences,
             "refused": rejections_json(status),
             "disk": status.disk,
             "damaged_records": status.damaged_records,
             "clocks_apart": clock_skew_json(status),
-            "only_here": loopback_names::to_json(status),
+            "only_here": loopback_warnings::to_json(status),
             "tls": status.tls,
             "certificate_ends_ms": status.certificate_ends_ms,
             "certificate_trouble": status.certificate_trouble,
@@ -181,11 +181,11 @@ fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) ->
         .map(|keyspace| {
             let (name, mode, shards) = (&keyspace.name, &keyspace.mode, keyspace.shards);
             let policy = keyspace.policy.clone().unwrap_or_default();
-            let read_level = match human::read_level(&policy) {
+            let read_level = match human_format::read_level(&policy) {
                 level if level == "linearizable" => String::new(),
                 level => format!(", read level {level}"),
             };
-            let shards = human::pluralize(shards, "shard", "shards");
+            let shards = human_format::pluralize(shards, "shard", "shards");
             format!("  {name} ({mode}, {shards}{read_level})")
         })
         .collect();
@@ -195,7 +195,7 @@ fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) ->
         "{}\n\ncluster {}{level}\n{}\nkeyspaces\n{}",
         summary::format_summary(&health_summary(topology, nodes)),
         topology.cluster,
-        human::table(header, &rows),
+        human_format::table(header, &rows),
         keyspaces.join("\n"),
     );
     let responses = nodes
@@ -203,19 +203,19 @@ fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) ->
         .map(|(node, response)| (node.node.as_str(), response.as_ref().ok()));
     let progress = upgrade::progress_line(responses);
     text.extend(progress.iter().flat_map(|progress| ["\n", progress]));
-    let retiring = topology.zones.iter().filter_map(retire::progress_line);
+    let retiring = topology.zones.iter().filter_map(retire_zone::progress_line);
     text.extend(retiring.flat_map(|line| ["\n".to_owned(), line]));
-    text.extend(partitions::report_lines(&contacts));
+    text.extend(network_partitions::report_lines(&contacts));
     let statuses: Vec<_> = contacts.iter().filter_map(|node| node.status).collect();
     for (node, response) in nodes {
         if let Ok(status) = response {
             text.extend(rejection_lines(&node.node, status));
-            text.extend(loopback_names::warnings(&node.node, status));
+            text.extend(loopback_warnings::warnings(&node.node, status));
         }
         text.extend(
             response
                 .iter()
-                .flat_map(|status| tls::warnings(&node.node, status, SystemTime::now())),
+                .flat_map(|status| tls_warnings::warnings(&node.node, status, SystemTime::now())),
         );
         for keyspace in response.iter().flat_map(|status| &status.keyspaces) {
             text.extend(keyspace_warnings(
@@ -253,7 +253,7 @@ fn node_row((node, response): &NodeStatusResult, contacts: &[NodeConnectivity<'_
             let (all, led, leaderless) = group_counts(status);
             let state = match (status.serving, leaderless) {
                 (false, _) => format!("not serving: {}", status.reason),
-                (true, 0) if partitions::is_partitioned(status) => {
+                (true, 0) if network_partitions::is_partitioned(status) => {
                     "serving, partitioned from all other zones".to_owned()
                 }
                 (true, 0) => "serving".to_owned(),
@@ -269,10 +269,10 @@ fn node_row((node, response): &NodeStatusResult, contacts: &[NodeConnectivity<'_
             } else {
                 format!("{led} of {all}")
             };
-            [state, leads, store, human::age(uptime)]
+            [state, leads, store, human_format::age(uptime)]
         }
         Err(_error) => {
-            let reached_by = partitions::node_in_contact_with(contacts, &node.node);
+            let reached_by = network_partitions::node_in_contact_with(contacts, &node.node);
             let state = reached_by.map_or_else(
                 || "unreachable (down or partitioned)".to_owned(),
                 |other| format!("unreachable from this client, but node {other} can reach it"),
@@ -337,8 +337,8 @@ pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
                 "health": health.replace(' ', "_"),
                 "reason": reason,
                 "missing": replicas.missing_on(&node.node),
-                "unheard": status.map(partitions::unreachable_json),
-                "only_here": status.map(loopback_names::to_json),
+                "unheard": status.map(network_partitions::unreachable_json),
+                "only_here": status.map(loopback_warnings::to_json),
             }))?;
         } else {
             let (zone, name, addr) = (&node.zone, &node.node, &node.addr);
@@ -359,14 +359,14 @@ pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
         node: &node.node,
         status: status_of(response),
     });
-    for line in partitions::report_lines(&contacts.collect::<Vec<_>>()) {
+    for line in network_partitions::report_lines(&contacts.collect::<Vec<_>>()) {
         app.out.hint(line.trim_start());
     }
     for (node, response) in &results {
         let status = status_of(response);
         for line in status
             .iter()
-            .flat_map(|status| loopback_names::warnings(&node.node, status))
+            .flat_map(|status| loopback_warnings::warnings(&node.node, status))
         {
             app.out.hint(line.trim_start());
         }

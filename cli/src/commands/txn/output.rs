@@ -6,8 +6,8 @@ use meridian_client::{ActionOutcome, Committed, Entry, TransactionOutcome};
 use serde_json::{Value, json};
 
 use super::execute::StepResult;
-use crate::out::OutputStreams;
-use crate::{human, json};
+use crate::output_streams::OutputStreams;
+use crate::{human_format, json};
 
 /// Prints the result of one operation of a transaction script.
 pub(super) fn print_step(out: &mut OutputStreams, result: &StepResult) -> io::Result<()> {
@@ -19,7 +19,7 @@ pub(super) fn print_step(out: &mut OutputStreams, result: &StepResult) -> io::Re
                 if out.json {
                     format!("{}\n", json::entry(entry))
                 } else {
-                    format!("{}\n", human::entry(entry))
+                    format!("{}\n", human_format::entry(entry))
                 }
             });
             let lines: String = lines.collect();
@@ -33,8 +33,8 @@ pub(super) fn print_step(out: &mut OutputStreams, result: &StepResult) -> io::Re
 /// output has one result per read, in order.
 fn print_entry(out: &mut OutputStreams, entry: &Entry) -> io::Result<()> {
     match entry.value() {
-        Some(value) => out.result(&human::text(value), &human::origin(entry)),
-        None => out.line(&human::versions(entry)),
+        Some(value) => out.result(&human_format::text(value), &human_format::origin(entry)),
+        None => out.line(&human_format::versions(entry)),
     }
 }
 
@@ -137,11 +137,11 @@ fn print_action(out: &mut OutputStreams, result: &ActionOutcome) -> io::Result<(
     match result {
         ActionOutcome::Got(versions) => print_entry(out, &versions.clone().into()),
         ActionOutcome::Written { key, receipt } if receipt.dot.is_empty() => {
-            out.line(&format!("{}: written", human::text(key)))
+            out.line(&format!("{}: written", human_format::text(key)))
         }
         ActionOutcome::Written { key, receipt } => out.line(&format!(
             "{}: written   [{}]",
-            human::text(key),
+            human_format::text(key),
             receipt.dot
         )),
     }

@@ -10,10 +10,10 @@ use meridian_client::{Admin, Error, NodeAdmin};
 use serde_json::json;
 
 use super::change;
-use super::file_format::{ExportedRole, UsersFile};
+use super::export_format::{ExportedRole, UsersFile};
 use crate::app::App;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::human;
+use crate::human_format;
 
 async fn fetch_export(admin: &Admin) -> Result<UsersFile, Error> {
     let call = |node: NodeAdmin| async move { node.user_export(wire::UserExportRequest {}).await };
@@ -46,8 +46,8 @@ pub(super) async fn export(app: &mut App<'_>, admin: &Admin, file: Option<&Path>
 fn format_counts(users: usize, roles: usize) -> String {
     format!(
         "{} and {}",
-        human::pluralize(users, "user", "users"),
-        human::pluralize(roles, "role", "roles")
+        human_format::pluralize(users, "user", "users"),
+        human_format::pluralize(roles, "role", "roles")
     )
 }
 

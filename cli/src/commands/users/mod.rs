@@ -1,6 +1,6 @@
 //! `kv user` and `kv whoami`: manage users and inspect their permissions.
 
-mod file_format;
+mod export_format;
 mod import_export;
 mod output;
 pub(crate) mod roles;
@@ -14,7 +14,7 @@ use super::confirm;
 use crate::app::{App, arg_bytes};
 use crate::args::UserCommand;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human, password};
+use crate::{human_format, password};
 use output::{describe_grants, grant_json, print_change};
 
 /// Sends a change of users or roles to the Raft group that stores the cluster metadata. The
@@ -245,7 +245,7 @@ async fn list_users(app: &mut App<'_>, admin: &Admin) -> CommandResult {
         return Ok(CommandStatus::Success);
     }
     let header = ["user", "roles", "password", "certificates"];
-    app.out.line(&human::table(header, &rows))?;
+    app.out.line(&human_format::table(header, &rows))?;
     Ok(CommandStatus::Success)
 }
 

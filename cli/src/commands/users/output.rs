@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use crate::app::App;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human, json};
+use crate::{human_format, json};
 
 /// Prints the result of a user or role change. Returns an "incomplete" failure if some nodes have
 /// not confirmed that they enforce the change.
@@ -39,7 +39,7 @@ fn describe_scope(grant: &wire::Grant) -> String {
         (true, _) => "everything".to_owned(),
         (false, true) => format!("keyspace {}", on.keyspace),
         (false, false) => {
-            let prefix = human::escaped(&on.prefix);
+            let prefix = human_format::escaped(&on.prefix);
             format!("keyspace {}, keys with prefix {prefix}", on.keyspace)
         }
     }

@@ -10,7 +10,7 @@ use crate::app::{App, optional_bytes};
 use crate::args::{GrantArgs, GrantScopeArgs, RoleCommand};
 use crate::commands::confirm;
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::human;
+use crate::human_format;
 
 pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> CommandResult {
     let admin = app.client().await?.admin();
@@ -109,6 +109,6 @@ async fn list_roles(app: &mut App<'_>, admin: &Admin) -> CommandResult {
         .map(|role| [role.name.clone(), describe_grants(&role.grants)])
         .collect();
     app.out
-        .line(&human::table(["role", "permissions"], &rows))?;
+        .line(&human_format::table(["role", "permissions"], &rows))?;
     Ok(CommandStatus::Success)
 }

@@ -4,8 +4,8 @@
 use std::io;
 
 use super::decode::TextReader;
-use super::entry::{EntrySink, ParsedEntry, RecordParseError};
 use super::lines::LineReader;
+use super::parsed_entry::{EntrySink, ParsedEntry, RecordParseError};
 use crate::transfer::records::Record;
 
 const ODD_LINE_COUNT: &str = "the last key has no value: the file is read as alternating key and value lines (`--format turns`), but it has an \

@@ -6,8 +6,8 @@
 
 use std::io::{self, BufRead};
 
-use super::entry::RECORD_BYTES_MAX;
 use super::lines::LineReader;
+use super::parsed_entry::RECORD_BYTES_MAX;
 
 /// The syntax of a delimited file: its delimiter and whether it uses quoting.
 ///

@@ -5,13 +5,13 @@ use std::io;
 
 use super::alternating_lines;
 use super::decode::TextReader;
-use super::entry::EntrySink;
 use super::export_tsv;
 use super::field_mapping::Rules;
 use super::json::{self, Json};
 use super::lines::LineReader;
 use super::options::{SourceError, SourceOptions};
-use super::rewindable::RewindableInput;
+use super::parsed_entry::EntrySink;
+use super::rewindable_input::RewindableInput;
 use super::table::{self, Table};
 use crate::args::{ImportFormat, ParseArgs};
 

@@ -4,7 +4,7 @@
 use std::time::SystemTime;
 
 use super::ambiguity::Ambiguity;
-use super::content::FieldContent;
+use super::field_content::FieldContent;
 use crate::args::TtlUnit;
 use crate::json::millis;
 use crate::parse::utc_offset_ms;

@@ -10,11 +10,11 @@ use std::io;
 
 use super::byte_stats::END_OF_EXPORT;
 use super::decode::TextReader;
-use super::entry::{EntrySink, ParsedEntry, RecordParseError};
 use super::escapes::unescape;
 use super::header_row::HeaderDetector;
 use super::lines::LineReader;
 use super::magic_bytes::describe_unsupported_text;
+use super::parsed_entry::{EntrySink, ParsedEntry, RecordParseError};
 use crate::transfer::records::Record;
 
 /// Parses a TSV file from `kv export` that ends with its end marker (`END_OF_EXPORT`), and passes

@@ -1,7 +1,7 @@
 //! Maps the fields of a record to roles according to the command-line options: which fields are the
 //! key and the value, and which are ignored.
 
-use super::dialect::{ExporterDialect, FieldRole, common_role};
+use super::exporter_dialect::{ExporterDialect, FieldRole, common_role};
 use crate::args::{Base64Fields, Nulls, ParseArgs, TtlUnit};
 
 /// The command-line options that control how the fields of a record are interpreted.

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead};
 
-use super::entry::RECORD_BYTES_MAX;
+use super::parsed_entry::RECORD_BYTES_MAX;
 
 /// A line reader that tracks the line number.
 pub(super) struct LineReader<R> {

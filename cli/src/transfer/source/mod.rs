@@ -13,7 +13,7 @@
 //!
 //! Invariant: a file that is ambiguous or cannot be parsed is rejected entirely, and the error
 //! names the option that resolves the problem (`ambiguity`). Those options are then tried, and the
-//! ones that work are proposed to the user (`suggest`).
+//! ones that work are proposed to the user (`option_search`).
 //!
 //! If a stream is too long to buffer, these checks apply to its beginning, and the rest is checked
 //! as it arrives.
@@ -21,28 +21,28 @@
 mod alternating_lines;
 mod ambiguity;
 mod byte_stats;
-mod content;
 mod csv;
 mod decode;
 mod detect_format;
-mod dialect;
-mod duplicates;
+mod duplicate_detector;
 mod encoding;
-mod entry;
 mod escapes;
 mod expiry;
 mod export_tsv;
+mod exporter_dialect;
+mod field_content;
 mod field_mapping;
 mod header_row;
 mod input;
 mod json;
 mod lines;
 mod magic_bytes;
-mod map;
+mod map_fields;
+mod option_search;
 mod options;
+mod parsed_entry;
 mod record_builder;
-mod rewindable;
-mod suggest;
+mod rewindable_input;
 mod table;
 mod validate;
 
@@ -58,13 +58,13 @@ use crate::exit::Failure;
 
 pub(super) use byte_stats::END_OF_EXPORT;
 pub(super) use detect_format::DetectedFormat;
-pub(super) use entry::{ParsedEntry, RecordParseError};
 pub(super) use export_tsv::AmbiguityDetector;
 use input::RawInput;
+pub(super) use option_search::OptionProposal;
 use options::SourceError;
 pub(super) use options::SourceOptions;
-use rewindable::RewindableInput;
-pub(super) use suggest::OptionProposal;
+pub(super) use parsed_entry::{ParsedEntry, RecordParseError};
+use rewindable_input::RewindableInput;
 pub(super) use validate::ValidationSummary;
 
 /// Maximum number of records that are parsed ahead of the import. Each may be as large as the
@@ -97,13 +97,13 @@ impl RejectedImportSource {
 
     pub(super) async fn with_proposals(
         self,
-        resolve_options: impl suggest::OptionResolver + Send + 'static,
+        resolve_options: impl option_search::OptionResolver + Send + 'static,
     ) -> (Failure, Vec<OptionProposal>) {
         let Some((input, suggestions)) = self.suggestions else {
             return (self.failure, Vec::new());
         };
         let task = tokio::task::spawn_blocking(move || {
-            suggest::find_proposals(&input, suggestions, &resolve_options)
+            option_search::find_proposals(&input, suggestions, &resolve_options)
         });
         (self.failure, task.await.unwrap_or_default())
     }
@@ -117,7 +117,7 @@ impl ImportSource {
     ) -> Result<Self, RejectedImportSource> {
         let file = path.to_owned();
         let task = tokio::task::spawn_blocking(move || {
-            let input = rewindable::open_input(&file, &options);
+            let input = rewindable_input::open_input(&file, &options);
             let input = input.map_err(|rejection| {
                 RejectedImportSource::without_suggestions(rejection.to_failure(&file))
             })?;
@@ -195,6 +195,6 @@ impl EntryReceiver {
 }
 
 #[cfg(test)]
-mod suggest_tests;
+mod option_search_tests;
 #[cfg(test)]
 mod tests;

@@ -11,10 +11,10 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 
 use super::ambiguity::Ambiguity;
-use super::content::{FieldContent, minify_json};
-use super::dialect::{ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES};
+use super::exporter_dialect::{ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES};
+use super::field_content::{FieldContent, minify_json};
 use super::field_mapping::Rules;
-use super::{expiry, map};
+use super::{expiry, map_fields};
 use crate::args::{Base64Fields, Nulls, TtlUnit};
 use crate::transfer::records::Record;
 
@@ -127,9 +127,9 @@ impl<'a> RecordBuilder<'a> {
             None => return Err("the record has no key".into()),
         };
         let fields = match &self.value {
-            Some((FieldContent::Nested(json), is_base64)) if self.is_map() => {
-                Some(map::parse_fields(json, *is_base64 || value_is_base64)?)
-            }
+            Some((FieldContent::Nested(json), is_base64)) if self.is_map() => Some(
+                map_fields::parse_fields(json, *is_base64 || value_is_base64)?,
+            ),
             Some(_) | None => None,
         };
         let value = match &self.value {

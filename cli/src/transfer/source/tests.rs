@@ -7,7 +7,8 @@ async fn read(content: &[u8], options: SourceOptions) -> Result<Vec<String>, Str
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), content).unwrap();
     let result = ImportSource::open(file.path(), options).await;
-    let source = result.map_err(|rejected| crate::human::failure(&rejected.failure).unwrap())?;
+    let source =
+        result.map_err(|rejected| crate::human_format::failure(&rejected.failure).unwrap())?;
     let mut entries = source.entries().unwrap();
     let mut found = Vec::new();
     while let Some(entry) = entries.next().await.unwrap() {

@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 
 use super::ambiguity::Ambiguity;
 use super::detect_format::DetectedFormat;
-use super::duplicates::DuplicateDetector;
-use super::entry::{ParsedEntry, RecordParseError};
+use super::duplicate_detector::DuplicateDetector;
 use super::input::is_end_of_buffer;
 use super::options::{SourceError, SourceOptions};
-use super::rewindable::RewindableInput;
+use super::parsed_entry::{ParsedEntry, RecordParseError};
+use super::rewindable_input::RewindableInput;
 use crate::transfer::records::Record;
 
 /// Maximum number of records that validation keeps, so that the user can preview what an import

@@ -2,7 +2,7 @@
 
 mod captured_output;
 mod safeguards;
-mod streams;
+mod streaming_commands;
 mod terminal;
 
 use std::process::Output;

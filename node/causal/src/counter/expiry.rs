@@ -18,7 +18,7 @@
 use crate::counter::lifetime::{CounterLifetime, ExpiryByActor};
 use crate::counter::parse_integer;
 use crate::resolve_write::is_non_integer;
-use crate::version::NEVER_MS;
+use crate::version_grouping::NEVER_MS;
 use crate::{CausalContext, Content, CounterState, Dot, Hlc, Sibling, SiblingSet};
 
 /// The id and the times of a write, which are needed to update a counter's start time and expiry

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use crate::codec::{CanonicalReader, DecodeError, put_incarnation, put_len, put_varint};
 use crate::counter::read_next_actor;
-use crate::version::NEVER_MS;
+use crate::version_grouping::NEVER_MS;
 use crate::{Dot, Incarnation};
 
 /// The most recent expiry that one writer (actor) has set on a counter.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{FieldVersion, Map};
-use crate::version::{GroupedVersion, SiblingDedup};
+use crate::version_grouping::{GroupedVersion, SiblingDedup};
 use crate::{CausalContext, Content, Dot, Sibling, SiblingSet, SubkeyKind, VersionVector};
 
 impl SiblingSet {

@@ -6,7 +6,7 @@ use meridian_causal::{
 };
 use proptest::prelude::*;
 
-use crate::laws::{any_set, context, dot, sibling};
+use crate::merge_laws::{any_set, context, dot, sibling};
 
 fn bytes(set: &SiblingSet) -> Vec<u8> {
     let mut bytes = Vec::new();

@@ -204,7 +204,7 @@ impl ExpirySimulation {
             ExpiryAction::Wait(ms) => self.now_ms += ms,
             ExpiryAction::Add(zone, ttl_ms) => drop(self.write(zone, &Content::Add(1), ttl_ms)),
             ExpiryAction::SetTtl(zone, ttl_ms) => {
-                drop(self.write(zone, &Content::SetExpiry, ttl_ms))
+                self.write(zone, &Content::SetExpiry, ttl_ms);
             }
             ExpiryAction::CountRequest(zone) => {
                 self.tick(zone);

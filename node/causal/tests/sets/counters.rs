@@ -221,7 +221,7 @@ impl CounterSimulation {
             CounterAction::Delete(zone) => self.write(zone, &Content::Tombstone, 0),
             CounterAction::SetExpiry(zone) => self.write(zone, &Content::SetExpiry, 0),
             CounterAction::Deliver(from, to, actor) if from != to => {
-                drop(self.deliver(from, to, actor))
+                self.deliver(from, to, actor);
             }
             CounterAction::Join(from, to) if from != to => self.join(from, to),
             CounterAction::Rollback(zone) => self.roll_back(zone),

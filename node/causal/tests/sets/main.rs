@@ -9,10 +9,10 @@ mod counter_expiry;
 #[cfg(test)]
 mod counters;
 #[cfg(test)]
-mod laws;
+mod merge_laws;
+#[cfg(test)]
+mod protocol_rules;
 #[cfg(test)]
 mod replication;
 #[cfg(test)]
-mod rules;
-#[cfg(test)]
-mod world;
+mod zone_simulation;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use crate::world::{
+use crate::zone_simulation::{
     KEYS, ReplicationSimulation, SimulatedReplaceMode, SimulatedWrite, SimulationAction,
     WriteDelivery,
 };

@@ -3,27 +3,27 @@
 //!
 //! The *driver* is the code that runs a core, which is either the server or the simulator.
 
-pub mod address;
+pub mod alter_handover;
 pub mod backup;
-pub mod fields;
-pub mod handover;
-pub mod internal;
-pub mod invalidation;
+pub mod cache_invalidation;
+pub mod core_routing;
+pub mod inputs_outputs;
+pub mod internal_requests;
 pub mod key_count;
 pub mod lease;
-pub mod levels;
-pub mod message;
+pub mod map_validation;
+pub mod message_relay;
 pub mod mirror;
-pub mod node;
 pub mod node_condition;
-pub(crate) mod origin;
-pub mod output;
+pub mod node_requests;
+pub mod peer_message;
 pub mod put_then_add;
+pub mod read_levels;
 pub mod recovered_writes;
-pub mod relay;
+pub mod redis_script_keys;
 pub mod replica_health;
 pub mod request;
-pub mod script_keys;
+pub(crate) mod request_origin;
 pub mod store_validity;
 pub mod transaction;
 pub mod users;

@@ -4,15 +4,15 @@
 //! Every node has a copy, and most nodes receive it as Raft learners. The data plane reads the
 //! catalog but never waits for it.
 
-mod alter;
 pub mod conflict_policy;
 pub mod feature_level;
-pub mod handover;
-pub mod lease_grace;
-pub mod members;
-pub mod mirrors;
-pub mod policy;
+mod keyspace_alter;
+pub mod lease_grace_period;
+pub mod lease_transfer;
+pub mod membership;
+pub mod mirror_placement;
 pub(crate) mod replication_peers;
+pub mod replication_policy;
 pub mod users;
 pub mod zones;
 
@@ -23,17 +23,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::lease_grace::LeaseGraceState;
-use crate::catalog::members::MembershipChanges;
+use crate::catalog::lease_grace_period::LeaseGraceState;
+use crate::catalog::membership::MembershipChanges;
 use crate::catalog::zones::ZoneStates;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId, StoreGeneration};
 
-pub use alter::{
+pub use keyspace_alter::{
     GroupReport, KeyspaceReplacement, LeaseGraceReport, MirrorMoveStep, MirrorPromotion,
     PromotionDivergence, PromotionPoint, WriteRecoveryStatus,
 };
 
-pub use crate::catalog::policy::{
+pub use crate::catalog::replication_policy::{
     AckRequirement, DefaultReadLevel, Mode, OnLagExceeded, OnZoneLoss, Policy, PolicyChange,
 };
 

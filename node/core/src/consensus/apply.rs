@@ -9,11 +9,11 @@ use bytes::Bytes;
 use meridian_causal::{Dot, parent_key};
 use raft::eraftpb::{ConfChangeV2, EntryType};
 
-use super::events::{AppliedCommand, GroupEvent};
-use super::ready::{PendingTurn, TurnContext};
+use super::group_events::{AppliedCommand, GroupEvent};
+use super::group_turn::{PendingTurn, TurnContext};
 use super::recovery::rollback_detection::RollbackDetector;
 use super::{AppliedOpOutcome, Group, StateMachine, conf_change};
-use crate::api::output::{CrashPoint, Observation, Outputs};
+use crate::api::inputs_outputs::{CrashPoint, Observation, Outputs};
 use crate::api::request::Response;
 use crate::api::transaction::ActionResult;
 use crate::api::write::Effect;
@@ -25,7 +25,7 @@ use crate::shard;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::records::versions;
 use crate::store::keys::{RecordKind, VersionKey};
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 
 /// The decoded content of a log entry.
 enum EntryContent {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use raft::eraftpb::{Message, MessageType};
 
 use super::{Group, to_peer_message};
-use crate::api::output::Outputs;
+use crate::api::inputs_outputs::Outputs;
 use crate::ids::GroupId;
 use crate::limits::COMMIT_NOTIFY_DELAY_MS;
 use crate::time::Now;

@@ -1,9 +1,9 @@
 //! The Raft log of one group. All entries since the last compaction are kept in memory, and each is
 //! stored as one record in the engine.
 //!
-//! The uncompacted log is bounded ([`Bounds::log_bytes_max`](crate::config::Bounds)), so it fits in
+//! The uncompacted log is bounded ([`ConfigurableLimits::log_bytes_max`](crate::config::Bounds)), so it fits in
 //! memory and the engine is read only at startup. This module never writes to the engine: it adds
-//! its writes to the turn's [`Workspace`].
+//! its writes to the turn's [`WriteWorkspace`].
 //!
 //! An entry that is applied in the same batch that would store it needs no record. Such an
 //! *unlogged* entry stays in memory until the batch is written, and counts as compacted in that
@@ -34,7 +34,7 @@ use crate::error::Error;
 use crate::ids::{GroupId, ReplicaId};
 use crate::log::entry::{ENTRY_FORMAT, RaftEntryRecord};
 use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 
 /// Format version of `RaftStateRecord`. In version 1 the record always held the exact start of the
 /// log, regardless of the applied index. Both versions are decoded the same way.

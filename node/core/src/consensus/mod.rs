@@ -21,9 +21,9 @@
 //!
 //! The main path:
 //! * `log`: the Raft log and hard state, as Raft's `Storage`.
-//! * `preconditions`: the checks that reject a request.
+//! * `access_preconditions`: the checks that reject a request.
 //! * `proposals`: the operations that wait to be proposed.
-//! * `ready`: the group's part of a turn.
+//! * `group_turn`: the group's part of a turn.
 //! * `apply`: applies committed entries.
 //! * `read_index`: linearizable reads.
 //! * `commit_notify`: sends the commit index to followers.
@@ -38,21 +38,21 @@
 //! * `catalog_settings`: copies settings from the catalog into the log.
 //! * `applied_index_history`: the applied index at earlier times, for op id eviction.
 
-pub(crate) mod applied_timeline;
+pub(crate) mod access_preconditions;
+pub(crate) mod applied_index_history;
 mod apply;
+mod catalog_settings;
 pub(crate) mod commit_notify;
 pub(crate) mod conf_change;
-pub(crate) mod events;
-mod feature_level;
+pub(crate) mod group_events;
+mod group_turn;
 mod leadership;
 pub(crate) mod log;
 mod multi_zone;
-pub(crate) mod preconditions;
 mod proposals;
 mod quiescence;
 pub(crate) mod raft_snapshot;
 mod read_index;
-mod ready;
 mod recovery;
 mod single_replica;
 #[cfg(test)]
@@ -61,7 +61,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use applied_timeline::AppliedIndexHistory;
+use applied_index_history::AppliedIndexHistory;
 use commit_notify::NotifiedCommits;
 use conf_change::barrier::ConfChangeBarrier;
 use leadership::peer_activity::PeerActivity;
@@ -77,12 +77,12 @@ use raft_snapshot::receive::SnapshotDownload;
 use rand::Rng;
 use rand::rngs::StdRng;
 use read_index::ReadIndexQueue;
-use recovery::damage::StoreDamageState;
+use recovery::damaged_store::StoreDamageState;
 use recovery::rollback_detection::RollbackDetector;
 
-use crate::api::message::PeerMessage;
+use crate::api::inputs_outputs::{Observation, OperatorNotice};
 use crate::api::node_condition::UnhealthyNodes;
-use crate::api::output::{Observation, OperatorNotice};
+use crate::api::peer_message::PeerMessage;
 use crate::api::request::{GroupStatus, RejectReasons, ShardKeyStats};
 use crate::config::{BugSwitch, CoreConfig};
 use crate::control::{ControlCommand, ControlState};
@@ -95,9 +95,9 @@ use crate::time::Now;
 use crate::time::op_id_clock::OP_ID_RETENTION_MS_MIN;
 use crate::tracker::RequestTracker;
 
-pub(crate) use events::AppliedOpOutcome;
+pub(crate) use group_events::AppliedOpOutcome;
+pub(crate) use group_turn::{PendingTurn, TurnContext};
 pub(crate) use proposals::proposer::Proposer;
-pub(crate) use ready::{PendingTurn, TurnContext};
 
 /// Maximum bytes of uncommitted proposals at a leader, which rejects further proposals. This bounds
 /// the backlog that a follower must catch up on at one time.

@@ -24,7 +24,7 @@ use raft::eraftpb::{Entry, EntryType};
 
 use super::{Group, StateMachine};
 use crate::log::command::{Command, Op};
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 
 /// The payload of an entry whose command is kept in memory. No encoded command begins with this
 /// byte, and an empty payload would denote one of Raft's internal entries.

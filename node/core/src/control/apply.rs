@@ -1,8 +1,9 @@
 //! Applies each command in the control group's log to the catalog (the cluster metadata).
 
-use super::balance::GroupMovePlan;
+use super::replica_balancing::GroupMovePlan;
 use super::{
-    ControlOp, alter, incarnations, lease_grace, mirrors, nodes, placement, restore, retire,
+    ControlOp, keyspace_alter, keyspace_restore, lease_grace, lost_stores, mirror_moves, nodes,
+    replica_placement, zone_retirement,
 };
 use crate::api::request::{ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Response};
 use crate::catalog::conflict_policy::ConflictPolicy;
@@ -28,11 +29,11 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             return create_keyspace(catalog, *create, nonce);
         }
         ControlOp::KeyspaceAlter { alter, nonce } => {
-            return alter::alter_keyspace(catalog, *alter, nonce);
+            return keyspace_alter::alter_keyspace(catalog, *alter, nonce);
         }
         ControlOp::AlterReport { group, report } => dispatch_report(catalog, group, report),
         ControlOp::AbandonSealing { keyspace, round } => {
-            alter::abandon_sealing(catalog, keyspace, round);
+            keyspace_alter::abandon_sealing(catalog, keyspace, round);
         }
         ControlOp::KeyspaceDelete { name } => return delete_keyspace(catalog, &name),
         ControlOp::Admit {
@@ -40,12 +41,12 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             store,
             wiped,
             nonce,
-        } => incarnations::admit(catalog, node, store, wiped, nonce),
+        } => lost_stores::admit(catalog, node, store, wiped, nonce),
         ControlOp::Reincarnate { group, old, nonce } => {
-            incarnations::reincarnate(catalog, group, old, nonce);
+            lost_stores::reincarnate(catalog, group, old, nonce);
         }
         ControlOp::RaiseFeatureLevel { level } => {
-            alter::restart_rounds_for_handover(catalog, level);
+            keyspace_alter::restart_rounds_for_handover(catalog, level);
             catalog.level = catalog.level.max(level);
         }
         ControlOp::Nodes(request) => return nodes::apply_request(catalog, *request),
@@ -61,20 +62,20 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             };
             nodes::start_move(catalog, &plan);
         }
-        ControlOp::MoveMirror(plan) => mirrors::start_move(catalog, plan),
+        ControlOp::MoveMirror(plan) => mirror_moves::start_move(catalog, plan),
         ControlOp::RecreateGroup {
             group,
             revision,
             nonce,
-        } => incarnations::recreate_lost_group(catalog, group, revision, nonce),
-        ControlOp::Restore(op) => return restore::apply_op(catalog, op),
+        } => lost_stores::recreate_lost_group(catalog, group, revision, nonce),
+        ControlOp::Restore(op) => return keyspace_restore::apply_op(catalog, op),
         ControlOp::SetConflictPolicy { request, nonce } => {
             return set_conflict_policy(catalog, *request, nonce);
         }
         ControlOp::RetireStageDone {
             lost: (zone, since),
             reporter,
-        } => retire::record_stage_done(catalog, zone, since, reporter),
+        } => zone_retirement::record_stage_done(catalog, zone, since, reporter),
         // Unreachable: users are stored outside the catalog, and the caller handles this command.
         ControlOp::Users(_) => {}
     }
@@ -85,11 +86,11 @@ fn dispatch_report(catalog: &mut Catalog, group: GroupId, report: GroupReport) {
     if let GroupReport::MembersSettled { voters, revision } = &report {
         nodes::finish_move(catalog, group, voters, *revision);
     } else if let GroupReport::MirrorMove { zone, round, step } = report {
-        mirrors::apply_report(catalog, (group.keyspace, zone), round, step);
+        mirror_moves::apply_report(catalog, (group.keyspace, zone), round, step);
     } else if let GroupReport::Leases(report) = report {
         lease_grace::apply_report(catalog, group, report);
     } else {
-        alter::apply_report(catalog, group, report);
+        keyspace_alter::apply_report(catalog, group, report);
     }
 }
 
@@ -131,7 +132,8 @@ pub(super) fn create_keyspace_as(
     let policy = policy.resolve(catalog, create.local_zone)?;
     let id = catalog.next_keyspace;
     catalog.next_keyspace = KeyspaceId(id.0.saturating_add(1));
-    let keyspace = placement::new_keyspace(catalog, id, initial_name, shards, policy, nonce);
+    let keyspace =
+        replica_placement::new_keyspace(catalog, id, initial_name, shards, policy, nonce);
     catalog.keyspaces.insert(id, keyspace);
     catalog.mark_never_leased(id);
     Ok(Response::KeyspaceCreated(id))
@@ -159,10 +161,14 @@ fn set_conflict_policy(
     request.conflicts.validate()?;
     let response = match request.combined_with {
         Some(KeyspaceRequest::Create(create)) => Some(create_keyspace(catalog, create, nonce)?),
-        Some(KeyspaceRequest::Alter(alter_request)) => {
-            Some(alter::alter_keyspace(catalog, alter_request, nonce)?)
+        Some(KeyspaceRequest::Alter(alter_request)) => Some(keyspace_alter::alter_keyspace(
+            catalog,
+            alter_request,
+            nonce,
+        )?),
+        Some(KeyspaceRequest::Restore(create)) => {
+            Some(keyspace_restore::begin(catalog, create, nonce)?)
         }
-        Some(KeyspaceRequest::Restore(create)) => Some(restore::begin(catalog, create, nonce)?),
         None => None,
     };
     let keyspace = match &response {

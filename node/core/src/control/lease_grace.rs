@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 
-use super::alter::invalid_argument;
+use super::keyspace_alter::invalid_argument;
 use crate::api::request::Response;
 use crate::catalog::{Catalog, LeaseGraceReport};
 use crate::error::Error;
@@ -219,7 +219,7 @@ mod tests {
         admit(&mut catalog, 1, true);
         assert_eq!(
             catalog.lease_grace,
-            crate::catalog::lease_grace::LeaseGraceState::default()
+            crate::catalog::lease_grace_period::LeaseGraceState::default()
         );
     }
 

@@ -1,16 +1,16 @@
 //! Catalog changes for adding, draining and removing nodes and changing their addresses, and for
 //! the group moves that result.
 //!
-//! Invariants: those of [`crate::catalog::members`]. In addition, a node is removed only after
+//! Invariants: those of [`crate::catalog::membership`]. In addition, a node is removed only after
 //! every group has itself reported that the node is no longer a member.
 
 use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 
-use super::balance::GroupMovePlan;
-use super::{mirrors, placement, retire, zones};
-use crate::api::node::{NodeAdd, NodeRequest};
+use super::replica_balancing::GroupMovePlan;
+use super::{mirror_moves, replica_placement, zone_retirement, zones};
+use crate::api::node_requests::{NodeAdd, NodeRequest};
 use crate::api::request::Response;
 use crate::catalog::{Catalog, GroupRecord, NodeRecord};
 use crate::error::Error;
@@ -61,7 +61,7 @@ pub(super) fn apply_request(
         NodeRequest::Remove { name } => remove(catalog, &name),
         NodeRequest::ZoneAdd { name } => zones::add(catalog, name, false),
         NodeRequest::WitnessAdd { name } => zones::add(catalog, name, true),
-        NodeRequest::ZoneRetire { name, .. } => retire::begin(catalog, &name),
+        NodeRequest::ZoneRetire { name, .. } => zone_retirement::begin(catalog, &name),
         NodeRequest::ZoneRemove { name } => zones::remove(catalog, &name),
         // Admission needs a random nonce, so it has its own command, `ControlOp::Admit`.
         NodeRequest::Admit { .. } => Err(invalid_argument(
@@ -342,7 +342,7 @@ pub(super) fn reconcile(catalog: &mut Catalog) {
         let exists = |id: &GroupId| *id == GroupId::CONTROL || groups.contains(id);
         catalog.members.reconfigurations.retain(|id, _| exists(id));
     }
-    mirrors::reconcile(catalog);
+    mirror_moves::reconcile(catalog);
 }
 
 /// Recomputes the control group's voters for the current nodes, and starts a move if they differ.
@@ -350,7 +350,7 @@ pub(super) fn update_control_voters(catalog: &mut Catalog) {
     if !catalog.supports_membership_changes() {
         return;
     }
-    let next = placement::target_control_voters(catalog);
+    let next = replica_placement::target_control_voters(catalog);
     let before: BTreeSet<ReplicaId> = catalog.control_voters.iter().copied().collect();
     let after: BTreeSet<ReplicaId> = next.iter().copied().collect();
     if next.is_empty() || before == after {

@@ -11,22 +11,22 @@
 //! The version vectors that other zones have reported are kept in `replication` instead, because
 //! they outlive a leadership.
 
-pub(crate) mod backpressure;
-pub(crate) mod handover;
+pub(crate) mod alter_handover;
+pub(crate) mod lag_throttle;
 pub(crate) mod leases;
+pub(crate) mod read_view_barrier;
 pub(crate) mod txn_decisions;
-pub(crate) mod view_barrier;
 pub(crate) mod zone_acks;
 pub(crate) mod zone_progress;
 
-use backpressure::LagThrottle;
-use handover::HandoverPolls;
+use alter_handover::HandoverPolls;
+use lag_throttle::LagThrottle;
 use leases::LeaseTable;
+use read_view_barrier::ReadViewBarrier;
 use txn_decisions::PendingDecisions;
-use view_barrier::ReadViewBarrier;
 use zone_acks::ZoneAckWaiters;
 
-use crate::api::origin::RequestOrigin;
+use crate::api::request_origin::RequestOrigin;
 
 /// The volatile state of a group's leader: leases, responses delayed for multi-shard reads,
 /// transaction decisions, throttled writes, polling of the old groups during a keyspace alter, and

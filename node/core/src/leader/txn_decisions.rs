@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::internal::{InternalRequest, InternalResponse};
-use crate::api::output::CrashPoint;
+use crate::api::inputs_outputs::CrashPoint;
+use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
 use crate::api::transaction::{TransactionId, TxnDecision};
 use crate::api::write::ProposalWaiter;

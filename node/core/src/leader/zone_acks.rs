@@ -7,8 +7,8 @@ use std::ops::Bound;
 use meridian_causal::ZoneId;
 
 use super::zone_progress::ZoneReplicationProgress;
-use crate::api::origin::RequestOrigin;
 use crate::api::request::Response;
+use crate::api::request_origin::RequestOrigin;
 use crate::ids::{GroupId, RequestId};
 use crate::limits::CROSS_ZONE_MARGIN_MS;
 use crate::node_context::NodeContext;

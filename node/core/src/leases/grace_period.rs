@@ -4,7 +4,7 @@
 //! keyspace uses leases. A keyspace that never had a lease cannot have lost one, and so needs no
 //! grace period.
 //!
-//! `catalog::lease_grace` stores which groups must wait, and `leader::leases::grace_period` runs
+//! `catalog::lease_grace_period` stores which groups must wait, and `leader::leases::grace_period` runs
 //! the timers. `docs/internals/leases.md` describes the protocol.
 
 use crate::catalog::GroupReport;

@@ -13,7 +13,7 @@
 //! `attached_key_checks` handles keys that are attached to leases of other shards. `grace_period`
 //! handles leases that were granted on a disk that has been lost.
 
-mod attachment_checks;
+mod attached_key_checks;
 mod grace_period;
 
 use bytes::Bytes;

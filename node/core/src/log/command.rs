@@ -9,7 +9,7 @@ use meridian_causal::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::api::handover::AdoptHandoverOp;
+use crate::api::alter_handover::AdoptHandoverOp;
 use crate::api::lease::{AcquireLeaseOp, LeaseRef};
 use crate::api::request::Write;
 use crate::api::transaction::TransactionId;
@@ -339,7 +339,7 @@ pub enum Op {
         /// The lease that has ended.
         lease: LeaseRef,
     },
-    /// Stops accepting client writes, because the keyspace is being altered (`shard::seal`).
+    /// Stops accepting client writes, because the keyspace is being altered (`shard::alter_seal`).
     /// Proposed repeatedly until no key is attached to a lease.
     Seal {
         /// The alter's sealing round, which identifies one attempt to stop writes and switch to the

@@ -35,25 +35,25 @@ use meridian_storage::Read;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::api::message::{AdmissionMessage as Message, BootstrapState, PeerMessage};
-use crate::api::output::{OperatorNotice, Outputs};
+use crate::api::inputs_outputs::{OperatorNotice, Outputs};
+use crate::api::peer_message::{AdmissionMessage as Message, BootstrapState, PeerMessage};
 use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::Catalog;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::config::CoreConfig;
 use crate::error::{Error, OpenError};
 use crate::ids::{NodeId, ReplicaId, StoreGeneration};
-use crate::membership::contacts::ContactTracker;
+use crate::membership::last_contact::ContactTracker;
 use crate::membership::reachability::Reachability;
 use crate::membership::rollback_detection::{
     PeerStoreProgress, StoreProgressCounter, progress_interval_ms,
 };
 use crate::membership::store_validity::{StoreRegistration, hello_interval_ms, store_registration};
-use crate::membership::{relay, store_id};
+use crate::membership::{message_relay, store_id};
 use crate::store::keys::{
     NodeIdentity, NodeIdentityKey, PeerStoreKey, StoreOffsetKey, StoreRejectionKey,
 };
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 use crate::time::Now;
 
 /// The store id reported for a node that cannot be an initial member. No real store has this id.
@@ -265,7 +265,7 @@ impl StoreBootstrap {
         self.progress_due_ns = now.after_ms(progress_interval_ms(peers.len()));
         let has_checked = ctx.reachability.check_if_due(now, &peers);
         let unreachable =
-            relay::is_supported(ctx.catalog).then(|| ctx.reachability.unreachable_nodes());
+            message_relay::is_supported(ctx.catalog).then(|| ctx.reachability.unreachable_nodes());
         let state = match (self.identity.admitted_generation, self.wiped) {
             (Some(_), _) => BootstrapState::Member,
             (None, true) => BootstrapState::Wiped,
@@ -314,10 +314,8 @@ impl StoreBootstrap {
                 progress,
                 run: boot_id,
             } => {
-                if is_known_peer(from, ctx)
-                    && cluster == ctx.config.seed.cluster
-                    && self.identity_durable
-                {
+                let is_own_cluster = cluster == ctx.config.seed.cluster;
+                if is_known_peer(from, ctx) && is_own_cluster && self.identity_durable {
                     let record = ctx.catalog.nodes.get(&from);
                     let mut position = self.last_position(from, store);
                     position.record(boot_id, progress);
@@ -369,10 +367,8 @@ impl StoreBootstrap {
                     let later = (on_record == NO_STORE).then_some(1);
                     let replaced_by = replaced_by.or(later.filter(|_| own_generation == 0));
                     let earlier = if boot_id == ctx.boot_id { earlier } else { 0 };
-                    return Some((
-                        store_registration(own_generation, admitted, replaced_by),
-                        earlier,
-                    ));
+                    let found = store_registration(own_generation, admitted, replaced_by);
+                    return Some((found, earlier));
                 }
                 self.handle_response(from, on_record, admitted, ctx);
                 None

@@ -5,7 +5,7 @@
 use meridian_causal::ZoneId;
 use rand::Rng;
 
-use crate::api::message::AdmissionMessage;
+use crate::api::peer_message::AdmissionMessage;
 use crate::api::request::Response;
 use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::GroupReport;

@@ -2,14 +2,14 @@
 //! whether it can lead them, and how those groups follow keyspace alters, upgrades and the addition
 //! or removal of nodes.
 //!
-//! Start with `groups`, which opens the groups that the catalog places on this core. The state of
+//! Start with `group_lifecycle`, which opens the groups that the catalog places on this core. The state of
 //! the node is tracked by:
 //!
 //! * `bootstrap`: whether the node is an initial member or its store was wiped.
 //! * `store_validity`: whether the node may serve from its store.
 //! * `rollback_detection`: whether the store is an outdated copy.
 //! * `reachability`: which nodes are reachable.
-//! * `relay`: how messages get to unreachable nodes.
+//! * `message_relay`: how messages get to unreachable nodes.
 //! * `node_condition`: which nodes should not lead groups.
 //! * `upgrade`: when the feature level is raised.
 //!
@@ -19,36 +19,36 @@
 //! * `rebalance`: replica moves.
 //! * `replica_health`: missing replicas.
 //! * `group_loss`: groups that have lost all their disks.
-//! * `retire_progress` and `zone_fencing`: permanently lost zones.
+//! * `zone_retirement` and `zone_fencing`: permanently lost zones.
 
-mod alter;
 pub(crate) mod bootstrap;
-mod contacts;
+mod group_lifecycle;
 mod group_loss;
-mod groups;
 mod handlers;
+mod keyspace_alter;
+mod last_contact;
+mod message_relay;
 pub(crate) mod node_condition;
 mod orphan_cleanup;
 pub(crate) mod reachability;
 pub(crate) mod rebalance;
-mod relay;
 mod replica_health;
-mod retire_progress;
 mod rollback_detection;
 mod store_id;
 mod store_validity;
 pub(crate) mod upgrade;
 pub(crate) mod zone_fencing;
+mod zone_retirement;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::api::message_relay::RelayRoutes;
 use crate::api::node_condition::UnhealthyNodes;
-use crate::api::relay::RelayRoutes;
 use crate::api::store_validity::StoreValidity;
 use crate::ids::{KeyspaceId, ReplicaId};
 use crate::membership::bootstrap::StoreBootstrap;
-use crate::membership::contacts::ContactTracker;
+use crate::membership::last_contact::ContactTracker;
 use crate::membership::reachability::Reachability;
 use crate::membership::store_validity::StoreValidityPoll;
 use crate::membership::upgrade::UpgradeTracker;
@@ -85,7 +85,7 @@ pub(crate) struct Membership {
     /// the erasure is complete.
     open_deferred: bool,
     empty_replicas: group_loss::EmptyReplicaReports,
-    retire_progress: retire_progress::ZoneRetirementProgress,
+    retire_progress: zone_retirement::ZoneRetirementProgress,
     /// The time at which the store was found to be an outdated copy, if it is one.
     rollback_detected_at: Option<Now>,
     /// The last catalog revision for which rebalancing found no replica or mirror to move.

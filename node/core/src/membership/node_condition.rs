@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use raft::eraftpb::MessageType;
 
-use crate::api::message::{PeerMessage, RaftSnapshotMessage, ReplicationMessage};
 use crate::api::node_condition::NodeCondition;
+use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage, ReplicationMessage};
 use crate::ids::{GroupId, NodeId};
 use crate::limits::LEADER_TRANSFERS_MAX;
 use crate::membership::Membership;

@@ -1,13 +1,13 @@
 //! Moves replicas when nodes are added or removed: the parts played by the control group's leader
 //! and by each group's leader.
 //!
-//! The control group's leader plans the placement of groups (`control::balance`). Each group's
+//! The control group's leader plans the placement of groups (`control::replica_balancing`). Each group's
 //! leader changes its Raft configuration to match (`consensus::conf_change`) and reports when it
 //! has. The catalog then drops the replicas that have left, and their nodes erase them.
 
 use rand::Rng;
 
-use crate::api::node::NodeRequest;
+use crate::api::node_requests::NodeRequest;
 use crate::api::request::{Request, Response};
 use crate::catalog::{Catalog, GroupReport};
 use crate::consensus::conf_change::TargetMembers;

@@ -17,7 +17,7 @@
 
 use bytes::Bytes;
 
-use crate::api::output::OperatorNotice;
+use crate::api::inputs_outputs::OperatorNotice;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::membership::Membership;
 use crate::node_context::NodeContext;

@@ -23,9 +23,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::message::AdmissionMessage;
-use crate::api::origin::RequestOrigin;
+use crate::api::peer_message::AdmissionMessage;
 use crate::api::request::Request;
+use crate::api::request_origin::RequestOrigin;
 use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::Catalog;
 use crate::error::Error;

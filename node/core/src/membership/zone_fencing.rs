@@ -1,7 +1,7 @@
 //! A group's part in retiring a permanently lost zone.
 //!
 //! The group fences off the lost zone's late writes, runs anti-entropy with every surviving group
-//! of its shard, and drops the data that it retained for the lost zone. `control::retire` defines
+//! of its shard, and drops the data that it retained for the lost zone. `control::zone_retirement` defines
 //! the order of the stages, and `shard::zone_fencing` applies the log entries.
 //!
 //! The group runs anti-entropy rather than requesting effects (individual replicated writes),

@@ -17,23 +17,23 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::Mirrors;
-use super::freeze::is_frozen;
+use super::promotion_freeze::is_frozen;
 use super::relocation::MirrorRelocation;
-use crate::api::internal::{InternalRequest, InternalResponse};
+use crate::api::inputs_outputs::CrashPoint;
+use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::mirror::{
     Cut, MirrorReceiveOrder, MirrorZoneReport, ServedGeneration, ShardMirrorReport,
 };
-use crate::api::output::CrashPoint;
 use crate::api::request::Response;
 use crate::api::transaction::TransactionId;
-use crate::catalog::mirrors::mirror_node;
+use crate::catalog::mirror_placement::mirror_node;
 use crate::config::BugSwitch;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{MIRROR_POLL_MS_MAX, MIRROR_POLL_MS_MIN};
 use crate::node_context::NodeContext;
 use crate::store::keys::MirrorPointerKey;
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 use crate::time::MS;
 use crate::tracker::wait_reason::{InternalWait, MirrorCall};
 use crate::tracker::{CallTarget, InternalCall, RequestTracker};

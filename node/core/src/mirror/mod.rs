@@ -43,37 +43,37 @@
 //!   a mirror to other nodes), `predecessor_reuse` (reuses a predecessor keyspace's data), `reads`,
 //!   `promotion_freeze` and `successor_seeding`.
 
-mod await_cut;
 mod codec;
 mod coordinator;
-mod cuts;
-mod delta_base;
-mod freeze;
+mod cut_propagation;
+mod home_snapshots;
+mod page_server;
+mod periodic_work;
+mod predecessor_reuse;
+mod promotion_freeze;
 mod reads;
 mod relocation;
-mod seed;
 mod serve_read;
 mod shard;
-mod source;
-mod timers;
+mod successor_seeding;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::MirrorCoordinator;
-use cuts::KeyspaceCuts;
-use seed::SeedSession;
+use home_snapshots::KeyspaceCuts;
 use shard::MirrorShard;
+use successor_seeding::SeedSession;
 
 use crate::api::request::Response;
 use crate::catalog::GroupReport;
-use crate::catalog::mirrors::mirror_zones;
+use crate::catalog::mirror_placement::mirror_zones;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 use crate::node_context::NodeContext;
 use crate::replica::alter_report::LastAlterReport;
 use crate::replica::groups::Groups;
 use crate::store::keys::{MirrorPointerKey, ShardPrefix, mirror_ranges, successor};
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 use crate::tracker::wait_reason::MirrorCall;
 use crate::tracker::{InternalCall, RequestTracker};
 

@@ -13,13 +13,13 @@ use bytes::Bytes;
 use meridian_storage::{Read, ScanCallback, StorageError};
 
 use super::Mirrors;
+use crate::api::inputs_outputs::{PinnedSnapshot, ReleasedRead};
 use crate::api::mirror::{MirrorReadInfo, MirrorRequest};
-use crate::api::origin::{RequestOrigin, Requester};
-use crate::api::output::{PinnedSnapshot, ReleasedRead};
 use crate::api::request::{
     Query, Read as ReadRequest, ReadLevel, ReadResult, Request, Response, ScanFilter,
 };
-use crate::catalog::mirrors::{mirror_node, mirror_zones};
+use crate::api::request_origin::{RequestOrigin, Requester};
+use crate::catalog::mirror_placement::{mirror_node, mirror_zones};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::node_context::NodeContext;

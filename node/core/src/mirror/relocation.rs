@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::{DueControlReport, MirrorCoordinator, Mirrors};
-use crate::api::internal::{InternalRequest, InternalResponse};
+use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::mirror::{MirrorReceiveOrder, ShardMirrorReport};
 use crate::api::request::{ReadResult, Response};
-use crate::catalog::mirrors::{MirrorMove, MirrorPlacement};
+use crate::catalog::mirror_placement::{MirrorMove, MirrorPlacement};
 use crate::catalog::{GroupReport, Keyspace, MirrorMoveStep};
 use crate::config::BugSwitch;
 use crate::error::Error;

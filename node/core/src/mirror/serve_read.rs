@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use meridian_storage::{Read, View};
 
+use crate::api::inputs_outputs::{PinnedSnapshot, ReleasedRead};
 use crate::api::mirror::MirrorReadInfo;
-use crate::api::output::{PinnedSnapshot, ReleasedRead};
 use crate::api::request::{Query, Read as ReadRequest, ReadResult};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId};
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 use crate::{mirror, reads};
 
 impl ReleasedRead {

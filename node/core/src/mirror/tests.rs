@@ -11,9 +11,9 @@ use meridian_storage::{Durability, Engine, MemoryEngine};
 use proptest::prelude::*;
 
 use super::coordinator::MirrorCoordinator;
+use super::page_server::changed_records;
 use super::reads::MirrorGenerationReader;
 use super::shard::{MirrorShard, ReceivedPage};
-use super::source::changed_records;
 use super::*;
 use crate::api::mirror::Cut;
 use crate::api::mirror::MirrorPage;

@@ -16,7 +16,7 @@ use meridian_causal::parent_key;
 use meridian_storage::Read;
 
 use super::watch::head_position;
-use crate::api::invalidation::{InvalidatedKeys, InvalidationQuery};
+use crate::api::cache_invalidation::{InvalidatedKeys, InvalidationQuery};
 use crate::error::Error;
 use crate::limits::{
     INVALIDATION_CHANGES_MAX, INVALIDATION_KEY_BYTES_MAX, INVALIDATION_READ_BYTES_MAX,

@@ -10,7 +10,7 @@
 mod backup_delta;
 mod key_count;
 pub(crate) mod levels;
-pub mod merge;
+pub mod merge_scan_pages;
 pub mod metadata;
 pub mod watch;
 mod watch_event;
@@ -18,7 +18,7 @@ mod watch_event;
 mod invalidation;
 mod scan;
 
-pub use merge::merge_pages;
+pub use merge_scan_pages::merge_pages;
 pub use scan::dir_of;
 
 use std::ops::ControlFlow;
@@ -34,7 +34,7 @@ use crate::shard::leases;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::records::versions;
 use crate::shard::replication::recovered_writes;
-use crate::shard::transactions::{conditions, range};
+use crate::shard::transactions::{conditions, range_reads};
 use crate::store::keys::{ShardPrefix, SubkeySummary, VersionKey};
 
 /// Executes `query` on a keyspace with `shards` shards. A version counts as expired only once its
@@ -97,7 +97,7 @@ pub(crate) fn serve_at(
             from,
             to,
             limit,
-        } => range::read_page(read, place(*shard), (from, to.as_deref()), *limit),
+        } => range_reads::read_page(read, place(*shard), (from, to.as_deref()), *limit),
         Query::Validate { shard, compare } => {
             conditions::all_hold(read, place(*shard), compare).map(ReadResult::Validated)
         }

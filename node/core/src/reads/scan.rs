@@ -6,8 +6,8 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Sibling, SiblingSet, VersionVector};
 use meridian_storage::prefix_end;
 
+use crate::api::redis_script_keys;
 use crate::api::request::{ReadResult, ScanFilter};
-use crate::api::script_keys;
 use crate::error::Error;
 use crate::limits::{SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::shard::records::key_reader::{LogicalKeyReader, map_bytes};
@@ -81,7 +81,7 @@ impl ShardScan<'_> {
     }
 
     fn is_hidden(&self, key: &[u8]) -> bool {
-        script_keys::is_hidden(key, self.from, self.to)
+        redis_script_keys::is_hidden(key, self.from, self.to)
     }
 
     fn project(&self, set: SiblingSet) -> SiblingSet {

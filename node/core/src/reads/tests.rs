@@ -16,7 +16,7 @@ use crate::ids::GroupId;
 use crate::limits::{KEY_COUNT_ENTRIES_MAX, SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::log::command::{Command, Op, WriteOp};
 use crate::shard::Shard;
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 
 const KEYSPACE: KeyspaceId = KeyspaceId(1);
 const SHARD: ShardId = ShardId(0);

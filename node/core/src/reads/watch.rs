@@ -22,8 +22,8 @@ use meridian_storage::Read;
 
 pub use super::watch_event::WatchedChange;
 use super::watch_event::to_key_changes;
-pub use crate::api::invalidation::ChangePosition;
-use crate::api::script_keys::is_script_key;
+pub use crate::api::cache_invalidation::ChangePosition;
+use crate::api::redis_script_keys::is_script_key;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::consensus::log::GroupLog;
 use crate::error::Error;

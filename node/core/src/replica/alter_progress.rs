@@ -2,7 +2,7 @@
 //! keyspace replaces the old one. Seals an old group (stops its writes), and determines when a
 //! successor group has all the data.
 //!
-//! `membership::alter` sends the resulting reports to the control group, and lists the invariants.
+//! `membership::keyspace_alter` sends the resulting reports to the control group, and lists the invariants.
 
 use meridian_causal::{VersionVector, ZoneId};
 
@@ -10,7 +10,7 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{GroupReport, Keyspace, KeyspaceReplacement};
 use crate::consensus::{Group, Proposer};
 use crate::ids::{KeyspaceId, ShardId};
-use crate::leader::handover::{HandoverPolls, is_handover_complete};
+use crate::leader::alter_handover::{HandoverPolls, is_handover_complete};
 use crate::log::command::Op;
 use crate::node_context::NodeContext;
 use crate::replication::Replicator;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_causal::{Incarnation, ZoneId};
 
 use crate::catalog::Catalog;
-use crate::catalog::mirrors::mirror_zones;
+use crate::catalog::mirror_placement::mirror_zones;
 use crate::consensus::Group;
 
 /// The log positions that the mirror zones of a shard have reported to this replica.

@@ -17,10 +17,10 @@ use mirror_progress::MirrorProgress;
 use staleness::StalenessTracker;
 use waiting_reads::WaitingReads;
 
-use crate::api::origin::RequestOrigin;
 use crate::api::request::{GroupStatus, RejectReasons};
-use crate::consensus::events::GroupEvent;
-use crate::consensus::preconditions::AccessKind;
+use crate::api::request_origin::RequestOrigin;
+use crate::consensus::access_preconditions::AccessKind;
+use crate::consensus::group_events::GroupEvent;
 use crate::consensus::{Group, PendingTurn, TurnContext};
 use crate::error::Error;
 use crate::leader::LeaderState;

@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use meridian_causal::{VersionVector, ZoneId};
 
-use crate::api::internal::{InternalRequest, InternalResponse};
+use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
 use crate::catalog::replication_peers;
 use crate::consensus::Group;
-use crate::consensus::preconditions::AccessKind;
+use crate::consensus::access_preconditions::AccessKind;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::node_context::NodeContext;

@@ -4,8 +4,8 @@
 use meridian_storage::Engine;
 use rand::rngs::StdRng;
 
-use crate::api::message::{PeerMessage, ReplicationMessage};
-use crate::api::output::Outputs;
+use crate::api::inputs_outputs::Outputs;
+use crate::api::peer_message::{PeerMessage, ReplicationMessage};
 use crate::catalog::Catalog;
 use crate::config::CoreConfig;
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};

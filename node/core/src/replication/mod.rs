@@ -28,38 +28,38 @@
 //!
 //! `docs/internals/async-replication.md` describes the protocol. Start with `sender`, `receiver`
 //! and `send_batching`. `anti_entropy` repairs a shard by key ranges, which `early_expiry` and
-//! `seeding` also use. `disk_loss_rebuild` and `quarantine` handle lost and rolled-back disks, and
+//! `successor_seeding` also use. `disk_loss_rebuild` and `quarantine` handle lost and rolled-back disks, and
 //! `gc` removes data that no zone needs any longer.
 
 mod anti_entropy;
-pub(crate) mod batching;
+mod backup_restore;
 mod context;
+mod disk_loss_rebuild;
 mod early_expiry;
-mod effect_cache;
 mod gc;
 mod peer_vectors;
 mod quarantine;
-mod rebuild;
 mod receiver;
-mod restore;
-mod seeding;
+mod recent_writes_cache;
+pub(crate) mod send_batching;
 mod sender;
+mod successor_seeding;
 
 use anti_entropy::AntiEntropyReceiver;
+use disk_loss_rebuild::RebuildProgress;
 use gc::GarbageCollector;
 use meridian_causal::{Dot, Incarnation, VersionVector};
 use peer_vectors::PeerVectors;
 use quarantine::{can_receive, can_send};
-use rebuild::RebuildProgress;
 use receiver::EffectReceiver;
-use seeding::seed_mirror;
 use sender::EffectSender;
+use successor_seeding::seed_mirror;
 
-use crate::api::message::ReplicationMessage;
+use crate::api::peer_message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
 use crate::catalog::replication_peers::{find_peer, same_shard_groups};
-use crate::consensus::events::AppliedCommand;
+use crate::consensus::group_events::AppliedCommand;
 use crate::consensus::{Group, Proposer};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicationEndpoint};
 use crate::limits::BACKLOG_CHUNKS_PER_ACK;

@@ -20,8 +20,8 @@
 use meridian_causal::{CausalContext, Incarnation, VersionVector};
 
 use super::{InboundMessage, ReplicationContext};
-use crate::api::message::ReplicationMessage;
-use crate::api::output::OperatorNotice;
+use crate::api::inputs_outputs::OperatorNotice;
+use crate::api::peer_message::ReplicationMessage;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::other_zone_groups;
 use crate::consensus::{Group, Proposer};

@@ -7,7 +7,7 @@ use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
 use super::ReplicationContext;
 use super::peer_vectors::PeerVectors;
-use crate::api::message::ReplicationMessage;
+use crate::api::peer_message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::replication_peers::{find_peer, source_groups};
 use crate::consensus::{Group, Proposer};

@@ -1,7 +1,7 @@
 //! The sending side of replication: keeps a window of effects (committed writes) in flight to each
 //! subscribed zone.
 //!
-//! Effects that were just applied are sent from memory with the core's next batch (`batching`).
+//! Effects that were just applied are sent from memory with the core's next batch (`send_batching`).
 //! Older effects, whether cached or read from the outbox (the stored replication backlog), are sent
 //! in small chunks, and only in response to a message from the subscriber. A subscriber therefore
 //! catches up at its own pace, without delaying clients in this zone.
@@ -12,10 +12,10 @@ use meridian_causal::{Incarnation, VersionVector};
 use meridian_storage::View;
 
 use super::ReplicationContext;
-use super::effect_cache::RecentWritesCache;
 use super::quarantine::can_send_own_writes;
 use super::receiver::EffectReceiver;
-use crate::api::message::ReplicationMessage;
+use super::recent_writes_cache::RecentWritesCache;
+use crate::api::peer_message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::Keyspace;
 use crate::consensus::{Group, Proposer};

@@ -6,12 +6,12 @@
 //! each zone of an `async` keyspace.
 //!
 //! Backup pages are read from a snapshot of the keyspace in `reads::backup_delta`. A restored
-//! keyspace gets its name in `control::restore`.
+//! keyspace gets its name in `control::keyspace_restore`.
 
 use crate::api::backup::{BackupRequest, RestoreBatch, RestoreProgress};
 use crate::api::request::Response;
 use crate::consensus::Proposer;
-use crate::consensus::preconditions::AccessKind;
+use crate::consensus::access_preconditions::AccessKind;
 use crate::control::{ControlOp, RestoreOp};
 use crate::core::Core;
 use crate::error::Error;

@@ -8,10 +8,10 @@
 use bytes::Bytes;
 use meridian_storage::Read as _;
 
-use crate::api::internal::InternalRequest;
-use crate::api::origin::RequestOrigin;
-use crate::api::output::ReleasedRead;
+use crate::api::inputs_outputs::ReleasedRead;
+use crate::api::internal_requests::InternalRequest;
 use crate::api::request::{ReadLevel, Request};
+use crate::api::request_origin::RequestOrigin;
 use crate::api::transaction::{TransactionAction, TransactionComparison};
 use crate::api::write::WriteIntent;
 use crate::catalog::shard_of;

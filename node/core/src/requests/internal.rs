@@ -7,22 +7,22 @@
 
 use meridian_causal::OpId;
 
-use crate::api::internal::{InternalRequest, PrepareRequest};
+use crate::api::internal_requests::{InternalRequest, PrepareRequest};
 use crate::api::node_condition::needs_disk_space;
-use crate::api::origin::{RequestOrigin, Requester};
 use crate::api::request::{Request, Response};
+use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::api::transaction::{TransactionId, TxnDecision};
 use crate::consensus::Proposer;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};
-use crate::leader::leases::attachments::handle_check_response;
+use crate::leader::leases::attached_keys::handle_check_response;
 use crate::leader::txn_decisions::handle_inquiry_response;
 use crate::limits::PREPARE_MS_MAX;
 use crate::log::command::Op;
 use crate::log::two_phase::{PrepareOp, ResolveOp};
 use crate::node_context::NodeContext;
-use crate::requests::handover::serve_handover_page;
+use crate::requests::alter_handover::serve_handover_page;
 use crate::requests::validate_write::admit_transaction;
 use crate::tracker::forward::ForwardedRequest;
 use crate::tracker::wait_reason::{InternalWait, WaitReason};

@@ -3,11 +3,11 @@
 //! `route` is the entry point, and `put_fast_path` is its shortcut for plain puts. `respond` and
 //! `zone_acks` complete the requests.
 
+mod alter_handover;
 mod backups;
 mod damaged_reads;
-mod handover;
 mod internal;
-mod put;
+mod put_fast_path;
 pub(crate) mod respond;
 mod route;
 pub(crate) mod validate_write;

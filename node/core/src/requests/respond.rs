@@ -6,15 +6,15 @@
 
 use meridian_causal::OpId;
 
-use crate::api::internal::InternalResponse;
-use crate::api::origin::RequestOrigin;
-use crate::api::output::ReleasedRead;
+use crate::api::inputs_outputs::ReleasedRead;
+use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{ReadResult, Receipt, Response};
+use crate::api::request_origin::RequestOrigin;
 use crate::api::write::ProposalWaiter;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
-use crate::leader::leases::attachments::handle_check_response;
+use crate::leader::leases::attached_keys::handle_check_response;
 use crate::leader::txn_decisions::find_verdict;
 use crate::log::command::WriteOutcome;
 use crate::store::record_cache::CachedReader;

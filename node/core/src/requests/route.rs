@@ -6,19 +6,19 @@ use meridian_causal::Incarnation;
 use rand::Rng;
 
 use crate::api::lease::LeaseRef;
-use crate::api::origin::Requester;
 use crate::api::request::{
     ConflictPolicyRequest, GroupStatus, KeyspaceAlter, KeyspaceRequest, Query, Read, ReadLevel,
     Request, Response,
 };
+use crate::api::request_origin::Requester;
 use crate::catalog::shard_of;
-use crate::consensus::preconditions::AccessKind;
+use crate::consensus::access_preconditions::AccessKind;
 use crate::consensus::{Group, Proposer};
 use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, ShardId};
-use crate::leader::backpressure::is_new_write;
+use crate::leader::lag_throttle::is_new_write;
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::requests::{validate_write, zone_acks};
@@ -68,7 +68,7 @@ impl Core {
     }
 
     /// Serves a request that is addressed to this node or to one of its mirrors (read-only copies
-    /// of `snapshot` keyspaces). Returns any other request for routing to its group. An `AtHome`
+    /// of `snapshot` keyspaces). Returns any other request for routing to its group. An `ForwardToHome`
     /// request, which bypasses the mirrors, is returned unwrapped.
     fn handle_node_local(&mut self, from: Requester, request: Request) -> Option<Request> {
         let request = if let Request::ForwardToHome(inner) = request {

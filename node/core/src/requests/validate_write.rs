@@ -3,12 +3,12 @@
 
 use meridian_causal::{Content, MapChange};
 
-use crate::api::fields::{check_fields, check_unreserved};
 use crate::api::lease::LeaseRef;
+use crate::api::map_validation::{check_fields, check_unreserved};
 use crate::api::request::Write;
 use crate::api::write::WriteIntent;
 use crate::catalog::Mode;
-use crate::consensus::preconditions::AccessKind;
+use crate::consensus::access_preconditions::AccessKind;
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::GroupId;

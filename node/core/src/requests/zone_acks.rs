@@ -6,7 +6,7 @@
 //! level `zones(n)` or `all`. The leader knows which zones have the write. In an `async` keyspace
 //! it uses the version vectors with which zones acknowledge replication (`replication`). In a
 //! multi-zone group it uses the log indexes that each zone's voters have acknowledged
-//! (`consensus::multi_zone::acks`).
+//! (`consensus::multi_zone::ack_all`).
 //!
 //! If the deadline passes or leadership is lost, the write stays committed and the response is
 //! `LEVEL_NOT_REACHED`. A transaction has no single dot (write id) to report, so its response is
@@ -27,10 +27,10 @@
 
 use meridian_causal::ZoneId;
 
-use crate::api::internal::InternalResponse;
+use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{Response, Write};
 use crate::api::write::ProposalWaiter;
-use crate::catalog::policy::Mode;
+use crate::catalog::replication_policy::Mode;
 use crate::consensus::{AppliedOpOutcome, Group, Proposer};
 use crate::core::Core;
 use crate::error::Error;

@@ -5,7 +5,7 @@ use meridian_causal::{Dot, SiblingSet};
 use meridian_storage::Read;
 
 use super::cleanup::index_watermarks::LowWatermarks;
-use super::op_index::OpIdIndex;
+use super::op_id_index::OpIdIndex;
 use super::records::damaged_values::DamagedValues;
 use super::records::versions::IndexContribution;
 use super::{EntryResults, Shard, ShardLocks};
@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::store::keys::{self, LogEntryOps, LogEntryOpsKey, ShardPrefix, SubkeySummary};
 use crate::store::meta::ShardMeta;
 use crate::store::record::RecordHeader;
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 
 /// Applies one log entry. It borrows the shard's state and the buffer of pending store writes, and
 /// collects the entry's results.

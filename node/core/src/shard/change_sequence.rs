@@ -6,7 +6,7 @@
 //! function of (state, entry), so a change has the same number on every replica.
 //!
 //! Invariant: each number in `(changes_floor, changes]` appears in exactly one record, either in
-//! the outbox or under a [`ChangeKey`](crate::store::keys::ChangeKey).
+//! the outbox or under a [`LocalChangeKey`](crate::store::keys::ChangeKey).
 //!
 //! `reads::watch` serves the changes to watchers. The design is in `docs/internals/watch.md`.
 

@@ -13,7 +13,7 @@
 //! * a sequence number is consumed exactly when a write takes effect, and the writes of one
 //!   incarnation (the id under which a zone numbers them) are applied in order and without gaps
 //!   (protocol rule 8);
-//! * all changes of an entry go into one [`Workspace`] (a buffer of pending store writes), so a
+//! * all changes of an entry go into one [`WriteWorkspace`] (a buffer of pending store writes), so a
 //!   batch contains either all of them or none;
 //! * each log index is applied once: an entry at or below `ShardMeta`'s applied index changes
 //!   nothing.
@@ -40,11 +40,11 @@ pub mod records;
 pub mod replication;
 pub(crate) mod transactions;
 
+mod alter_seal;
 mod applier;
 mod change_sequence;
 mod maps;
-mod op_index;
-mod seal;
+mod op_id_index;
 mod sibling_limits;
 mod write;
 
@@ -56,7 +56,7 @@ use applier::Applier;
 use cleanup::index_watermarks::LowWatermarks;
 use meridian_causal::{Dot, Incarnation, OpId};
 use meridian_storage::Read;
-use op_index::OpIdIndex;
+use op_id_index::OpIdIndex;
 
 use crate::api::lease::{LeaseChange, LeaseOutcome};
 use crate::api::request::Response;
@@ -68,7 +68,7 @@ use crate::log::command::{Command, Op, WriteOp, WriteOutcome};
 use crate::store::keys::ShardMetaKey;
 use crate::store::meta::ShardMeta;
 use crate::store::record::RecordHeader;
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 
 /// The in-memory state of one replica of a shard.
 #[derive(Clone, Debug)]

@@ -18,7 +18,7 @@ use meridian_storage::Read;
 
 use super::Shard;
 use super::applier::Applier;
-use super::op_index::OpIdIndex;
+use super::op_id_index::OpIdIndex;
 use super::records::versions;
 use crate::catalog::key_hash;
 use crate::error::Error;

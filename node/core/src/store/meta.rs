@@ -88,7 +88,7 @@ pub struct ShardMeta {
     pub last_fencing_token: u64,
     /// Identifies the attempt (round) of a keyspace alter that has sealed this shard, or is 0 if
     /// the shard is not sealed. A sealed shard rejects client writes, so that the keyspace that
-    /// replaces it can catch up (`shard::seal`).
+    /// replaces it can catch up (`shard::alter_seal`).
     pub sealed_round: u64,
     /// The unreachable zones that writes with `ack = all` currently do not wait for, as recorded in
     /// the group's log (protocol rule 20).

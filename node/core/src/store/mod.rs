@@ -6,4 +6,4 @@ pub mod meta;
 pub mod record;
 pub(crate) mod record_cache;
 pub mod txn_records;
-pub mod workspace;
+pub mod write_workspace;

@@ -13,9 +13,9 @@
 //! `leader_cache` selects the presumed leader, and `requests::route` handles a request at the
 //! leader.
 
-use crate::api::message::PeerMessage;
-use crate::api::origin::RequestOrigin;
+use crate::api::peer_message::PeerMessage;
 use crate::api::request::{ReadLevel, Request, Response};
+use crate::api::request_origin::RequestOrigin;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, RequestId};
 use crate::limits::{MULTI_ZONE_WAIT_MS_MAX, RESPONSE_MARGIN_MS};

@@ -18,11 +18,11 @@ use leader_cache::LeaderCache;
 use wait_reason::{InternalWait, WaitReason};
 use waiters::{ForwardDedup, Waiter, WaiterTable};
 
-use crate::api::internal::InternalRequest;
-use crate::api::message::PeerMessage;
-use crate::api::origin::RequestOrigin;
-use crate::api::output::{CrashPoint, Observation, Outputs, PinnedSnapshot};
+use crate::api::inputs_outputs::{CrashPoint, Observation, Outputs, PinnedSnapshot};
+use crate::api::internal_requests::InternalRequest;
+use crate::api::peer_message::PeerMessage;
 use crate::api::request::{Read, Request, Response};
+use crate::api::request_origin::RequestOrigin;
 use crate::api::transaction::TransactionId;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};

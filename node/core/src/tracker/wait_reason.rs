@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use meridian_causal::{OpId, ZoneId};
 
-use crate::api::handover::HandoverRequest;
+use crate::api::alter_handover::HandoverRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::request::{Read, Response};
 use crate::api::transaction::TransactionId;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::api::lease::LeaseAcquire;
-use crate::api::origin::RequestOrigin;
+use crate::api::request_origin::RequestOrigin;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, RequestId};
 use crate::limits::WAITERS_MAX;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::origin::RequestOrigin;
+use crate::api::request_origin::RequestOrigin;
 use crate::api::transaction::{PrepareVote, Transaction, TransactionId, TransactionPart};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 

@@ -26,9 +26,9 @@ use std::collections::BTreeMap;
 use meridian_causal::OpId;
 use rand::Rng;
 
-use crate::api::internal::{InternalRequest, InternalResponse, PrepareRequest};
+use crate::api::inputs_outputs::CrashPoint;
+use crate::api::internal_requests::{InternalRequest, InternalResponse, PrepareRequest};
 use crate::api::node_condition::needs_disk_space;
-use crate::api::output::CrashPoint;
 use crate::api::request::Response;
 use crate::api::transaction::{
     ActionResult, Transaction, TransactionId, TransactionPart, TransactionResult, TxnDecision,

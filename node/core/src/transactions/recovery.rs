@@ -5,7 +5,7 @@
 //! * The leader of an anchor shard resends each stored decision, whichever leader made it, until
 //!   all participants have logged it. The decision is then removed.
 //! * The leader of a participant queries the anchor about each transaction that has been prepared
-//!   for longer than [`INQUIRE_AFTER_MS`].
+//!   for longer than [`QUERY_OUTCOME_AFTER_MS`].
 //!
 //! The anchor's leader confirms its leadership with a read index, and then responds with:
 //!

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::fields::{check_fields, check_unreserved};
+use crate::api::map_validation::{check_fields, check_unreserved};
 use crate::api::put_then_add::check_repeated_writes;
 use crate::api::transaction::{
     Transaction, TransactionAction, TransactionComparison, TransactionPart,

@@ -4,10 +4,10 @@
 use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 use meridian_core::Error;
-use meridian_core::api::levels::ShardSession;
+use meridian_core::api::read_levels::ShardSession;
 use meridian_core::api::request::{KeyspaceCreate, Query, Read, ReadLevel, Request};
 use meridian_core::catalog::Policy;
-use meridian_core::catalog::policy::OnLagExceeded;
+use meridian_core::catalog::replication_policy::OnLagExceeded;
 
 use crate::three_zones::SimulatedZones;
 

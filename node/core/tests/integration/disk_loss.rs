@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
-use meridian_core::api::node::NodeRequest;
+use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::api::replica_health::is_fully_replicated;
 use meridian_core::api::request::{
     AlterAction, KeyspaceAlter, ReadLevel, Request, Response, Write,

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
+use meridian_core::api::inputs_outputs::OperatorNotice;
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
-use meridian_core::api::message::PeerMessage;
-use meridian_core::api::output::OperatorNotice;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{Query, ReadResult, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::message::{PeerMessage, ReplicationMessage};
+use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
 use meridian_core::api::request::{Request, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::limits::REPLICATION_INTERVAL_MS;

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use meridian_causal::{Dot, VersionVector};
 use meridian_core::Error;
-use meridian_core::api::levels::{OnReplicaBehind, ShardSession};
-use meridian_core::api::node::NodeRequest;
+use meridian_core::api::node_requests::NodeRequest;
+use meridian_core::api::read_levels::{OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{
     AlterAction, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
 };

@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-use meridian_core::api::output::OperatorNotice;
+use meridian_core::api::inputs_outputs::OperatorNotice;
 use meridian_core::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
 use meridian_core::{Input, Outputs};
 use meridian_storage::{Durability, Engine, Op, Read};

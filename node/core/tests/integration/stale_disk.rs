@@ -3,7 +3,7 @@
 //!
 //! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
-use meridian_core::api::message::{AdmissionMessage, PeerMessage};
+use meridian_core::api::peer_message::{AdmissionMessage, PeerMessage};
 use meridian_core::api::request::ReadLevel;
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Policy;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::address;
+use meridian_core::api::core_routing;
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
-use meridian_core::api::message::PeerMessage;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{Query, ReadResult, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
@@ -67,7 +67,8 @@ impl TwoCoreNode {
         let from = u64::try_from(index).unwrap();
         for (to, message) in out.messages {
             assert_eq!(cores::index(to), 0, "no other node");
-            self.messages.push_back(address::outgoing(message, from));
+            self.messages
+                .push_back(core_routing::outgoing(message, from));
         }
         let replies = out.replies.into_iter();
         self.responses
@@ -79,7 +80,7 @@ impl TwoCoreNode {
 
     fn deliver_all(&mut self) {
         while let Some(message) = self.messages.pop_front() {
-            let (index, message) = address::incoming(message, &self.cores[0].catalog(), CORES);
+            let (index, message) = core_routing::incoming(message, &self.cores[0].catalog(), CORES);
             let from = cores::node_id(0);
             self.input(index, Input::Peer { from, message });
         }

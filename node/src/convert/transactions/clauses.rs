@@ -9,11 +9,11 @@ use meridian_core::ids::ShardId;
 use meridian_core::limits::KEY_SIZE_BYTES_MAX;
 use meridian_proto::kv::v1 as kv;
 
-use super::stamps;
-use crate::convert::failure::ApiError;
+use super::version_stamps;
+use crate::convert::api_error::ApiError;
 use crate::convert::maps;
 use crate::convert::operations::{check_key, check_value, increment_content};
-use crate::convert::scope::RequestScope;
+use crate::convert::request_scope::RequestScope;
 
 impl RequestScope<'_> {
     pub(super) fn comparisons_from_wire(
@@ -30,7 +30,7 @@ impl RequestScope<'_> {
         let compare = match wire.compare {
             Some(Wire::Unchanged(kv::Unchanged { key, stamp })) => {
                 TransactionComparison::Unchanged {
-                    stamp: stamps::key_from_wire(
+                    stamp: version_stamps::key_from_wire(
                         &stamp,
                         self.log_incarnation(self.keyspace.shard_of(&key)),
                     )?,
@@ -69,7 +69,10 @@ impl RequestScope<'_> {
         check_bound(&range.to)?;
         Ok(TransactionComparison::RangeUnchanged {
             shard: ShardId(shard),
-            stamp: stamps::range_from_wire(&range.stamp, self.log_incarnation(ShardId(shard)))?,
+            stamp: version_stamps::range_from_wire(
+                &range.stamp,
+                self.log_incarnation(ShardId(shard)),
+            )?,
             from: range.from,
             to: range.to,
         })

@@ -13,9 +13,9 @@
 
 mod clauses;
 mod response;
-pub(crate) mod stamps;
 #[cfg(test)]
 mod tests;
+pub(crate) mod version_stamps;
 
 use std::collections::BTreeMap;
 
@@ -27,8 +27,8 @@ use meridian_core::ids::ShardId;
 use meridian_core::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use meridian_proto::kv::v1 as kv;
 
-use super::failure::ApiError;
-use super::scope::{ActionKeys, PreparedRequest, RequestScope};
+use super::api_error::ApiError;
+use super::request_scope::{ActionKeys, PreparedRequest, RequestScope};
 use crate::access::ProtectedResource;
 
 /// One shard's share of the comparisons in a validation request, which checks that a transaction's

@@ -7,9 +7,9 @@ use meridian_core::api::transaction::{ActionResult, TransactionResult};
 use meridian_core::error::EffectStatus;
 use meridian_proto::kv::v1 as kv;
 
-use crate::convert::failure::{ApiError, op_id_to_wire};
+use crate::convert::api_error::{ApiError, op_id_to_wire};
+use crate::convert::request_scope::{ActionKeys, RequestScope};
 use crate::convert::responses::ResponseMeta;
-use crate::convert::scope::{ActionKeys, RequestScope};
 
 impl RequestScope<'_> {
     /// Builds the response to a transaction. `keys` are the keys of its actions.

@@ -1,4 +1,6 @@
-use meridian_causal::{CausalContext, Content, Dot, Incarnation, OpId, SiblingSet, ZoneId, token};
+use meridian_causal::{
+    CausalContext, Content, Dot, Incarnation, OpId, SiblingSet, ZoneId, context_token,
+};
 use meridian_core::api::transaction::{
     ActionResult, KeyChangeIndex, TransactionComparison, TransactionResult,
 };
@@ -179,17 +181,17 @@ fn shard_of_the_first_write_is_the_anchor() {
 fn stamps_round_trip_and_malformed_stamps_are_rejected() {
     let log = Incarnation::new(ZoneId(1), 7);
     for stamp in [None, Some(0), Some(u64::MAX)] {
-        let wire = stamps::key_to_wire(stamp, log);
-        assert_eq!(stamps::key_from_wire(&wire, log).unwrap(), stamp);
+        let wire = version_stamps::key_to_wire(stamp, log);
+        assert_eq!(version_stamps::key_from_wire(&wire, log).unwrap(), stamp);
     }
-    let wire = stamps::range_to_wire(77, log);
-    assert_eq!(stamps::range_from_wire(&wire, log).unwrap(), 77);
+    let wire = version_stamps::range_to_wire(77, log);
+    assert_eq!(version_stamps::range_from_wire(&wire, log).unwrap(), 77);
     let bad: [&'static [u8]; 5] = [&[], &[0, 0], &[1], &[2, 0, 0, 0, 0, 0, 0, 0, 9], &[1; 10]];
     for stamp in bad {
         assert_eq!(compare_rejection_reason(unchanged("a", stamp)), "BAD_TOKEN");
     }
     for stamp in [&[][..], &[0; 15], &[0; 17]] {
-        assert!(stamps::range_from_wire(stamp, log).is_err());
+        assert!(version_stamps::range_from_wire(stamp, log).is_err());
     }
 }
 
@@ -228,11 +230,11 @@ fn decode_stamps(issuer: &Catalog, receiver: &Catalog) -> (KeyChangeIndex, u128)
     let wire = [
         kv::compare::Compare::Unchanged(kv::Unchanged {
             key: key("a"),
-            stamp: stamps::key_to_wire(Some(40), log),
+            stamp: version_stamps::key_to_wire(Some(40), log),
         }),
         kv::compare::Compare::RangeUnchanged(kv::RangeStamp {
             shard: shard.0.into(),
-            stamp: stamps::range_to_wire(77, log),
+            stamp: version_stamps::range_to_wire(77, log),
             ..kv::RangeStamp::default()
         }),
     ];
@@ -364,7 +366,7 @@ fn context_token_is_valid_only_for_its_own_key() {
     context.insert(Dot::new(Incarnation::new(ZoneId(1), 9), 4));
     let sealed = with_scope(|scope| {
         let token_key = scope.token_key();
-        token::seal(&token_key, scope.token_scope(), b"a", &context)
+        context_token::seal(&token_key, scope.token_scope(), b"a", &context)
     });
     let covers = |name: &str| {
         compare(kv::compare::Compare::Context(kv::ContextIs {

@@ -13,10 +13,10 @@
 //! | `scan`, `scan_cursors` | operations on all keys of a keyspace; the cursors of `SCAN` |
 //! | `wait` | `WAIT` |
 
-pub(super) mod cursors;
-mod pipeline;
+mod reorder_buffer;
 mod retries;
 pub(super) mod scan;
+pub(super) mod scan_cursors;
 pub(super) mod wait;
 
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ use crate::access::Permissions;
 use crate::convert::ApiError;
 use crate::service::CallContext;
 use crate::service::{KvService, ShardOp, WireResponse};
-use pipeline::ResultReorderBuffer;
+use reorder_buffer::ResultReorderBuffer;
 use retries::{OperationRetries, retry_delay};
 
 /// The result of one operation that was sent to the `KvService`.

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_core::api::script_keys::{self, is_script_key};
+use meridian_core::api::redis_script_keys::{self, is_script_key};
 use meridian_proto::kv::v1 as kv;
 
-use super::cursors::{ScanCursors, ScanPosition};
+use super::scan_cursors::{ScanCursors, ScanPosition};
 use super::{KeyspaceClient, OpResult};
 use crate::convert::ApiError;
 use crate::glob;
@@ -265,7 +265,7 @@ impl KeyspaceClient<'_> {
             )
         });
         let (counted, reserved) =
-            tokio::try_join!(counted, self.count_by_scan(script_keys::PREFIX))?;
+            tokio::try_join!(counted, self.count_by_scan(redis_script_keys::PREFIX))?;
         match counted {
             Some(all) => Ok(all.saturating_sub(reserved)),
             None => self.count_by_scan(&[]).await,
@@ -285,7 +285,7 @@ impl KeyspaceClient<'_> {
             )
         });
         let (counted, reserved) =
-            tokio::try_join!(counted, self.count_by_scan(script_keys::PREFIX)).ok()?;
+            tokio::try_join!(counted, self.count_by_scan(redis_script_keys::PREFIX)).ok()?;
         Some(counted?.saturating_sub(reserved))
     }
 

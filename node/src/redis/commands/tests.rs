@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::args::CommandArgs;
 use super::{ALL, CommandHandler, lookup};
 use crate::redis::overlay::{RedisValue, StoredValue, TxnOverlay};
-use crate::redis::protocol::inline;
+use crate::redis::protocol::inline_commands;
 use crate::redis::protocol::reply::Reply;
 
 const NOW_MS: u64 = 1_700_000_000_000;
@@ -36,7 +36,7 @@ impl CommandFixture {
     }
 
     fn run(&mut self, line: &str) -> Reply {
-        let args = inline::split_args(line.as_bytes()).unwrap();
+        let args = inline_commands::split_args(line.as_bytes()).unwrap();
         let spec = lookup(&args[0]).unwrap();
         assert!(spec.accepts_arg_count(args.len()), "{line}");
         match spec.handler {

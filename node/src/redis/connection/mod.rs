@@ -15,10 +15,10 @@
 //! | `handshake_commands`, `standalone_commands` | commands that act on the connection or on an entire keyspace |
 //! | `reply_queue` | the replies that the client has not read yet |
 
-mod batch;
 mod fast_path;
-mod hello;
-mod multi_key;
+mod fast_path_batch;
+mod handshake_commands;
+mod key_chunks;
 pub(super) mod reply_queue;
 pub(super) mod session;
 mod standalone_commands;

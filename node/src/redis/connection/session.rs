@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 
-use super::batch::FastPathBatch;
+use super::fast_path_batch::FastPathBatch;
 use super::reply_queue::ReplyQueue;
-use super::{fast_path, multi_key};
+use super::{fast_path, key_chunks};
 use crate::access::Principal;
 use crate::connections::RemoteInfo;
 use crate::limits::REDIS_REPLIES_BYTES_MAX;
@@ -215,7 +215,7 @@ impl RedisSession {
         let step = match spec.handler {
             CommandHandler::Data(keys, run) => {
                 if self.queued.is_none()
-                    && let Some(chunks) = multi_key::split_into_chunks(spec.name, &args)
+                    && let Some(chunks) = key_chunks::split_into_chunks(spec.name, &args)
                 {
                     return self
                         .run_in_chunks(spec.name, chunks, keys, run)
@@ -275,10 +275,10 @@ impl RedisSession {
             let step = TxnStep::Data { args, keys, run };
             let result = self.transact(vec![step], &WatchedKeys::new()).await;
             let result =
-                result.map_err(|error| multi_key::chunk_error(name, replies.len(), error))?;
+                result.map_err(|error| key_chunks::chunk_error(name, replies.len(), error))?;
             replies.extend(result.into_iter().flatten());
         }
-        Ok(multi_key::merge_replies(replies))
+        Ok(key_chunks::merge_replies(replies))
     }
 
     /// Executes a command that does not access keys. Returns `Err` if the arguments are invalid for

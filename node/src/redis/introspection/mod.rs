@@ -10,4 +10,4 @@
 mod info;
 pub(super) mod key_count_cache;
 pub(super) mod server_commands;
-pub(super) mod unique_times;
+pub(super) mod unique_timestamps;

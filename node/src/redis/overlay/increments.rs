@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_causal::parse_integer;
 
-use super::change::{FieldChange, KeyChange, TtlChange};
+use super::key_change::{FieldChange, KeyChange, TtlChange};
 
 /// The location of a number within a key: the name of a hash field, or `None` for the key's own
 /// value.

@@ -11,11 +11,11 @@
 //! * A *blind* increment, which adds to a key that the transaction does not otherwise read, creates
 //!   no dependency. The commit returns the value that is needed to compute its sum.
 
-mod change;
-mod fields;
+mod hash_fields;
 mod increments;
-mod listings;
-mod stored;
+mod key_change;
+mod key_listings;
+mod stored_value;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,11 +24,11 @@ use bytes::Bytes;
 use meridian_causal::parse_integer;
 use meridian_proto::kv::v1 as kv;
 
-pub(super) use change::{FieldChange, change_fields_op};
-use change::{KeyChange, TtlChange, action};
 use increments::IncrementsAfterPut;
-pub(super) use listings::KeyListings;
-pub(super) use stored::{RedisValue, StoredValue};
+pub(super) use key_change::{FieldChange, change_fields_op};
+use key_change::{KeyChange, TtlChange, action};
+pub(super) use key_listings::KeyListings;
+pub(super) use stored_value::{RedisValue, StoredValue};
 
 use super::protocol::errors;
 use super::protocol::reply::Reply;

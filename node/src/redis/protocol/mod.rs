@@ -10,7 +10,7 @@
 
 pub(super) mod arguments;
 pub(super) mod errors;
-pub(super) mod inline;
+pub(super) mod inline_commands;
 pub(super) mod output_buffer;
 pub(super) mod reply;
 pub(super) mod resp_parser;

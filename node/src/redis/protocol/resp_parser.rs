@@ -10,7 +10,7 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
-use super::inline;
+use super::inline_commands;
 
 /// The maximum size of a line that contains a length. It is larger than any valid number needs.
 const LENGTH_LINE_BYTES_MAX: usize = 64;
@@ -209,7 +209,7 @@ impl RespParser {
         let Some(line) = self.take_line(INLINE_BYTES_MAX, "too big inline request")? else {
             return Ok(None);
         };
-        let args = inline::split_args(&line);
+        let args = inline_commands::split_args(&line);
         let args = args.ok_or_else(|| ProtocolError("unbalanced quotes in request".to_owned()))?;
         Ok(Some(ParsedCommand {
             args,

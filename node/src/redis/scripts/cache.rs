@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::source::Script;
+use super::compilation::Script;
 use crate::limits::{REDIS_SCRIPT_CACHE_BYTES_MAX, REDIS_SCRIPTS_SHARED_MAX};
 
 /// The interval after which a script that is still in use is stored and sent to the other nodes

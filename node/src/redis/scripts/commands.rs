@@ -7,7 +7,7 @@ use meridian_core::catalog::users::Permission;
 
 use super::ScriptCall;
 use super::cache::ScriptSourceCommand;
-use super::source::Script;
+use super::compilation::Script;
 use crate::redis::commands::ScriptCommand;
 use crate::redis::connection::session::RedisSession;
 use crate::redis::introspection::server_commands;

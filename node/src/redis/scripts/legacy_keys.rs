@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_core::api::script_keys::{PREFIX, is_script_key};
+use meridian_core::api::redis_script_keys::{PREFIX, is_script_key};
 use meridian_proto::kv::v1 as kv;
 
 use crate::access::Permissions;

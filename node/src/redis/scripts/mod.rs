@@ -19,33 +19,33 @@
 //! * Every script, however it is written, ends within its time limit and stays within its memory
 //!   limit.
 
-mod bits;
+mod bit_lib;
 mod cache;
 mod commands;
+mod compilation;
 mod json;
 mod legacy_keys;
+mod lua_values;
 mod msgpack;
-mod patterns;
-mod pool;
+mod pattern_limits;
 mod random;
 mod redis_lib;
 mod run_state;
 mod sharing;
-mod source;
 mod struct_lib;
 #[cfg(test)]
 mod tests;
-mod values;
+mod thread_pool;
 pub(super) mod vm;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::links::log_limit::LogLimiter;
+use crate::links::log_limiter::LogLimiter;
 use cache::ScriptCache;
-use pool::ScriptPool;
-use source::Script;
+use compilation::Script;
+use thread_pool::ScriptPool;
 
 /// The scripting state that all connections share: the thread pool and the cache of compiled
 /// scripts.

@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
+use super::lua_values::truncate_to_i64;
 use super::run_state::{BudgetedBuffer, ScriptRun};
-use super::values::truncate_to_i64;
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 
 /// The nesting limits for encoding and decoding. When encoding, a more deeply nested table is

@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use super::values::truncate_to_i64;
+use super::lua_values::truncate_to_i64;
 
 const MULTIPLIER: u64 = 0x5_DEEC_E66D;
 const INCREMENT: u64 = 0xB;

@@ -13,7 +13,7 @@ use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use super::random::LuaRandom;
 use super::run_state::ScriptRun;
-use super::{bits, json, msgpack, patterns, struct_lib, values};
+use super::{bit_lib, json, lua_values, msgpack, pattern_limits, struct_lib};
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 use crate::redis::commands::{self, CommandArgs, CommandHandler, LocalCommand, StandaloneCommand};
 use crate::redis::introspection::server_commands::{self, REDIS_VERSION};
@@ -31,14 +31,14 @@ fn redis_table(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     let call_run = Rc::clone(run);
     let call = move |lua: &Lua, arguments: MultiValue| {
-        call_run.reserve(lua, arguments.iter().map(values::string_bytes).sum())?;
+        call_run.reserve(lua, arguments.iter().map(lua_values::string_bytes).sum())?;
         let reply = copy_arguments(&call_run, &arguments)
             .and_then(|words| call_run.execute_command(&words));
         let reply = reply.unwrap_or_else(|error| error);
         call_run.check_after_command();
         call_run.limit_heap(lua)?;
         let has_failed = matches!(reply, Reply::Error(_));
-        Ok((has_failed, values::reply_to_lua(lua, &call_run, reply)?))
+        Ok((has_failed, lua_values::reply_to_lua(lua, &call_run, reply)?))
     };
     redis.raw_set("ask", lua.create_function(call)?)?;
     let resp_run = Rc::clone(run);
@@ -60,7 +60,7 @@ fn add_stateless_members(lua: &Lua, redis: &Table) -> mlua::Result<()> {
     let status = |lua: &Lua, text: LuaString| lua.create_table_from([("ok", text)]);
     redis.raw_set("status_reply", lua.create_function(status)?)?;
     let error = |lua: &Lua, text: LuaString| {
-        let text = values::with_error_code(&values::copy_message(&text));
+        let text = lua_values::with_error_code(&lua_values::copy_message(&text));
         lua.create_table_from([("err", text)])
     };
     redis.raw_set("error_reply", lua.create_function(error)?)?;
@@ -105,7 +105,7 @@ fn log(_: &Lua, (level, texts): (i64, Variadic<LuaString>)) -> mlua::Result<()> 
 /// name.
 pub(super) fn libraries(lua: &Lua, run: &Rc<ScriptRun>) -> mlua::Result<Table> {
     lua.create_table_from([
-        ("bit", bits::library(lua)?),
+        ("bit", bit_lib::library(lua)?),
         ("cjson", json::library(lua, run)?),
         ("cmsgpack", msgpack::library(lua, run)?),
         ("redis", redis_table(lua, run)?),
@@ -120,17 +120,17 @@ pub(super) fn internals(lua: &Lua, run: &Rc<ScriptRun>, seed: i32) -> mlua::Resu
     internals.raw_set("arguments_max", REDIS_SCRIPT_ARGUMENTS_MAX)?;
     internals.raw_set(
         "check_pattern",
-        lua.create_function(patterns::check_match_cost)?,
+        lua.create_function(pattern_limits::check_match_cost)?,
     )?;
     let run = Rc::clone(run);
     let describe = move |lua: &Lua, error: Value| {
         let Value::Error(error) = error else {
             return Ok(error);
         };
-        if values::is_memory_error(&error) {
+        if lua_values::is_memory_error(&error) {
             run.abort(errors::script_memory);
         }
-        lua.create_string(values::describe_error(&error))
+        lua.create_string(lua_values::describe_error(&error))
             .map(Value::String)
     };
     internals.raw_set("describe", lua.create_function(describe)?)?;
@@ -140,7 +140,7 @@ pub(super) fn internals(lua: &Lua, run: &Rc<ScriptRun>, seed: i32) -> mlua::Resu
     let draw = move |_: &Lua, bounds: Variadic<f64>| generator.draw(&bounds);
     internals.raw_set("random", lua.create_function(draw)?)?;
     let reseed = move |_: &Lua, seed: f64| {
-        random.seed(values::truncate_to_i64(seed));
+        random.seed(lua_values::truncate_to_i64(seed));
         Ok(())
     };
     internals.raw_set("randomseed", lua.create_function(reseed)?)?;
@@ -155,7 +155,7 @@ fn copy_arguments(run: &ScriptRun, arguments: &MultiValue) -> Result<Vec<Bytes>,
             bytes => Ok(Some(Bytes::copy_from_slice(bytes))),
         },
         Value::Integer(number) => Ok(Some(number.to_string().into())),
-        Value::Number(number) => Ok(Some(values::format_argument(*number).into())),
+        Value::Number(number) => Ok(Some(lua_values::format_argument(*number).into())),
         _ => Ok(None),
     };
     let args: Result<Option<Vec<Bytes>>, usize> = arguments.iter().map(to_arg).collect();

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
-use super::pool::STACK_BYTES;
-use super::source::Script;
+use super::compilation::Script;
+use super::thread_pool::STACK_BYTES;
 use super::{ScriptCall, vm};
 use crate::redis::overlay::{RedisValue, StoredValue, TxnOverlay};
 use crate::redis::protocol::reply::Reply;

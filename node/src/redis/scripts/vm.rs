@@ -18,9 +18,9 @@ use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value, VmState};
 
+use super::compilation::compile;
 use super::run_state::ScriptRun;
-use super::source::compile;
-use super::{ScriptCall, redis_lib, values};
+use super::{ScriptCall, lua_values, redis_lib};
 use crate::redis::overlay::TxnOverlay;
 use crate::redis::protocol::reply::Reply;
 
@@ -36,7 +36,7 @@ pub(in crate::redis) fn run(
 ) -> (TxnOverlay, Reply) {
     let run = Rc::new(ScriptRun::new(overlay, call.is_read_only(), deadline));
     let reply = execute(call, &run).unwrap_or_else(|error| {
-        run.abort(|| values::describe_error(&error));
+        run.abort(|| lua_values::describe_error(&error));
         Reply::Null
     });
     run.finish(reply)
@@ -54,15 +54,15 @@ fn execute(call: &ScriptCall, run: &Rc<ScriptRun>) -> mlua::Result<Reply> {
     let protected: Function = lua.globals().get("pcall")?;
     let (succeeded, value): (bool, Value) = protected.call(script.into_function()?)?;
     if succeeded {
-        return values::lua_to_reply(&lua, run, &value);
+        return lua_values::lua_to_reply(&lua, run, &value);
     }
     match &value {
-        Value::Error(error) if values::is_memory_error(error) => Err((**error).clone()),
+        Value::Error(error) if lua_values::is_memory_error(error) => Err((**error).clone()),
         Value::String(text) if *text == NO_MEMORY => {
             Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()))
         }
         _ => {
-            let failure = values::uncaught_error_reply(&value, &call.script.name);
+            let failure = lua_values::uncaught_error_reply(&value, &call.script.name);
             if let Reply::Error(message) = &failure {
                 run.overlay.borrow_mut().reply_bytes += message.len();
             }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use meridian_core::api::fields::check_unreserved;
+use meridian_core::api::map_validation::check_unreserved;
 use meridian_core::limits::{KEY_SIZE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 
 use super::commit::CommitOutcome;

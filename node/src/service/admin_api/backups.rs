@@ -21,9 +21,9 @@ use super::{AdminCtx, authorize_operator, control_call};
 use crate::access::Authorized;
 use crate::convert::ApiError;
 use crate::convert::backups as convert;
-use crate::convert::policy::{self, keyspace_to_wire};
-use crate::convert::scope::RequestScope;
-use crate::convert::views;
+use crate::convert::keyspace_policy::{self, keyspace_to_wire};
+use crate::convert::request_scope::RequestScope;
+use crate::convert::view_tokens;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::AdminService;
@@ -86,7 +86,7 @@ impl AdminService {
         )?;
         let view = scope.open_view_token(&request.view)?;
         let shard = ShardId(u16::try_from(request.shard).unwrap_or(u16::MAX));
-        let level = views::read_level_for(&view, shard)?;
+        let level = view_tokens::read_level_for(&view, shard)?;
         let read = Read {
             keyspace: scope.keyspace.id,
             level,
@@ -137,13 +137,15 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::RestoreBeginResponse, ApiError> {
         let catalog = self.calls.shared.catalog();
-        let conflicts =
-            policy::conflicts_from_wire(ConflictPolicy::default(), request.policy.as_ref())?;
+        let conflicts = keyspace_policy::conflicts_from_wire(
+            ConflictPolicy::default(),
+            request.policy.as_ref(),
+        )?;
         let shards = Some(request.shards).filter(|shards| *shards > 0);
         let create = KeyspaceCreate {
             name: request.name,
             shards: shards.map(|shards| u16::try_from(shards).unwrap_or(u16::MAX)),
-            policy: policy::from_wire(&catalog, "", request.policy)?,
+            policy: keyspace_policy::from_wire(&catalog, "", request.policy)?,
             local_zone: self.calls.shared.zone,
         };
         let begin = restore_begin_request(catalog.level, create, conflicts.unwrap_or_default());

@@ -5,16 +5,16 @@
 //! `keyspace_unlock` and `fault_injection`. The other services are in `nodes`, `users` and
 //! `backups`.
 
-mod attempts;
 mod backups;
 mod console_status;
-mod faults;
+mod failed_attempts;
+mod fault_injection;
+mod keyspace_unlock;
 mod mirrors;
 mod nodes;
 pub(crate) mod peer_status;
 mod recovered_writes;
 mod status;
-mod unlock;
 mod user_import;
 mod users;
 
@@ -42,11 +42,11 @@ use super::{AdminService, deadline, permissions_of};
 use crate::access::{Authorized, Principal, ProtectedResource};
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
-use crate::convert::policy::{self, keyspace_to_wire, keyspaces_to_wire};
+use crate::convert::keyspace_policy::{self, keyspace_to_wire, keyspaces_to_wire};
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
-use attempts::FailedAttempts;
+use failed_attempts::FailedAttempts;
 
 /// Timeout of an admin call that does not specify one. It is long because the `Digest` RPC reads
 /// and hashes all data.
@@ -93,10 +93,15 @@ impl AdminService {
         request: pb::KeyspaceCreateRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::Keyspace, ApiError> {
-        let conflicts =
-            policy::conflicts_from_wire(ConflictPolicy::default(), request.policy.as_ref())?;
-        let policy =
-            policy::from_wire(&self.calls.shared.catalog(), &request.mode, request.policy)?;
+        let conflicts = keyspace_policy::conflicts_from_wire(
+            ConflictPolicy::default(),
+            request.policy.as_ref(),
+        )?;
+        let policy = keyspace_policy::from_wire(
+            &self.calls.shared.catalog(),
+            &request.mode,
+            request.policy,
+        )?;
         let shards = match request.shards {
             0 => None,
             shards => Some(u16::try_from(shards).unwrap_or(u16::MAX)),
@@ -157,14 +162,14 @@ impl AdminService {
         let catalog = self.calls.shared.catalog();
         let policy = request.policy.clone();
         let alter = KeyspaceAlter {
-            request: policy::alter_from_wire(&catalog, &request)?,
+            request: keyspace_policy::alter_from_wire(&catalog, &request)?,
             name: request.name,
             local_zone: self.calls.shared.zone,
         };
         let keyspace = catalog.keyspace_named(&alter.name);
         let current = keyspace.map(|keyspace| catalog.conflict_policy(keyspace));
         let current = current.unwrap_or_default();
-        let conflicts = policy::conflicts_from_wire(current, policy.as_ref())?;
+        let conflicts = keyspace_policy::conflicts_from_wire(current, policy.as_ref())?;
         let result = self.send_alter(&alter, conflicts, (authorized, timeout));
         match result.await? {
             CoreResponse::KeyspaceAltered {

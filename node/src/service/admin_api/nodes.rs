@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use meridian_core::Error;
-use meridian_core::api::node::{NodeAdd, NodeRequest};
+use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
 use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse};
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Catalog;
@@ -14,11 +14,11 @@ use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::nodes_server::Nodes;
 use tonic::{Code, Request, Response, Status};
 
-use super::attempts::FailedAttempts;
+use super::failed_attempts::FailedAttempts;
 use super::{AdminCtx, authorize_operator, control_call};
 use crate::config::check_address;
 use crate::convert::ApiError;
-use crate::convert::policy::zone_id_by_name;
+use crate::convert::keyspace_policy::zone_id_by_name;
 use crate::service::AdminService;
 
 /// Delay between two attempts of the same request.

@@ -12,7 +12,7 @@ use meridian_proto::admin::v1 as pb;
 
 use super::peer_status;
 use crate::config::LoopbackName;
-use crate::convert::policy::keyspace_to_wire;
+use crate::convert::keyspace_policy::keyspace_to_wire;
 use crate::health::NodeHealth;
 use crate::node_state::NodeState;
 use crate::service::AdminService;

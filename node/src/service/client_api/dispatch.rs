@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_core::Error;
-use meridian_core::api::levels::AnnotatedRead;
 use meridian_core::api::mirror::MirrorReadInfo;
+use meridian_core::api::read_levels::AnnotatedRead;
 use meridian_core::api::request::{ReadResult, Request, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::NodeId;
 use meridian_proto::kv::v1 as kv;
 
 use crate::access::Permissions;
+use crate::convert::request_scope::{PreparedRequest, RequestScope};
 use crate::convert::responses::ResponseMeta;
-use crate::convert::scope::{PreparedRequest, RequestScope};
 use crate::convert::transactions::ShardComparisons;
 use crate::convert::{ApiError, sessions};
 use crate::cores::{CompletedRequest, CoreSubmission, RequestKind, ResponseQueue, ResponseTicket};

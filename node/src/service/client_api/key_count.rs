@@ -10,7 +10,7 @@ use meridian_core::ids::ShardId;
 
 use crate::access::ProtectedResource;
 use crate::convert::ApiError;
-use crate::convert::scope::RequestScope;
+use crate::convert::request_scope::RequestScope;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::CallContext;

@@ -15,7 +15,7 @@ use super::lease_acquire::AcquireAttempt;
 use crate::access::{Authorized, Permissions, Principal};
 use crate::convert::ApiError;
 use crate::convert::leases;
-use crate::convert::scope::RequestScope;
+use crate::convert::request_scope::RequestScope;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::CallContext;

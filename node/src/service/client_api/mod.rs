@@ -9,12 +9,12 @@
 //!   same code paths as gRPC clients.
 
 pub(super) mod dispatch;
-mod in_process;
+mod grpc_handlers;
 mod key_count;
 mod lease;
 mod lease_acquire;
-mod operate;
+mod operate_stream;
 mod page_token;
+mod redis_support;
 pub(super) mod scan;
 mod transact;
-mod unary;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
 use crate::convert::ApiError;
+use crate::convert::request_scope::RequestScope;
 use crate::convert::responses::read_level_to_wire;
-use crate::convert::scope::RequestScope;
 
 const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;

@@ -28,10 +28,10 @@ use super::dispatch::ResponseMode;
 use super::page_token::ScanFingerprint;
 use crate::access::{Authorized, Permissions, ProtectedResource};
 use crate::convert::operations::check_stamped;
+use crate::convert::request_scope::RequestScope;
 use crate::convert::responses::{mirror_to_wire, read_level_to_wire as level_to_wire};
-use crate::convert::scope::RequestScope;
-use crate::convert::transactions::stamps;
-use crate::convert::{ApiError, sessions, views};
+use crate::convert::transactions::version_stamps;
+use crate::convert::{ApiError, sessions, view_tokens};
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::{SCAN_LIMIT_DEFAULT, SESSION_SIZE_BYTES_MAX};
@@ -93,7 +93,10 @@ impl ScanSource {
     fn new(scope: &RequestScope<'_>, scan: &kv::Scan) -> Result<Self, ApiError> {
         if !scan.view.is_empty() {
             let view = scope.open_view_token(&scan.view)?;
-            check_stamped(scan.stamped, views::read_level_for(&view, ShardId(0))?)?;
+            check_stamped(
+                scan.stamped,
+                view_tokens::read_level_for(&view, ShardId(0))?,
+            )?;
             return Ok(Self::View(view));
         }
         let level = scope.resolve_read_level(scan.level, scan.stamped)?;
@@ -113,7 +116,7 @@ impl ScanSource {
         match self {
             Self::Level(level) => Ok(*level),
             Self::Stamped => Ok(ReadLevel::Linearizable),
-            Self::View(view) => views::read_level_for(view, shard),
+            Self::View(view) => view_tokens::read_level_for(view, shard),
         }
     }
 }
@@ -226,7 +229,7 @@ impl ScanPlan {
             shard: u32::from(shard.0),
             from: self.from.clone(),
             to: end,
-            stamp: stamps::range_to_wire(stamp, log),
+            stamp: version_stamps::range_to_wire(stamp, log),
         }
     }
 }
@@ -638,7 +641,7 @@ mod tests {
             pins: nodes.into(),
         };
         let view_scan = kv::Scan {
-            view: views::seal(&catalog, &view),
+            view: view_tokens::seal(&catalog, &view),
             ..scan(b"", b"", b"")
         };
         let scope = RequestScope::find(&catalog, "", meridian_causal::ZoneId(1), 0)

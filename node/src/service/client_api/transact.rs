@@ -12,9 +12,9 @@ use meridian_proto::kv::v1 as kv;
 use super::dispatch::{ShardOp, WireResponse};
 use crate::access::{Authorized, ProtectedResource};
 use crate::convert::ApiError;
-use crate::convert::scope::RequestScope;
+use crate::convert::request_scope::RequestScope;
 use crate::convert::transactions::ShardComparisons;
-use crate::convert::views;
+use crate::convert::view_tokens;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::CallContext;
@@ -107,7 +107,7 @@ impl KvService {
             return Err(ApiError::unexpected_response());
         };
         Ok(kv::ViewOpenResponse {
-            view: views::seal(&catalog, &view),
+            view: view_tokens::seal(&catalog, &view),
             open_ms_max: u32::try_from(VIEW_MS_MAX).unwrap_or(u32::MAX),
             served_by: Some(self.calls.shared.served_by()),
             stamp_ms: scope.times.stamp_ms,
@@ -124,7 +124,7 @@ impl KvService {
         }: CallContext<'_>,
     ) -> Result<(), ApiError> {
         let catalog = self.calls.shared.catalog();
-        let view = views::open(&catalog, token)?;
+        let view = view_tokens::open(&catalog, token)?;
         let authorized = match catalog.keyspaces.get(&view.keyspace) {
             Some(keyspace) => {
                 permissions.authorize(Permission::Read, ProtectedResource::AnyKey(keyspace))?

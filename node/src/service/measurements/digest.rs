@@ -6,7 +6,7 @@
 
 use meridian_causal::VersionVector;
 use meridian_core::Error;
-use meridian_core::api::levels::{AnnotatedRead, OnReplicaBehind, ShardSession};
+use meridian_core::api::read_levels::{AnnotatedRead, OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{
     Query, Read, ReadLevel, ReadResult, Request, Response, ShardDigest,
 };

@@ -8,11 +8,11 @@
 //! all parts are read, `shard_page` reads one page of a part, `rate_limit` limits the load from
 //! parallel reads, and `cache_invalidation` serves caches.
 
-mod invalidation;
-mod page;
+mod cache_invalidation;
+mod call_context;
 mod rate_limit;
 mod read_point;
-mod reader_call;
+mod shard_page;
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ use meridian_proto::kv::v1::readers_server::Readers;
 use tonic::{Request, Response, Status};
 
 use super::{KvService, size_limit};
+use call_context::ReadersCallContext;
 use rate_limit::ParallelReadLimiter;
-use reader_call::ReadersCallContext;
 
 /// Implements the `Readers` service of `kv.v1`, which serves parallel scans of a keyspace and the
 /// invalidation of client caches.
@@ -73,7 +73,7 @@ impl Readers for ReadersService {
         request: Request<kv::PartReadRequest>,
     ) -> Result<Response<kv::PartReadResponse>, Status> {
         let (caller, message) = self.admit(request)?;
-        let page = page::read_page(&self.kv, &self.rate_limiter, &caller, &message).await;
+        let page = shard_page::read_page(&self.kv, &self.rate_limiter, &caller, &message).await;
         size_limit::check_response(page, caller.size_limit, size_limit::no_effect)
     }
 
@@ -82,7 +82,7 @@ impl Readers for ReadersService {
         request: Request<kv::TouchedRequest>,
     ) -> Result<Response<kv::TouchedResponse>, Status> {
         let (caller, message) = self.admit(request)?;
-        let changed = invalidation::poll_invalidations(&self.kv, &caller, &message).await;
+        let changed = cache_invalidation::poll_invalidations(&self.kv, &caller, &message).await;
         size_limit::check_response(changed, caller.size_limit, size_limit::no_effect)
     }
 }

@@ -8,15 +8,15 @@
 use bytes::Bytes;
 use meridian_core::api::backup::{BackupQuery, BackupSelection};
 use meridian_core::api::request::{Query, Read, ReadLevel, Request};
-use meridian_core::catalog::mirrors::mirror_node;
+use meridian_core::catalog::mirror_placement::mirror_node;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 
-use super::reader_call::ReadersCallContext;
+use super::call_context::ReadersCallContext;
 use crate::access::ProtectedResource;
-use crate::convert::scope::RequestScope;
-use crate::convert::{ApiError, views};
+use crate::convert::request_scope::RequestScope;
+use crate::convert::{ApiError, view_tokens};
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::CallContext;
@@ -185,7 +185,7 @@ pub(super) fn read_level_at(
         return Err(ApiError::read_point_lost("the keyspace was altered"));
     }
     match moment.generation {
-        0 => views::read_level_for(&scope.open_view_token(&moment.view)?, shard),
+        0 => view_tokens::read_level_for(&scope.open_view_token(&moment.view)?, shard),
         generation => Ok(ReadLevel::Mirror { generation }),
     }
 }

@@ -40,8 +40,8 @@ use crate::access::{Permissions, Principal, ProtectedResource, while_authorized}
 use crate::change_notifier::WatcherRegistration;
 use crate::convert::ApiError;
 use crate::convert::operations::check_key;
-use crate::convert::revisions::{self, ShardPositions};
-use crate::convert::scope::RequestScope;
+use crate::convert::request_scope::RequestScope;
+use crate::convert::watch_revisions::{self, ShardPositions};
 use crate::limits::{
     PAGE_BYTES_MAX, WATCH_MESSAGES_MAX, WATCH_PAGE_BYTES, WATCH_PAGE_CHANGES,
     WATCH_PROGRESS_INTERVAL, WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,
@@ -105,7 +105,7 @@ impl KvService {
         let positions = if request.from.is_empty() {
             current
         } else {
-            revisions::open(&scope, self.calls.shared.zone, &request.from, shards)?
+            watch_revisions::open(&scope, self.calls.shared.zone, &request.from, shards)?
         };
         let (sender, receiver) = queue::bounded(WATCH_MESSAGES_MAX, WATCH_TIMEOUT);
         let task = WatchTask {
@@ -321,7 +321,7 @@ impl WatchTask {
 
     fn revision(&self) -> Result<Bytes, ApiError> {
         let zone = self.service.calls.shared.zone;
-        Ok(revisions::seal(&self.scope()?, zone, &self.positions))
+        Ok(watch_revisions::seal(&self.scope()?, zone, &self.positions))
     }
 
     fn message(&self, events: Vec<kv::WatchEvent>, revision: Bytes) -> kv::WatchResponse {

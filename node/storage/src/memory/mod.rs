@@ -14,14 +14,14 @@
 //! A write costs one insertion and one saved old value, and a sync discards the old values. A view
 //! shares the tree with the engine, so only the tree nodes that change later are copied.
 
-mod state;
+mod simulated_disk;
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 
 use crate::{Batch, Durability, Engine, Read, ScanCallback, StorageError, View};
-use state::{DiskSnapshot, SimulatedDisk};
+use simulated_disk::{DiskSnapshot, SimulatedDisk};
 
 /// An in-memory [`Engine`] that can inject crashes, torn writes, corruption and a full disk.
 #[derive(Debug, Default)]

@@ -14,15 +14,15 @@
 //!   is poisoned.
 //! * The directory stays locked until the engine and all of its views (snapshots) are dropped.
 
-mod background;
+mod background_threads;
 mod column_family;
+mod disk_engine;
 mod errors;
 mod free_space;
 mod options;
 mod reclaim_space;
 mod recovery;
 mod scan;
-mod store;
 mod value_files;
 mod view;
 mod wal;
@@ -43,8 +43,8 @@ use free_space::SpaceBudget;
 use reclaim_space::SpaceReclaimer;
 use scan::ScanDirection;
 
+pub use disk_engine::DiskEngine;
 pub use options::RocksOptions;
-pub use store::DiskEngine;
 
 /// The encoding overhead of a batch, and of each of its changes. Used to preallocate the encoded
 /// batch, so that it is not copied as it grows.
@@ -147,7 +147,7 @@ impl SharedDb {
         for op in batch {
             match op {
                 Op::Put { key, value } => {
-                    encoded.put_cf(handle(ColumnFamilyId::for_key(key)), key, value)
+                    encoded.put_cf(handle(ColumnFamilyId::for_key(key)), key, value);
                 }
                 Op::PutPartial { .. } => {
                     unreachable!("only an engine with value files returns partial records")

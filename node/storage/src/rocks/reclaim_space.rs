@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use rocksdb::properties;
 
-use super::background::{self, FailureLog};
+use super::background_threads::{self, FailureLog};
 use super::column_family::ColumnFamilyId;
 use super::free_space::FreeSpace;
 use super::{SharedDb, options};
@@ -50,7 +50,8 @@ impl SpaceReclaimer {
     pub(super) fn start(inner: &Arc<SharedDb>) -> Result<Self, StorageError> {
         let (stop, stopped) = channel();
         let (inner, thread_inner) = (Arc::downgrade(inner), Arc::downgrade(inner));
-        let thread = background::spawn("store-reclaim", move || run(&thread_inner, &stopped))?;
+        let thread =
+            background_threads::spawn("store-reclaim", move || run(&thread_inner, &stopped))?;
         Ok(Self {
             inner,
             stop: Some(stop),
@@ -68,7 +69,7 @@ impl Drop for SpaceReclaimer {
             inner.db.cancel_all_background_work(false);
         }
         if let Some(thread) = self.thread.take() {
-            background::join(thread);
+            background_threads::join(thread);
         }
     }
 }

@@ -26,16 +26,16 @@
 //!   engine would store them, so an older release can read them.
 
 mod back_references;
-mod damage;
+mod damage_list;
 mod dedup_cache;
-mod files;
 mod gc;
-mod memory;
-mod partial;
+mod memory_files;
+mod partial_record;
 mod pointer;
-mod relocation;
-mod resolve;
-mod separate;
+mod pointer_resolver;
+mod relocation_tracker;
+mod value_files;
+mod value_separation;
 
 use std::cell::OnceCell;
 use std::ops::{ControlFlow, Range};
@@ -49,16 +49,16 @@ use crate::{
     Batch, Durability, Engine, PartialScanCallback, Read, ScanCallback, StorageError, View,
 };
 use back_references::BackReferenceWriter;
-use damage::DamageList;
-use files::{PinnedFiles, ValueFiles};
+use damage_list::DamageList;
 use gc::GcEstimates;
-use relocation::RelocationTracker;
-use resolve::{PointerResolver, ResolvedRecord};
+use pointer_resolver::{PointerResolver, ResolvedRecord};
+use relocation_tracker::RelocationTracker;
+use value_files::{PinnedFiles, ValueFiles};
 
-pub use damage::DamagedRecord;
-pub use files::ValueFileBackend;
-pub use memory::MemoryFiles;
-pub use partial::{DamagedValue, PartialRecord, checksum};
+pub use damage_list::DamagedRecord;
+pub use memory_files::MemoryFiles;
+pub use partial_record::{DamagedValue, PartialRecord, checksum};
+pub use value_files::ValueFileBackend;
 
 /// A function that finds the values of at least `bytes_min` bytes in a record. It calls `found`
 /// once with the byte range of each such value, in ascending order.
@@ -349,7 +349,7 @@ impl Read for ValueLogEngine {
             .records
             .get(key)?
             .filter(|_| !back_references::is_index_key(key));
-        record.map(resolve::with_stand_ins).transpose()
+        record.map(pointer_resolver::with_stand_ins).transpose()
     }
 
     fn scan_partial(
@@ -370,7 +370,7 @@ impl Engine for ValueLogEngine {
         self.check_failed()?;
         let _guard = self.relocation.begin_write(batch);
         self.write_count.fetch_add(1, Ordering::Relaxed);
-        let restored = separate::with_restored_values(batch);
+        let restored = value_separation::with_restored_values(batch);
         let result = self.write_separated(restored.as_ref().unwrap_or(batch), durability);
         if result.as_ref().is_err_and(|error| !error.has_no_effect()) {
             self.has_failed.store(true, Ordering::Release);
@@ -465,7 +465,7 @@ impl Read for ValueLogView {
             .records
             .get(key)?
             .filter(|_| !back_references::is_index_key(key));
-        record.map(resolve::with_stand_ins).transpose()
+        record.map(pointer_resolver::with_stand_ins).transpose()
     }
 
     fn scan_partial(

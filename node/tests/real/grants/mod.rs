@@ -1,7 +1,7 @@
 //! Tests of role-based access control: every RPC with every kind of user, and changes to
 //! permissions and passwords.
 
-mod calls;
+mod rpc_permissions;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,9 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tonic_types::StatusExt as _;
 
-use self::calls::{RequiredPermission, calls, is_denied, key, orders, put, scan, transact, watch};
+use self::rpc_permissions::{
+    RequiredPermission, calls, is_denied, key, orders, put, scan, transact, watch,
+};
 use crate::access::rpc_paths;
 use crate::certs::{TestCa, connect};
 use crate::cluster::{Cluster, eventually};

@@ -1,8 +1,8 @@
 //! Tests of read-heavy workloads through the Rust client: splitting a keyspace into parts that are
 //! read in parallel, and client-side caches.
 
-mod caches;
-mod parts;
+mod client_caches;
+mod parallel_reads;
 
 use meridian_client::{Client, Keyspace};
 use meridian_proto::admin::v1 as admin;

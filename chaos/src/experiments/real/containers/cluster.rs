@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_client::{Client, ClientBuilder};
 use serde::Deserialize;
 
-use super::engine::{self, Container};
+use super::docker_cli::{self, Container};
 use super::{ADMIN_TIMEOUT, error_text, retry};
 
 /// A cluster that runs in Docker containers.
@@ -70,7 +70,7 @@ impl ContainerCluster {
             &file.map_err(|error| format!("{not_running} ({}: {error})", dir.display()))?,
         )?;
         let cluster = Self {
-            containers: engine::list_containers(&dir.join("compose.yaml"))?,
+            containers: docker_cli::list_containers(&dir.join("compose.yaml"))?,
             dir,
             zones,
         };

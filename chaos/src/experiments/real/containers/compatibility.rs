@@ -3,7 +3,7 @@
 use super::cluster::ContainerCluster;
 use crate::experiments::experiment::{Experiment, FaultType};
 use crate::experiments::file::with_nodes;
-use crate::experiments::real::timeline::TimelineStep;
+use crate::experiments::real::fault_timeline::TimelineStep;
 
 /// Returns `experiment` adapted to the number of nodes per zone in the container cluster. Fails if
 /// the experiment cannot run on that cluster.
@@ -93,7 +93,7 @@ mod tests {
     use super::super::cluster::fake_cluster;
     use super::*;
     use crate::experiments::file::parse;
-    use crate::experiments::real::timeline::schedule_steps;
+    use crate::experiments::real::fault_timeline::schedule_steps;
 
     fn experiment(head: &str, fault: &str) -> Experiment {
         let text = format!("about = \"\"\n{head}\n[[fault]]\nat = \"1s\"\n{fault}");

@@ -14,7 +14,7 @@
 
 mod cluster;
 mod compatibility;
-mod engine;
+mod docker_cli;
 pub(in crate::experiments) mod undo;
 mod undo_log;
 
@@ -25,8 +25,8 @@ use meridian_client::Client;
 use meridian_client::proto::admin::v1 as admin;
 
 use super::backend::ClusterBackend;
-use super::keyspace::KEYSPACE;
-use super::timeline::{TimelineStep, schedule_steps};
+use super::fault_timeline::{TimelineStep, schedule_steps};
+use super::keyspace_setup::KEYSPACE;
 use super::{POLL_INTERVAL, READY_TIMEOUT, RealTrial, error_text, until_interrupted};
 use crate::experiments::outcome::KeyspaceRun;
 use cluster::ContainerCluster;
@@ -145,7 +145,7 @@ impl ContainerBackend {
     /// log.
     fn run_logged(&mut self, nodes: &[String], command: &str) -> Result<(), String> {
         self.undo_log.record_nodes(nodes, &self.cluster.dir)?;
-        engine::run_on_nodes(&self.cluster.containers, nodes, command)
+        docker_cli::run_on_nodes(&self.cluster.containers, nodes, command)
     }
 
     fn set_isolated(&mut self, zone: usize, is_start: bool) -> Result<(), String> {
@@ -163,8 +163,8 @@ impl ContainerBackend {
         self.undo_log.record_nodes(&nodes, &self.cluster.dir)?;
         let mut containers = self.cluster.containers.iter();
         containers.try_for_each(|container| match nodes.contains(&container.node) {
-            true if is_start => engine::docker(&container.disconnect_args()).map(drop),
-            true => engine::docker(&container.connect_args()).map(drop),
+            true if is_start => docker_cli::docker(&container.disconnect_args()).map(drop),
+            true => docker_cli::docker(&container.connect_args()).map(drop),
             false => Ok(()),
         })
     }
@@ -219,7 +219,7 @@ impl ClusterBackend for ContainerBackend {
     }
 
     fn exited_nodes(&mut self) -> Result<Vec<String>, String> {
-        let current = engine::list_containers(&self.cluster.compose_file())?;
+        let current = docker_cli::list_containers(&self.cluster.compose_file())?;
         let restarts_before = |node: &str| {
             let mut containers = self.cluster.containers.iter();
             containers
@@ -237,7 +237,7 @@ impl ClusterBackend for ContainerBackend {
         let mut containers = self.cluster.containers.iter();
         let container = containers.find(|candidate| candidate.node == node);
         container.map_or_else(String::new, |candidate| {
-            engine::read_log(&candidate.name, self.since_s)
+            docker_cli::read_log(&candidate.name, self.since_s)
         })
     }
 }

@@ -8,11 +8,11 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Admin, Error, NodeAdmin, ReadLevel, ReadOptions};
 
 use super::cluster::{ContainerCluster, cluster_dir};
-use super::engine::{self, Container};
+use super::docker_cli::{self, Container};
 use super::undo_log::{SavedLinkFaults, UndoLog};
 use super::{ADMIN_TIMEOUT, KEYSPACE, error_text, retry, until_interrupted};
-use crate::experiments::real::keyspace::OWNER_KEY;
-use crate::experiments::real::orphans;
+use crate::experiments::real::keyspace_setup::OWNER_KEY;
+use crate::experiments::real::orphaned_nodes;
 
 /// Undoes the changes that an experiment made to the container cluster, if it left an undo log, and
 /// returns whether there was one. Fails if the log belongs to another process that is still
@@ -23,14 +23,14 @@ pub(in crate::experiments) fn restore_containers() -> Result<bool, String> {
         return Ok(false);
     };
     let owner = undo_log.owner;
-    if owner != std::process::id() && orphans::is_owner_running(&owner.to_string()) {
+    if owner != std::process::id() && orphaned_nodes::is_owner_running(&owner.to_string()) {
         return Err(format!(
             "another experiment (process {owner}) is running on these containers; wait until it finishes"
         ));
     }
     let result = ContainerCluster::find().and_then(|cluster| {
         for command in restore_commands(&undo_log, &cluster.containers) {
-            engine::docker(&command)?;
+            docker_cli::docker(&command)?;
         }
         until_interrupted(restore_cluster(&cluster, &undo_log))
     });

@@ -12,11 +12,11 @@ use super::object::JsonObject;
 use super::sniff::{first_line, has_key, starts_with_record};
 use crate::args::ImportFormat;
 use crate::transfer::source::ambiguity::Ambiguity;
-use crate::transfer::source::duplicates::DuplicateDetector;
+use crate::transfer::source::duplicate_detector::DuplicateDetector;
 use crate::transfer::source::field_mapping::Rules;
 use crate::transfer::source::input::is_end_of_buffer;
 use crate::transfer::source::options::SourceError;
-use crate::transfer::source::rewindable::RewindableInput;
+use crate::transfer::source::rewindable_input::RewindableInput;
 
 pub(in crate::transfer::source) fn detect(
     input: &RewindableInput,

@@ -9,7 +9,7 @@ use serde::de::{
 };
 use serde_json::value::RawValue;
 
-use crate::transfer::source::entry::RECORD_BYTES_MAX;
+use crate::transfer::source::parsed_entry::RECORD_BYTES_MAX;
 
 /// The location of the records in a JSON document.
 ///

@@ -17,10 +17,10 @@ use self::object::{JsonObject, parse_content};
 pub(super) use self::sniff::{is_json, starts_with_record};
 use super::ambiguity::Ambiguity;
 use super::decode::TextReader;
-use super::dialect::{ExporterDialect, FieldRole};
-use super::entry::{EntrySink, ParsedEntry, RecordParseError};
+use super::exporter_dialect::{ExporterDialect, FieldRole};
 use super::field_mapping::Rules;
 use super::lines::LineReader;
+use super::parsed_entry::{EntrySink, ParsedEntry, RecordParseError};
 use super::record_builder::RecordBuilder;
 use crate::transfer::records::Record;
 

@@ -6,10 +6,10 @@ use serde_json::value::RawValue;
 
 use crate::transfer::records::Record;
 use crate::transfer::source::ambiguity::Ambiguity;
-use crate::transfer::source::content::FieldContent;
-use crate::transfer::source::dialect::{
+use crate::transfer::source::exporter_dialect::{
     ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES,
 };
+use crate::transfer::source::field_content::FieldContent;
 use crate::transfer::source::field_mapping::Rules;
 use crate::transfer::source::record_builder::RecordBuilder;
 

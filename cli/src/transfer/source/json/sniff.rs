@@ -3,7 +3,7 @@
 use serde::de::IgnoredAny;
 
 use super::object::JsonObject;
-use crate::transfer::source::dialect::{FieldRole, common_role};
+use crate::transfer::source::exporter_dialect::{FieldRole, common_role};
 use crate::transfer::source::field_mapping::Rules;
 
 /// Returns the first non-blank line of `sample`, trimmed.

@@ -6,7 +6,7 @@ use crate::transfer::source::csv::{Field, Row, RowReader, Writing};
 use crate::transfer::source::escapes::BackslashUsage;
 use crate::transfer::source::header_row::{HeaderDetector, is_header_like};
 use crate::transfer::source::input::is_end_of_buffer;
-use crate::transfer::source::rewindable::RewindableInput;
+use crate::transfer::source::rewindable_input::RewindableInput;
 
 /// Number of leading rows that are kept and searched for a header.
 const SAMPLE_ROWS: usize = 20;

@@ -9,7 +9,7 @@ use super::column_stats::TableStats;
 use crate::args::ParseArgs;
 use crate::transfer::source::ambiguity::Ambiguity;
 use crate::transfer::source::csv::{Field, Row};
-use crate::transfer::source::dialect::{ExporterDialect, FieldRole};
+use crate::transfer::source::exporter_dialect::{ExporterDialect, FieldRole};
 use crate::transfer::source::field_mapping::Rules;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use crate::args::{ImportFormat, ParseArgs};
 use crate::transfer::source::ambiguity::Ambiguity;
 use crate::transfer::source::csv::{UNCLOSED_QUOTE, Writing};
 use crate::transfer::source::options::{SourceError, SourceOptions};
-use crate::transfer::source::rewindable::RewindableInput;
+use crate::transfer::source::rewindable_input::RewindableInput;
 
 /// One combination of delimiter and quoting, with the statistics from parsing the table with it.
 pub(super) struct DelimiterCandidate {

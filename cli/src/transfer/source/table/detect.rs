@@ -13,7 +13,7 @@ use crate::transfer::source::ambiguity::Ambiguity;
 use crate::transfer::source::escapes::BackslashUsage;
 use crate::transfer::source::field_mapping::Rules;
 use crate::transfer::source::options::{SourceError, SourceOptions};
-use crate::transfer::source::rewindable::RewindableInput;
+use crate::transfer::source::rewindable_input::RewindableInput;
 
 const AMBIGUOUS_HEADER: &str = "cannot determine whether the first line is a header; use --header yes if it contains column names, or \
     --header no if it is a record";

@@ -11,14 +11,14 @@ use std::io;
 
 use super::ambiguity::Ambiguity;
 use super::byte_stats::END_OF_EXPORT;
-use super::content::FieldContent;
 use super::csv::{Field, Row, RowReader, Writing};
 use super::decode::TextReader;
-use super::dialect::{ExporterDialect, FieldRole};
-use super::entry::{EntrySink, ParsedEntry, RecordParseError};
 use super::escapes::unescape;
+use super::exporter_dialect::{ExporterDialect, FieldRole};
+use super::field_content::FieldContent;
 use super::field_mapping::Rules;
 use super::lines::LineReader;
+use super::parsed_entry::{EntrySink, ParsedEntry, RecordParseError};
 use super::record_builder::RecordBuilder;
 use crate::transfer::records::Record;
 

@@ -3,21 +3,21 @@
 //! [`Request`] is a flat enum. The position of a variant is its tag on the wire, also between nodes
 //! of different releases, so new variants must be added at the end.
 
+mod group_status;
 mod keyspace;
 mod read;
 mod read_result;
 mod response;
-mod status;
 
 use bytes::Bytes;
 use meridian_causal::{Content, Incarnation, OpId};
 use serde::{Deserialize, Serialize};
 
 use crate::api::backup::BackupRequest;
-use crate::api::internal::InternalRequest;
+use crate::api::internal_requests::InternalRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::mirror::MirrorRequest;
-use crate::api::node::NodeRequest;
+use crate::api::node_requests::NodeRequest;
 use crate::api::put_then_add::has_put_then_add;
 use crate::api::transaction::{Transaction, TransactionAction, ViewHandle};
 use crate::api::users::UsersRequest;
@@ -26,13 +26,13 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupReport};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
+pub use group_status::{GroupStatus, RejectReasons, ShardKeyStats, ZoneLag};
 pub use keyspace::{
     AlterAction, ConflictPolicyRequest, KeyspaceAlter, KeyspaceCreate, KeyspaceRequest,
 };
 pub use read::{Query, Read, ReadLevel, ScanFilter};
 pub use read_result::{ReadResult, RecoveredKey, ShardDigest};
 pub use response::{Receipt, Response};
-pub use status::{GroupStatus, RejectReasons, ShardKeyStats, ZoneLag};
 
 /// A request to a core. Any node accepts any request. A core that is not the leader forwards the
 /// request, at most once.

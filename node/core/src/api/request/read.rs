@@ -4,12 +4,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::backup::BackupQuery;
-use crate::api::invalidation::InvalidationQuery;
+use crate::api::cache_invalidation::InvalidationQuery;
 use crate::api::key_count::CountKind;
-use crate::api::levels::ShardSession;
+use crate::api::read_levels::ShardSession;
 use crate::api::transaction::TransactionComparison;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::policy::DefaultReadLevel;
+use crate::catalog::replication_policy::DefaultReadLevel;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 
 /// A read of one shard.

@@ -5,11 +5,11 @@ use meridian_causal::SiblingSet;
 use serde::{Deserialize, Serialize};
 
 use crate::api::backup::BackupPage;
-use crate::api::invalidation::InvalidatedKeys;
+use crate::api::cache_invalidation::InvalidatedKeys;
 use crate::api::key_count::KeyCount;
 use crate::api::lease::LeaseRecord;
-use crate::api::levels::AnnotatedRead;
 use crate::api::mirror::MirrorReadInfo;
+use crate::api::read_levels::AnnotatedRead;
 use crate::api::recovered_writes::{RecoveredWrite, RecoveredWriteCounts};
 use crate::api::transaction::KeyChangeIndex;
 

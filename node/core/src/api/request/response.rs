@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{GroupStatus, ReadResult, ZoneLag};
 use crate::api::backup::RestoreProgress;
-use crate::api::internal::InternalResponse;
+use crate::api::internal_requests::InternalResponse;
 use crate::api::lease::LeaseGrant;
 use crate::api::mirror::{MirrorReadInfo, MirrorStatus};
 use crate::api::replica_health::ReplicaHealth;

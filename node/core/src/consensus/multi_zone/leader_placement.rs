@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use meridian_causal::ZoneId;
 
-use crate::api::origin::RequestOrigin;
+use crate::api::request_origin::RequestOrigin;
 use crate::consensus::Group;
 use crate::ids::ReplicaId;
 use crate::node_context::NodeContext;

@@ -18,7 +18,7 @@
 //! * a replica's commit group is its zone. A replica whose zone is unknown has no commit group, and
 //!   commits then wait for the slowest replica.
 
-mod acks;
+mod ack_all;
 mod leader_placement;
 mod zone_lag;
 
@@ -28,7 +28,7 @@ use meridian_causal::ZoneId;
 use raft::eraftpb::Entry;
 
 use super::Group;
-use crate::api::output::{Observation, Outputs};
+use crate::api::inputs_outputs::{Observation, Outputs};
 use crate::catalog::{AckRequirement, Catalog, OnZoneLoss};
 use crate::config::BugSwitch;
 use crate::ids::{GroupId, NodeId, ReplicaId};

@@ -17,13 +17,13 @@ use raft::ProgressState;
 use raft::SnapshotStatus;
 use raft::eraftpb::{Message, Snapshot, SnapshotMetadata};
 
-use crate::api::message::{PeerMessage, RaftSnapshotMessage};
+use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage};
 use crate::consensus::log::{EntryPosition, is_member};
 use crate::consensus::{Group, StateMachine, ignore_raft_error};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::store::keys;
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 use crate::time::Now;
 
 /// Time after which a page request without a response is sent again.

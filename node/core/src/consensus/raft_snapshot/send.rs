@@ -9,7 +9,7 @@ use meridian_storage::View;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::api::message::{PeerMessage, RaftSnapshotMessage};
+use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage};
 use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};

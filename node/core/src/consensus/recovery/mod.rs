@@ -4,6 +4,6 @@
 //! * `rollback_detection`: the store was restored from an old copy.
 //! * `lost_op_ids`: the group no longer remembers operations that it may have executed.
 
-pub(super) mod damage;
+pub(super) mod damaged_store;
 mod lost_op_ids;
 pub(super) mod rollback_detection;

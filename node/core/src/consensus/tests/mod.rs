@@ -1,6 +1,6 @@
 //! Tests one replica of a group in isolation, with scripted messages from the other replicas.
 
-mod preconditions;
+mod access_preconditions;
 
 use meridian_causal::{Incarnation, ZoneId};
 use meridian_storage::{Durability, Engine, MemoryEngine};
@@ -16,7 +16,7 @@ use crate::catalog::Policy;
 use crate::catalog::feature_level::VersionAnnouncement;
 use crate::config::{ClusterSeed, ConfigurableLimits, InjectedBugs, TimingConfig};
 use crate::ids::{KeyspaceId, ShardId};
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 
 const GROUP: GroupId = GroupId {
     keyspace: KeyspaceId(1),

@@ -21,7 +21,9 @@
 //! * the groups of a deposed keyspace are removed only when the successor has all writes that they
 //!   ever made, or an operator has abandoned those writes.
 
-use super::alter::{altered_response, create_successor, drop_old_groups, invalid_argument};
+use super::keyspace_alter::{
+    altered_response, create_successor, drop_old_groups, invalid_argument,
+};
 use crate::api::request::Response;
 use crate::catalog::{Catalog, Keyspace, MirrorPromotion, Mode, PolicyChange, WriteRecoveryStatus};
 use crate::error::Error;

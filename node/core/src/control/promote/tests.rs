@@ -1,11 +1,11 @@
 use meridian_causal::{VersionVector, ZoneId};
 
-use super::super::{alter, placement};
 use crate::api::request::{AlterAction, KeyspaceAlter, Response};
 use crate::catalog::{
     Catalog, GroupReport, Keyspace, Mode, Policy, PolicyChange, PromotionPoint, WriteRecoveryStatus,
 };
 use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
+use crate::control::{keyspace_alter, replica_placement};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId};
 
@@ -32,7 +32,7 @@ fn catalog(mode: Mode) -> Catalog {
         mode,
         ..Policy::default()
     };
-    placement::initial_catalog(&seed, 2, policy, 7, [0; 32], 9).unwrap()
+    replica_placement::initial_catalog(&seed, 2, policy, 7, [0; 32], 9).unwrap()
 }
 
 fn request_alter(catalog: &mut Catalog, action: AlterAction) -> Result<Response, Error> {
@@ -41,7 +41,7 @@ fn request_alter(catalog: &mut Catalog, action: AlterAction) -> Result<Response,
         request: action,
         local_zone: ZoneId(1),
     };
-    alter::alter_keyspace(catalog, request, 1)
+    keyspace_alter::alter_keyspace(catalog, request, 1)
 }
 
 fn promote(catalog: &mut Catalog, zone: u16) -> Result<Response, Error> {
@@ -66,9 +66,9 @@ fn open_successor(catalog: &mut Catalog, new: KeyspaceId, generation: u64) {
         generation,
         ..PromotionPoint::default()
     };
-    alter::apply_report(catalog, new_groups[0], GroupReport::MirrorFrozen(point));
+    keyspace_alter::apply_report(catalog, new_groups[0], GroupReport::MirrorFrozen(point));
     for group in new_groups {
-        alter::apply_report(catalog, group, GroupReport::NearlyCaughtUp);
+        keyspace_alter::apply_report(catalog, group, GroupReport::NearlyCaughtUp);
     }
 }
 
@@ -78,14 +78,14 @@ fn hand_over(catalog: &mut Catalog, old: KeyspaceId, new: KeyspaceId) {
     let round = catalog.keyspaces[&old].alter.as_ref().unwrap().sealing;
     for group in groups(catalog, old) {
         let received = VersionVector::new();
-        alter::apply_report(
+        keyspace_alter::apply_report(
             catalog,
             group,
             GroupReport::LastWriteMade { round, received },
         );
     }
     for group in groups(catalog, new) {
-        alter::apply_report(catalog, group, GroupReport::Ready { round });
+        keyspace_alter::apply_report(catalog, group, GroupReport::Ready { round });
     }
 }
 
@@ -117,7 +117,7 @@ fn first_reported_mirror_generation_is_kept() {
             generation,
             ..PromotionPoint::default()
         };
-        alter::apply_report(&mut catalog, group, GroupReport::MirrorFrozen(point));
+        keyspace_alter::apply_report(&mut catalog, group, GroupReport::MirrorFrozen(point));
     }
     let promotion = catalog.keyspaces[&OLD].promotion().unwrap();
     assert_eq!(promotion.point.as_ref().unwrap().generation, 4);
@@ -130,7 +130,7 @@ fn old_home_stays_in_the_catalog_until_its_last_writes_are_handed_over() {
     promote(&mut catalog, 2).unwrap();
     open_successor(&mut catalog, new, 5);
     let round = catalog.keyspaces[&OLD].alter.as_ref().unwrap().sealing;
-    alter::abandon_sealing(&mut catalog, OLD, round);
+    keyspace_alter::abandon_sealing(&mut catalog, OLD, round);
     let alter = catalog.keyspaces[&OLD].alter.clone().unwrap();
     assert_eq!(alter.sealing, round, "it stays sealed for good");
     let planned = AlterAction::Change(PolicyChange {
@@ -151,7 +151,7 @@ fn old_home_stays_in_the_catalog_until_its_last_writes_are_handed_over() {
     );
     let mut mirrored = catalog.clone();
     let first = groups(&mirrored, new)[0];
-    alter::apply_report(&mut mirrored, first, GroupReport::Mirrored);
+    keyspace_alter::apply_report(&mut mirrored, first, GroupReport::Mirrored);
     assert!(mirrored.keyspaces[&OLD].groups.is_empty());
     assert_eq!(serving_keyspace(&mirrored).predecessor, None);
     request_alter(&mut catalog, planned).unwrap();
@@ -173,7 +173,7 @@ fn duplicate_report_does_not_transfer_the_name_again() {
     });
     request_alter(&mut catalog, failover).unwrap();
     for group in groups(&catalog, new) {
-        alter::apply_report(&mut catalog, group, GroupReport::NearlyCaughtUp);
+        keyspace_alter::apply_report(&mut catalog, group, GroupReport::NearlyCaughtUp);
     }
     hand_over(&mut catalog, old, new);
     assert_eq!(serving_keyspace(&catalog).id, new);
@@ -195,7 +195,7 @@ fn second_home_can_be_lost_before_the_first_returns() {
     assert!(catalog.keyspaces[&KeyspaceId(2)].is_deposed());
     hand_over(&mut catalog, KeyspaceId(2), KeyspaceId(3));
     let first = groups(&catalog, KeyspaceId(3))[0];
-    alter::apply_report(&mut catalog, first, GroupReport::Mirrored);
+    keyspace_alter::apply_report(&mut catalog, first, GroupReport::Mirrored);
     let last = serving_keyspace(&catalog);
     assert_eq!(last.predecessor, None);
     assert_eq!(
@@ -227,7 +227,7 @@ fn mirror_without_a_visible_generation_is_not_promoted() {
     let mut catalog = catalog(Mode::Snapshot);
     promote(&mut catalog, 2).unwrap();
     let group = groups(&catalog, KeyspaceId(2))[0];
-    alter::apply_report(&mut catalog, group, GroupReport::MirrorEmpty);
+    keyspace_alter::apply_report(&mut catalog, group, GroupReport::MirrorEmpty);
     assert!(serving_keyspace(&catalog).id == OLD && serving_keyspace(&catalog).alter.is_none());
     assert!(!catalog.keyspaces.contains_key(&KeyspaceId(2)));
     promote(&mut catalog, 3).unwrap();
@@ -235,12 +235,12 @@ fn mirror_without_a_visible_generation_is_not_promoted() {
         &catalog,
         serving_keyspace(&catalog).alter.as_ref().unwrap().successor,
     )[0];
-    alter::apply_report(
+    keyspace_alter::apply_report(
         &mut catalog,
         group,
         GroupReport::MirrorFrozen(PromotionPoint::default()),
     );
-    alter::apply_report(&mut catalog, group, GroupReport::MirrorEmpty);
+    keyspace_alter::apply_report(&mut catalog, group, GroupReport::MirrorEmpty);
     assert!(
         serving_keyspace(&catalog).promotion().is_some(),
         "it stands already"
@@ -268,7 +268,10 @@ fn promotion_can_be_cancelled_until_the_name_is_transferred() {
     promote(&mut catalog, 2).unwrap();
     assert!(promote(&mut catalog, 3).is_err(), "one at a time");
     let retried = promote(&mut catalog, 2).unwrap();
-    assert_eq!(retried, alter::altered_response(OLD, Some(KeyspaceId(2))));
+    assert_eq!(
+        retried,
+        keyspace_alter::altered_response(OLD, Some(KeyspaceId(2)))
+    );
     request_alter(&mut catalog, AlterAction::Cancel).unwrap();
     assert_eq!(catalog.keyspaces.len(), 1);
     promote(&mut catalog, 3).unwrap();

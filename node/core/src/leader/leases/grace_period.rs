@@ -5,7 +5,7 @@
 //! lease until the maximum lease TTL has passed. The period runs on the leader's monotonic clock,
 //! so a wrong wall clock has no effect, and it starts again after a leader change or a restart.
 //!
-//! The catalog records which groups must wait (`catalog::lease_grace`).
+//! The catalog records which groups must wait (`catalog::lease_grace_period`).
 
 use crate::catalog::LeaseGraceReport;
 use crate::consensus::Group;

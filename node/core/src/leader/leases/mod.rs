@@ -16,7 +16,7 @@
 //! `timers` expires leases and versions, `attached_keys` removes the keys of ended leases, and
 //! `grace_period` delays grants after a loss of data.
 
-pub(crate) mod attachments;
+pub(crate) mod attached_keys;
 pub(crate) mod grace_period;
 mod grant_recipients;
 pub(crate) mod requests;
@@ -29,7 +29,7 @@ use bytes::Bytes;
 use meridian_storage::Read;
 
 use crate::api::lease::{LeaseAcquire, LeaseChange, LeaseGrant, LeaseRef};
-use crate::api::origin::RequestOrigin;
+use crate::api::request_origin::RequestOrigin;
 use crate::error::Error;
 use crate::limits::{LEASE_WAIT_MARGIN_MS, LEASE_WAITERS_MAX, LEASES_ENDED_MAX};
 use crate::store::keys::{LeaseKey, ShardPrefix};

@@ -7,7 +7,7 @@ use super::{LeaseTable, PendingAcquire};
 use crate::api::lease::{AcquireLeaseOp, LeaseAcquire, LeaseGrant, LeaseOutcome, LeaseRef};
 use crate::api::request::Response;
 use crate::catalog::Keyspace;
-use crate::consensus::preconditions::AccessKind;
+use crate::consensus::access_preconditions::AccessKind;
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::GroupId;

@@ -1,7 +1,7 @@
 //! Fetches a snapshot of one shard, a page at a time, from the node in the home zone that holds it.
 
 use super::{MirrorShard, ReceivedPage};
-use crate::api::internal::{InternalRequest, InternalResponse, MirrorFetch};
+use crate::api::internal_requests::{InternalRequest, InternalResponse, MirrorFetch};
 use crate::api::mirror::MirrorPage;
 use crate::api::request::Response;
 use crate::error::Error;

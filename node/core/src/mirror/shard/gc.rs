@@ -15,7 +15,7 @@ use crate::shard::records::key_reader::is_live_key;
 use crate::store::keys::{
     MirrorChangeKey, MirrorShardRecord, MirrorVersionKey, ShardPrefix, VersionKey,
 };
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 
 impl MirrorShard {
     /// Deletes the records of a partly received snapshot that was abandoned, up to a limit per

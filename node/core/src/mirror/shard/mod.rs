@@ -17,13 +17,13 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::codec::{self, KeyedRecords as Page};
-use super::delta_base::{PredecessorCopy, RangeHashes};
+use super::predecessor_reuse::{PredecessorCopy, RangeHashes};
 use super::{Mirrors, StorageKeyRange};
-use crate::api::internal::InternalResponse;
+use crate::api::inputs_outputs::CrashPoint;
+use crate::api::internal_requests::InternalResponse;
 use crate::api::mirror::{MirrorPage, MirrorReceiveOrder, ShardMirrorReport};
-use crate::api::output::CrashPoint;
 use crate::api::transaction::TransactionId;
-use crate::catalog::mirrors::{has_mirror, mirror_node, zones_to_mirror};
+use crate::catalog::mirror_placement::{has_mirror, mirror_node, zones_to_mirror};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::node_context::NodeContext;
@@ -32,7 +32,7 @@ use crate::store::keys::{
     CompleteGeneration, MirrorShardKey, MirrorShardRecord, ShardPrefix, mirror_shard_ranges,
 };
 use crate::store::record::RecordError;
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 use crate::time::Now;
 use crate::tracker::{InternalCall, RequestTracker};
 

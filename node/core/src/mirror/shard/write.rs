@@ -19,7 +19,7 @@ use crate::store::keys::{
     ShardPrefix, VersionKey,
 };
 use crate::store::record::RecordHeader;
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 
 impl MirrorShard {
     /// Adds the shard's next writes to the storage batch: a received page, the rollback of an

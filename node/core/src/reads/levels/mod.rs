@@ -2,7 +2,7 @@
 //!
 //! * `session`: the read waits until a replica has received every write that its session has seen.
 //!   The check applies on its own or in addition to another level (`session`, protocol rule 28).
-//! * `bounded`: the replica measures the age of its own data and compares it with the read's bound
+//! * `bounded_staleness`: the replica measures the age of its own data and compares it with the read's bound
 //!   (`bounded_staleness`, `staleness_probes`, protocol rule 29).
 //! * `zones(n)`: the read combines the state of a key from several zones (`multi_zone`,
 //!   `zone_key_state`).
@@ -23,16 +23,16 @@
 //!
 //! See `docs/internals/read-levels.md`.
 
-mod backpressure;
-mod bounded;
+mod bounded_staleness;
+mod lag_throttling;
+mod multi_zone;
 mod session;
-mod staleness;
-mod zone_state;
-mod zones;
+mod staleness_probes;
+mod zone_key_state;
 
-use bounded::BOUNDED_WAIT_MS_MAX;
+use bounded_staleness::BOUNDED_WAIT_MS_MAX;
 
-use crate::api::levels::{AnnotatedRead, ReadMetadata};
+use crate::api::read_levels::{AnnotatedRead, ReadMetadata};
 use crate::api::request::{Read, ReadLevel, ReadResult, Request};
 use crate::consensus::Group;
 use crate::core::Core;
@@ -45,7 +45,7 @@ use crate::tracker::RoutedRequest;
 use crate::tracker::wait_reason::{ReadLevelWait, WaitReason};
 use crate::tracker::waiters::Waiter;
 
-pub(crate) use zones::MultiZoneReads;
+pub(crate) use multi_zone::MultiZoneReads;
 
 impl ReadLevel {
     /// Returns whether the level is `session`, `bounded` or `zones(n)`, which this module
@@ -121,7 +121,7 @@ impl Core {
             replica.waiting_reads.remove(ticket);
             return None;
         };
-        let response = zone_state::key_state_response(&replica.group, node, wait);
+        let response = zone_key_state::key_state_response(&replica.group, node, wait);
         let read = match &**wait {
             ReadLevelWait::Read(_, read) if can_serve(replica, node, read) => {
                 Some((**read).clone())

@@ -13,7 +13,7 @@
 
 use meridian_causal::{Incarnation, VersionVector};
 
-use crate::api::levels::{OnReplicaBehind, ShardSession};
+use crate::api::read_levels::{OnReplicaBehind, ShardSession};
 use crate::api::request::Read;
 use crate::catalog::replication_peers;
 use crate::core::Core;
@@ -27,7 +27,7 @@ use crate::tracker::{RequestTracker, RoutedRequest};
 
 impl Core {
     /// Returns the read unless the local replica is missing writes that the read's session has
-    /// seen. In that case, the read is queued or rejected according to its `OnBehind` option, and
+    /// seen. In that case, the read is queued or rejected according to its `OnReplicaBehind` option, and
     /// the result is `None`.
     pub(crate) fn enforce_session(&mut self, routed: &RoutedRequest, read: Read) -> Option<Read> {
         let replica = self.groups.get_mut(&routed.group)?;

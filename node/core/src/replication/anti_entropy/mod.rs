@@ -4,7 +4,7 @@
 //! `receiver` drives a round, `sender` responds from a read-only snapshot of its shard, and
 //! `completed_rounds` records the rounds that have finished.
 
-mod completed;
+mod completed_rounds;
 mod receiver;
 mod sender;
 

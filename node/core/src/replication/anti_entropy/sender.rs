@@ -4,7 +4,7 @@
 //! One view is kept open for each round, and is closed when it has been idle for a while. The
 //! sender only responds to requests; `receiver` drives the round.
 
-use crate::api::message::ReplicationMessage;
+use crate::api::peer_message::ReplicationMessage;
 use crate::consensus::Proposer;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
@@ -70,13 +70,8 @@ impl EffectSender {
                 from,
                 received,
             } => self.with_view(proposer.id(), session, context.now, |group, view| {
-                let request = (from.as_ref(), &received);
-                let page = anti_entropy::read_op_ids(
-                    &*view.view,
-                    group,
-                    request,
-                    ANTI_ENTROPY_OP_IDS_MAX,
-                )?;
+                let (request, limit) = ((from.as_ref(), &received), ANTI_ENTROPY_OP_IDS_MAX);
+                let page = anti_entropy::read_op_ids(&*view.view, group, request, limit)?;
                 view.is_finished |= page.next.is_empty();
                 Ok(ReplicationMessage::AntiEntropyOpIds {
                     session,

@@ -13,7 +13,7 @@
 //!   change;
 //! * the first page of a round removes the leases of earlier rounds.
 
-mod adopt;
-mod source;
+mod apply_pages;
+mod read_pages;
 
-pub(crate) use source::read_page;
+pub(crate) use read_pages::read_page;

@@ -12,8 +12,8 @@
 //!   however many fields the map has;
 //! * only the last effect of a write carries its op id (idempotency key).
 
-mod plan;
-mod summary;
+mod plan_write;
+mod subkey_summary;
 mod write;
 
 use bytes::Bytes;

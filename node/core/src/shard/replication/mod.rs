@@ -13,8 +13,8 @@
 
 pub mod anti_entropy;
 mod anti_entropy_join;
-mod merge;
+mod merge_effects;
 pub mod outbox;
-mod quarantine;
 pub mod recovered_writes;
+mod rollback_quarantine;
 mod zone_fencing;

@@ -102,10 +102,10 @@ impl Applier<'_, '_, '_> {
         match fence {
             ZoneFenceStage::Open => self.open_fence(incarnation),
             ZoneFenceStage::Final if self.meta.is_zone_fenced(zone) => {
-                self.record_final_writes(zone)
+                self.record_final_writes(zone);
             }
             ZoneFenceStage::Released if self.meta.has_final_writes_of(zone) => {
-                self.drop_zone(zone)?
+                self.drop_zone(zone)?;
             }
             ZoneFenceStage::Final | ZoneFenceStage::Released => {}
         }

@@ -128,7 +128,7 @@ impl ModelCluster {
                 self.zones[zone].apply(vec![Op::TrimOutbox { through }]);
             }
             ConvergenceAction::AntiEntropy { to, from, write } => {
-                self.run_anti_entropy(to, from, write)
+                self.run_anti_entropy(to, from, write);
             }
             ConvergenceAction::RunGc { zone } => {
                 let reports: Vec<_> = self

@@ -17,9 +17,9 @@ mod leases;
 mod lww;
 mod lww_reads;
 mod maps;
-mod merges;
+mod merge_effects;
 mod op_ids;
-mod quarantine;
+mod rollback_quarantine;
 mod tombstones;
 mod transactions;
 mod writes;
@@ -43,7 +43,7 @@ use crate::ids::{GroupId, KeyspaceId, ShardId};
 use crate::log::command::{AntiEntropyJoinAtOp, Command, Op, WriteOp, WriteOutcome};
 use crate::store::keys::ShardPrefix;
 use crate::store::meta::ShardMeta;
-use crate::store::workspace::WriteWorkspace;
+use crate::store::write_workspace::WriteWorkspace;
 
 const SHARD_PREFIX: ShardPrefix = ShardPrefix {
     keyspace: KeyspaceId(1),

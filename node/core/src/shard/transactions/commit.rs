@@ -19,7 +19,7 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, TransactionTag, parent_key};
 use meridian_storage::Read;
 
-use crate::api::internal::InternalResponse;
+use crate::api::internal_requests::InternalResponse;
 use crate::api::request::Response;
 use crate::api::transaction::{
     ActionResult, PrepareVote, TransactionAction, TransactionComparison, TransactionId,

@@ -3,7 +3,7 @@
 use meridian_causal::SiblingDedup;
 use meridian_storage::{Read, TolerantRead};
 
-use super::range;
+use super::range_reads;
 use crate::api::transaction::TransactionComparison;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
@@ -76,7 +76,7 @@ pub(crate) fn holds(
         }
         TransactionComparison::RangeUnchanged {
             from, to, stamp, ..
-        } => range::stamp(&TolerantRead(read), prefix, from, to)? == Some(*stamp),
+        } => range_reads::stamp(&TolerantRead(read), prefix, from, to)? == Some(*stamp),
         TransactionComparison::Absent { key } => !set(key)?.has_live(),
         TransactionComparison::Exists { key } => set(key)?.has_live(),
         TransactionComparison::Value { key, value } => {

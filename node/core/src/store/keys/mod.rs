@@ -12,54 +12,54 @@
 //!   which the groups frame themselves.
 //! * The keys of one kind and shard are adjacent, and are sorted by their suffix.
 
+mod alter_handover;
 mod catalog;
-mod change;
+mod commit_decision;
 mod conflict;
-mod decision;
 mod deletion_log;
 mod expiry;
-mod handover;
-mod identity;
-mod intent;
 mod lease;
+mod local_change;
+mod log_entry_ops;
 pub(crate) mod mirror;
+mod node_identity;
 mod op_id;
-mod op_order;
 mod outbox;
 mod peer_stores;
 mod recovered_write;
+mod rollback_offset;
 mod shard_meta;
-mod store_offset;
 mod store_rejection;
 mod tombstone;
+mod transaction_intent;
 mod users;
 mod version;
 
 pub mod raft_log;
 
+pub use alter_handover::{HandoverKey, HandoverProgress};
 pub use catalog::CatalogKey;
-pub use change::{LocalChange, LocalChangeKey};
+pub use commit_decision::DecisionKey;
 pub use conflict::{ConflictKey, LwwLosers};
-pub use decision::DecisionKey;
 pub use deletion_log::DeletionLogKey;
 pub use expiry::ExpiryKey;
-pub use handover::{HandoverKey, HandoverProgress};
-pub use identity::{NodeIdentity, NodeIdentityKey};
-pub use intent::IntentKey;
 pub use lease::{LeaseKey, LeasedKey};
+pub use local_change::{LocalChange, LocalChangeKey};
+pub use log_entry_ops::{LogEntryOps, LogEntryOpsKey, LogEntryOpsSummary, RawLogEntryOps};
 pub use mirror::{
     CompleteGeneration, MirrorChangeKey, MirrorPointerKey, MirrorShardKey, MirrorShardRecord,
     MirrorVersionKey, PartialGeneration, mirror_ranges, mirror_shard_ranges,
 };
+pub use node_identity::{NodeIdentity, NodeIdentityKey};
 pub use op_id::OpIdRecord;
-pub use op_order::{LogEntryOps, LogEntryOpsKey, LogEntryOpsSummary, RawLogEntryOps};
 pub use outbox::{OutboxKey, OutboxRecord, RawOutboxRecord};
 pub use peer_stores::PeerStoreKey;
 pub use recovered_write::RecoveredWriteKey;
+pub use rollback_offset::StoreOffsetKey;
 pub use shard_meta::ShardMetaKey;
-pub use store_offset::StoreOffsetKey;
 pub use store_rejection::StoreRejectionKey;
 pub use tombstone::TombstoneKey;
+pub use transaction_intent::IntentKey;
 pub use users::UsersKey;
 pub use version::{SubkeySummary, VersionKey};
 

@@ -7,10 +7,10 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::ViewTable;
-use crate::api::internal::{InternalRequest, InternalResponse};
-use crate::api::origin::{RequestOrigin, Requester};
-use crate::api::output::CrashPoint;
+use crate::api::inputs_outputs::CrashPoint;
+use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
+use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::api::transaction::{TransactionId, ViewHandle};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};

@@ -38,7 +38,7 @@ use std::collections::BTreeMap;
 use coordinator::ViewCoordinator;
 use reads::BlockedRead;
 
-use crate::api::origin::RequestOrigin;
+use crate::api::request_origin::RequestOrigin;
 use crate::ids::{GroupId, RequestId};
 
 pub(crate) use participant::PinnedView;

@@ -9,11 +9,11 @@ use meridian_storage::View;
 
 use super::ViewTable;
 use super::reads::reads_key;
-use crate::api::internal::InternalResponse;
-use crate::api::output::{CrashPoint, Observation, PinnedSnapshot};
+use crate::api::inputs_outputs::{CrashPoint, Observation, PinnedSnapshot};
+use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{Query, Response};
 use crate::api::transaction::{TransactionId, TxnDecision};
-use crate::consensus::preconditions::AccessKind;
+use crate::consensus::access_preconditions::AccessKind;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use crate::limits::{MULTI_ZONE_BARRIER_MS_MAX, READ_VIEWS_MAX, VIEW_BARRIER_MS_MAX, VIEW_MS_MAX};

@@ -9,11 +9,11 @@ use meridian_storage::Engine;
 
 use super::{PinnedView, ViewTable};
 use crate::api::backup::BackupSelection;
-use crate::api::output::PinnedSnapshot;
+use crate::api::inputs_outputs::PinnedSnapshot;
 use crate::api::request::{Query, Read};
 use crate::api::transaction::{TransactionComparison, TransactionId, TxnDecision};
 use crate::consensus::Group;
-use crate::consensus::preconditions::AccessKind;
+use crate::consensus::access_preconditions::AccessKind;
 use crate::error::Error;
 use crate::ids::{GroupId, RequestId};
 use crate::node_context::NodeContext;

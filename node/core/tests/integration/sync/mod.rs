@@ -1,14 +1,15 @@
 //! Tests for the groups of a `sync` keyspace, which span zones: when writes are acknowledged, how a
 //! partitioned zone responds, and which node leads.
 
-mod world;
+mod cluster;
 
 use bytes::Bytes;
+use cluster::{ELECTION_MS, SyncCluster, TICK_MS};
 use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::lease::LeaseAcquire;
-use meridian_core::api::levels::AnnotatedRead;
 use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::api::read_levels::AnnotatedRead;
 use meridian_core::api::request::{ReadLevel, ReadResult, Request, Response, ZoneLag};
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
@@ -17,7 +18,6 @@ use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::{COMMIT_NOTIFY_DELAY_MS, MULTI_ZONE_WAIT_MS_MAX};
 use meridian_storage::Durability;
-use world::{ELECTION_MS, SyncCluster, TICK_MS};
 
 const ALL_ZONES: [ZoneId; 3] = [ZoneId(1), ZoneId(2), ZoneId(3)];
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, Sibling, ZoneId};
-use meridian_core::api::internal::InternalResponse;
-use meridian_core::api::message::{PeerMessage, ReplicationMessage};
-use meridian_core::api::output::OperatorNotice;
+use meridian_core::api::inputs_outputs::OperatorNotice;
+use meridian_core::api::internal_requests::InternalResponse;
+use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
 use meridian_core::api::request::{
     Query, Read, ReadLevel, ReadResult, Receipt, Request, Response, Write,
 };

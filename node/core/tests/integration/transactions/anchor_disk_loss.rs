@@ -2,7 +2,7 @@
 //! commit or abort) loses its only disk before the other shards have received that decision.
 
 use meridian_causal::ZoneId;
-use meridian_core::api::node::{NodeAdd, NodeRequest};
+use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
 
 use super::*;
 

@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
-use meridian_core::api::internal::InternalRequest;
-use meridian_core::api::message::PeerMessage;
-use meridian_core::api::output::{CrashPoint, Observation, OperatorNotice};
+use meridian_core::api::inputs_outputs::{CrashPoint, Observation, OperatorNotice};
+use meridian_core::api::internal_requests::InternalRequest;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response, Write};
 use meridian_core::api::transaction::{
     Transaction, TransactionAction, TransactionComparison, ViewHandle,

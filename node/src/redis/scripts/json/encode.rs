@@ -9,8 +9,8 @@
 use mlua::{Lua, LuaString, Table, Value};
 
 use super::DEPTH_MAX;
+use crate::redis::scripts::lua_values::{self, format_general};
 use crate::redis::scripts::run_state::{BudgetedBuffer, ScriptRun};
-use crate::redis::scripts::values::{self, format_general};
 
 /// The number of significant digits in an encoded number, as in Redis.
 const DIGITS: usize = 14;
@@ -117,7 +117,7 @@ impl JsonEncoder<'_> {
 }
 
 fn format_number(value: &Value) -> mlua::Result<String> {
-    let number = values::as_number(value).filter(|number| number.is_finite());
+    let number = lua_values::as_number(value).filter(|number| number.is_finite());
     let number =
         number.ok_or_else(|| encode_error("Cannot serialise number: must not be NaN or Inf"))?;
     Ok(format_general(number, DIGITS))

@@ -3,14 +3,14 @@
 //! This file tests single-shard transactions, which are applied in one entry. `two_phase_commit`
 //! tests transactions in which another shard decides the outcome.
 
+mod cache_invalidation;
 mod expiry;
-mod invalidation;
-mod prepared;
+mod two_phase_commit;
 
 use meridian_storage::Read as _;
 
 use super::*;
-use crate::api::internal::InternalResponse;
+use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{ReadResult, Response};
 use crate::api::transaction::{
     ActionResult, PrepareVote, TransactionAction, TransactionComparison, TransactionId,
@@ -18,7 +18,7 @@ use crate::api::transaction::{
 };
 use crate::limits::PREPARED_TRANSACTIONS_MAX;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
-use crate::shard::transactions::range;
+use crate::shard::transactions::range_reads;
 use crate::store::keys::IntentKey;
 
 const COMMITTED: TxnDecision = TxnDecision::Committed {
@@ -190,7 +190,7 @@ impl TestZone {
     fn range_unchanged(&self, from: &str, to: &str) -> TransactionComparison {
         let (from, to) = (bytes(from), bytes(to));
         let bounds = (&from[..], Some(&to[..]));
-        let read = range::read_page(&self.engine, SHARD_PREFIX, bounds, 1000).unwrap();
+        let read = range_reads::read_page(&self.engine, SHARD_PREFIX, bounds, 1000).unwrap();
         let ReadResult::Range { stamp, more, .. } = read else {
             panic!("another answer")
         };

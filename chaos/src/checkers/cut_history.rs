@@ -1,0 +1,201 @@
+//! Records the state of every Raft group after each log entry, and the log index at which each
+//! shard took each snapshot. Mirrors and backups are checked against this record.
+//!
+//! A snapshot is identified by a *view* id, and a shard *pins* the view when it takes its part of
+//! the snapshot. The pinned states of all shards form a *cut*. The data for an entry comes from the
+//! first replica that reports it.
+//!
+//! Keys written by transactions are not checked here, because a view also returns writes that were
+//! prepared when it was pinned and committed later.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use meridian_causal::SiblingSet;
+use meridian_core::api::inputs_outputs::Observation;
+use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
+
+use super::final_state::CutIndexes;
+use crate::sim::key_prefixes::{TTL_COUNTER_PREFIX, TTL_PREFIX};
+use crate::sim::transact::program::is_transactional;
+
+/// The digest of a key's live versions, by the index of the log entry that produced them.
+type DigestHistory = BTreeMap<u64, Option<[u8; 16]>>;
+
+/// The past states of all Raft groups, and the log indexes at which they took snapshots for mirrors
+/// and backups.
+#[derive(Debug, Default)]
+pub(super) struct CutHistory {
+    stored: BTreeMap<GroupId, BTreeMap<Bytes, DigestHistory>>,
+    /// For each snapshot (view id) and shard, the log indexes at which the shard took the snapshot.
+    /// There are several if the shard took the same snapshot again.
+    pins: BTreeMap<(u64, ShardId), BTreeSet<(GroupId, u64)>>,
+}
+
+impl CutHistory {
+    pub(super) fn observe(&mut self, observation: &Observation) {
+        match observation {
+            Observation::Stored {
+                group,
+                index,
+                key,
+                live,
+            } => {
+                let keys = self.stored.entry(*group).or_default();
+                keys.entry(key.clone()).or_default().insert(*index, *live);
+            }
+            Observation::Pinned { view, group, index } => {
+                let pins = self.pins.entry((*view, group.shard)).or_default();
+                pins.insert((*group, *index));
+            }
+            Observation::Applied { .. }
+            | Observation::Committed { .. }
+            | Observation::VersionExpired { .. }
+            | Observation::WriteChecked { .. }
+            | Observation::Effect { .. }
+            | Observation::CrashPointReached { .. }
+            | Observation::Durable { .. }
+            | Observation::BecameLeader { .. } => {}
+        }
+    }
+
+    /// Returns the first and last log index at which each shard of `keyspace` took the snapshot
+    /// with the id `view`.
+    pub(super) fn cut(&self, keyspace: KeyspaceId, view: u64) -> CutIndexes {
+        let mut cut = CutIndexes::new();
+        let pins = self
+            .pins
+            .range((view, ShardId(0))..=(view, ShardId(u16::MAX)));
+        for ((_, shard), pins) in pins {
+            let keyspace_pins = pins.iter().filter(|(group, _)| group.keyspace == keyspace);
+            for (_, index) in keyspace_pins {
+                let (first, last) = cut.entry(*shard).or_insert((*index, *index));
+                *first = (*first).min(*index);
+                *last = (*last).max(*index);
+            }
+        }
+        cut
+    }
+
+    /// Returns the digest of every key that is currently live in the groups of a shard.
+    pub(super) fn live_digests(
+        &self,
+        keyspace: KeyspaceId,
+        shard: ShardId,
+    ) -> BTreeMap<&Bytes, [u8; 16]> {
+        let groups = self.stored.iter();
+        let shard_groups = groups.filter(|(id, _)| id.keyspace == keyspace && id.shard == shard);
+        let keys = shard_groups.flat_map(|(_, keys)| keys);
+        keys.filter_map(|(key, history)| Some((key, (*history.last_key_value()?.1)?)))
+            .collect()
+    }
+
+    /// Runs `check` on the shard's state at each log index at which the shard took the snapshot
+    /// with the id `view`.
+    ///
+    /// Returns `None` if `check` finds no mismatch at one of them. Otherwise describes the first
+    /// mismatch, or reports that the shard never took the snapshot.
+    pub(super) fn mismatch_at_view(
+        &self,
+        keyspace: KeyspaceId,
+        shard: ShardId,
+        view: u64,
+        check: impl Fn(GroupStateAtIndex<'_>) -> Option<String>,
+    ) -> Option<String> {
+        let no_keys = BTreeMap::new();
+        let mut first = None;
+        let pins = self.pins.get(&(view, shard)).into_iter().flatten();
+        let keyspace_pins = pins.filter(|(group, _)| group.keyspace == keyspace);
+        for (group, index) in keyspace_pins {
+            let keys = self.stored.get(group).unwrap_or(&no_keys);
+            // A match at any one of the indexes is enough.
+            let mismatch = check(GroupStateAtIndex {
+                keys,
+                index: *index,
+            })?;
+            first.get_or_insert(mismatch);
+        }
+        Some(first.unwrap_or_else(|| {
+            format!(
+                "the data claims to come from a snapshot that shard {} never took",
+                shard.0
+            )
+        }))
+    }
+}
+
+/// The keys that a Raft group stored at one log index, as digests of their live versions.
+pub(super) struct GroupStateAtIndex<'p> {
+    keys: &'p BTreeMap<Bytes, DigestHistory>,
+    pub(super) index: u64,
+}
+
+impl GroupStateAtIndex<'_> {
+    fn live_digest(&self, key: &Bytes) -> Option<[u8; 16]> {
+        let (_, live) = self.keys.get(key)?.range(..=self.index).next_back()?;
+        *live
+    }
+
+    /// Describes a key that differs between this state and `other`, including a key that exists in
+    /// only one of them.
+    pub(super) fn state_mismatch(&self, other: &BTreeMap<&Bytes, [u8; 16]>) -> Option<String> {
+        let is_checked = |key: &&Bytes| {
+            !is_transactional(key)
+                && !key.starts_with(TTL_PREFIX)
+                && !key.starts_with(TTL_COUNTER_PREFIX)
+        };
+        let mut keys = self
+            .keys
+            .keys()
+            .chain(other.keys().copied())
+            .filter(is_checked);
+        let differing = keys.find(|key| self.live_digest(key) != other.get(key).copied())?;
+        let (in_source, in_copy) = (
+            self.live_digest(differing).is_some(),
+            other.contains_key(differing),
+        );
+        Some(format!(
+            "key {differing:?} differs between the source shard at log index {} and the data copied from it (exists in the source: {in_source}, \
+             in the copy: {in_copy})",
+            self.index
+        ))
+    }
+
+    pub(super) fn key_mismatch(&self, key: &Bytes, set: &SiblingSet) -> Option<String> {
+        let same = is_transactional(key) || self.live_digest(key) == set.digest(key);
+        (!same).then(|| {
+            let actual = crate::sim::history::format_set(set);
+            format!(
+                "key {key:?} is {actual} in the snapshot, but had a different value when the snapshot was taken (log index {})",
+                self.index
+            )
+        })
+    }
+
+    pub(super) fn page_mismatch(
+        &self,
+        from: &Bytes,
+        keys: &[(Bytes, SiblingSet)],
+        more: bool,
+    ) -> Option<String> {
+        if let Some(mismatch) = keys
+            .iter()
+            .find_map(|(key, set)| self.key_mismatch(key, set))
+        {
+            return Some(mismatch);
+        }
+        let returned: BTreeSet<&Bytes> = keys.iter().map(|(key, _)| key).collect();
+        let last = keys.last().map(|(key, _)| key).filter(|_| more);
+        let mut in_range = self.keys.keys().filter(|key| {
+            *key >= from && last.is_none_or(|last| *key <= last) && !is_transactional(key)
+        });
+        in_range
+            .find(|key| self.live_digest(key).is_some() && !returned.contains(key))
+            .map(|key| {
+                format!(
+                    "key {key:?} is missing from the snapshot, although it existed at the snapshot's log index {}",
+                    self.index
+                )
+            })
+    }
+}

@@ -1,0 +1,243 @@
+//! `kv-chaos bank`: transfers money between accounts on a cluster of real processes, and repeatedly
+//! kills one of the nodes. The clients are those of the bank workload in the `workloads` module.
+//!
+//! The experiment checks these guarantees:
+//! * Every read of all accounts returns the same total.
+//! * Every acknowledged transfer has its receipt (a record that it writes in the same transaction)
+//!   at the end.
+//! * The final balances equal those computed from the receipts.
+#![expect(
+    clippy::print_stdout,
+    reason = "a command line tool reports on standard output"
+)]
+
+use std::fs::File;
+use std::io::BufWriter;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::cluster::{Cluster, ClusterConfig};
+use super::node_process::log_tail;
+use super::shutdown_signals::ShutdownSignals;
+use super::topology::ClusterShape;
+use crate::histories::check::HistoryCheckResult;
+use crate::histories::check_output::print_result;
+use crate::histories::{bank_transfers, jepsen_log};
+use crate::serializability::Anomaly;
+use crate::serializability::anomaly::Finding;
+use crate::workloads::{BankRun, WorkloadSession, WorkloadSettings, drive_bank};
+
+/// The timeout of a client call. It is longer than a zone needs to elect a new leader.
+const CALL_TIME_MAX: Duration = Duration::from_secs(5);
+/// The range of times for which a killed node stays down, in milliseconds.
+const DOWN_MS: std::ops::RangeInclusive<u64> = 1000..=2000;
+
+/// Moves money on a cluster of real processes while nodes are killed, and counts it.
+#[derive(Clone, Debug, Args)]
+pub struct BankArgs {
+    /// Random seed for the kills and the clients' operations. Runs on real processes are not otherwise reproducible.
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
+    /// Cluster size as ZONESxNODES, for example 1x3 or 1x1.
+    #[arg(long, default_value = "1x3")]
+    pub cluster: ClusterShape,
+    /// Duration of the workload, in minutes.
+    #[arg(long, default_value_t = 10.0)]
+    pub minutes: f64,
+    /// Interval between kills, in seconds.
+    #[arg(long, default_value_t = 15)]
+    pub kill_every: u64,
+    /// Number of accounts.
+    #[arg(long, default_value_t = 100)]
+    pub accounts: u64,
+    /// Number of concurrent clients.
+    #[arg(long, default_value_t = 64)]
+    pub clients: u64,
+    /// Number of core threads (the threads that run Raft groups) per node.
+    #[arg(long, default_value_t = 1)]
+    pub core_threads: u32,
+    /// Write the history of operations to this file.
+    #[arg(long)]
+    pub history: Option<PathBuf>,
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
+    #[arg(long)]
+    pub node_bin: Option<PathBuf>,
+}
+
+impl BankArgs {
+    fn command_line(&self) -> String {
+        format!(
+            "kv-chaos bank --seed {} --cluster {} --minutes {} --kill-every {} --accounts {} --clients {} --core-threads {}",
+            self.seed,
+            self.cluster,
+            self.minutes,
+            self.kill_every,
+            self.accounts,
+            self.clients,
+            self.core_threads
+        )
+    }
+
+    fn duration(&self) -> Duration {
+        Duration::try_from_secs_f64(self.minutes * 60.0).unwrap_or_default()
+    }
+}
+
+/// Runs the experiment. The exit code is 0 if all guarantees held, 1 if one was violated, and 2 if
+/// the experiment could not be run.
+pub fn main(args: &BankArgs) -> ExitCode {
+    println!("seed {}", args.seed);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    let outcome = runtime
+        .map_err(|error| error.to_string())
+        .and_then(|runtime| runtime.block_on(run_experiment(args)));
+    match outcome {
+        Ok(result) => {
+            let code = print_result(&result);
+            println!("{}", args.command_line());
+            code
+        }
+        Err(message) => {
+            println!("error: {message}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+async fn run_experiment(args: &BankArgs) -> Result<HistoryCheckResult, String> {
+    let dir = tempfile::Builder::new().prefix("kv-chaos-bank-").tempdir();
+    let dir = dir.map_err(|error| error.to_string())?;
+    // Handle signals, so that an interrupted experiment leaves no process behind.
+    let mut signals = ShutdownSignals::new().map_err(|error| error.to_string())?;
+    tokio::select! {
+        outcome = run_in_dir(args, dir.path()) => outcome,
+        () = signals.recv() => Err("interrupted".to_owned()),
+    }
+}
+
+async fn run_in_dir(args: &BankArgs, dir: &Path) -> Result<HistoryCheckResult, String> {
+    let mut cluster = start_cluster(args, dir).await?;
+    let zone = cluster
+        .topology
+        .zones()
+        .into_iter()
+        .next()
+        .ok_or("the cluster has no zones")?;
+    let client = cluster.client(&zone, CALL_TIME_MAX).await;
+    let settings = WorkloadSettings {
+        clients: args.clients.max(1),
+        seed: args.seed,
+        keys: None,
+        accounts: args.accounts.max(2),
+        rate: None,
+        writes_percent: None,
+    };
+    let session = WorkloadSession::new(client.map_err(|error| error.to_string())?, settings);
+    let bank = session.clone();
+    let load = tokio::spawn(async move { drive_bank(&bank).await });
+    let fault_result = kill_and_restart(args, &mut cluster, &session).await;
+    session.stop();
+    let run = load.await.map_err(|error| error.to_string())??;
+    if let Some(path) = &args.history {
+        write_history(path, &run)
+            .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    }
+    print_summary(&run);
+    Ok(check_run(run, &session, fault_result))
+}
+
+async fn start_cluster(args: &BankArgs, dir: &Path) -> Result<Cluster, String> {
+    let mut cluster = Cluster::create(&ClusterConfig {
+        shape: args.cluster,
+        program: args.node_bin.clone(),
+        dir: dir.to_owned(),
+        core_threads: args.core_threads,
+        first_subnet: std::process::id().to_le_bytes()[0],
+    })?;
+    cluster.start_all().await?;
+    Ok(cluster)
+}
+
+/// Kills and restarts random nodes until the experiment's time is over. Returns `Err`, which counts
+/// as a violated guarantee, if a node exited unexpectedly or failed to restart.
+async fn kill_and_restart(
+    args: &BankArgs,
+    cluster: &mut Cluster,
+    session: &WorkloadSession,
+) -> Result<(), String> {
+    let deadline = Instant::now() + args.duration();
+    let interval = Duration::from_secs(args.kill_every.max(1));
+    let nodes = cluster.topology.nodes();
+    let mut rng = SmallRng::seed_from_u64(args.seed);
+    for number in 1.. {
+        if Instant::now() + interval >= deadline || session.is_stopped() {
+            break;
+        }
+        tokio::time::sleep(interval).await;
+        if let Some(name) = cluster.exited_nodes().first() {
+            let lines = log_tail(&cluster.log_path(name));
+            return Err(format!("node {name} exited unexpectedly\n{lines}"));
+        }
+        let Some(node) = nodes.get(rng.random_range(0..nodes.len())) else {
+            break;
+        };
+        cluster.kill(&node.name)?;
+        tokio::time::sleep(Duration::from_millis(rng.random_range(DOWN_MS))).await;
+        cluster.start(node).await?;
+        println!("kill {number}: {}; {}", node.name, session.counts.summary());
+    }
+    tokio::time::sleep(deadline.saturating_duration_since(Instant::now())).await;
+    Ok(())
+}
+
+fn write_history(path: &Path, run: &BankRun) -> std::io::Result<()> {
+    jepsen_log::write(&run.entries, &mut BufWriter::new(File::create(path)?))
+}
+
+fn print_summary(run: &BankRun) {
+    for (label, counts) in [
+        ("transfers", run.transfers()),
+        ("reads of all accounts", run.reads()),
+    ] {
+        println!(
+            "{label}: {} succeeded, {} failed, {} with unknown outcome",
+            counts.ok, counts.fail, counts.info
+        );
+    }
+}
+
+fn check_run(
+    run: BankRun,
+    session: &WorkloadSession,
+    fault_result: Result<(), String>,
+) -> HistoryCheckResult {
+    let finding = |anomaly, message| Finding::new(anomaly, session.now_ns(), message);
+    let anomalies = session.anomalies().into_iter();
+    let mut findings: Vec<Finding> = anomalies
+        .map(|message| finding(Anomaly::GarbageRead, message))
+        .collect();
+    findings.extend(
+        fault_result
+            .err()
+            .map(|message| finding(Anomaly::NodeLost, message)),
+    );
+    findings.extend(run.final_read_error.map(|message| {
+        finding(
+            Anomaly::NodeLost,
+            format!("the final read of all accounts failed: {message}"),
+        )
+    }));
+    findings.extend(bank_transfers::check(&run.entries));
+    HistoryCheckResult {
+        operations: run.entries.len(),
+        findings,
+        undecided: Vec::new(),
+    }
+}

@@ -1,0 +1,173 @@
+//! Lists the backups in a destination and selects the one that a command should use.
+//!
+//! Backups are ordered by the time that the cluster reported when they were taken. Ids are not used
+//! for ordering, because they come from the clock of whichever machine created the backup.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt as _, stream};
+use meridian_backup::{BackupId, BackupInventory, Manifest, RunningMarker, paths};
+
+use super::dest::{BackupDestination, FileInfo};
+use super::file_error;
+use crate::exit::Failure;
+use crate::human_format;
+
+/// Number of manifests that are read concurrently.
+const READ_CONCURRENCY: usize = 8;
+
+/// All files in the `backups/` directory of a backup destination, by path.
+pub(super) type FileListing = BTreeMap<String, FileInfo>;
+
+/// Returns the ids of the backups that have a manifest, in id order.
+pub(super) fn backup_ids(listing: &FileListing) -> impl DoubleEndedIterator<Item = BackupId> {
+    listing
+        .keys()
+        .filter_map(|path| match paths::classify(path) {
+            Some(paths::FileKind::Manifest(id)) => Some(id),
+            Some(paths::FileKind::Running(_) | paths::FileKind::Object(_)) | None => None,
+        })
+}
+
+/// Reads and parses the manifest of backup `id`.
+pub(super) async fn read_manifest(
+    dest: &BackupDestination,
+    id: BackupId,
+) -> Result<Manifest, Failure> {
+    let path = paths::manifest(id);
+    let bytes = dest.get(&path).await?;
+    Manifest::from_bytes(&bytes).map_err(|error| file_error(&path, &error))
+}
+
+/// Reads all manifests and returns them newest first.
+///
+/// An unreadable manifest is returned as an error, and is ordered by the time in its id. It
+/// therefore affects only callers that iterate that far.
+pub(super) async fn newest_first(
+    dest: &BackupDestination,
+    listing: &FileListing,
+) -> Vec<(BackupId, Result<Manifest, Failure>)> {
+    let manifests =
+        backup_ids(listing).map(|id| async move { (id, read_manifest(dest, id).await) });
+    let manifests = stream::iter(manifests).buffered(READ_CONCURRENCY);
+    let mut manifests: Vec<(BackupId, Result<Manifest, Failure>)> = manifests.collect().await;
+    manifests.sort_by_key(|(id, manifest)| {
+        let taken_ms = manifest.as_ref().map(Manifest::taken_ms);
+        Reverse((taken_ms.unwrap_or_else(|_error| id.started_ms()), *id))
+    });
+    manifests
+}
+
+/// Returns the manifest of backup `at` or, if `at` is `None`, the newest manifest that satisfies
+/// `is_match`.
+pub(super) async fn find(
+    dest: &BackupDestination,
+    at: Option<BackupId>,
+    mut is_match: impl FnMut(&Manifest) -> bool,
+) -> Result<Option<Manifest>, Failure> {
+    let listing = dest.list().await?;
+    if let Some(id) = at {
+        if backup_ids(&listing).any(|known| known == id) {
+            return read_manifest(dest, id).await.map(Some);
+        }
+        return Err(Failure::other(format!(
+            "{} has no backup {id}; to list the backups, run `kv backup list {}`",
+            dest.name(),
+            dest.name()
+        )));
+    }
+    for (id, manifest) in newest_first(dest, &listing).await {
+        let manifest = manifest.map_err(|failure| unreadable_error(dest, id, &failure))?;
+        if is_match(&manifest) {
+            return Ok(Some(manifest));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the error for an unreadable manifest found while searching for the newest backup. An
+/// older backup is used instead only if the user selects it explicitly.
+fn unreadable_error(dest: &BackupDestination, id: BackupId, failure: &Failure) -> Failure {
+    let (location, reason) = (dest.name(), human_format::failure_reason(failure));
+    Failure::other(format!(
+        "backup {id} cannot be read ({reason}); run `kv backup list {location}` and select another backup with --at ID"
+    ))
+}
+
+/// Returns the error for a destination that has no complete backup which the command can use.
+pub(super) fn no_backup_error(dest: &BackupDestination) -> Failure {
+    Failure::other(format!(
+        "{0} has no completed backup that this command can use; to list the backups, run `kv backup list {0}`",
+        dest.name()
+    ))
+}
+
+/// Builds the inventory of all files in a destination. Fails if any manifest cannot be read.
+pub(super) async fn read_inventory(dest: &BackupDestination) -> Result<BackupInventory, Failure> {
+    let listed = dest.list().await?;
+    let mut inventory = BackupInventory {
+        running: read_markers(dest, &listed, &backup_ids(&listed).collect()).await?,
+        ..BackupInventory::default()
+    };
+    for (id, manifest) in newest_first(dest, &listed).await {
+        let manifest = manifest.map_err(|failure| prune_error(id, &failure))?;
+        inventory.manifests.insert(id, manifest);
+    }
+    for (path, listed) in listed {
+        let Some(kind) = paths::classify(&path) else {
+            continue;
+        };
+        let (paths::FileKind::Manifest(id)
+        | paths::FileKind::Running(id)
+        | paths::FileKind::Object(id)) = kind;
+        let written_ms = inventory.written_ms.entry(id).or_default();
+        *written_ms = listed.written_ms.max(*written_ms);
+        if kind == paths::FileKind::Object(id) {
+            inventory.objects.entry(id).or_default().push(path);
+        }
+    }
+    Ok(inventory)
+}
+
+/// Returns the error that stops `kv backup prune` when a manifest cannot be read.
+///
+/// The data files that the manifest lists are unknown and may still be needed: it may have been
+/// written by a later release, or may yet be replaced from an intact copy.
+fn prune_error(id: BackupId, failure: &Failure) -> Failure {
+    Failure::other(format!(
+        "nothing was deleted because the manifest of backup {id} cannot be read ({}), and pruning could delete files that this \
+         backup needs; replace {} with an intact copy or delete it, then run `kv backup prune` again",
+        human_format::failure_reason(failure),
+        paths::manifest(id)
+    ))
+}
+
+/// Reads the `running.json` files in `listing`, which mark backups as in progress and name the
+/// backups that they build on. A backup whose marker is damaged is assumed to build on all `known`
+/// backups.
+pub(super) async fn read_markers(
+    dest: &BackupDestination,
+    listing: &FileListing,
+    known: &BTreeSet<BackupId>,
+) -> Result<BTreeMap<BackupId, RunningMarker>, Failure> {
+    let mut markers = BTreeMap::new();
+    for path in listing.keys() {
+        let Some(paths::FileKind::Running(id)) = paths::classify(path) else {
+            continue;
+        };
+        // A backup that has just finished may have removed its marker since the listing.
+        if let Some(bytes) = dest.find(path).await? {
+            let marker = serde_json::from_slice(&bytes);
+            markers.insert(id, marker.unwrap_or_else(|_error| marker_for_all(known)));
+        }
+    }
+    Ok(markers)
+}
+
+fn marker_for_all(known: &BTreeSet<BackupId>) -> RunningMarker {
+    RunningMarker {
+        builds_on: known.clone(),
+        ..RunningMarker::default()
+    }
+}

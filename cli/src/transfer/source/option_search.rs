@@ -1,0 +1,129 @@
+//! Searches for command-line options with which a rejected file can be imported, so that they can
+//! be proposed to the user.
+//!
+//! The error that rejected the file suggests options that might help. The search parses the file
+//! with each suggestion. If that fails too, it also tries the suggestions of the new error, and so
+//! on until the file is parsed.
+//!
+//! Invariant: the whole input has been validated with exactly the options of each proposal. Running
+//! the proposed command therefore stores the records that were previewed for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::ImportSource;
+use super::ambiguity::OptionSuggestion;
+use super::input::RawInput;
+use super::options::SourceOptions;
+
+/// Maximum number of alternative option sets that are proposed for a rejected file. More would be
+/// too many for a user to compare.
+const PROPOSALS_MAX: usize = 3;
+
+/// Bounds on the number of option sets with which the search tries to parse a rejected file. Each
+/// attempt reads the file several times, so large files get fewer attempts, and the search takes
+/// only seconds.
+const ATTEMPTS: std::ops::RangeInclusive<u64> = 4..=60;
+const SEARCH_BYTES_MAX: u64 = 256 << 20;
+
+/// A set of options with which a rejected file can be imported, and the result of parsing the file
+/// with them.
+pub(in crate::transfer) struct OptionProposal {
+    /// The command-line arguments that the user must add to import the file in this way.
+    pub(in crate::transfer) options: Vec<String>,
+    pub(in crate::transfer) source: ImportSource,
+}
+
+/// A function that returns the `SourceOptions` for the user's command line extended with the given
+/// arguments. It returns `None` if the user has already set one of those options.
+pub(in crate::transfer) trait OptionResolver:
+    Fn(&[String]) -> Option<SourceOptions>
+{
+}
+
+impl<F: Fn(&[String]) -> Option<SourceOptions>> OptionResolver for F {}
+
+pub(super) fn find_proposals(
+    input: &Arc<RawInput>,
+    suggestions: Vec<OptionSuggestion>,
+    resolve: &impl OptionResolver,
+) -> Vec<OptionProposal> {
+    let attempts = (SEARCH_BYTES_MAX / input.available_bytes().max(1))
+        .clamp(*ATTEMPTS.start(), *ATTEMPTS.end());
+    let mut queue = SearchQueue::default();
+    queue.add(0, &[], suggestions, resolve);
+    let mut found: Vec<OptionProposal> = Vec::new();
+    for _ in 0..attempts {
+        let Some(((rank, _), (options, resolved))) = queue.by_rank.pop_first() else {
+            break;
+        };
+        match ImportSource::analyze(Arc::clone(input), &resolved) {
+            Ok(source) if is_distinct(&source, &found) => {
+                found.push(OptionProposal { options, source });
+            }
+            Ok(_) => {}
+            Err(error) => queue.add(rank, &options, error.into_suggestions(), resolve),
+        }
+        if found.len() == PROPOSALS_MAX {
+            break;
+        }
+    }
+    found
+}
+
+fn is_distinct(source: &ImportSource, found: &[OptionProposal]) -> bool {
+    let is_same = |other: &OptionProposal| other.source.findings.digest == source.findings.digest;
+    source.findings.records > 0 && !found.iter().any(is_same)
+}
+
+/// The sets of command-line options with which the rejected file is still to be parsed, most
+/// promising first.
+#[derive(Default)]
+struct SearchQueue {
+    /// The untried option sets, keyed by rank and then by insertion order.
+    ///
+    /// Each error lists its suggested options from most to least likely. The rank of a set is the
+    /// total number of more likely suggestions that were passed over to reach it.
+    by_rank: BTreeMap<(usize, usize), (Vec<String>, SourceOptions)>,
+    seen: BTreeSet<Vec<String>>,
+}
+
+impl SearchQueue {
+    fn add(
+        &mut self,
+        rank: usize,
+        base_args: &[String],
+        suggestions: Vec<OptionSuggestion>,
+        resolve: &impl OptionResolver,
+    ) {
+        let applied = suggestions
+            .into_iter()
+            .filter_map(|suggestion| apply_suggestion(base_args, suggestion, resolve));
+        for (skipped, (options, resolved)) in applied.enumerate() {
+            if self.seen.insert(options.clone()) {
+                let priority = (rank + skipped, self.seen.len());
+                self.by_rank.insert(priority, (options, resolved));
+            }
+        }
+    }
+}
+
+/// Appends the command-line options that an error suggested to `base_args`, except those that are
+/// already set. Returns `None` if all of them are already set.
+fn apply_suggestion(
+    base_args: &[String],
+    suggestion: OptionSuggestion,
+    resolve: &impl OptionResolver,
+) -> Option<(Vec<String>, SourceOptions)> {
+    let (mut options, mut resolved) = (base_args.to_vec(), None);
+    for option in suggestion {
+        let is_set = options
+            .windows(option.len())
+            .any(|existing| existing == option);
+        let extended = [options.as_slice(), &option].concat();
+        if let Some(parsed) = resolve(&extended).filter(|_| !is_set) {
+            (options, resolved) = (extended, Some(parsed));
+        }
+    }
+    Some((options, resolved?))
+}

@@ -1,0 +1,374 @@
+//! One attempt of an interactive transaction, with consistent reads and buffered writes.
+//!
+//! Each read returns a *version stamp*, an opaque value that changes when the key does. After each
+//! read, one request validates the stamps of the earlier reads, unless the responses already prove
+//! consistency (see `read_interval`). One validation is sufficient because an existing key never
+//! returns to an earlier stamp. If all earlier reads are still valid after the newest read has
+//! returned, they were all valid when it was served.
+//!
+//! The exception is an absent key that is written, deleted and garbage-collected: it then has its
+//! original stamp again. This is harmless for a transaction that writes. A read-only transaction
+//! should use a snapshot (`View`) instead.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use bytes::Bytes;
+use meridian_proto::kv::v1 as wire;
+use wire::operation::Operation;
+use wire::outcome::Outcome;
+
+use super::key_range::KeyRange;
+use super::options::TxnOptions;
+use super::outcome::{Committed, TransactionOutcome};
+use super::read_set::{ReadSet, range_size_bytes, read_conflict_error};
+use super::write_set::{BufferedWrite, WriteSet};
+use crate::client::{Client, wrong_result_type};
+use crate::entry::Entry;
+use crate::error::{Error, ErrorKind};
+use crate::key_operations::copy_bytes;
+use crate::reason;
+use crate::results::{Versions, parse_scan_response};
+
+/// Page size of a transactional scan. It is the maximum that a node allows, because each page adds
+/// ranges that the commit must validate.
+const PAGE_KEYS: u32 = 1000;
+
+/// An interactive, optimistic transaction, which buffers its writes until the commit.
+///
+/// Get one from [`Client::txn`] or [`Client::begin`]. Clones refer to the same transaction.
+/// Dropping it without a commit has no effect on the data.
+#[derive(Clone)]
+pub struct Txn {
+    client: Client,
+    shared: Arc<TxnShared>,
+}
+
+struct TxnShared {
+    options: TxnOptions,
+    deadline: Instant,
+    state: Mutex<TxnState>,
+}
+
+#[derive(Default)]
+struct TxnState {
+    reads: ReadSet,
+    writes: WriteSet,
+    /// The error that every further call returns once the transaction has ended.
+    end_error: Option<Error>,
+}
+
+impl Txn {
+    pub(super) fn new(client: Client, options: TxnOptions, deadline: Instant) -> Self {
+        let state = Mutex::default();
+        let shared = TxnShared {
+            options,
+            deadline,
+            state,
+        };
+        Self {
+            client,
+            shared: Arc::new(shared),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, TxnState> {
+        let state = self.shared.state.lock();
+        state.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the state, or fails if the transaction has ended or exceeded its time limit.
+    fn lock_if_active(&self) -> Result<MutexGuard<'_, TxnState>, Error> {
+        let state = self.state();
+        if let Some(error) = &state.end_error {
+            return Err(error.clone());
+        }
+        if Instant::now() >= self.shared.deadline {
+            let message = format!(
+                "the transaction exceeded its time limit of {:?} and was not committed",
+                self.shared.options.duration_max
+            );
+            return Err(Error::new(
+                ErrorKind::Unavailable,
+                reason::TXN_TOO_OLD,
+                message,
+            ));
+        }
+        Ok(state)
+    }
+
+    /// Reads a key, taking the transaction's own writes into account. An absent key is not an
+    /// error.
+    ///
+    /// Fails with `CONFLICT` if data that the transaction read earlier has changed.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Versions, Error> {
+        let entry = self.read(copy_bytes(key)).await?;
+        Ok(entry.versions)
+    }
+
+    /// Reads a key like [`Txn::get`], but includes expiry times and map fields.
+    pub async fn entry(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
+        self.read(copy_bytes(key)).await
+    }
+
+    async fn read(&self, key: Bytes) -> Result<Entry, Error> {
+        let entry = self.read_before_adds(key).await?;
+        self.state().writes.apply_add(entry)
+    }
+
+    async fn read_before_adds(&self, key: Bytes) -> Result<Entry, Error> {
+        if let Some(local_entry) = self.local_entry(&key)? {
+            return Ok(local_entry);
+        }
+        let (entry, stamp, span) = self.stamped_get(key).await?;
+        let earlier = {
+            let mut state = self.lock_if_active()?;
+            state.check_read(&self.shared.options, 1, entry.key.len())?;
+            let earlier = state.reads.comparisons();
+            let added = state.reads.add_key(entry.key.clone(), stamp, span);
+            added.map_err(|conflict| state.end(conflict))?;
+            if state.reads.is_proven_consistent() {
+                Vec::new()
+            } else {
+                earlier
+            }
+        };
+        self.validate_reads(earlier).await?;
+        self.state()
+            .reads
+            .record_entries(std::slice::from_ref(&entry));
+        Ok(entry)
+    }
+
+    /// Returns the entry for a key from the write set or the read set, if it is in either.
+    fn local_entry(&self, key: &[u8]) -> Result<Option<Entry>, Error> {
+        let state = self.lock_if_active()?;
+        let buffered = state.writes.entry(key);
+        Ok(buffered.or_else(|| state.reads.entry(key).cloned()))
+    }
+
+    async fn stamped_get(
+        &self,
+        key: Bytes,
+    ) -> Result<(Entry, Bytes, Option<wire::HeldSpan>), Error> {
+        let operation = Operation::Get(wire::Get {
+            key: key.clone(),
+            stamped: true,
+            ..wire::Get::default()
+        });
+        let (outcome, via) = self.client.operate_with_node(operation).await?;
+        let Outcome::Get(mut get) = outcome else {
+            return Err(wrong_result_type());
+        };
+        let stamp = std::mem::take(&mut get.stamp);
+        if stamp.is_empty() {
+            return Err(Error::bad_response(
+                "invalid response from the node: a read did not return the key's version, which the transaction needs to detect \
+                 conflicts",
+            ));
+        }
+        get.served_by.get_or_insert_with(|| via.as_ref().clone());
+        let span = get.span.take();
+        Ok((Entry::from_wire(key, get), stamp, span))
+    }
+
+    /// Reads all keys of a range in order, taking the transaction's own writes into account.
+    ///
+    /// The commit fails if a key in the range has been created, deleted or changed since the scan.
+    /// The scan itself fails with `CONFLICT` if data that the transaction read earlier has changed.
+    pub async fn scan(&self, range: &KeyRange) -> Result<Vec<Versions>, Error> {
+        let entries = self.entries(range).await?;
+        Ok(entries.into_iter().map(Versions::from).collect())
+    }
+
+    /// Reads a range like [`Txn::scan`], but includes expiry times and map fields.
+    pub async fn entries(&self, range: &KeyRange) -> Result<Vec<Entry>, Error> {
+        drop(self.lock_if_active()?);
+        let (entries, ranges) = self.stamped_scan(range).await?;
+        let earlier = {
+            let mut state = self.lock_if_active()?;
+            let bytes = ranges.iter().map(range_size_bytes).sum();
+            state.check_read(&self.shared.options, ranges.len(), bytes)?;
+            let has_several_ranges = ranges.len() > 1;
+            let mut earlier = state.reads.comparisons();
+            state.reads.add_ranges(ranges);
+            if has_several_ranges {
+                // The shards and pages of this scan were read at different times, so its own ranges
+                // must be validated too.
+                earlier = state.reads.comparisons();
+            }
+            earlier
+        };
+        self.validate_reads(earlier).await?;
+        let mut state = self.state();
+        state.reads.record_entries(&entries);
+        state.writes.merge_into_scan(entries, range)
+    }
+
+    async fn stamped_scan(
+        &self,
+        range: &KeyRange,
+    ) -> Result<(Vec<Entry>, Vec<wire::RangeStamp>), Error> {
+        let mut scan = wire::Scan {
+            prefix: range.prefix.clone(),
+            from: range.from.clone(),
+            to: range.to.clone(),
+            limit: PAGE_KEYS,
+            stamped: true,
+            ..wire::Scan::default()
+        };
+        let (mut entries, mut ranges) = (Vec::new(), Vec::new());
+        loop {
+            let mut response = self.client.scan_page(scan.clone(), None).await?;
+            ranges.append(&mut response.range_stamps);
+            let (page, next) = parse_scan_response(response);
+            entries.extend(page);
+            if next.is_empty() {
+                return Ok((entries, ranges));
+            }
+            if next == scan.page_token {
+                return Err(Error::bad_response(
+                    "invalid response from the node: the scan returned the same page token twice",
+                ));
+            }
+            // Fail as soon as the scan exceeds the transaction's limits, instead of after its last
+            // page.
+            self.lock_if_active()?
+                .check_read(&self.shared.options, ranges.len(), 0)?;
+            scan.page_token = next;
+        }
+    }
+
+    /// Buffers a put, which is applied at the commit.
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.write(copy_bytes(key), |_| {
+            Ok(BufferedWrite::Put(copy_bytes(value)))
+        })
+    }
+
+    /// Buffers an increment of a counter, which is applied at the commit.
+    ///
+    /// Unless the transaction also reads the key, concurrent increments do not cause a conflict.
+    pub fn add(&self, key: impl AsRef<[u8]>, by: i64) -> Result<(), Error> {
+        let key = copy_bytes(key);
+        self.write(key.clone(), |writes| writes.combine_add(&key, by))
+    }
+
+    /// Buffers a delete, which is applied at the commit.
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.write(copy_bytes(key), |_| Ok(BufferedWrite::Delete))
+    }
+
+    fn write(
+        &self,
+        key: Bytes,
+        write: impl FnOnce(&WriteSet) -> Result<BufferedWrite, Error>,
+    ) -> Result<(), Error> {
+        if key.is_empty() {
+            return Err(Error::invalid("the key must not be empty"));
+        }
+        let mut state = self.lock_if_active()?;
+        let write = write(&state.writes)?;
+        let (keys, bytes) = state.writes.size_with(&key, &write);
+        let operations = state.reads.len() + keys;
+        let bytes = state.reads.size_bytes() + bytes;
+        self.shared.options.check(operations, bytes)?;
+        state.writes.set(key, write);
+        Ok(())
+    }
+
+    /// Validates earlier reads, and ends the transaction with `CONFLICT` if any of them has
+    /// changed.
+    async fn validate_reads(&self, earlier: Vec<wire::Compare>) -> Result<(), Error> {
+        if earlier.is_empty() {
+            return Ok(());
+        }
+        let validate = Operation::Validate(wire::Validate { compare: earlier });
+        let Outcome::Validate(response) = self.client.operate(validate).await? else {
+            return Err(wrong_result_type());
+        };
+        if response.holds {
+            return Ok(());
+        }
+        self.state().end(read_conflict_error());
+        Err(read_conflict_error())
+    }
+
+    /// Applies all buffered writes atomically. Fails with `CONFLICT`, without effect, if any data
+    /// that was read has changed.
+    ///
+    /// A transaction without writes needs no commit request, because its reads were consistent when
+    /// the last one was served.
+    ///
+    /// If the error's effect is unknown, the transaction may have been committed. [`Error::op_id`]
+    /// then identifies the commit.
+    pub async fn commit(self) -> Result<Committed<()>, Error> {
+        let needs_validation = self.lock_if_active()?.reads.has_unvalidated_reads();
+        let transact = self.finish()?;
+        if transact.then.is_empty() {
+            if needs_validation {
+                self.validate_reads(transact.compare).await?;
+            }
+            return Ok(committed(None));
+        }
+        let outcome = self.client.transact_wire(transact).await?;
+        // `repeated` means that an earlier attempt was committed. The request has no `otherwise`
+        // actions, so that attempt must have executed the `then` actions.
+        if outcome.succeeded || outcome.repeated {
+            Ok(committed(Some(outcome)))
+        } else {
+            Err(read_conflict_error())
+        }
+    }
+
+    /// Aborts the transaction and discards its buffered writes.
+    pub fn abort(self) {
+        self.state().end(ended_error());
+    }
+
+    /// Marks the transaction as ended and returns the commit request.
+    fn finish(&self) -> Result<wire::Transact, Error> {
+        let mut state = self.lock_if_active()?;
+        state.end_error = Some(ended_error());
+        Ok(wire::Transact {
+            compare: state.reads.comparisons(),
+            then: state.writes.actions(&state.reads),
+            otherwise: Vec::new(),
+            op_id: None,
+        })
+    }
+}
+
+impl TxnState {
+    /// Ends the transaction with an error. If it has already ended, the earlier error is kept and
+    /// returned.
+    fn end(&mut self, error: Error) -> Error {
+        self.end_error.get_or_insert(error).clone()
+    }
+
+    /// Rejects a read that would make the transaction exceed its size limits.
+    fn check_read(
+        &self,
+        options: &TxnOptions,
+        extra_operations: usize,
+        bytes: usize,
+    ) -> Result<(), Error> {
+        let operations = self.reads.len() + self.writes.len() + extra_operations;
+        let bytes = self.reads.size_bytes() + self.writes.size_bytes() + bytes;
+        options.check(operations, bytes)
+    }
+}
+
+fn ended_error() -> Error {
+    Error::invalid(
+        "the transaction has ended (commit or abort was already called): start a new transaction",
+    )
+}
+
+const fn committed(outcome: Option<TransactionOutcome>) -> Committed<()> {
+    Committed {
+        value: (),
+        outcome,
+        attempts: 1,
+    }
+}

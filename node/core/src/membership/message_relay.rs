@@ -1,0 +1,218 @@
+//! Relays messages for an unreachable node through a node that can reach it, in either the sender's
+//! or the receiver's zone.
+//!
+//! Without this, a node that loses its links to the other zones would stop replicating its groups'
+//! writes to them, and its mirrors and followers would fall behind for as long as the failure
+//! lasts, even though the other nodes in its zone are fully connected. Transferring leadership to
+//! those nodes would only help groups that have a replica there, and leaders would move whenever a
+//! link flaps.
+//!
+//! ```text
+//!  n1 --/ /-- n4          n1 cannot reach n4; n2 reports that it can
+//!   |         |
+//!  n2 ------- n4, n5      n1 sends RelayedMessage { from: n1, to: n4, message } to n2,
+//!                         which forwards it
+//! ```
+//!
+//! If two nodes are each partitioned from the other's zone, a message passes through two relays:
+//! n1's neighbour reaches the other zone, and knows which node there reaches n4.
+//!
+//! Messages are never relayed through a third zone, so two zones that cannot reach each other stay
+//! partitioned. Replication has its own path for that case (protocol rule 10), and a partition that
+//! an operator has created stays in effect.
+//!
+//! Relaying is not reliable. Like a link, it can lose, duplicate and reorder messages.
+//!
+//! Invariant: hellos (heartbeats) and their responses are never relayed, because they measure
+//! direct reachability (`reachability`).
+
+use std::sync::Arc;
+
+use meridian_causal::ZoneId;
+
+use super::Membership;
+use super::reachability::Reachability;
+use crate::api::core_routing;
+use crate::api::message_relay::{RelayRoutes, RelayedMessage};
+use crate::api::node_condition::UnhealthyNodes;
+use crate::api::peer_message::PeerMessage;
+use crate::catalog::Catalog;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::ids::NodeId;
+use crate::limits::NODES_MAX;
+use crate::node_context::NodeContext;
+use crate::tracker::RequestTracker;
+
+/// Returns whether every node supports relayed messages, so that heartbeats (hellos) may list the
+/// nodes that their sender cannot reach.
+pub(super) fn is_supported(catalog: &Catalog) -> bool {
+    catalog.level >= FeatureLevel::AGREED_TIME
+}
+
+/// Chooses a relay for each node that is unreachable from `own`. Nodes for which there is no relay
+/// are omitted.
+fn compute_routes(
+    catalog: &Catalog,
+    own: NodeId,
+    reachability: &Reachability,
+    ineligible: &UnhealthyNodes,
+) -> RelayRoutes {
+    let route = |to: NodeId| {
+        let candidates = relay_candidates(catalog, own, to, reachability);
+        Some((to, choose_relay(&candidates, to, ineligible)?))
+    };
+    reachability.unreachable_nodes().filter_map(route).collect()
+}
+
+/// Returns the nodes that can relay messages from `own` to the unreachable node `to`.
+fn relay_candidates(
+    catalog: &Catalog,
+    own: NodeId,
+    to: NodeId,
+    reachability: &Reachability,
+) -> Vec<NodeId> {
+    let zone_of = |node| catalog.nodes.get(&node).map(|record| record.zone);
+    let (Some(own_zone), Some(target_zone)) = (zone_of(own), zone_of(to)) else {
+        return Vec::new();
+    };
+    let nodes = |zone: ZoneId| {
+        let nodes = catalog.nodes.iter();
+        nodes.filter_map(move |(node, record)| (record.zone == zone).then_some(*node))
+    };
+    let in_either_zone = nodes(own_zone).chain(nodes(target_zone));
+    let one_hop: Vec<NodeId> = in_either_zone
+        .filter(|node| reachability.can_peer_reach(*node, to))
+        .collect();
+    if !one_hop.is_empty()
+        || nodes(target_zone).any(|node| node == own || reachability.is_reachable(node))
+    {
+        return one_hop;
+    }
+    let reaches_zone =
+        |node: &NodeId| nodes(target_zone).any(|other| reachability.can_peer_reach(*node, other));
+    nodes(own_zone).filter(reaches_zone).collect()
+}
+
+/// Chooses the relay for `to` from `candidates`. The choice depends on `to`, so that no single node
+/// relays all traffic. If possible, nodes that are shutting down or have disk problems are avoided.
+fn choose_relay(candidates: &[NodeId], to: NodeId, ineligible: &UnhealthyNodes) -> Option<NodeId> {
+    let is_healthy = |node: &&NodeId| !ineligible.contains_key(node);
+    let healthy: Vec<NodeId> = candidates.iter().filter(is_healthy).copied().collect();
+    let pool = if healthy.is_empty() {
+        candidates
+    } else {
+        &healthy
+    };
+    let index = usize::try_from(to.0).unwrap_or(0).checked_rem(pool.len())?;
+    pool.get(index).copied()
+}
+
+impl Membership {
+    /// Recomputes which node relays the messages for each unreachable node. Runs on core 0 after a
+    /// reachability check.
+    ///
+    /// The feature level is not checked, because this node's catalog may be outdated. If peers list
+    /// their unreachable nodes in their heartbeats (hellos), all nodes support relaying.
+    pub(super) fn update_relay_routes(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
+        let routes = compute_routes(
+            &node.catalog,
+            node.config.node,
+            &self.reachability,
+            &self.ineligible,
+        );
+        let nodes = &node.catalog.nodes;
+        self.unknown_node_relays
+            .retain(|other, _| !nodes.contains_key(other));
+        if *self.relays != routes && !node.config.injected_bugs.no_relays.is_on() {
+            self.relays = Arc::new(routes);
+            tracker.out.relay_routes = Some(Arc::clone(&self.relays));
+        }
+    }
+
+    /// Returns the relay for messages to `to`, or `None` if they are sent directly.
+    fn relay_for(&self, node: &NodeContext, to: NodeId) -> Option<NodeId> {
+        let route = self.relays.get(&to);
+        let is_unknown = || !node.catalog.nodes.contains_key(&to);
+        let return_route = || self.unknown_node_relays.get(&to).filter(|_| is_unknown());
+        route.or_else(return_route).copied()
+    }
+
+    /// Redirects all outgoing messages for unreachable nodes to their relays. Must be called before
+    /// every point at which the code that runs the core may collect the outgoing messages.
+    pub(crate) fn relay_outgoing(&self, node: &NodeContext, tracker: &mut RequestTracker) {
+        if self.relays.is_empty() && self.unknown_node_relays.is_empty() {
+            return;
+        }
+        let messages = std::mem::take(&mut tracker.out.messages).into_iter();
+        let messages = messages.map(|(to, message)| self.route_message(node, to, message));
+        tracker.out.messages = messages.collect();
+    }
+
+    /// Returns the next hop of a message for `to`, and the message to send there, wrapped for
+    /// relaying if needed.
+    fn route_message(
+        &self,
+        node: &NodeContext,
+        to: NodeId,
+        message: PeerMessage,
+    ) -> (NodeId, PeerMessage) {
+        let Some(via) = self.relay_for(node, to) else {
+            return (to, message);
+        };
+        let relayed = match message {
+            PeerMessage::Admission(_)
+            | PeerMessage::Relayed(RelayedMessage {
+                can_relay_again: false,
+                ..
+            }) => {
+                return (to, message);
+            }
+            PeerMessage::Relayed(relayed) => RelayedMessage {
+                can_relay_again: false,
+                ..relayed
+            },
+            PeerMessage::Raft { .. }
+            | PeerMessage::Forward { .. }
+            | PeerMessage::ForwardResponse { .. }
+            | PeerMessage::Replication { .. }
+            | PeerMessage::RaftSnapshot { .. } => RelayedMessage {
+                from: node.config.node,
+                to,
+                can_relay_again: true,
+                message: Box::new(core_routing::outgoing(
+                    message,
+                    u64::from(node.config.core_index),
+                )),
+            },
+        };
+        (via, PeerMessage::Relayed(relayed))
+    }
+
+    /// Handles a relayed message received from the node `via`. If the message is for this node,
+    /// returns its original sender and its content. Otherwise forwards it and returns `None`.
+    pub(crate) fn receive_relayed(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        via: NodeId,
+        relayed: RelayedMessage,
+    ) -> Option<(NodeId, PeerMessage)> {
+        // Links from a removed node are rejected, so its relayed messages are dropped too.
+        if node.catalog.has_removed(relayed.from) {
+            return None;
+        }
+        if relayed.to != node.config.node {
+            let message = (relayed.to, PeerMessage::Relayed(relayed));
+            tracker.out.messages.push(message);
+            return None;
+        }
+        let is_unknown = !node.catalog.nodes.contains_key(&relayed.from);
+        if is_unknown && self.unknown_node_relays.len() < NODES_MAX {
+            self.unknown_node_relays.insert(relayed.from, via);
+        }
+        Some((
+            relayed.from,
+            core_routing::strip_core_index(*relayed.message),
+        ))
+    }
+}

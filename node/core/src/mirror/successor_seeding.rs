@@ -1,0 +1,283 @@
+//! Copies a mirror's data, by anti-entropy, into the groups of the keyspace that replaces the
+//! mirrored one (its *successor*) in the same zone.
+//!
+//! A group of the successor sends its requests to the node that mirrors its shard in its own zone.
+//! It uses the same protocol as with a group of the old keyspace (`replication::anti_entropy`). The
+//! data of a generation (stored snapshot) therefore need not come from another zone, which would be
+//! impossible after the loss of the home zone. A mirror that is being promoted serves the
+//! generation at which it was frozen. Any other mirror serves its current generation.
+//!
+//! Invariant: a session serves one generation from one storage view. Its `received` is the version
+//! vector of the home zone's shard when that snapshot was taken.
+
+use bytes::Bytes;
+use meridian_causal::VersionVector;
+use meridian_storage::View;
+
+use super::Mirrors;
+use super::reads::MirrorGenerationReader;
+use crate::api::peer_message::{PeerMessage, ReplicationMessage};
+use crate::catalog::mirror_placement::has_mirror;
+use crate::error::Error;
+use crate::ids::{KeyspaceId, NodeId, ReplicationEndpoint, ShardId};
+use crate::limits::{
+    ANTI_ENTROPY_RANGE_KEYS, ANTI_ENTROPY_RANGES_MAX, ANTI_ENTROPY_STATES_BYTES_MAX,
+    VIEW_IDLE_MS_MAX, VIEWS_MAX,
+};
+use crate::node_context::NodeContext;
+use crate::replication::InboundMessage;
+use crate::shard::replication::anti_entropy;
+use crate::store::keys::{CompleteGeneration, ShardPrefix};
+use crate::time::Now;
+use crate::tracker::RequestTracker;
+
+/// An anti-entropy session that fills a new keyspace's group from one generation (stored snapshot)
+/// of a mirror.
+pub(super) struct SeedSession {
+    place: ShardPrefix,
+    generation: u64,
+    view: Box<dyn View>,
+    received: VersionVector,
+    /// The time before which op ids (the idempotency keys of writes) may be missing: the snapshot's
+    /// timestamp if the mirror is being promoted, and otherwise 0. Earlier operations are known
+    /// only by the op ids that their versions carry.
+    op_id_floor_ms: u64,
+    used_at: Now,
+}
+
+impl Mirrors {
+    /// Handles an anti-entropy request for a mirrored shard's data, from a group of the keyspace
+    /// that is replacing the mirrored one in this zone.
+    pub(crate) fn handle_seed_request(
+        &mut self,
+        node: &NodeContext,
+        tracker: &mut RequestTracker,
+        shard: ShardId,
+        to: ReplicationEndpoint,
+        was_forwarded: bool,
+        request: InboundMessage,
+    ) {
+        if let Some(next) = self
+            .seed_forward_target(node, shard, to)
+            .filter(|_| !was_forwarded)
+        {
+            let message = PeerMessage::Replication {
+                shard,
+                from: request.from,
+                to,
+                reply_to: request.reply_to,
+                forwarded: true,
+                body: request.body,
+            };
+            tracker.out.messages.push((next, message));
+            return;
+        }
+        let InboundMessage {
+            from,
+            reply_to,
+            body,
+        } = request;
+        let response = match body {
+            ReplicationMessage::AntiEntropyOpen { session } => {
+                self.open_seed_session(node, session, shard, from, to)
+            }
+            ReplicationMessage::AntiEntropyHashes { session, from } => {
+                self.seed_hashes(node.now, session, from)
+            }
+            ReplicationMessage::AntiEntropyFetch { session, from, to } => {
+                self.seed_states(node.now, session, (from, to))
+            }
+            // A mirror has no table of op ids. It knows only the op ids that its versions carry.
+            ReplicationMessage::AntiEntropyFetchOpIds { session, from, .. } => {
+                let seed = self.seeds.get(&session);
+                Ok(
+                    seed.map_or(ReplicationMessage::AntiEntropyLost { session }, |seed| {
+                        ReplicationMessage::AntiEntropyOpIds {
+                            session,
+                            from,
+                            next: Bytes::new(),
+                            floor_ms: seed.op_id_floor_ms,
+                            operations: Vec::new(),
+                        }
+                    }),
+                )
+            }
+            // A mirror ignores all other replication messages.
+            ReplicationMessage::Subscribe { .. }
+            | ReplicationMessage::Effects { .. }
+            | ReplicationMessage::NeedsAntiEntropy
+            | ReplicationMessage::AntiEntropyOpened { .. }
+            | ReplicationMessage::AntiEntropyRanges { .. }
+            | ReplicationMessage::AntiEntropyStates { .. }
+            | ReplicationMessage::AntiEntropyOpIds { .. }
+            | ReplicationMessage::AntiEntropyLost { .. } => return,
+        };
+        match response {
+            Ok(body) => {
+                let message = PeerMessage::Replication {
+                    shard,
+                    from: to,
+                    to: from,
+                    reply_to: node.config.node,
+                    forwarded: false,
+                    body,
+                };
+                tracker.out.messages.push((reply_to, message));
+            }
+            Err(error) => tracker.out.report_read_error(&error),
+        }
+    }
+
+    fn open_seed_session(
+        &mut self,
+        node: &NodeContext,
+        session: u64,
+        shard: ShardId,
+        from: ReplicationEndpoint,
+        to: ReplicationEndpoint,
+    ) -> Result<ReplicationMessage, Error> {
+        let lost = ReplicationMessage::AntiEntropyLost { session };
+        if !node.can_seed(shard, from, to) || self.seeds.len() >= VIEWS_MAX {
+            return Ok(lost);
+        }
+        if !self.seeds.contains_key(&session) {
+            let Some(seed) = self.new_seed_session(node, to.keyspace, shard)? else {
+                return Ok(lost);
+            };
+            self.seeds.insert(session, seed);
+        }
+        let opened = self.seeds.get(&session).map(|seed| {
+            let snapshot = seed.received.clone();
+            ReplicationMessage::AntiEntropyOpened { session, snapshot }
+        });
+        Ok(opened.unwrap_or(lost))
+    }
+
+    /// Returns the generation (stored snapshot) from which the keyspace that replaces the mirrored
+    /// one must be filled, if this node has it.
+    fn seed_generation(
+        &self,
+        node: &NodeContext,
+        shard_key: (KeyspaceId, ShardId),
+    ) -> Result<Option<&CompleteGeneration>, Error> {
+        let keyspace = node.catalog.keyspaces.get(&shard_key.0);
+        let generation = match keyspace.and_then(|found| found.promotion()) {
+            Some(promotion) => promotion.point.as_ref().map(|current| current.generation),
+            None => node
+                .load_mirror_pointer(shard_key.0)?
+                .map(|current| current.generation),
+        };
+        let mirror_shard = self.shards.get(&shard_key);
+        Ok(generation.and_then(|generation| mirror_shard?.generation(generation)))
+    }
+
+    /// Returns the node to forward an anti-entropy request to, if this node lacks the required
+    /// snapshot and the shard's mirror is moving to that node.
+    fn seed_forward_target(
+        &self,
+        node: &NodeContext,
+        shard: ShardId,
+        to: ReplicationEndpoint,
+    ) -> Option<NodeId> {
+        let mirror = node.catalog.members.mirrors.get(&(to.keyspace, to.zone))?;
+        let (_, next) = mirror
+            .moving_shards()
+            .find(|(moving, _)| *moving == shard)?;
+        let stored = node.ok_or_report(self.seed_generation(node, (to.keyspace, shard)))?;
+        (stored.is_none() && next != node.config.node).then_some(next)
+    }
+
+    fn new_seed_session(
+        &self,
+        node: &NodeContext,
+        keyspace: KeyspaceId,
+        shard: ShardId,
+    ) -> Result<Option<SeedSession>, Error> {
+        let Some(stored) = self.seed_generation(node, (keyspace, shard))? else {
+            return Ok(None);
+        };
+        let keyspaces = &node.catalog.keyspaces;
+        let promotion = keyspaces.get(&keyspace).and_then(|found| found.promotion());
+        Ok(Some(SeedSession {
+            op_id_floor_ms: promotion.map_or(0, |_| stored.cut_ms),
+            place: ShardPrefix { keyspace, shard },
+            generation: stored.generation,
+            view: node.engine.view()?,
+            received: stored.received.clone(),
+            used_at: node.now,
+        }))
+    }
+
+    fn seed_hashes(
+        &mut self,
+        now: Now,
+        session: u64,
+        from: Bytes,
+    ) -> Result<ReplicationMessage, Error> {
+        let Some(seed) = self.seeds.get_mut(&session) else {
+            return Ok(ReplicationMessage::AntiEntropyLost { session });
+        };
+        seed.used_at = now;
+        let state = MirrorGenerationReader::new(&*seed.view, seed.generation);
+        let ranges = anti_entropy::range_hashes_with_vector(
+            &state,
+            seed.place,
+            &seed.received,
+            &from,
+            ANTI_ENTROPY_RANGES_MAX,
+            ANTI_ENTROPY_RANGE_KEYS,
+        )?;
+        Ok(ReplicationMessage::AntiEntropyRanges {
+            session,
+            from,
+            ranges,
+        })
+    }
+
+    fn seed_states(
+        &mut self,
+        now: Now,
+        session: u64,
+        (from, to): (Bytes, Bytes),
+    ) -> Result<ReplicationMessage, Error> {
+        let Some(seed) = self.seeds.get_mut(&session) else {
+            return Ok(ReplicationMessage::AntiEntropyLost { session });
+        };
+        seed.used_at = now;
+        let state = MirrorGenerationReader::new(&*seed.view, seed.generation);
+        let (states, end) = anti_entropy::read_states(
+            &state,
+            seed.place,
+            &from,
+            &to,
+            ANTI_ENTROPY_STATES_BYTES_MAX,
+        )?;
+        Ok(ReplicationMessage::AntiEntropyStates {
+            session,
+            from,
+            to: end,
+            states,
+        })
+    }
+
+    /// Ends idle sessions, because the storage view of each one keeps obsolete files on disk.
+    pub(super) fn expire_seed_sessions(&mut self, now: Now) {
+        self.seeds
+            .retain(|_, seed| now.mono_ns < seed.used_at.after_ms(VIEW_IDLE_MS_MAX));
+    }
+}
+
+impl NodeContext {
+    /// Returns whether this core may fill the group `from` from the mirror `to`: the keyspace of
+    /// `from` is replacing that of `to`, both are in this zone, and this core mirrors `shard`.
+    fn can_seed(&self, shard: ShardId, from: ReplicationEndpoint, to: ReplicationEndpoint) -> bool {
+        let zone = self.zone();
+        let old = self.catalog.keyspaces.get(&to.keyspace);
+        let successor = old.and_then(|old| Some(old.alter.as_ref()?.successor));
+        successor == Some(from.keyspace)
+            && from.zone == zone
+            && to.zone == zone
+            && self.is_own_shard(shard)
+            && has_mirror(&self.catalog, (to.keyspace, shard), zone, self.config.node)
+    }
+}

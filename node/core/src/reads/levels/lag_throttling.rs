@@ -1,0 +1,53 @@
+//! On each tick, measures the replication lag of groups whose keyspace has a lag bound, and
+//! dispatches the throttled writes that may proceed. The policy is in `leader::lag_throttle`.
+
+use crate::core::Core;
+use crate::ids::GroupId;
+use crate::leader::lag_throttle::lag_bound;
+use crate::leader::zone_progress::ZoneReplicationProgress;
+
+impl Core {
+    pub(super) fn tick_backpressure(&mut self) {
+        let bounded = self.node.catalog.keyspaces.values();
+        let bounded = bounded.filter(|keyspace| keyspace.policy.max_lag_ms.is_some());
+        for record in bounded.flat_map(|keyspace| &keyspace.groups) {
+            if let Some(replica) = self.groups.get_mut(&record.id) {
+                let progress =
+                    ZoneReplicationProgress::new(&self.node, &replica.group, &replica.replication);
+                replica.leader_state.backpressure.sample_lag(&progress);
+            }
+        }
+        let groups = self.groups.values();
+        let throttled = groups.filter(|replica| !replica.leader_state.backpressure.is_idle());
+        let throttled: Vec<GroupId> = throttled.map(|replica| replica.group.id).collect();
+        for id in throttled {
+            self.release_throttled_writes(id);
+        }
+    }
+
+    fn release_throttled_writes(&mut self, id: GroupId) {
+        let now = self.node.now;
+        let Some(replica) = self.groups.get_mut(&id) else {
+            return;
+        };
+        if lag_bound(&replica.group, &self.node).is_none() {
+            replica.leader_state.backpressure.clear_breach();
+        }
+        let breached = replica.leader_state.backpressure.breach_ms.is_some();
+        for (routed, request) in replica
+            .leader_state
+            .backpressure
+            .release_queued(now, &mut self.tracker)
+        {
+            if breached {
+                self.dispatch_at_leader(routed, request);
+            } else {
+                // Another node may have become the leader while the request was waiting.
+                self.dispatch(routed, request);
+            }
+        }
+        if let Some(replica) = self.groups.get_mut(&id) {
+            replica.leader_state.backpressure.reset_if_idle();
+        }
+    }
+}

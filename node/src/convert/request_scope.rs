@@ -1,0 +1,153 @@
+//! The context in which a client's operation is validated and authorized: its keyspace and its
+//! caller. Validation produces a [`PreparedRequest`], which is ready to submit to a core thread.
+
+use bytes::Bytes;
+use meridian_causal::{
+    CausalContext, Incarnation, OpId, TokenKey, TokenScope, ZoneId, context_token,
+};
+use meridian_core::api::request::{ReadLevel, Request};
+use meridian_core::catalog::users::Permission;
+use meridian_core::catalog::{Catalog, Keyspace};
+use meridian_core::ids::ShardId;
+use meridian_core::limits::CONTEXT_SIZE_BYTES_MAX;
+
+use super::api_error::ApiError;
+use crate::access::{Authorized, Permissions, ProtectedResource};
+use crate::clock::RequestTimes;
+
+/// The context of one client operation: its keyspace, and the zone, time and permissions of the
+/// request. Tokens that the operation accepts or issues are valid only for this keyspace.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestScope<'a> {
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) keyspace: &'a Keyspace,
+    /// The zone that received the request.
+    pub(crate) zone: ZoneId,
+    /// The clock readings at the time when the request arrived.
+    pub(crate) times: RequestTimes,
+    /// The caller's permissions.
+    pub(crate) permissions: &'a Permissions,
+}
+
+/// A validated and authorized operation, with the data that is needed to build its response.
+#[derive(Debug)]
+pub(crate) struct PreparedRequest {
+    pub(crate) shard: ShardId,
+    pub(crate) request: Request,
+    pub(crate) key: Bytes,
+    pub(crate) session: Bytes,
+    pub(crate) level: ReadLevel,
+    /// Whether the read returns all versions, regardless of the keyspace's conflict policy.
+    pub(crate) all_versions: bool,
+    /// The op id (idempotency key) of the operation, if it is a write.
+    pub(crate) op_id: Option<OpId>,
+    /// If the operation is a transaction, the keys that its actions read or write.
+    pub(crate) action_keys: Option<Box<ActionKeys>>,
+    /// Proof that the caller is allowed to perform the operation.
+    pub(crate) authorized: Authorized,
+}
+
+/// The keys in a transaction's two action lists: `then`, which runs if its comparisons hold, and
+/// `otherwise`. They are needed to build its response.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ActionKeys {
+    pub(super) then: Vec<Bytes>,
+    pub(super) otherwise: Vec<Bytes>,
+}
+
+impl<'a> RequestScope<'a> {
+    /// Sets the caller's permissions. Until they are set, every operation is denied, and `self` can
+    /// only build responses.
+    #[must_use]
+    pub(crate) const fn with_permissions(self, permissions: &'a Permissions) -> Self {
+        Self {
+            permissions,
+            ..self
+        }
+    }
+
+    pub(super) fn authorize_key(
+        &self,
+        permission: Permission,
+        key: &[u8],
+    ) -> Result<Authorized, ApiError> {
+        self.permissions
+            .authorize(permission, ProtectedResource::Key(self.keyspace, key))
+    }
+
+    /// Looks up the keyspace `name` in `catalog`, and returns the context for a request to it that
+    /// arrived in `zone`. An empty name selects `default`.
+    pub(crate) fn find(
+        catalog: &'a Catalog,
+        name: &str,
+        zone: ZoneId,
+        times: impl Into<RequestTimes>,
+    ) -> Result<Self, ApiError> {
+        if catalog.revision == 0 {
+            return Err(ApiError::from_core(meridian_core::Error::NotAdmitted));
+        }
+        let name = if name.is_empty() { "default" } else { name };
+        let keyspace = catalog
+            .keyspace_named(name)
+            .ok_or_else(|| ApiError::keyspace_not_found(name))?;
+        Ok(Self {
+            catalog,
+            keyspace,
+            zone,
+            times: times.into(),
+            permissions: Permissions::none(),
+        })
+    }
+
+    /// Returns the id of the log of the Raft group that serves `shard` in this zone. This id, the
+    /// group's incarnation, changes if the group loses or rolls back its data.
+    pub(crate) fn log_incarnation(&self, shard: ShardId) -> Incarnation {
+        let group = self
+            .catalog
+            .serving_group(self.keyspace.id, shard, self.zone);
+        group.map_or(Incarnation::from_raw(0), |group| group.incarnation)
+    }
+
+    /// Verifies and decodes the causal context token that a client sent for `key`, which identifies
+    /// the versions that the client has read. An empty token is the empty context.
+    pub(crate) fn open_context(
+        &self,
+        key: &[u8],
+        context: &[u8],
+    ) -> Result<CausalContext, ApiError> {
+        if context.is_empty() {
+            return Ok(CausalContext::new());
+        }
+        if context.len() > CONTEXT_SIZE_BYTES_MAX {
+            return Err(ApiError::too_large(
+                "BAD_TOKEN",
+                "context",
+                context.len(),
+                CONTEXT_SIZE_BYTES_MAX,
+            ));
+        }
+        context_token::open(&self.token_key(), self.token_scope(), key, context)
+            .map_err(ApiError::bad_token)
+    }
+
+    pub(crate) fn token_key(&self) -> TokenKey {
+        TokenKey::new(self.catalog.token_key)
+    }
+
+    pub(crate) const fn token_scope(&self) -> TokenScope {
+        TokenScope {
+            cluster: self.catalog.cluster_id,
+            keyspace: self.keyspace.lineage.0,
+        }
+    }
+}
+
+impl RequestScope<'_> {
+    pub(crate) fn zone_name(&self, zone: meridian_causal::ZoneId) -> String {
+        self.catalog
+            .zones
+            .get(&zone)
+            .cloned()
+            .unwrap_or_else(|| zone.to_string())
+    }
+}

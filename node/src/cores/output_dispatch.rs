@@ -1,0 +1,330 @@
+//! Dispatches a core's outputs: sends messages to other nodes, completes waiting requests, and
+//! executes the reads that the core has cleared to run against the store.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use meridian_core::Outputs;
+use meridian_core::api::core_routing;
+use meridian_core::api::inputs_outputs::{OperatorNotice, ReleasedRead};
+use meridian_core::api::peer_message::PeerMessage;
+use meridian_core::api::request::{Query, ReadLevel, ReadResult, Response};
+use meridian_core::catalog::mirror_placement::mirror_node;
+use meridian_core::error::Error;
+use meridian_core::ids::NodeId;
+
+use super::FailedRead;
+use super::event_loop::CoreThread;
+use super::response_queue::{CompletedRequest, ResponseQueue, ResponseTicket};
+
+/// Maximum number of comparisons for which the validation of a transaction's reads runs on the
+/// core's own thread. A larger one runs on the blocking thread pool.
+const INLINE_COMPARISONS_MAX: usize = 64;
+
+impl CoreThread {
+    /// Passes outgoing messages to the links to other nodes, or to other cores of this node. They
+    /// may be sent before the storage batch from the same event loop iteration is written.
+    pub(super) fn deliver_messages(&mut self) {
+        if self.out.messages.is_empty() {
+            return;
+        }
+        let mut by_node: BTreeMap<NodeId, Vec<PeerMessage>> = BTreeMap::new();
+        for (node, message) in self.out.messages.drain(..) {
+            by_node
+                .entry(node)
+                .or_default()
+                .push(core_routing::outgoing(message, self.index));
+        }
+        if let Some(local) = by_node.remove(&self.shared.node)
+            && let Some(cores) = self.cores.upgrade()
+        {
+            cores.deliver_local(local);
+        }
+        for (node, messages) in by_node {
+            self.links.send(node, messages);
+        }
+    }
+
+    /// Dispatches all of the core's pending outputs.
+    pub(super) fn deliver_all(&mut self) {
+        self.deliver_outputs();
+        // A read that has just failed has produced a response, or a message to another replica.
+        while !self.out.notices.is_empty() {
+            self.deliver_outputs();
+        }
+    }
+
+    fn deliver_outputs(&mut self) {
+        self.deliver_messages();
+        let Outputs {
+            replies,
+            reads,
+            catalog,
+            users,
+            store_validity: validity,
+            relay_routes: relays,
+            is_rolled_back: is_old_copy,
+            notices,
+            changed,
+            ..
+        } = std::mem::take(&mut self.out);
+        if let Some(users) = users {
+            self.shared.set_users(users);
+        }
+        if let Some(catalog) = catalog {
+            self.catalog = Arc::clone(&catalog);
+            self.publish_catalog(catalog);
+        }
+        if is_old_copy {
+            self.publish_rollback();
+        }
+        if let Some(validity) = validity {
+            self.publish_store_validity(validity);
+        }
+        if let Some(relays) = relays {
+            self.publish_relay_routes(&relays);
+        }
+        self.shared.change_notifier.notify_changed(&changed);
+        for notice in notices {
+            self.handle_notice(notice);
+        }
+        let mut to_wake: Vec<Arc<ResponseQueue>> = Vec::new();
+        for (id, result) in replies {
+            if let Some(ticket) = self.pending.remove(&id.0) {
+                let served_by = self.remote_responder(&ticket, &result);
+                self.complete(
+                    &mut to_wake,
+                    CompletedRequest {
+                        ticket,
+                        served_by,
+                        result,
+                    },
+                );
+            }
+        }
+        for released in reads {
+            self.serve_read(&mut to_wake, released);
+        }
+        for replies in to_wake {
+            replies.wake();
+        }
+    }
+
+    /// Serves a read that the core has cleared to run. Point reads run immediately on this thread.
+    /// Range reads run on the blocking thread pool, from a snapshot of the store.
+    fn serve_read(&mut self, to_wake: &mut Vec<Arc<ResponseQueue>>, released: ReleasedRead) {
+        let Some(ticket) = self.pending.remove(&released.id.0) else {
+            return;
+        };
+        let shards = self
+            .catalog
+            .keyspaces
+            .get(&released.keyspace)
+            .map_or(0, |keyspace| keyspace.shards);
+        if shards == 0 {
+            self.complete(
+                to_wake,
+                CompletedRequest {
+                    ticket,
+                    served_by: None,
+                    result: Err(Error::KeyspaceNotFound),
+                },
+            );
+            return;
+        }
+        if is_small_query(&released.query) {
+            match self.core.serve_released_read(&released, shards) {
+                Ok(read_result) => {
+                    let (served_by, result) = (None, Ok(Response::Read(read_result)));
+                    self.complete(
+                        to_wake,
+                        CompletedRequest {
+                            ticket,
+                            served_by,
+                            result,
+                        },
+                    );
+                }
+                Err(error) => self.step_failed_read(FailedRead {
+                    ticket,
+                    read: released,
+                    error,
+                }),
+            }
+        } else {
+            self.serve_read_blocking(ticket, released, shards);
+        }
+    }
+
+    /// Runs a range read on the blocking thread pool. The core has already taken a snapshot of the
+    /// state that the read must see.
+    fn serve_read_blocking(&self, ticket: ResponseTicket, released: ReleasedRead, shards: u16) {
+        let (engine, shared) = (Arc::clone(&self.engine), Arc::clone(&self.shared));
+        let (cores, index) = (Weak::clone(&self.cores), self.index);
+        let serve = move || {
+            let (ticket, result) = match (released.serve(&*engine, shards), cores.upgrade()) {
+                (Err(error), Some(cores)) => {
+                    let read = released;
+                    let failed = Box::new(FailedRead {
+                        ticket,
+                        read,
+                        error,
+                    });
+                    let Some(unsent) = cores.return_read(index, failed) else {
+                        return;
+                    };
+                    (unsent.ticket, Err(unsent.error))
+                }
+                (read_result, _) => (ticket, read_result.map(Response::Read)),
+            };
+            shared.remove_in_flight(1);
+            let served_by = None;
+            CompletedRequest {
+                ticket,
+                served_by,
+                result,
+            }
+            .deliver();
+        };
+        // The task responds through the ticket, so its handle is not awaited.
+        drop(self.runtime.spawn_blocking(serve));
+    }
+
+    pub(super) fn complete(
+        &self,
+        to_wake: &mut Vec<Arc<ResponseQueue>>,
+        completion: CompletedRequest,
+    ) {
+        self.shared.remove_in_flight(1);
+        let replies = Arc::clone(&completion.ticket.responses);
+        if replies.push(completion) {
+            to_wake.push(replies);
+        }
+    }
+
+    /// Returns the other node that served a request, if it is known: the shard's leader, or the
+    /// node that holds the snapshot that was read. Reads that this node serves from its own store
+    /// do not pass through here.
+    fn remote_responder(
+        &self,
+        ticket: &ResponseTicket,
+        result: &Result<Response, Error>,
+    ) -> Option<NodeId> {
+        let view_node = match ticket.level {
+            ReadLevel::View { node, .. } => Some(node),
+            ReadLevel::Linearizable
+            | ReadLevel::Eventual
+            | ReadLevel::Session
+            | ReadLevel::Bounded { .. }
+            | ReadLevel::Zones { .. }
+            | ReadLevel::Mirror { .. } => None,
+        };
+        match result {
+            Ok(Response::Read(ReadResult::Annotated(annotated))) => {
+                Some(annotated.served_by).filter(|node| *node != self.shared.node)
+            }
+            Ok(Response::Read(ReadResult::Mirrored(..))) => {
+                let shard_key = (ticket.keyspace, ticket.shard);
+                mirror_node(&self.catalog, shard_key, self.shared.zone)
+                    .filter(|node| *node != self.shared.node)
+            }
+            Ok(Response::Written(_) | Response::Read(_) | Response::Transacted(_)) => view_node
+                .or_else(|| self.shared.leader_of(ticket.keyspace, ticket.shard))
+                .filter(|node| *node != self.shared.node),
+            Ok(
+                Response::KeyspaceCreated(_)
+                | Response::KeyspaceDeleted(_)
+                | Response::NodeChanged(_)
+                | Response::ZoneAdded(_)
+                | Response::UsersChanged(_)
+                | Response::KeyspaceAltered { .. }
+                | Response::Lag(_)
+                | Response::Groups(_)
+                | Response::Backup(_)
+                | Response::ReplicaHealth(_)
+                | Response::ViewOpened(_)
+                | Response::ViewClosed
+                | Response::Internal(_)
+                | Response::CounterWritten(..)
+                | Response::LeasesFreed(_)
+                | Response::LeaseHeld(_)
+                | Response::LeaseEnded
+                | Response::Mirror(_)
+                | Response::MirrorGeneration(_),
+            )
+            | Err(_) => None,
+        }
+    }
+
+    fn handle_notice(&self, notice: OperatorNotice) {
+        let core = self.index;
+        match notice {
+            OperatorNotice::Leader {
+                group,
+                leader,
+                term,
+            } => {
+                tracing::debug!(core, %group, leader = leader.map(|node| node.0), term, "Raft leader changed");
+                self.shared.set_leader(group, leader, term);
+            }
+            OperatorNotice::Wiped => tracing::warn!(
+                core,
+                "the store is empty, but this node has stored data before; assuming that its disk was lost and rejoining the cluster"
+            ),
+            OperatorNotice::Admitted => tracing::info!(core, "the node has joined the cluster"),
+            OperatorNotice::ClusterFileDiffers { difference } => {
+                tracing::warn!(
+                    core,
+                    difference,
+                    "the cluster file differs from the stored cluster metadata; using the stored metadata"
+                );
+                self.shared.record_config_mismatch(difference);
+            }
+            OperatorNotice::AntiEntropyStarted { group } => {
+                tracing::info!(core, %group, "started anti-entropy to catch up with another zone");
+            }
+            OperatorNotice::AntiEntropyFinished { group } => {
+                tracing::info!(core, %group, "finished anti-entropy and caught up with another zone");
+            }
+            OperatorNotice::SnapshotInstalled { group, index } => {
+                tracing::info!(core, %group, index, "installed a Raft snapshot");
+                self.shared.change_notifier.notify_changed(&[group]);
+            }
+            OperatorNotice::Damaged { detail } => {
+                if let Some(suppressed) = self.damage_log.allow() {
+                    tracing::error!(
+                        core,
+                        detail,
+                        suppressed,
+                        "detected damaged or inconsistent data"
+                    );
+                }
+                self.shared.metrics.record_damage();
+            }
+            OperatorNotice::StoreFailed => self
+                .shared
+                .record_store_failure("a read from the store failed".to_owned()),
+        }
+    }
+}
+
+/// Returns whether `query` reads so few keys that running it on another thread is not worthwhile.
+fn is_small_query(query: &Query) -> bool {
+    match query {
+        Query::Get { .. }
+        | Query::StampedGet { .. }
+        | Query::Metadata { .. }
+        | Query::Leases { .. } => true,
+        Query::Validate { compare, .. } => {
+            compare.len() <= INLINE_COMPARISONS_MAX
+                && compare.iter().all(|comparison| comparison.key().is_some())
+        }
+        Query::Scan { .. }
+        | Query::Digest { .. }
+        | Query::Count { .. }
+        | Query::Range { .. }
+        | Query::BackupDelta(_)
+        | Query::Invalidation(_)
+        | Query::RecoveredWrites { .. } => false,
+    }
+}

@@ -1,0 +1,454 @@
+//! The bidirectional `Operate` stream, on which a client keeps many operations in flight. The
+//! outcome of each is returned as soon as it is ready, and outcomes that are ready together share
+//! one message.
+//!
+//! A reader task receives the request messages and submits the operations of each as one batch. The
+//! response side encodes all results that the shards have produced since it was last polled.
+//!
+//! Backpressure: the reader task stops reading while the number of operations in flight is at its
+//! limit.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures::Stream;
+use meridian_proto::kv::v1 as kv;
+use tokio::sync::{Notify, watch};
+use tonic::{Request, Status, Streaming};
+
+use super::dispatch::{ReplyDestination, ResponseMode, ShardOp, WireResponse};
+use super::scan::PageOptions;
+use super::transact::validation_call;
+use crate::access::{Permissions, Principal};
+use crate::connections::RemoteInfo;
+use crate::convert::ApiError;
+use crate::convert::request_scope::RequestScope;
+use crate::convert::transactions::ShardComparisons;
+use crate::core_client::CoreCall;
+use crate::cores::ResponseQueue;
+use crate::limits::{BATCH_OPERATIONS_MAX, STREAM_IN_FLIGHT_MAX};
+use crate::service::size_limit::PageBudget;
+use crate::service::{KvService, deadline, size_limit};
+use crate::task::AbortOnDrop;
+
+pub(in crate::service) type OperateStream =
+    Pin<Box<dyn Stream<Item = Result<kv::OperateResponse, Status>> + Send>>;
+
+/// The state of one `Operate` stream, shared by the task that reads its requests and the side that
+/// sends its responses.
+#[derive(Debug, Default)]
+struct OperateState {
+    /// The size in bytes of the largest response that the client accepts.
+    size_limit: usize,
+    /// Becomes `true` when the connection is about to close.
+    conn_closing: Option<watch::Receiver<bool>>,
+    /// The principal that opened the stream.
+    principal: Option<Principal>,
+    replies: Arc<ResponseQueue>,
+    /// Results that are already encoded and ready to send: errors of operations that were rejected
+    /// before submission, and results of operations that ran in a separate task, such as scans.
+    encoded: Mutex<Vec<kv::Outcome>>,
+    /// The number of operations whose outcome has not been sent yet.
+    in_flight: AtomicUsize,
+    capacity_freed: Notify,
+    /// Set when the client must be sent the node's current time, from which it timestamps its op
+    /// ids (idempotency keys). The client requests this with a message without operations.
+    stamp_needed: AtomicBool,
+    /// Set when the client has stopped sending: `Some(Ok)` after a clean end, `Some(Err)` after an
+    /// invalid message.
+    input_ended: Mutex<Option<Result<(), Status>>>,
+}
+
+impl OperateState {
+    fn is_conn_closing(&self) -> bool {
+        self.conn_closing
+            .as_ref()
+            .is_some_and(|closing| *closing.borrow())
+    }
+
+    /// Rejects new operations while the connection is closing. The client can retry them
+    /// immediately on another connection.
+    fn admit(&self) -> Result<(), ApiError> {
+        if self.is_conn_closing() {
+            return Err(ApiError::certificate_expiring());
+        }
+        Ok(())
+    }
+
+    /// Returns the principal's current permissions, which may have changed since the stream was
+    /// opened.
+    fn permissions(&self) -> Arc<Permissions> {
+        let principal = self.principal.as_ref();
+        principal.map_or_else(Arc::default, Principal::permissions)
+    }
+
+    fn push_outcome(&self, outcome: kv::Outcome) {
+        self.encoded
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(outcome);
+        self.replies.wake();
+    }
+
+    fn end_input(&self, result: Result<(), Status>) {
+        *self
+            .input_ended
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(result);
+        self.replies.wake();
+    }
+
+    async fn wait_for_capacity(&self) {
+        while self.in_flight.load(Ordering::Relaxed) >= STREAM_IN_FLIGHT_MAX {
+            self.capacity_freed.notified().await;
+        }
+    }
+}
+
+impl KvService {
+    /// Serves an `Operate` call: spawns the task that reads the client's requests, and returns the
+    /// stream of responses.
+    pub(super) fn serve_operate(
+        &self,
+        request: Request<Streaming<kv::OperateRequest>>,
+    ) -> OperateStream {
+        let limit =
+            size_limit::from_header(request.metadata()).saturating_sub(size_limit::ENVELOPE_BYTES);
+        let remote = request.extensions().get::<RemoteInfo>();
+        let conn_closing = remote.map(|remote| remote.closing.clone());
+        let principal = request.extensions().get::<Principal>().cloned();
+        let mut incoming = request.into_inner();
+        let state = Arc::new(OperateState {
+            size_limit: limit,
+            conn_closing: conn_closing.clone(),
+            principal,
+            ..OperateState::default()
+        });
+        let (service, reader_state) = (self.clone(), Arc::clone(&state));
+        let reader = tokio::spawn(async move {
+            loop {
+                reader_state.wait_for_capacity().await;
+                match incoming.message().await {
+                    Ok(Some(message)) => service.accept_message(message, &reader_state),
+                    Ok(None) => break reader_state.end_input(Ok(())),
+                    Err(status) => break reader_state.end_input(Err(status)),
+                }
+            }
+        });
+        let responder = OperateResponder {
+            service: self.clone(),
+            state,
+            backlog: VecDeque::new(),
+            node_closing: self.calls.shared.watch_closing(),
+            conn_closing,
+            stamp_jumps: self.calls.shared.clock.watch_jumps(),
+            finished: false,
+            _reader: AbortOnDrop(reader),
+        };
+        Box::pin(futures::stream::unfold(
+            responder,
+            |mut responder| async move { responder.next().await.map(|message| (message, responder)) },
+        ))
+    }
+
+    /// Validates the operations of one request message, and submits them as one batch to the
+    /// threads that run their shards.
+    fn accept_message(&self, message: kv::OperateRequest, state: &Arc<OperateState>) {
+        let count = message.operations.len();
+        if count == 0 {
+            state.stamp_needed.store(true, Ordering::Release);
+            state.replies.wake();
+            return;
+        }
+        state.in_flight.fetch_add(count, Ordering::Relaxed);
+        let catalog = self.calls.shared.catalog();
+        let permissions = state.permissions();
+        let admitted = self.admit().and_then(|()| state.admit());
+        let scope = admitted.and_then(|()| {
+            RequestScope::find(
+                &catalog,
+                &message.keyspace,
+                self.calls.shared.zone,
+                self.calls.shared.clock.times(),
+            )
+        });
+        let scope = scope.map(|scope| scope.with_permissions(&permissions));
+        let scope = if count > BATCH_OPERATIONS_MAX {
+            Err(batch_too_large(count))
+        } else {
+            scope
+        };
+        let mut batch = Vec::with_capacity(count);
+        for operation in message.operations {
+            let id = operation.id;
+            let accepted = match &scope {
+                Ok(scope) => self.accept_operation(scope, operation, state),
+                Err(error) => Err(error.clone()),
+            };
+            match accepted {
+                Ok(submission) => batch.extend(submission),
+                Err(error) => state.push_outcome(error_outcome(id, error)),
+            }
+        }
+        self.calls.cores.submit(batch);
+    }
+
+    /// Converts one operation from the stream into a request for its shard. Returns `None` if the
+    /// operation is a scan or a check of conditions on several shards, which runs in a separate
+    /// task instead.
+    fn accept_operation(
+        &self,
+        scope: &RequestScope<'_>,
+        operation: kv::Operation,
+        state: &Arc<OperateState>,
+    ) -> Result<Option<crate::cores::CoreSubmission>, ApiError> {
+        use kv::operation::Operation;
+        let timeout = deadline::from_ms(operation.deadline_ms);
+        let slot = ReplyDestination {
+            replies: &state.replies,
+            id: operation.id,
+            timeout,
+            forward: operation.forward,
+        };
+        let op = match operation.operation {
+            Some(Operation::Get(get)) => ShardOp::Get(get),
+            Some(Operation::Put(put)) => ShardOp::Put(put),
+            Some(Operation::Delete(delete)) => ShardOp::Delete(delete),
+            Some(Operation::Add(add)) => ShardOp::Add(add),
+            Some(Operation::Expire(expire)) => ShardOp::Expire(expire),
+            Some(Operation::ChangeFields(change)) => ShardOp::ChangeFields(change),
+            Some(Operation::Scan(scan)) => {
+                self.spawn_scan(scope, scan, &slot, state);
+                return Ok(None);
+            }
+            Some(Operation::Transact(transact)) => ShardOp::Transact(transact),
+            Some(Operation::Validate(validate)) => {
+                let mut parts = scope.split_validation(validate)?;
+                match (parts.pop(), parts.is_empty()) {
+                    (Some(only), true) => ShardOp::Validate(only),
+                    (last, _) => {
+                        parts.extend(last);
+                        self.spawn_validation(scope, parts, &slot, state)?;
+                        return Ok(None);
+                    }
+                }
+            }
+            None => return Err(ApiError::missing("operation")),
+        };
+        self.prepare_submission(scope, op, &slot).map(Some)
+    }
+
+    /// Runs a scan in a separate task, because it sends a request to every shard and waits for all
+    /// of them.
+    fn spawn_scan(
+        &self,
+        scope: &RequestScope<'_>,
+        scan: kv::Scan,
+        slot: &ReplyDestination<'_>,
+        state: &Arc<OperateState>,
+    ) {
+        let (service, state, name) = (self.clone(), Arc::clone(state), scope.keyspace.name.clone());
+        let (id, timeout) = (slot.id, slot.timeout);
+        let options = PageOptions {
+            dir_len: None,
+            mode: ResponseMode::Stream,
+            forward: slot.forward,
+            size_limit: state.size_limit,
+        };
+        let permissions = state.permissions();
+        tokio::spawn(async move {
+            let page = service.scan_page(&name, &permissions, scan, timeout, options);
+            let outcome = match page.await {
+                Ok(page) => kv::Outcome {
+                    id,
+                    outcome: Some(kv::outcome::Outcome::Scan(page)),
+                },
+                Err(error) => error_outcome(id, error),
+            };
+            state.push_outcome(outcome);
+        });
+    }
+
+    /// Checks a transaction's conditions in a separate task. Used unless they involve exactly one
+    /// shard, because the check has to wait for all its shards, like a scan.
+    fn spawn_validation(
+        &self,
+        scope: &RequestScope<'_>,
+        parts: Vec<ShardComparisons>,
+        slot: &ReplyDestination<'_>,
+        state: &Arc<OperateState>,
+    ) -> Result<(), ApiError> {
+        let forward = slot.forward;
+        let requests = parts.into_iter().map(|part| {
+            let call = validation_call(scope, part)?;
+            Ok(call.with_forwarding(forward))
+        });
+        let requests: Vec<CoreCall> = requests.collect::<Result<_, ApiError>>()?;
+        let (service, state) = (self.clone(), Arc::clone(state));
+        let (id, timeout) = (slot.id, slot.timeout);
+        tokio::spawn(async move {
+            let outcome = match service.validate_shards(requests, timeout).await {
+                Ok(holds) => kv::Outcome {
+                    id,
+                    outcome: Some(kv::outcome::Outcome::Validate(kv::ValidateResponse {
+                        holds,
+                    })),
+                },
+                Err(error) => error_outcome(id, error),
+            };
+            state.push_outcome(outcome);
+        });
+        Ok(())
+    }
+}
+
+/// Completes when the connection is about to close.
+async fn wait_for_conn_closing(conn_closing: &mut Option<watch::Receiver<bool>>) {
+    let is_closing = match conn_closing {
+        Some(conn_closing) => conn_closing
+            .wait_for(|conn_closing| *conn_closing)
+            .await
+            .is_ok(),
+        None => false,
+    };
+    if !is_closing {
+        // The signal can no longer arrive, so never complete.
+        std::future::pending::<()>().await;
+    }
+}
+
+fn error_outcome(id: u64, error: ApiError) -> kv::Outcome {
+    kv::Outcome {
+        id,
+        outcome: Some(kv::outcome::Outcome::Error(error.into_wire())),
+    }
+}
+
+fn batch_too_large(count: usize) -> ApiError {
+    ApiError::invalid(
+        "BATCH_TOO_LARGE",
+        format!(
+            "the message contains {count} operations, which exceeds the limit of {BATCH_OPERATIONS_MAX}"
+        ),
+    )
+}
+
+/// The response side of an `Operate` stream.
+struct OperateResponder {
+    service: KvService,
+    state: Arc<OperateState>,
+    /// Outcomes that did not fit in the previous message, with their encoded sizes.
+    backlog: VecDeque<(kv::Outcome, usize)>,
+    node_closing: watch::Receiver<bool>,
+    conn_closing: Option<watch::Receiver<bool>>,
+    /// Signals a jump of the node's clock, after which the client is sent the new time immediately.
+    /// The client may stay idle for hours, and would otherwise timestamp its next op id
+    /// (idempotency key) from an outdated time.
+    stamp_jumps: watch::Receiver<()>,
+    finished: bool,
+    _reader: AbortOnDrop,
+}
+
+impl OperateResponder {
+    async fn next(&mut self) -> Option<Result<kv::OperateResponse, Status>> {
+        loop {
+            if self.finished {
+                return None;
+            }
+            self.collect_ready();
+            let stamp_needed = self.state.stamp_needed.swap(false, Ordering::AcqRel);
+            if stamp_needed || !self.backlog.is_empty() {
+                return Some(Ok(self.build_message()));
+            }
+            if let Some(status) = self.final_status() {
+                self.finished = true;
+                return status.err().map(Err);
+            }
+            tokio::select! {
+                () = self.state.replies.notified() => {}
+                Ok(()) = self.stamp_jumps.changed() => {
+                    self.state.stamp_needed.store(true, Ordering::Release);
+                }
+                _ = self.node_closing.wait_for(|closing| *closing), if !*self.node_closing.borrow() => {}
+                () = wait_for_conn_closing(&mut self.conn_closing), if !self.state.is_conn_closing() => {}
+            }
+        }
+    }
+
+    /// Encodes the results of the operations that have completed, and appends all results that are
+    /// ready to `backlog`, the queue of results to send.
+    fn collect_ready(&mut self) {
+        let mut outcomes = Vec::new();
+        let ready = self.state.replies.take_ready();
+        if !ready.is_empty() {
+            let catalog = self.service.calls.shared.catalog();
+            for done in ready {
+                self.service.calls.record_response(&done);
+                let id = done.ticket.slot;
+                let outcome = match self
+                    .service
+                    .encode_result(&catalog, done, ResponseMode::Stream)
+                {
+                    Ok(WireResponse::Get(get)) => kv::outcome::Outcome::Get(get),
+                    Ok(WireResponse::Write(write)) => kv::outcome::Outcome::Write(write),
+                    Ok(WireResponse::Transact(done)) => kv::outcome::Outcome::Transact(done),
+                    Ok(WireResponse::Validate(done)) => kv::outcome::Outcome::Validate(done),
+                    Err(error) => kv::outcome::Outcome::Error(error.into_wire()),
+                };
+                outcomes.push(kv::Outcome {
+                    id,
+                    outcome: Some(outcome),
+                });
+            }
+        }
+        let encoded = &self.state.encoded;
+        outcomes.append(&mut encoded.lock().unwrap_or_else(PoisonError::into_inner));
+        let limit = self.state.size_limit;
+        let sized = outcomes
+            .into_iter()
+            .map(|outcome| size_limit::check_outcome(outcome, limit));
+        self.backlog.extend(sized);
+    }
+
+    /// Builds the next response message from as many of the unsent results in `backlog` as fit, and
+    /// removes them from it.
+    fn build_message(&mut self) -> kv::OperateResponse {
+        let mut outcomes = Vec::with_capacity(self.backlog.len());
+        let mut page = PageBudget::new(self.state.size_limit, 0);
+        while let Some((outcome, _)) = self.backlog.pop_front_if(|(_, bytes)| page.try_add(*bytes))
+        {
+            outcomes.push(outcome);
+        }
+        self.state
+            .in_flight
+            .fetch_sub(outcomes.len(), Ordering::Relaxed);
+        self.state.capacity_freed.notify_one();
+        kv::OperateResponse {
+            outcomes,
+            stamp_ms: self.service.calls.shared.clock.stamp_ms(),
+            served_by: Some(self.service.calls.shared.served_by()),
+        }
+    }
+
+    /// Returns the stream's final status if the stream should end now. It ends cleanly only when
+    /// all outcomes have been sent and no more operations will arrive.
+    fn final_status(&self) -> Option<Result<(), Status>> {
+        let ended = self
+            .state
+            .input_ended
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        let idle = self.state.in_flight.load(Ordering::Relaxed) == 0;
+        match ended {
+            Some(Err(status)) => Some(Err(status)),
+            Some(Ok(())) if idle => Some(Ok(())),
+            None if idle && (*self.node_closing.borrow() || self.state.is_conn_closing()) => {
+                Some(Ok(()))
+            }
+            Some(Ok(())) | None => None,
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Additional `KvService` and `ShardOp` methods for the Redis front end, which calls the service in
+//! process: scans, checks of transaction conditions, replication status, and retries of writes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_core::catalog::{Keyspace, Mode};
+use meridian_core::ids::ShardId;
+use meridian_proto::kv::v1 as kv;
+
+use super::dispatch::ResponseMode;
+use super::scan::PageOptions;
+use super::transact::validation_call;
+use crate::convert::ApiError;
+use crate::convert::request_scope::RequestScope;
+use crate::limits::RESPONSE_BYTES_DEFAULT;
+use crate::service::CallContext;
+use crate::service::{KvService, ShardOp};
+
+impl ShardOp {
+    /// Returns the operation's key, or `None` if it does not operate on a single key.
+    pub(crate) const fn key(&self) -> Option<&Bytes> {
+        match self {
+            Self::Get(kv::Get { key, .. })
+            | Self::Metadata(kv::Get { key, .. })
+            | Self::Put(kv::Put { key, .. })
+            | Self::Delete(kv::Delete { key, .. })
+            | Self::Add(kv::Add { key, .. })
+            | Self::ChangeFields(kv::ChangeFields { key, .. })
+            | Self::Expire(kv::Expire { key, .. }) => Some(key),
+            Self::Transact(_) | Self::Validate(_) | Self::Unknown => None,
+        }
+    }
+
+    pub(crate) const fn is_write(&self) -> bool {
+        !matches!(self, Self::Get(_) | Self::Metadata(_) | Self::Validate(_))
+    }
+
+    /// Returns a copy of the operation with the given op id (idempotency key), so that it takes
+    /// effect only once if it is retried. Reads are unchanged.
+    pub(crate) fn with_op_id(&self, op_id: Option<kv::OpId>) -> Self {
+        let mut op = self.clone();
+        match &mut op {
+            Self::Put(put) => put.op_id = op_id,
+            Self::Delete(delete) => delete.op_id = op_id,
+            Self::Add(add) => add.op_id = op_id,
+            Self::Expire(expire) => expire.op_id = op_id,
+            Self::ChangeFields(change) => change.op_id = op_id,
+            Self::Transact(transact) => transact.op_id = op_id,
+            Self::Get(_) | Self::Metadata(_) | Self::Validate(_) | Self::Unknown => {}
+        }
+        op
+    }
+
+    /// Returns the operation without its value, for repeating a write that has already been
+    /// applied.
+    ///
+    /// A shard that applied the write recognizes it by the op id (idempotency key) alone. If the
+    /// shard no longer remembers the op id, the operation has no effect, because it is conditional
+    /// on a value that no key has.
+    pub(crate) fn without_value(mut self) -> Self {
+        if let Self::ChangeFields(change) = self {
+            let (key, op_id) = (change.key, change.op_id);
+            self = Self::Put(kv::Put {
+                key,
+                op_id,
+                ..kv::Put::default()
+            });
+        }
+        if let Self::Put(put) = &mut self {
+            put.value = Vec::new().into();
+            put.intent = kv::Intent::IfValue.into();
+            put.expected = put
+                .op_id
+                .iter()
+                .flat_map(|op_id| op_id.id.to_vec())
+                .collect();
+        }
+        self
+    }
+
+    /// Returns a copy of the write that is acknowledged once it is stored in the number of zones
+    /// that `level` requires.
+    pub(crate) fn with_level(&self, level: kv::WriteLevel) -> Self {
+        let (mut op, level) = (self.clone(), Some(level));
+        match &mut op {
+            Self::Put(put) => put.level = level,
+            Self::Delete(delete) => delete.level = level,
+            Self::Add(add) => add.level = level,
+            Self::Expire(expire) => expire.level = level,
+            Self::ChangeFields(change) => change.level = level,
+            Self::Get(_)
+            | Self::Metadata(_)
+            | Self::Transact(_)
+            | Self::Validate(_)
+            | Self::Unknown => {}
+        }
+        op
+    }
+}
+
+impl KvService {
+    /// Applies `read` to the named keyspace. Returns `None` if the keyspace does not exist.
+    fn with_keyspace<T>(&self, name: &str, read: impl FnOnce(&Keyspace) -> T) -> Option<T> {
+        self.calls.shared.catalog().keyspace_named(name).map(read)
+    }
+
+    /// Returns whether this zone has only a read-only mirror of the keyspace.
+    pub(crate) fn is_mirrored(&self, keyspace: &str) -> bool {
+        let here = Some(self.calls.shared.zone);
+        let is_mirror = |keyspace: &Keyspace| {
+            keyspace.policy.mode == Mode::Snapshot && keyspace.policy.home != here
+        };
+        self.with_keyspace(keyspace, is_mirror).unwrap_or(false)
+    }
+
+    /// Returns the number of zones that store the keyspace, or 0 if it does not exist.
+    pub(crate) fn zone_count(&self, keyspace: &str) -> usize {
+        let zones = self.with_keyspace(keyspace, |keyspace| keyspace.policy.zones.len());
+        zones.unwrap_or(0)
+    }
+
+    /// Returns the number of other zones that have received all of this zone's writes, in every
+    /// shard. Returns 0 if any shard does not respond.
+    pub(crate) async fn caught_up_zones(&self, keyspace: &str, timeout: Duration) -> usize {
+        let found = self.with_keyspace(keyspace, |keyspace| (keyspace.id, keyspace.shards));
+        let Some((id, shards)) = found else {
+            return 0;
+        };
+        let shard_ids = (0..shards).map(|shard| (id, ShardId(shard))).collect();
+        let mut caught_up_shards = BTreeMap::new();
+        for (_, lag) in self.calls.shard_lag(shard_ids, timeout).await {
+            *caught_up_shards.entry(lag.to).or_insert(0) += u16::from(lag.entries == 0);
+        }
+        caught_up_shards
+            .values()
+            .filter(|count| **count == shards)
+            .count()
+    }
+
+    /// Returns one page of a scan. If `dir_len` is set, keys are grouped like a directory listing,
+    /// with `/` and `:` as separators, below a key prefix of that many bytes.
+    pub(crate) async fn scan_keys(
+        &self,
+        keyspace: &str,
+        scan: kv::Scan,
+        dir_len: Option<usize>,
+        CallContext {
+            permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<kv::ScanResponse, ApiError> {
+        self.admit()?;
+        let options = PageOptions {
+            dir_len,
+            mode: ResponseMode::Unary,
+            forward: false,
+            size_limit: RESPONSE_BYTES_DEFAULT,
+        };
+        let page = self.scan_page(keyspace, permissions, scan, timeout, options);
+        page.await
+    }
+
+    /// Returns whether all conditions in `compare` hold, such as that a key is unchanged. They may
+    /// span any number of shards. Each shard evaluates its conditions at a single point in time
+    /// after this call started.
+    pub(crate) async fn comparisons_hold(
+        &self,
+        keyspace: &str,
+        compare: Vec<kv::Compare>,
+        CallContext {
+            permissions,
+            timeout,
+        }: CallContext<'_>,
+    ) -> Result<bool, ApiError> {
+        self.admit()?;
+        let catalog = self.calls.shared.catalog();
+        let scope = RequestScope::find(
+            &catalog,
+            keyspace,
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
+        )?
+        .with_permissions(permissions);
+        let parts = scope
+            .split_validation(kv::Validate { compare })?
+            .into_iter();
+        let requests = parts.map(|part| validation_call(&scope, part));
+        let requests = requests.collect::<Result<_, _>>()?;
+        self.validate_shards(requests, timeout).await
+    }
+}

@@ -1,0 +1,233 @@
+//! The engine that a node uses: RocksDB for records, a value log for large values, and a thread
+//! that garbage-collects the value log.
+
+use std::path::Path;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Weak};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::background_threads::{self, FailureLog};
+use super::free_space::FreeSpace;
+use super::value_files::DiskValueFiles;
+use super::{RocksEngine, RocksOptions};
+use crate::value_log::{InjectedValueBugs, ValueLocator, ValueLogEngine, ValueLogOptions};
+use crate::{
+    Batch, DamagedRecord, Durability, Engine, PartialRecord, PartialScanCallback, Read,
+    ScanCallback, StorageError, View,
+};
+
+/// The minimum size of a value that is stored in the value log (separate files for large values). A
+/// shorter value is cheaper to read with its record than separately.
+const VALUE_BYTES_MIN: usize = 4 << 10;
+/// The minimum total size of a write's new large values for them to go to the value log (separate
+/// files) rather than into RocksDB. The value log costs an extra fsync, and for fewer bytes the WAL
+/// is equally fast.
+const WRITE_BYTES_MIN: usize = 32 << 10;
+/// The minimum size at which a write's only new value goes to the value log (separate files) rather
+/// than into RocksDB. A single client then waits for two fsyncs instead of one. From this size on,
+/// writing the value to the WAL takes longer than the second fsync.
+const SINGLE_VALUE_BYTES_MIN: usize = 256 << 10;
+/// The size of each file that stores large values. Garbage-collecting a file temporarily needs up
+/// to this much free space.
+const FILE_BYTES: u64 = 64 << 20;
+/// On a small file system, each file that stores large values is limited to the file system's size
+/// divided by this number.
+const FILE_DIVISOR: u64 = 64;
+
+/// The interval at which the garbage collection (GC) thread checks for work while it is idle.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum pause between the garbage collection of two value files. Without it, when space is
+/// low and nothing can be freed, the collector would occupy a CPU for as long as clients write.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+/// After each unit of work, the GC thread pauses for this multiple of the work's duration.
+const PAUSE_FACTOR: u32 = 3;
+
+/// The production [`Engine`]: RocksDB for records, and separate files (the value log) that store
+/// each large value only once.
+pub struct DiskEngine {
+    _gc_thread: GcThread,
+    engine: Arc<ValueLogEngine>,
+}
+
+impl DiskEngine {
+    /// Opens the directory `path`, as [`RocksEngine::open`] does. `locate` finds the large values
+    /// in a record.
+    ///
+    /// # Errors
+    /// Returns the errors of [`RocksEngine::open`], and [`StorageError::MissingValueFiles`].
+    pub fn open(
+        path: impl AsRef<Path>,
+        options: &RocksOptions,
+        locate: ValueLocator,
+    ) -> Result<Self, StorageError> {
+        let path = path.as_ref();
+        let records = Arc::new(RocksEngine::open(path, options)?);
+        let files = Arc::new(DiskValueFiles::new(path, options.reserve_bytes));
+        let value_options = ValueLogOptions {
+            locate,
+            value_bytes_min: VALUE_BYTES_MIN,
+            write_bytes_min: WRITE_BYTES_MIN,
+            single_value_bytes_min: SINGLE_VALUE_BYTES_MIN,
+            file_bytes: FILE_BYTES.min(FreeSpace::measure(path)?.total_bytes / FILE_DIVISOR),
+            injected_bugs: InjectedValueBugs::default(),
+        };
+        let engine = Arc::new(ValueLogEngine::open(
+            records,
+            Arc::clone(&files) as _,
+            value_options,
+        )?);
+        // Create the directory only after the check for missing files. An empty directory would be
+        // in the way of an operator who restores the missing one.
+        files.create_dir()?;
+        let is_low_on_space = {
+            let (path, reserve_bytes) = (path.to_path_buf(), options.reserve_bytes);
+            move || FreeSpace::measure(&path).map(|disk| disk.is_below_headroom(reserve_bytes))
+        };
+        Ok(Self {
+            _gc_thread: GcThread::start(&engine, is_low_on_space)?,
+            engine,
+        })
+    }
+}
+
+impl Read for DiskEngine {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.engine.get(key)
+    }
+
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
+        self.engine.scan(from, to, visit)
+    }
+
+    fn scan_back(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut ScanCallback<'_>,
+    ) -> Result<(), StorageError> {
+        self.engine.scan_back(from, to, visit)
+    }
+
+    fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
+        self.engine.get_partial(key)
+    }
+
+    fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.engine.get_without_values(key)
+    }
+
+    fn scan_partial(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialScanCallback<'_>,
+    ) -> Result<(), StorageError> {
+        self.engine.scan_partial(from, to, visit)
+    }
+}
+
+impl Engine for DiskEngine {
+    fn write(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
+        self.engine.write(batch, durability)
+    }
+
+    fn view(&self) -> Result<Box<dyn View>, StorageError> {
+        self.engine.view()
+    }
+
+    fn synced_to(&self) -> u64 {
+        self.engine.synced_to()
+    }
+
+    fn size_bytes(&self) -> Result<u64, StorageError> {
+        self.engine.size_bytes()
+    }
+
+    fn enable_value_log(&self) {
+        self.engine.enable_value_log();
+    }
+
+    fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
+        self.engine.damaged_records()
+    }
+}
+
+/// A handle to the thread that garbage-collects the files of large values. Dropping the handle
+/// stops the thread.
+struct GcThread {
+    stop: Option<Sender<()>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl GcThread {
+    fn start(
+        engine: &Arc<ValueLogEngine>,
+        is_low_on_space: impl Fn() -> Result<bool, StorageError> + Send + 'static,
+    ) -> Result<Self, StorageError> {
+        let (stop, stopped) = channel();
+        let engine = Arc::downgrade(engine);
+        let thread = background_threads::spawn("store-collect", move || {
+            run_gc(&engine, &is_low_on_space, &stopped);
+        })?;
+        Ok(Self {
+            stop: Some(stop),
+            thread: Some(thread),
+        })
+    }
+}
+
+impl Drop for GcThread {
+    fn drop(&mut self) {
+        drop(self.stop.take());
+        if let Some(thread) = self.thread.take() {
+            background_threads::join(thread);
+        }
+    }
+}
+
+fn run_gc(
+    engine: &Weak<ValueLogEngine>,
+    is_low_on_space: &dyn Fn() -> Result<bool, StorageError>,
+    stopped: &Receiver<()>,
+) {
+    // Waits for `duration`, and returns `true` if the thread was signalled to stop before then.
+    let wait_for_stop = |duration| {
+        !matches!(
+            stopped.recv_timeout(duration),
+            Err(RecvTimeoutError::Timeout)
+        )
+    };
+    let mut pause = CHECK_INTERVAL;
+    let mut measure_failures = FailureLog::new("measuring the free disk space");
+    let mut gc_failures = FailureLog::new("collecting value files");
+    while !wait_for_stop(pause) {
+        let Some(engine) = engine.upgrade() else {
+            return;
+        };
+        let is_low_on_space = measure_failures.check(is_low_on_space()).unwrap_or(false);
+        let (mut began, mut should_stop) = (Instant::now(), false);
+        let pause_factor = if is_low_on_space { 0 } else { PAUSE_FACTOR };
+        let mut pause_between_chunks = || {
+            should_stop |= wait_for_stop(began.elapsed() * pause_factor);
+            began = Instant::now();
+        };
+        let collected = engine.collect_garbage(is_low_on_space, &mut pause_between_chunks);
+        let has_more_work = gc_failures.check(collected).unwrap_or(false);
+        if should_stop {
+            return;
+        }
+        pause = if has_more_work {
+            (began.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN)
+        } else {
+            CHECK_INTERVAL
+        };
+    }
+}
