@@ -39,7 +39,7 @@ BUILD = $(CARGO_BUILD) --workspace
 BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meridian-cli -p meridian-node) --bin kv --bin kv-node
 
 .PHONY: help setup build build-tests binaries all-binaries bench-binaries test demo tour image package release containers-check grpc-check redis-check \
-	console-check python python-check analytics-check members-check sites-check up down swarm swarm-long experiments clippy lint audit fmt fmt-check
+	console-check conformance python python-check analytics-check members-check sites-check up down swarm swarm-long experiments clippy lint audit fmt fmt-check
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -113,6 +113,10 @@ python: ## Build the Python wheel, in target/python
 python-check: binaries ## Test the Python package, its guide and its type hints against a temporary cluster
 	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
 	@deploy/python-check.sh "$(BIN_DIR)" "$(TARGET)/python-check"
+
+conformance: binaries ## Run every feature on every mode, topology and fault condition (OPTIONS="--topology 3x3 --condition killed")
+	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
+	@deploy/conformance.sh "$(BIN_DIR)" "$(TARGET)/python-check" $(OPTIONS)
 
 analytics-check: ## Run python-check with Spark and Dask as well
 	@ENGINES=all $(MAKE) python-check

@@ -1,0 +1,136 @@
+"""A cluster of kv-node processes on loopback addresses of its own."""
+
+import random
+import signal
+import socket
+import subprocess
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+CLIENT_PORT, PEER_PORT, REDIS_PORT, CONSOLE_PORT = 7400, 7401, 7403, 7404
+
+
+@dataclass(frozen=True)
+class Topology:
+    name: str
+    zones: tuple[str, ...]
+    nodes_per_zone: int
+
+
+@dataclass
+class Node:
+    name: str
+    zone: str
+    host: str
+    process: subprocess.Popen | None = None
+    is_up: bool = False
+
+
+class CommandFailed(Exception):
+    """A kv command exited with a code other than 0."""
+
+
+def wait_until(condition: Callable[[], object], description: str, seconds: float = 10) -> None:
+    deadline = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited {seconds} s for {description}")
+        time.sleep(0.1)
+
+
+def free_subnet(hosts: int) -> str:
+    """Returns the first three bytes of a loopback subnet in which nothing listens on the nodes' ports."""
+    for _ in range(100):
+        subnet = f"127.{random.randrange(20, 220)}.{random.randrange(1, 250)}"
+        try:
+            for host in range(1, hosts + 1):
+                for port in (CLIENT_PORT, PEER_PORT, REDIS_PORT, CONSOLE_PORT):
+                    socket.create_server((f"{subnet}.{host}", port)).close()
+        except OSError:
+            continue
+        return subnet
+    raise OSError("found no loopback subnet with free ports")
+
+
+class Cluster:
+    def __init__(self, topology: Topology, directory: Path, redis_databases: list[str]):
+        self.topology = topology
+        self.directory = directory
+        self.redis_databases = redis_databases
+        zones = [zone for zone in topology.zones for _ in range(topology.nodes_per_zone)]
+        subnet = free_subnet(len(zones))
+        self.nodes = [Node(f"n{number}", zone, f"{subnet}.{number}") for number, zone in enumerate(zones, 1)]
+
+    def __enter__(self) -> "Cluster":
+        lines = ['cluster = "conformance"']
+        for zone in self.topology.zones:
+            lines += ["[[zone]]", f'name = "{zone}"']
+        for number, node in enumerate(self.nodes, 1):
+            lines += ["[[node]]", f'name = "{node.name}"', f"id = {number}", f'zone = "{node.zone}"']
+            lines += [f'addr = "{node.host}:{CLIENT_PORT}"', f'peer_addr = "{node.host}:{PEER_PORT}"']
+        (self.directory / "cluster.toml").write_text("\n".join(lines))
+        (self.directory / "node.toml").write_text(f"redis_databases = {self.redis_databases}")
+        try:
+            for node in self.nodes:
+                self.start(node)
+            self.wait_until_healthy()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for node in self.nodes:
+            if node.process:
+                self.kill(node)
+
+    def start(self, node: Node) -> None:
+        # Two cores per node, so that requests also cross cores.
+        command = ["kv-node", "--config", "node.toml", "--cluster", "cluster.toml", "--core-threads", "2"]
+        command += ["--node", node.name, "--data", node.name]
+        command += ["--redis-addr", f"{node.host}:{REDIS_PORT}", "--console-addr", f"{node.host}:{CONSOLE_PORT}"]
+        with open(self.directory / f"{node.name}.log", "a") as log:
+            node.process = subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log)
+        node.is_up = True
+
+    def kill(self, node: Node) -> None:
+        node.is_up = False
+        node.process.kill()
+        node.process.wait()
+
+    def stop(self, node: Node) -> None:
+        node.is_up = False
+        node.process.terminate()
+        if code := node.process.wait(timeout=30):
+            raise CommandFailed(f"{node.name} exited with {code} after SIGTERM")
+
+    def freeze(self, node: Node) -> None:
+        node.is_up = False
+        node.process.send_signal(signal.SIGSTOP)
+
+    def thaw(self, node: Node) -> None:
+        node.process.send_signal(signal.SIGCONT)
+        node.is_up = True
+
+    def live_nodes(self, zone: str) -> list[Node]:
+        return [node for node in self.nodes if node.zone == zone and node.is_up]
+
+    def endpoints(self, zone: str) -> list[str]:
+        return [f"{node.host}:{CLIENT_PORT}" for node in self.live_nodes(zone)]
+
+    def try_kv(self, *arguments: str, endpoint: str | None = None) -> subprocess.CompletedProcess:
+        """Runs kv through the first zone, or through one node."""
+        endpoints = endpoint or ",".join(self.endpoints(self.topology.zones[0]))
+        command = ["kv", "--endpoints", endpoints, *arguments]
+        return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=90)
+
+    def kv(self, *arguments: str, endpoint: str | None = None) -> str:
+        result = self.try_kv(*arguments, endpoint=endpoint)
+        if result.returncode:
+            raise CommandFailed(f"kv {arguments[0]} exited with {result.returncode}: {result.stderr.strip()}")
+        return result.stdout
+
+    def wait_until_healthy(self) -> None:
+        wait_until(lambda: self.try_kv("health").returncode == 0, "kv health to succeed", 90)

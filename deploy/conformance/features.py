@@ -1,0 +1,301 @@
+"""The rows of the matrix. To add a feature, add a function here."""
+
+import base64
+import json
+import re
+import urllib.request
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum
+
+import meridian
+from cluster import CLIENT_PORT, CONSOLE_PORT, wait_until
+from targets import Cell
+
+
+class InMirror(Enum):
+    """The documented behavior of a feature in a zone that has only a mirror of the keyspace."""
+
+    SERVED = "served by the mirror"
+    FORWARDED = "rejected with NOT_HOME_ZONE, unless the client enables forwarding"
+    REJECTED = "always rejected with NOT_HOME_ZONE or READONLY"
+
+
+@dataclass(frozen=True)
+class Feature:
+    name: str
+    run: Callable[[Cell], None]
+    in_mirror: InMirror
+
+
+FEATURES: list[Feature] = []
+
+
+def feature(in_mirror: InMirror):
+    def register(run: Callable[[Cell], None]):
+        FEATURES.append(Feature(run.__name__.replace("_", " "), run, in_mirror))
+        return run
+
+    return register
+
+
+def expect_read(cell: Cell, level) -> None:
+    cell.fill()
+    cell.expect_eventually(lambda key: cell.client.get(key, level=level).text, "1")
+
+
+@feature(InMirror.FORWARDED)
+def get_linearizable(cell):
+    cell.fill()
+    for key in cell.keys:
+        assert cell.client.get(key, level="linearizable").text == "1"
+
+
+@feature(InMirror.SERVED)
+def get_eventual(cell):
+    expect_read(cell, "eventual")
+
+
+@feature(InMirror.SERVED)
+def get_bounded(cell):
+    expect_read(cell, meridian.bounded(10))
+
+
+@feature(InMirror.SERVED)
+def get_from_zones(cell):
+    expect_read(cell, meridian.zones(min(2, len(cell.cluster.topology.zones))))
+
+
+@feature(InMirror.FORWARDED)
+def put_and_delete(cell):
+    for key in cell.keys:
+        cell.client.put(key, "1")
+    cell.expect_stored("1")
+    cell.client.delete_many(cell.keys)
+    cell.expect_stored(None)
+
+
+@feature(InMirror.FORWARDED)
+def conditions(cell):
+    for key in cell.keys:
+        cell.client.put(key, "1", if_absent=True)
+        cell.client.put(key, "2", if_value="1")
+        try:
+            cell.client.put(key, "3", if_value="1")
+        except meridian.VersionMismatch:
+            continue
+    cell.expect_stored("2")
+
+
+@feature(InMirror.FORWARDED)
+def ttl(cell):
+    for key in cell.keys:
+        cell.client.put(key, "1", ttl=3600)
+    cell.expect_stored("1")
+    for key in cell.keys:
+        assert cell.client.expire(key, 0.5)
+    cell.expect_eventually(lambda key: cell.home.get(key).text, None)
+
+
+@feature(InMirror.SERVED)
+def scan(cell):
+    cell.fill()
+    level = "eventual" if cell.target.home and not cell.target.forward else None
+    wait_until(lambda: [entry.key.text for entry in cell.client.scan(cell.prefix, level=level)] == cell.keys, "a scan")
+
+
+@feature(InMirror.FORWARDED)
+def counters(cell):
+    for key in cell.keys:
+        assert [cell.client.add(key), cell.client.add(key, 2), cell.client.count(key)] == [1, 3, 3]
+
+
+@feature(InMirror.FORWARDED)
+def maps(cell):
+    for key in cell.keys:
+        cell.client.put_fields(key, {"a": "1", "b": "2"})
+        cell.client.delete_fields(key, "a")
+        assert cell.client.fields(key) == {b"b": b"2"}
+
+
+@feature(InMirror.FORWARDED)
+def transactions(cell):
+    def increment(txn):
+        for key in cell.keys:
+            txn.put(key, str(int(txn.get(key).text) + 1))
+
+    cell.fill()
+    cell.client.transact(increment)
+    cell.expect_stored("2")
+
+
+@feature(InMirror.FORWARDED)
+def views(cell):
+    cell.fill("1")
+    with cell.client.view() as view:
+        assert view.get(cell.keys[0]).text == "1"
+        cell.fill("2")
+        assert [view.get(key).text for key in cell.keys] == ["1"] * len(cell.keys)
+
+
+@feature(InMirror.FORWARDED)
+def locks(cell):
+    for key in cell.keys:
+        with cell.client.lock(key, wait=5) as first:
+            first_token = first.token
+        with cell.client.lock(key, wait=5) as second:
+            assert second.token > first_token
+
+
+@feature(InMirror.FORWARDED)
+def watch_key(cell):
+    for key in cell.keys:
+        with cell.client.watch(key=key) as watch:
+            cell.home.put(key, "1")
+            assert next(watch).text == "1"
+
+
+@feature(InMirror.FORWARDED)
+def watch_prefix(cell):
+    with cell.client.watch(cell.prefix) as watch:
+        cell.fill()
+        assert sorted(next(watch).key.text for _ in cell.keys) == cell.keys
+
+
+@feature(InMirror.FORWARDED)
+def follow(cell):
+    cell.fill("1")
+    copy = {}
+    with cell.client.follow(cell.prefix) as items:
+        while copy != dict.fromkeys(cell.keys, "2"):
+            item = next(items)
+            if isinstance(item, meridian.Ready):
+                assert copy == dict.fromkeys(cell.keys, "1"), copy
+                cell.fill("2")
+            else:
+                copy[item.key.text] = item.text
+
+
+@feature(InMirror.FORWARDED)
+def client_cache(cell):
+    cache = cell.client.cached(1 << 20, max_age=1, prefix=cell.prefix)
+    for value in ("1", "2"):
+        cell.fill(value)
+        cell.expect_eventually(lambda key: cache.get(key).text, value)
+    wait_until(lambda: all(cache.get(key) for key in cell.keys) and cache.stats.hits, "a cache hit")
+
+
+@feature(InMirror.FORWARDED)
+def sessions(cell):
+    writer = cell.home.session()
+    for key in cell.keys:
+        writer.put(key, "1")
+    reader = cell.client.session(writer.token)
+    assert [reader.get(key).text for key in cell.keys] == ["1"] * len(cell.keys)
+
+
+@feature(InMirror.FORWARDED)
+def conflicts(cell):
+    for key in cell.keys:
+        before = cell.client.get(key, level="linearizable")
+        for value in ("a", "b"):
+            cell.client.put(key, value, context=before)
+        cell.client.update(key, lambda entry: "".join(sorted(entry.texts)))
+    # A sync or snapshot keyspace may order the two writes instead of keeping both.
+    found = {entry.text for entry in cell.home.get_many(cell.keys)}
+    assert found == {"ab"} or (cell.target.name != "async" and found == {"b"}), found
+
+
+@feature(InMirror.SERVED)
+def parallel_read(cell):
+    def read_keys():
+        with cell.client.parts(cell.prefix) as parts:
+            return sorted(row.key.text for row in parts.rows())
+
+    cell.fill()
+    wait_until(lambda: read_keys() == cell.keys, "a parallel read")
+
+
+@feature(InMirror.SERVED)
+def backup_and_restore(cell):
+    cell.fill()
+    destination = str(cell.cluster.directory / cell.name)
+    cell.cluster.kv("backup", "create", destination, "-k", cell.target.keyspace)
+    cell.cluster.kv("restore", destination, "--as", cell.name)
+    home = cell.cluster.topology.zones[cell.target.home]
+    with meridian.connect(cell.cluster.endpoints(home), zone=home, keyspace=cell.name) as restored:
+        assert [entry.key.text for entry in restored.scan(cell.prefix)] == cell.keys
+    cell.cluster.kv("keyspace", "delete", cell.name, "--yes")
+
+
+@feature(InMirror.SERVED)
+def redis_reads(cell):
+    cell.fill()
+    for client in cell.redis_clients():
+        cell.expect_eventually(client.get, "1")
+        assert sorted(client.scan_iter(f"{cell.prefix}*", count=1000)) == cell.keys
+
+
+@feature(InMirror.REJECTED)
+def redis_writes(cell):
+    clients = cell.redis_clients()
+    for client in clients:
+        for key in cell.keys:
+            client.incr(key)
+            client.hset(f"{key}/hash", "field", "1")
+    cell.expect_stored(str(len(clients)))
+
+
+@feature(InMirror.REJECTED)
+def redis_multi(cell):
+    clients = cell.redis_clients()
+    for client in clients:
+        transaction = client.pipeline(transaction=True)
+        for key in cell.keys:
+            transaction.incr(key)
+        transaction.execute()
+    cell.expect_stored(str(len(clients)))
+
+
+@feature(InMirror.REJECTED)
+def redis_scripts(cell):
+    script = "for _, key in ipairs(KEYS) do redis.call('INCR', key) end return #KEYS"
+    clients = cell.redis_clients()
+    for client in clients:
+        assert client.evalsha(client.script_load(script), len(cell.keys), *cell.keys) == len(cell.keys)
+    cell.expect_stored(str(len(clients)))
+
+
+@feature(InMirror.SERVED)
+def redis_pubsub(cell):
+    def has_arrived():
+        # Delivery is at most once, and the publisher's node learns of the subscription asynchronously.
+        publisher.publish(cell.name, "1")
+        return subscription.get_message(timeout=0.2)
+
+    publisher, *_, subscriber = cell.redis_clients()
+    with subscriber.pubsub(ignore_subscribe_messages=True) as subscription:
+        subscription.subscribe(cell.name)
+        wait_until(has_arrived, "a published message")
+
+
+@feature(InMirror.SERVED)
+def console_api(cell):
+    def call(endpoint, **parameters):
+        headers = {"content-type": "application/json", "origin": origin, "x-console-token": token}
+        request = urllib.request.Request(f"{origin}/api/{endpoint}", json.dumps(parameters).encode(), headers)
+        with browser.open(request, timeout=20) as response:
+            return json.load(response)
+
+    def listed_keys():
+        prefix = base64.b64encode(cell.prefix.encode()).decode()
+        return len(call("keys", keyspace=cell.target.keyspace, prefix=prefix)["names"])
+
+    cell.fill()
+    host = cell.cluster.live_nodes(cell.zone)[0].host
+    origin, token = f"http://{host}:{CONSOLE_PORT}", ""
+    browser = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
+    link = cell.cluster.kv("console", endpoint=f"{host}:{CLIENT_PORT}")
+    token = call("open", link=re.search(r"#open=(\S+)", link)[1])["token"]
+    assert cell.target.keyspace in json.dumps(call("cluster"))
+    wait_until(lambda: listed_keys() == len(cell.keys), "the console to list the keys")

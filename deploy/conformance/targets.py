@@ -1,0 +1,83 @@
+"""The columns of the matrix: a keyspace of each mode, as the clients of the first zone see it."""
+
+import itertools
+from dataclasses import dataclass
+
+import meridian
+import redis
+from cluster import REDIS_PORT, Cluster, wait_until
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+# Enough keys that each cell uses every shard.
+KEYS_PER_CELL = 12
+
+
+@dataclass(frozen=True)
+class Target:
+    name: str
+    keyspace: str
+    # The options of `kv keyspace create`.
+    options: tuple[str, ...]
+    # The index of the zone that accepts writes. If it is not 0, the clients' zone has a mirror.
+    home: int = 0
+    forward: bool = False
+
+
+def targets_for(zones: tuple[str, ...]) -> list[Target]:
+    def snapshot(home: int) -> tuple[str, ...]:
+        return ("--mode", "snapshot", "--home", zones[home], "--interval", "1s")
+
+    targets = [Target("async", "sessions", ("--mode", "async")), Target("home", "products", snapshot(0))]
+    if len(zones) >= 3:
+        targets.insert(0, Target("sync", "orders", ("--mode", "sync", "--home", zones[0])))
+        targets.append(Target("mirror", "prices", snapshot(1), home=1))
+        targets.append(Target("forward", "prices", snapshot(1), home=1, forward=True))
+    return targets
+
+
+class Clients:
+    """The long-lived clients of one target. They stay in their zone, so that a failover cannot hide a fault."""
+
+    def __init__(self, cluster: Cluster, target: Target):
+        def connect(zone: str, forward: bool) -> meridian.Client:
+            endpoints = cluster.endpoints(zone)
+            return meridian.connect(endpoints, zone=zone, keyspace=target.keyspace, stay_in_zone=True, forward=forward)
+
+        self.local = connect(cluster.topology.zones[0], target.forward)
+        self.home = connect(cluster.topology.zones[target.home], False)
+
+
+class Cell:
+    """One run of one feature on one target, with keys of its own."""
+
+    numbers = itertools.count()
+
+    def __init__(self, cluster: Cluster, target: Target, clients: Clients):
+        self.cluster = cluster
+        self.target = target
+        self.zone = cluster.topology.zones[0]
+        # The client under test, and a client that prepares and verifies data in the zone that accepts writes.
+        self.client = clients.local
+        self.home = clients.home
+        self.name = f"cell{next(self.numbers)}"
+        self.prefix = f"{self.name}/"
+        self.keys = [f"{self.prefix}{number:02}" for number in range(KEYS_PER_CELL)]
+
+    def fill(self, value: str = "1") -> None:
+        self.home.put_many(dict.fromkeys(self.keys, value))
+
+    def expect_eventually(self, read, value: object) -> None:
+        """Reads each key until it has `value`. Only an old value is retried: any error fails the cell."""
+        for key in self.keys:
+            wait_until(lambda key=key: read(key) == value, f"{key} to become {value!r}")
+
+    def expect_stored(self, value: str | None) -> None:
+        found = [entry.text for entry in self.home.get_many(self.keys)]
+        assert found == [value] * len(self.keys), found
+
+    def redis_clients(self) -> list[redis.Redis]:
+        """Returns a Redis client without retries for each live node of the zone."""
+        database = self.cluster.redis_databases.index(self.target.keyspace)
+        settings = {"db": database, "socket_timeout": 10, "retry": Retry(NoBackoff(), 0), "decode_responses": True}
+        return [redis.Redis(node.host, REDIS_PORT, **settings) for node in self.cluster.live_nodes(self.zone)]
