@@ -284,7 +284,7 @@ fn run_sim(args: &SimArgs) -> Result<bool, std::io::Error> {
     Ok(print_violation(&report))
 }
 
-/// Prints the guarantee violation that a simulation found, if any, followed by a line that tells
+/// Prints the guarantee violation that a simulation found, if any, followed by a line that shows
 /// how to reproduce it. Returns true if the simulation passed.
 fn print_violation(report: &RunReport) -> bool {
     let (Some(line), Some(violation)) = (report.failure_line(), &report.violation) else {

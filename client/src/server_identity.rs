@@ -36,7 +36,7 @@ pub(crate) enum HandshakeResult {
     /// The node has not joined a cluster yet, so it has a cluster name and a node name but no
     /// cluster id. The status is the error with which it rejected the topology request.
     NotAdmitted(ServerIdentity, Status),
-    /// The server refuses to tell its identity to a client with these credentials. It therefore
+    /// The server does not disclose its identity to a client with these credentials. It therefore
     /// rejects all of that client's data access too.
     Denied,
 }

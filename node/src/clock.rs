@@ -156,7 +156,7 @@ impl Clock {
     }
 
     /// Subscribes to jumps of the clock that timestamps op ids (idempotency keys). A request stream
-    /// that has told its client the time of that clock uses this to send an update.
+    /// that has sent its client the time of that clock uses this to send an update.
     pub(crate) fn watch_jumps(&self) -> watch::Receiver<()> {
         self.jumped.subscribe()
     }

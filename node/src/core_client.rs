@@ -263,8 +263,8 @@ impl CoreClient {
             .record_request(keyspace, kind, outcome, latency);
     }
 
-    /// Tells this node's core threads whether the node is healthy, short of disk space, stopping or
-    /// damaged.
+    /// Reports to this node's core threads whether the node is healthy, short of disk space,
+    /// stopping or damaged.
     pub(crate) fn publish_condition(&self) {
         let shared = &self.shared;
         self.cores.report_condition(shared.node, shared.condition());

@@ -1,8 +1,8 @@
 //! Formats a counterexample (the operations that demonstrate a violated guarantee) for the report,
 //! converting its timestamps to seconds since the start of the load.
 
-/// Returns `lines` with every timestamp in nanoseconds replaced by the seconds since the start of
-/// the load, at `begin_ns`.
+/// Returns `lines` with every timestamp in nanoseconds replaced by the seconds since `begin_ns`,
+/// the time at which the workload started.
 pub(super) fn format_counterexample<'a>(
     lines: impl Iterator<Item = &'a String>,
     begin_ns: u64,

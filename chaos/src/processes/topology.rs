@@ -126,7 +126,7 @@ impl Topology {
         nodes.collect()
     }
 
-    /// Returns the contents of the TOML cluster file, which tells each `kv-node` the cluster's
+    /// Returns the contents of the TOML cluster file, which gives each `kv-node` the cluster's
     /// zones, nodes and addresses.
     pub fn cluster_file(self) -> String {
         let mut lines = vec![format!("cluster = \"{CLUSTER_NAME}\"")];

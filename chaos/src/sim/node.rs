@@ -67,8 +67,8 @@ struct RunningCore {
 /// The write batch of one iteration of a core's event loop, while it is being synced to disk.
 struct PendingSyncedWrite {
     turn: TurnBatch,
-    /// The events that tell the checkers which log entries the core applied. They are held back
-    /// until the write completes.
+    /// The events that report to the checkers which log entries the core applied. They are held
+    /// back until the write completes.
     applied: Vec<Observation>,
 }
 

@@ -65,7 +65,7 @@ pub(super) fn to_json(source: &ImportSource) -> Map<String, Value> {
 }
 
 /// Returns the lines of a short preview of an import file: its first records and a summary. This is
-/// enough for the user to tell alternative parse options apart.
+/// enough for the user to distinguish alternative parse options.
 pub(super) fn short_preview(findings: &ValidationSummary) -> Vec<String> {
     let first = findings.sample.get(..SHORT_PREVIEW_RECORDS);
     let mut lines = format_table(first.unwrap_or(&findings.sample));

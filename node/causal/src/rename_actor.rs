@@ -70,8 +70,9 @@ impl ActorRenaming {
 
     /// Returns `content` with the new writer id applied to its counter state, if it has one.
     ///
-    /// `split` tells how much of the writer's sum of increments stays with the old id. Pass `None`
-    /// if that is no longer known; only the latest increment is then attributed to the new id.
+    /// `split` specifies how much of the writer's sum of increments stays with the old id. Pass
+    /// `None` if that is no longer known; only the latest increment is then attributed to the new
+    /// id.
     pub fn rename_content(self, content: &Content, split: Option<CounterSplit>) -> Content {
         let tally = |tally: &CounterState| Box::new(self.rename_counter(tally, split));
         match content {

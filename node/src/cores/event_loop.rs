@@ -466,8 +466,8 @@ impl CoreThread {
         self.shared.record_store_failure(reason);
     }
 
-    /// Tells the other cores and the services whether this node's store is the one that the cluster
-    /// has on record for it.
+    /// Reports to the other cores and the services whether this node's store is the one that the
+    /// cluster has on record for it.
     pub(super) fn publish_store_validity(&self, validity: StoreValidity) {
         for other in &self.other_inboxes {
             drop(other.send(InboxItem::StoreValidity(validity)));

@@ -26,7 +26,7 @@ const ACTIONS_PER_LEASE: u32 = 3;
 /// The pause after a failed attempt to acquire the lease.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs one process that competes for the lease, until the parent process tells it that the
+/// Runs one process that competes for the lease, until the parent process signals that the
 /// experiment is over.
 #[expect(
     clippy::print_stderr,

@@ -24,7 +24,7 @@ impl World {
         self.notify_condition(node, node, self.advertised_condition(node))
     }
 
-    /// Tells the cores of a newly started node if its disk is short of space or damaged. They
+    /// Notifies the cores of a newly started node if its disk is short of space or damaged. They
     /// initially assume that it is healthy.
     pub(super) fn report_initial_condition(&mut self, node: usize) -> CheckerResult {
         match self.advertised_condition(node) {

@@ -159,7 +159,7 @@ impl World {
         }
     }
 
-    /// Removes unreachable peers from the set of peers that are expected to tell `node` that its
+    /// Removes unreachable peers from the set of peers that are expected to notify `node` that its
     /// disk is stale, because their report may not have arrived. Does nothing once `node` has been
     /// up for longer than `STARTUP_WAIT_NS`.
     pub(super) fn prune_informed_peers(&mut self, node: usize) {

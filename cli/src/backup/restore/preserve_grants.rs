@@ -77,7 +77,7 @@ impl KeyspaceGrants {
         lost.is_empty()
     }
 
-    /// Tells the user that every grant was lost when the restore deleted the keyspace that it
+    /// Warns the user that every grant was lost when the restore deleted the keyspace that it
     /// replaces, and prints the commands that recreate them.
     pub(super) fn report_all_lost(&self, app: &mut App<'_>) {
         let lost = self.by_role.iter();

@@ -219,8 +219,8 @@ pub(super) struct CatalogPoller {
     /// The highest revision of the cluster metadata that any poll has found so far.
     revision: Option<u64>,
     quorum_lost_at: Option<Instant>,
-    /// The message that tells the user that the Raft group that stores the cluster metadata has
-    /// lost its quorum. Set once the quorum has been missing for longer than an election takes.
+    /// The message that reports that the Raft group that stores the cluster metadata has lost its
+    /// quorum. Set once the quorum has been missing for longer than an election takes.
     missing_quorum: Option<String>,
 }
 

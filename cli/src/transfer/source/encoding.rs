@@ -21,7 +21,7 @@ pub(super) enum TextEncoding {
 
 impl TextEncoding {
     /// Determines the encoding of an import file. `requested` is the value of `--encoding`. On
-    /// failure, the error tells the user which command-line option to pass or omit.
+    /// failure, the error states which command-line option to pass or omit.
     pub(super) fn detect(
         stats: &ByteStats,
         requested: Option<InputEncoding>,

@@ -1,5 +1,5 @@
 //! Parses expiry times and TTLs in the notations that import files use. An ambiguous value causes
-//! an error that tells the user which command-line option to add.
+//! an error that states which command-line option to add.
 
 use std::time::SystemTime;
 

@@ -110,7 +110,8 @@ impl RawInput {
 }
 
 /// A reader that always fails with `WouldBlock`. It is appended to the buffered part of a stream,
-/// so that a parser can tell the end of the buffer from the end of the stream and from a failure.
+/// so that a parser can distinguish the end of the buffer from the end of the stream and from a
+/// failure.
 struct EndOfBuffer;
 
 impl Read for EndOfBuffer {

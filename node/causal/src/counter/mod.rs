@@ -414,8 +414,8 @@ impl CounterState {
 const NO_BASE: u8 = 0;
 const BASE_CLEARED: u8 = 1;
 const BASE: u8 = 2;
-/// Flag in the first byte of an encoded counter, which also tells whether there is a base value. If
-/// it is set, the counter's start and expiry times are encoded at the end.
+/// Flag in the first byte of an encoded counter, which also indicates whether there is a base
+/// value. If it is set, the counter's start and expiry times are encoded at the end.
 const HAS_LIFETIME: u8 = 1 << 2;
 
 /// Minimum encoded size of an `ActorTotal`: the writer id (zone and random nonce), two sequence

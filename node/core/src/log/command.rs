@@ -363,7 +363,8 @@ pub enum Op {
     /// Relaxes `ack = all` to a quorum while `zones` are unreachable. An empty list restores it
     /// (protocol rule 20).
     Degrade {
-        /// The zones that writes no longer wait for, in ascending order.
+        /// The unreachable zones, in ascending order. Writes that normally need an acknowledgement
+        /// from every zone succeed without these.
         zones: Vec<ZoneId>,
     },
     /// Adds op ids (idempotency keys) that the source zone of an anti-entropy round remembers and
@@ -454,8 +455,8 @@ pub enum ZoneFenceStage {
     Released,
 }
 
-/// Tells a shard that a backup has started or completed. This controls the shard's log of deleted
-/// keys, which incremental backups read (`shard::cleanup::deletion_log`).
+/// Notifies a shard that a backup has started or completed. This controls the shard's log of
+/// deleted keys, which incremental backups read (`shard::cleanup::deletion_log`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupEvent {
     /// A backup has started. Deleted keys are logged from now on.

@@ -78,8 +78,8 @@ pub(crate) struct BootstrapContext<'a> {
     pub(crate) out: &'a mut Outputs,
 }
 
-/// A node's state in the protocol that tells a new store from a wiped one: its own store id, and
-/// the store ids that other nodes have announced in their hello messages.
+/// A node's state in the protocol that distinguishes a new store from a wiped one: its own store
+/// id, and the store ids that other nodes have announced in their hello messages.
 pub(crate) struct StoreBootstrap {
     identity: NodeIdentity,
     /// Whether `identity` is durable.
@@ -540,8 +540,8 @@ impl StoreBootstrap {
     }
 }
 
-/// Returns the time since the last contact with each node that is marked unreachable but was
-/// nevertheless heard from recently.
+/// Returns the time since the last contact with each node that is marked unreachable but has
+/// nevertheless sent a message recently.
 fn contact_ages_ms(now: Now, ctx: &BootstrapContext<'_>) -> BTreeMap<NodeId, u64> {
     if ctx.catalog.level < FeatureLevel::CONTACT_AGES {
         return BTreeMap::new();

@@ -24,8 +24,8 @@ const NEWLY_UNREACHABLE_MS: u64 = 2_000;
 /// contact, if that is known.
 type UnreachableReport = BTreeMap<NodeId, Option<u64>>;
 
-/// Tracks when this node last heard from each other node, and which nodes each peer reports as
-/// unreachable. Only core 0 (the node's first event loop) fills it.
+/// Tracks when this node last received a message from each other node, and which nodes each peer
+/// reports as unreachable. Only core 0 (the node's first event loop) fills it.
 #[derive(Debug, Default)]
 pub(crate) struct ContactTracker {
     /// Monotonic time of the last heartbeat (hello) or heartbeat response from each node.

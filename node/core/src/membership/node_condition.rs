@@ -34,8 +34,8 @@ impl Membership {
         };
     }
 
-    /// Tells every group which nodes should not be leaders because they are unhealthy or shutting
-    /// down. A draining node is treated like one that is shutting down.
+    /// Passes to every group the nodes that should not be leaders because they are unhealthy or
+    /// shutting down. A draining node is treated like one that is shutting down.
     pub(crate) fn share_conditions(&self, node: &NodeContext, groups: &mut Groups) {
         let mut ineligible = Arc::clone(&self.ineligible);
         for draining in &node.catalog.members.draining {

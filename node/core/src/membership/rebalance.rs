@@ -164,7 +164,7 @@ pub(crate) fn voter_correction(group: &Group, catalog: &Catalog) -> Option<Contr
 }
 
 /// If this group's replicas are being moved and its Raft configuration now matches the catalog,
-/// returns the report that tells the control group's leader that the move is done.
+/// returns the report to the control group's leader that the move is done.
 pub(super) fn move_done_report(
     proposer: &mut Proposer<'_>,
     catalog: &Catalog,

@@ -209,8 +209,8 @@ impl Membership {
         report
     }
 
-    /// Records that this node has just heard from `from`. If the message is a heartbeat (hello),
-    /// also records which nodes its sender cannot reach.
+    /// Records that this node has just received a message from `from`. If the message is a
+    /// heartbeat (hello), also records which nodes its sender cannot reach.
     fn record_contact(&mut self, node: &NodeContext, from: NodeId, message: &AdmissionMessage) {
         if !node.catalog.nodes.contains_key(&from) {
             return;

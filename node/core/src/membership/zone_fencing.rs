@@ -144,7 +144,7 @@ fn reconcile_with_survivors(
 }
 
 /// If this group has completed the current stage of retiring (permanently removing) a lost zone,
-/// returns the report that tells the control group's leader so.
+/// returns the corresponding report to the control group's leader.
 pub(super) fn retire_stage_report(group: &Group, catalog: &Catalog) -> Option<GroupReport> {
     let meta = group
         .shard()

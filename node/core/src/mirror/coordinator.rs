@@ -376,8 +376,8 @@ impl Mirrors {
         }
     }
 
-    /// On the coordinating node, returns the calls that tell the node of each shard which snapshot
-    /// to receive, and poll its progress.
+    /// On the coordinating node, returns the calls that instruct the node of each shard which
+    /// snapshot to receive, and poll its progress.
     pub(super) fn poll_shards(
         &mut self,
         node: &NodeContext,

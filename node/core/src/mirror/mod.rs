@@ -94,8 +94,8 @@ pub(crate) struct Mirrors {
     /// In a mirror zone: the anti-entropy sessions that copy a mirror's data into the keyspace that
     /// replaces the mirrored one, by session id.
     seeds: BTreeMap<u64, SeedSession>,
-    /// In a mirror zone: for each mirror that is being promoted to home zone, when it last told the
-    /// control group which snapshot it has stopped at.
+    /// In a mirror zone: for each mirror that is being promoted to home zone, when it last reported
+    /// to the control group which snapshot it has stopped at.
     freeze_reports: BTreeMap<KeyspaceId, LastAlterReport>,
     loaded: bool,
 }

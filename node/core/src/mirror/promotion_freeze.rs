@@ -1,5 +1,5 @@
 //! Freezes a mirror that is being promoted to home zone: it accepts no more snapshots (cuts), and
-//! tells the control group which one it serves.
+//! reports to the control group which one it serves.
 //!
 //! Invariant: the pointer (the record that names the served snapshot) does not move after the
 //! zone's coordinator has sent that report. The report is sent only while no pointer write is
@@ -26,7 +26,7 @@ pub(super) fn is_frozen(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -
 
 impl Mirrors {
     /// Stops snapshot transfers to the mirrors that this core coordinates and that are being
-    /// promoted to home zone. Returns the due reports, which tell the control group the snapshot
+    /// promoted to home zone. Returns the due reports, which give the control group the snapshot
     /// that each mirror has stopped at.
     pub(super) fn tick_freezes(&mut self, node: &NodeContext) -> Vec<DueControlReport> {
         let frozen = node.mirrors_to_freeze();
@@ -47,8 +47,8 @@ impl Mirrors {
 
 impl NodeContext {
     /// Returns the keyspaces whose mirror in this zone is being promoted to home zone and has not
-    /// yet told the control group which snapshot it serves. Each comes with the group on whose
-    /// behalf the report is sent.
+    /// yet reported to the control group which snapshot it serves. Each comes with the group on
+    /// whose behalf the report is sent.
     fn mirrors_to_freeze(&self) -> Vec<(KeyspaceId, GroupId)> {
         let zone = self.zone();
         let promoted = self.catalog.keyspaces.values().filter_map(|keyspace| {

@@ -224,7 +224,7 @@ impl Mirrors {
 }
 
 impl MirrorCoordinator {
-    /// Returns the calls that tell the nodes to which the mirror is moving which snapshot to
+    /// Returns the calls that instruct the nodes to which the mirror is moving which snapshot to
     /// receive, and poll their progress.
     fn poll_target_nodes(
         &mut self,

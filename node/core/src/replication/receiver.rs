@@ -81,7 +81,7 @@ struct SourcePeerState {
     last_report: (u64, u32),
     rewound_at: Option<Now>,
     rewind: bool,
-    /// When to next tell the peer the time up to which no live version expires here.
+    /// When to next send the peer the time up to which no live version expires here.
     expiry_report_due_ns: u64,
 }
 

@@ -75,8 +75,8 @@ pub struct ShardMeta {
     /// group then rejects client writes and takes no part in replication until it has a new
     /// incarnation (id under which it numbers its writes).
     pub quarantined: Option<u64>,
-    /// The ids under which this group numbered its writes before its current incarnation. It never
-    /// uses them again.
+    /// The writer ids (incarnations) that this group used in the dots of its writes before it got
+    /// its current one. It never uses them again.
     pub former_incarnations: BTreeSet<Incarnation>,
     /// The sequence number of the last change to a key that this group has applied, whichever zone
     /// made it. A watch uses these numbers as its position.

@@ -21,14 +21,14 @@ pub(crate) enum WaitReason {
     ZoneAcks(Box<ZoneAckWait>),
     /// A read index of a group, for a linearizable read.
     Read(GroupId, Box<Read>),
-    /// Waits for a Raft read index of a group, to tell a replica that measures its staleness how
-    /// far the group has progressed.
+    /// Waits for a Raft read index of a group, to report to a replica that measures its staleness
+    /// how far the group has progressed.
     StalenessProbe(GroupId),
     /// Waits for the commit of a change to the catalog (the cluster's metadata).
     Control,
     /// The response of another node. Holds the error to return if none arrives.
     Forwarded(Error),
-    /// Waits for a Raft read index of the shard that coordinates a transaction, to tell a
+    /// Waits for a Raft read index of the shard that coordinates a transaction, to report to a
     /// participant whether the transaction committed.
     TxnInquiry(GroupId, TransactionId),
     /// Waits for a Raft read index that confirms that this node has led the group continuously, in

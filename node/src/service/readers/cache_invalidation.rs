@@ -183,8 +183,8 @@ fn shard_requests(
 }
 
 /// Merges the changed keys of all shards into one response. If a shard cannot list its changed
-/// keys, or the keys do not fit in one message, the response tells the client to discard everything
-/// that it has cached.
+/// keys, or the keys do not fit in one message, the response instructs the client to discard
+/// everything that it has cached.
 fn merge_results(
     scope: &RequestScope<'_>,
     ctx: &ReadersCallContext,

@@ -69,8 +69,8 @@ struct SharedDb {
     path: PathBuf,
     poisoned: AtomicBool,
     /// The RocksDB sequence number up to which all writes are durable. Every batch records this
-    /// number in the WAL (its sync mark), so that recovery can tell lost synced writes from a torn
-    /// tail.
+    /// number in the WAL (its sync mark), so that recovery can distinguish lost synced writes from
+    /// a torn tail.
     synced_to: AtomicU64,
     space: SpaceBudget,
     point_read: ReadOptions,

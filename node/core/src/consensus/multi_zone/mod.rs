@@ -48,8 +48,8 @@ pub(crate) struct MultiZoneState {
     /// those that `ack = all` writes do not wait for.
     pub(super) degrade_retry_ticks: usize,
     pub(super) write_load: WriteLoadByZone,
-    /// The index and term of each log entry in the batch that is being written. Used only to tell
-    /// the simulator's checkers when the entries are durable.
+    /// The index and term of each log entry in the batch that is being written. Used only to report
+    /// to the simulator's checkers when the entries are durable.
     unreported_entries: Vec<(u64, u64)>,
     /// Enables a deliberate bug for tests: commits do not wait for other zones.
     commit_in_one_zone: BugSwitch,
@@ -120,7 +120,7 @@ impl Group {
         }
     }
 
-    /// Resets the per-zone write counts, and tells Raft each replica's zone again, after this
+    /// Resets the per-zone write counts, and passes each replica's zone to Raft again, after this
     /// replica gained or lost leadership.
     pub(super) fn reset_multi_zone_state(&mut self) {
         if let Some(multi_zone) = &mut self.multi_zone {
@@ -199,8 +199,8 @@ impl MultiZoneState {
         self.unreported_entries.extend(positions);
     }
 
-    /// Tells the simulator's checkers that the log entries passed to `record_entries` are durable.
-    /// Called once their write batch is written.
+    /// Reports to the simulator's checkers that the log entries passed to `record_entries` are
+    /// durable. Called once their write batch is written.
     pub(super) fn report_durable(&mut self, group: GroupId, out: &mut Outputs) {
         let entries = std::mem::take(&mut self.unreported_entries).into_iter();
         let durable = entries.map(|(index, term)| Observation::Durable { group, index, term });

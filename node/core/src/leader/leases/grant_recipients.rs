@@ -5,17 +5,18 @@
 //! node, and receives the same lease. The lease of an attempt whose client has disconnected may
 //! therefore be revoked only if no other attempt has received the grant.
 
-/// The attempts (the original request and its retries) to acquire a lease that have been told of
-/// its grant, as far as the leader knows.
+/// The attempts (the original request and its retries) to acquire a lease that have received its
+/// grant, as far as the leader knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::leader) enum GrantRecipients {
-    /// This leader granted the lease, and has not yet told the original request or any retry.
+    /// This leader granted the lease, and has not yet responded to the original request or any
+    /// retry.
     Empty,
-    /// Only one attempt to acquire the lease has been told of the grant. The value is the timestamp
+    /// Only one attempt to acquire the lease has received the grant. The value is the timestamp
     /// that identifies that attempt.
     Single(u64),
-    /// Several attempts to acquire the lease have been told of the grant, the holder has renewed
-    /// the lease, or an earlier leader may have told any attempt.
+    /// Several attempts to acquire the lease have received the grant, the holder has renewed the
+    /// lease, or an earlier leader may have sent the grant to any attempt.
     ManyOrUnknown,
 }
 
@@ -30,8 +31,8 @@ impl GrantRecipients {
         }
     }
 
-    /// Returns whether no attempt to acquire the lease, other than `attempt`, can have been told of
-    /// the grant.
+    /// Returns whether no attempt to acquire the lease, other than `attempt`, can have received the
+    /// grant.
     pub(super) fn is_limited_to(self, attempt: u64) -> bool {
         match self {
             Self::Empty => true,

@@ -184,7 +184,7 @@ impl LeaseTable {
     }
 
     /// Returns whether `lease` is active and no retry of its acquire request other than `attempt`
-    /// can have been told of the grant.
+    /// can have received the grant.
     pub(super) fn is_known_only_to(&self, lease: &LeaseRef, attempt: u64) -> bool {
         let active = self.active.get(&lease.name);
         active.is_some_and(|active| {

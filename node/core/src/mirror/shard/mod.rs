@@ -44,7 +44,7 @@ const MOVED_SHARD_GRACE_MS: u64 = 5_000;
 #[derive(Default)]
 pub(super) struct MirrorShard {
     state: MirrorShardRecord,
-    /// The snapshot that the mirror's coordinator has told this shard to receive, with the
+    /// The snapshot that the mirror's coordinator has ordered this shard to receive, with the
     /// generation number to store it under.
     order: Option<MirrorReceiveOrder>,
     /// The number of the generation (stored snapshot) that the zone currently serves.
@@ -67,7 +67,7 @@ pub(super) struct MirrorShard {
     /// and if this mirror is promoted, the new keyspace must know of the deletes.
     pub(super) keeps_tombstones: bool,
     /// Whether the next snapshot must be fetched in full, because this shard had missed the one
-    /// that the zone was serving when it was told to fetch. The home zone may have dropped
+    /// that the zone was serving when it was ordered to fetch. The home zone may have dropped
     /// tombstones since then, so a delta is not enough.
     needs_full_copy: bool,
     /// When this node noticed that the shard has moved to another node.
@@ -118,7 +118,7 @@ impl MirrorShard {
     }
 
     /// Returns whether the shard holds part of a different snapshot than the one that it has now
-    /// been told to receive.
+    /// been ordered to receive.
     fn has_stale_partial(&self) -> bool {
         match (&self.state.partial, self.pending_order()) {
             (Some(partial), Some(order)) => {
