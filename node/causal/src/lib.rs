@@ -57,7 +57,7 @@ pub use ids::{Dot, Incarnation, ZoneId};
 pub use key_digest::content_digest;
 pub use map::{FieldChange, FieldVersion, Map, MapBuilder, MapChange};
 pub use op_id::{OP_ID_TEXT_BYTES_MAX, OpId, OpIdError};
-pub use rename_actor::{ActorRenaming, CounterSplit};
+pub use rename_actor::{ActorRenaming, IncrementSplit};
 pub use resolve_write::UpdateError;
 pub use session_token::SessionVector;
 pub use sibling::{Content, Sibling, TransactionTag};

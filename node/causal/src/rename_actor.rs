@@ -27,7 +27,7 @@ pub struct ActorRenaming {
 /// Describes how to divide a writer's sum of increments to a counter when its later writes move to
 /// a new writer id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CounterSplit {
+pub struct IncrementSplit {
     /// The sum of the increments that stay with the old writer id.
     pub total: i64,
     /// Whether the increments that move to the new writer id were added on top of `total`, rather
@@ -73,7 +73,7 @@ impl ActorRenaming {
     /// `split` specifies how much of the writer's sum of increments stays with the old id. Pass
     /// `None` if that is no longer known; only the latest increment is then attributed to the new
     /// id.
-    pub fn rename_content(self, content: &Content, split: Option<CounterSplit>) -> Content {
+    pub fn rename_content(self, content: &Content, split: Option<IncrementSplit>) -> Content {
         let tally = |tally: &CounterState| Box::new(self.rename_counter(tally, split));
         match content {
             Content::Counter(counter) => Content::Counter(tally(counter)),
@@ -93,7 +93,7 @@ impl ActorRenaming {
         }
     }
 
-    fn rename_counter(self, old: &CounterState, split: Option<CounterSplit>) -> CounterState {
+    fn rename_counter(self, old: &CounterState, split: Option<IncrementSplit>) -> CounterState {
         let mut renamed = old.clone();
         if let Some(base) = &mut renamed.base {
             base.dot = self.rename_dot(base.dot);
@@ -106,7 +106,7 @@ impl ActorRenaming {
         if entry.is_none() && reset.is_none() {
             return renamed;
         }
-        let guessed = CounterSplit {
+        let guessed = IncrementSplit {
             total: entry.map_or(0, |entry| entry.total.wrapping_sub(entry.last_delta)),
             continues: entry.is_some_and(|entry| entry.first_seq <= self.above),
         };
@@ -170,7 +170,7 @@ impl ActorRenaming {
     /// Determines how much of a counter's increments stays with the old writer id. `first` is the
     /// content of the first write to the key that is reassigned. Returns `None` if it has no
     /// counter state.
-    pub fn find_split(self, first: &Content) -> Option<CounterSplit> {
+    pub fn find_split(self, first: &Content) -> Option<IncrementSplit> {
         let state = first.counter_state()?;
         let entry = state.totals.get(&self.from);
         if let Some(entry) = entry.filter(|entry| entry.first_seq <= self.above) {
@@ -179,12 +179,12 @@ impl ActorRenaming {
             } else {
                 0
             };
-            return Some(CounterSplit {
+            return Some(IncrementSplit {
                 total: entry.total.wrapping_sub(delta),
                 continues: true,
             });
         }
-        Some(CounterSplit {
+        Some(IncrementSplit {
             total: state.resets.get(&self.from).map_or(0, |reset| reset.total),
             continues: false,
         })
@@ -192,7 +192,7 @@ impl ActorRenaming {
 
     /// Returns a set with the same writes under their new dots. See [`ActorRenaming::rename_content`]
     /// for `split`.
-    pub fn rename_set(self, set: &SiblingSet, split: Option<CounterSplit>) -> SiblingSet {
+    pub fn rename_set(self, set: &SiblingSet, split: Option<IncrementSplit>) -> SiblingSet {
         let siblings = set.siblings().iter().map(|sibling| Sibling {
             dot: self.rename_dot(sibling.dot),
             content: self.rename_content(&sibling.content, split),

@@ -93,7 +93,7 @@ pub struct ConfigFile {
     pub timing: TimingSection,
     /// Size and retention limits, such as those of the Raft log, the replication backlog and the
     /// record cache.
-    pub bounds: BoundsSection,
+    pub bounds: SizeLimitsSection,
     /// Settings for when the cluster enables a new release's features after all nodes have been
     /// upgraded.
     pub upgrade: UpgradeSection,
@@ -130,7 +130,7 @@ impl Default for ConfigFile {
             drain_ms: 10_000,
             log_format: LogFormat::Text,
             timing: TimingSection::default(),
-            bounds: BoundsSection::default(),
+            bounds: SizeLimitsSection::default(),
             upgrade: UpgradeSection::default(),
             store: StoreSection::default(),
         }
@@ -227,7 +227,7 @@ impl TimingSection {
 /// The `[bounds]` section of the configuration file, which sets size and retention limits.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct BoundsSection {
+pub struct SizeLimitsSection {
     outbox_bytes_max: Option<u64>,
     watch_bytes: Option<u64>,
     log_bytes_max: Option<u64>,
@@ -237,7 +237,7 @@ pub struct BoundsSection {
     record_cache_bytes: Option<u64>,
 }
 
-impl BoundsSection {
+impl SizeLimitsSection {
     /// Validates the section and fills in the defaults.
     pub fn validate(self) -> Result<ConfigurableLimits, ConfigError> {
         let defaults = ConfigurableLimits::default();

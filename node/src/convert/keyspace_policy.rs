@@ -212,7 +212,7 @@ const fn read_level_to_wire(level: DefaultReadLevel) -> (&'static str, u64, u16)
 fn parse_optional_choice<T: Copy>(
     field: &str,
     name: &str,
-    choices: &OptionChoices<T>,
+    choices: &AllowedValues<T>,
 ) -> Result<Option<T>, ApiError> {
     if name.is_empty() {
         return Ok(None);
@@ -369,17 +369,17 @@ fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
 
 /// The two possible values of a policy option, with their names on the wire. The first is the
 /// default, which an empty string selects.
-type OptionChoices<T> = [(&'static str, T); 2];
+type AllowedValues<T> = [(&'static str, T); 2];
 
-const ACKS: OptionChoices<AckRequirement> = [
+const ACKS: AllowedValues<AckRequirement> = [
     ("majority", AckRequirement::Majority),
     ("all", AckRequirement::All),
 ];
-const ON_ZONE_LOSS: OptionChoices<OnZoneLoss> = [
+const ON_ZONE_LOSS: AllowedValues<OnZoneLoss> = [
     ("refuse", OnZoneLoss::Refuse),
     ("degrade", OnZoneLoss::Degrade),
 ];
-const ON_BREACH: OptionChoices<OnLagExceeded> = [
+const ON_BREACH: AllowedValues<OnLagExceeded> = [
     ("throttle", OnLagExceeded::Throttle),
     ("reject", OnLagExceeded::Reject),
 ];
@@ -387,7 +387,7 @@ const ON_BREACH: OptionChoices<OnLagExceeded> = [
 fn parse_choice<T: Copy>(
     field: &str,
     name: &str,
-    choices: &OptionChoices<T>,
+    choices: &AllowedValues<T>,
 ) -> Result<T, ApiError> {
     let [(first, default), (second, other)] = *choices;
     match name {
@@ -400,7 +400,7 @@ fn parse_choice<T: Copy>(
     }
 }
 
-fn choice_name<T: Copy + PartialEq>(value: T, choices: &OptionChoices<T>) -> &'static str {
+fn choice_name<T: Copy + PartialEq>(value: T, choices: &AllowedValues<T>) -> &'static str {
     let [(first, default), (second, _)] = *choices;
     if value == default { first } else { second }
 }

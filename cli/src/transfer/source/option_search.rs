@@ -50,7 +50,7 @@ pub(super) fn find_proposals(
 ) -> Vec<OptionProposal> {
     let attempts = (SEARCH_BYTES_MAX / input.available_bytes().max(1))
         .clamp(*ATTEMPTS.start(), *ATTEMPTS.end());
-    let mut queue = SearchQueue::default();
+    let mut queue = UntriedParseOptions::default();
     queue.add(0, &[], suggestions, resolve);
     let mut found: Vec<OptionProposal> = Vec::new();
     for _ in 0..attempts {
@@ -79,7 +79,7 @@ fn is_distinct(source: &ImportSource, found: &[OptionProposal]) -> bool {
 /// The sets of command-line options with which the rejected file is still to be parsed, most
 /// promising first.
 #[derive(Default)]
-struct SearchQueue {
+struct UntriedParseOptions {
     /// The untried option sets, keyed by rank and then by insertion order.
     ///
     /// Each error lists its suggested options from most to least likely. The rank of a set is the
@@ -88,7 +88,7 @@ struct SearchQueue {
     seen: BTreeSet<Vec<String>>,
 }
 
-impl SearchQueue {
+impl UntriedParseOptions {
     fn add(
         &mut self,
         rank: usize,

@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::ids::GroupId;
 use crate::log::command::Op;
 use crate::node_context::NodeContext;
-use crate::store::keys::HandoverKey;
+use crate::store::keys::AlterHandoverKey;
 use crate::time::Now;
 use crate::tracker::wait_reason::InternalWait;
 use crate::tracker::{CallTarget, InternalCall};
@@ -112,7 +112,7 @@ impl HandoverPolls {
         if round > 0 && node.config.injected_bugs.ready_before_handover.is_on() {
             return Ok(Vec::new());
         }
-        let progress = HandoverKey::load(&*node.engine, group.id.into())?;
+        let progress = AlterHandoverKey::load(&*node.engine, group.id.into())?;
         let mut requests = Vec::new();
         for source in handover_sources(group, old) {
             let request = HandoverRequest {
@@ -198,7 +198,7 @@ pub(crate) fn is_handover_complete(
     let Some(old) = old.filter(|_| !node.config.injected_bugs.ready_before_handover.is_on()) else {
         return Ok(true);
     };
-    let progress = HandoverKey::load(&*node.engine, group.id.into())?;
+    let progress = AlterHandoverKey::load(&*node.engine, group.id.into())?;
     let mut sources = handover_sources(group, old).into_iter();
     Ok(sources.all(|source| progress.is_complete(source, round)))
 }

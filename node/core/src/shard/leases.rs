@@ -25,7 +25,7 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::LEASED_KEYS_DELETED_MAX;
 use crate::log::command::{WriteOp, WriteOutcome};
-use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey, ShardPrefix};
+use crate::store::keys::{AlterHandoverKey, LeaseKey, LeasedKey, ShardPrefix};
 
 /// Loads the active lease with this name, if there is one.
 pub fn load(
@@ -56,7 +56,7 @@ pub(super) fn token_at(
     epoch: u32,
     counter: u64,
 ) -> Result<u64, Error> {
-    let floor = HandoverKey::load(read, prefix)?.token_floor;
+    let floor = AlterHandoverKey::load(read, prefix)?.token_floor;
     Ok(lease::fencing_token(epoch, counter).max(floor.saturating_add(counter)))
 }
 

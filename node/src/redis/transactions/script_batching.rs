@@ -29,7 +29,7 @@ use crate::redis::backend::KeyspaceClient;
 use crate::redis::protocol::reply::Reply;
 
 /// Identifies a queue of scripts: the keyspace, and the keys that the scripts declare.
-type QueueKey = (String, BTreeSet<Bytes>);
+type ScriptQueueId = (String, BTreeSet<Bytes>);
 
 type BatchedOutcome = Result<TxnOutcome, Reply>;
 
@@ -53,7 +53,7 @@ struct ScriptQueues {
     last_id: u64,
     /// The script requests that wait for each set of keys. A queue exists only while some request
     /// (its leader) is running scripts on those keys.
-    by_key: BTreeMap<QueueKey, VecDeque<QueuedScriptRequest>>,
+    by_key: BTreeMap<ScriptQueueId, VecDeque<QueuedScriptRequest>>,
 }
 
 /// The queues of the scripts that wait to be batched on this node.
@@ -70,7 +70,7 @@ impl ScriptBatcher {
     /// wakeup.
     fn enter(
         self: &Arc<Self>,
-        place: &QueueKey,
+        place: &ScriptQueueId,
         steps: &[TxnStep],
         permissions: &Arc<Permissions>,
     ) -> Result<BatchLeaderGuard, (u64, oneshot::Receiver<BatchWakeup>)> {
@@ -93,7 +93,7 @@ impl ScriptBatcher {
 
     /// Removes a waiter from its queue. Returns `false` if it is too late, because the waiter has
     /// already been dequeued.
-    fn leave(&self, queue_key: &QueueKey, id: u64) -> bool {
+    fn leave(&self, queue_key: &ScriptQueueId, id: u64) -> bool {
         let mut queues = self.lock();
         let queue = queues.by_key.get_mut(queue_key);
         queue.is_some_and(|queue| {
@@ -108,12 +108,12 @@ impl ScriptBatcher {
 /// passes this right to the next queued request.
 struct BatchLeaderGuard {
     batcher: Arc<ScriptBatcher>,
-    queue_key: QueueKey,
+    queue_key: ScriptQueueId,
     is_disarmed: bool,
 }
 
 impl BatchLeaderGuard {
-    fn new(batcher: &Arc<ScriptBatcher>, queue_key: &QueueKey) -> Self {
+    fn new(batcher: &Arc<ScriptBatcher>, queue_key: &ScriptQueueId) -> Self {
         Self {
             batcher: Arc::clone(batcher),
             queue_key: queue_key.clone(),
@@ -277,7 +277,7 @@ impl QueuedScriptRequest {
 mod tests {
     use super::*;
 
-    fn test_queue_key() -> QueueKey {
+    fn test_queue_key() -> ScriptQueueId {
         ("ks".to_owned(), BTreeSet::from([Bytes::from_static(b"a")]))
     }
 

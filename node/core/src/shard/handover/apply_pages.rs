@@ -7,14 +7,14 @@ use crate::catalog::lease_transfer::LeaseTransfer;
 use crate::error::Error;
 use crate::shard::applier::Applier;
 use crate::shard::leases;
-use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey};
+use crate::store::keys::{AlterHandoverKey, LeaseKey, LeasedKey};
 
 impl Applier<'_, '_, '_> {
     /// Stores a page of leases and transaction op ids (idempotency keys) from a group that this one
     /// replaces. Does nothing unless the page starts where the last one from that group ended.
     pub(in crate::shard) fn adopt_page(&mut self, op: &AdoptHandoverOp) -> Result<(), Error> {
         let (request, page) = (&op.request, &op.page);
-        let mut progress = HandoverKey::load(self.work, self.prefix)?;
+        let mut progress = AlterHandoverKey::load(self.work, self.prefix)?;
         let expected = progress.position(request.source, request.round);
         if request.from != expected || expected.leases == Some(LeaseRecordCursor::End) {
             return Ok(());
@@ -33,8 +33,8 @@ impl Applier<'_, '_, '_> {
             position.leases.clone_from(&page.next.leases);
         }
         progress.token_floor = progress.token_floor.max(page.last_token);
-        let record = HandoverKey::encode_record(self.header, &progress);
-        self.work.put(HandoverKey::encode(self.prefix), record);
+        let record = AlterHandoverKey::encode_record(self.header, &progress);
+        self.work.put(AlterHandoverKey::encode(self.prefix), record);
 
         self.adopt_op_ids(page)?;
         if is_stale {

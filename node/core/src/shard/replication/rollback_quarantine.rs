@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{ActorRenaming, CounterSplit, Dot, Incarnation, VersionVector};
+use meridian_causal::{ActorRenaming, Dot, Incarnation, IncrementSplit, VersionVector};
 use meridian_storage::{Read, TolerantRead};
 
 use crate::api::write::Effect;
@@ -45,7 +45,7 @@ struct EffectsSinceRestore {
     effects: Vec<(u64, Effect)>,
     /// For each key with a counter, this group's total of increments in the restored copy. It
     /// separates the earlier increments from those made since the restore.
-    counter_splits: BTreeMap<Bytes, CounterSplit>,
+    counter_splits: BTreeMap<Bytes, IncrementSplit>,
     /// The cumulative size of the group's own writes that had been added to the replication backlog
     /// (the outbox) before these.
     bytes_before: Option<u64>,
@@ -226,7 +226,7 @@ impl Applier<'_, '_, '_> {
         &mut self,
         renaming: ActorRenaming,
         key: &[u8],
-        split: Option<CounterSplit>,
+        split: Option<IncrementSplit>,
     ) -> Result<(), Error> {
         let mut state = self.load_key(key)?;
         let renamed = renaming.rename_set(&state.set, split);

@@ -16,9 +16,9 @@ use crate::store::record::{self, RecordHeader};
 const FORMAT: u8 = 1;
 
 /// Maps `[Handover][keyspace][shard]` to a [`HandoverProgress`].
-pub struct HandoverKey;
+pub struct AlterHandoverKey;
 
-impl HandoverKey {
+impl AlterHandoverKey {
     /// Returns the storage key of a shard's progress in copying leases and op ids from the keyspace
     /// that it replaces.
     pub fn encode(shard_prefix: ShardPrefix) -> Vec<u8> {

@@ -37,7 +37,7 @@ mod version;
 
 pub mod raft_log;
 
-pub use alter_handover::{HandoverKey, HandoverProgress};
+pub use alter_handover::{AlterHandoverKey, HandoverProgress};
 pub use catalog::CatalogKey;
 pub use commit_decision::DecisionKey;
 pub use conflict::{ConflictKey, LwwLosers};

@@ -238,7 +238,7 @@ proptest! {
         prop_assert!(within(ShardMetaKey::encode(group)));
         let lease = LeaseRef { name: key.clone(), token: 1 };
         prop_assert!(within(LeaseKey::encode(place, &key)) && within(LeasedKey::encode(place, &lease, &key)));
-        prop_assert!(within(ExpiryKey::encode(place, 1, &key)) && within(HandoverKey::encode(place)));
+        prop_assert!(within(ExpiryKey::encode(place, 1, &key)) && within(AlterHandoverKey::encode(place)));
         let other_group = GroupId { epoch: group.epoch ^ 1, ..group };
         prop_assert!(!within(ShardMetaKey::encode(other_group)));
         prop_assert!(!within(RaftEntryKey::encode(group, 1)) && !within(RaftStateKey::encode(group)));
