@@ -12,13 +12,13 @@
 //!   bound.
 //! * Every zone of an `async` keyspace stays available.
 //!
-//! `phases` has the measurements, and `processes::three_zone_cluster` sets up the cluster.
+//! `benchmark_phases` has the measurements, and `processes::three_zone_cluster` sets up the cluster.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
 )]
 
-mod phases;
+mod benchmark_phases;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -28,7 +28,7 @@ use clap::Args;
 
 use super::shutdown_signals::ShutdownSignals;
 use super::three_zone_cluster::{ThreeZoneCluster, ThreeZoneOptions, three_delays};
-use phases::ModesBenchmark;
+use benchmark_phases::ModesBenchmark;
 
 /// Measures the modes on real processes with slow links.
 #[derive(Clone, Debug, Args)]

@@ -3,7 +3,7 @@
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-use super::ambiguity::Ambiguity;
+use super::ambiguous_format::Ambiguity;
 use super::byte_stats::ByteStats;
 use crate::args::InputEncoding;
 

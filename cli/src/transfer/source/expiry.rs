@@ -3,7 +3,7 @@
 
 use std::time::SystemTime;
 
-use super::ambiguity::Ambiguity;
+use super::ambiguous_format::Ambiguity;
 use super::field_content::FieldContent;
 use crate::args::TtlUnit;
 use crate::json::millis;

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use super::ambiguity::Ambiguity;
+use super::ambiguous_format::Ambiguity;
 
 /// Parses a JSON object into field names and values. Numbers are kept exactly as written.
 pub(super) fn parse_fields(

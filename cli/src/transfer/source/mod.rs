@@ -12,14 +12,14 @@
 //! (`validate`). No record is imported before all three have succeeded.
 //!
 //! Invariant: a file that is ambiguous or cannot be parsed is rejected entirely, and the error
-//! names the option that resolves the problem (`ambiguity`). Those options are then tried, and the
-//! ones that work are proposed to the user (`option_search`).
+//! names the option that resolves the problem (`ambiguous_format`). Those options are then tried, and the
+//! ones that work are proposed to the user (`suggested_flags`).
 //!
 //! If a stream is too long to buffer, these checks apply to its beginning, and the rest is checked
 //! as it arrives.
 
 mod alternating_lines;
-mod ambiguity;
+mod ambiguous_format;
 mod byte_stats;
 mod csv;
 mod decode;
@@ -38,11 +38,11 @@ mod json;
 mod lines;
 mod magic_bytes;
 mod map_fields;
-mod option_search;
 mod options;
 mod parsed_entry;
 mod record_builder;
 mod rewindable_input;
+mod suggested_flags;
 mod table;
 mod validate;
 
@@ -60,11 +60,11 @@ pub(super) use byte_stats::END_OF_EXPORT;
 pub(super) use detect_format::DetectedFormat;
 pub(super) use export_tsv::AmbiguityDetector;
 use input::RawInput;
-pub(super) use option_search::OptionProposal;
 use options::SourceError;
 pub(super) use options::SourceOptions;
 pub(super) use parsed_entry::{ParsedEntry, RecordParseError};
 use rewindable_input::RewindableInput;
+pub(super) use suggested_flags::OptionProposal;
 pub(super) use validate::ValidationSummary;
 
 /// Maximum number of records that are parsed ahead of the import. Each may be as large as the
@@ -84,7 +84,7 @@ pub(super) struct RejectedImportSource {
     pub(super) failure: Failure,
     /// The file's content, and the alternative parse options to try on it. `None` if there is no
     /// content to retry with, for example because the file could not be opened.
-    suggestions: Option<(Arc<RawInput>, Vec<ambiguity::OptionSuggestion>)>,
+    suggestions: Option<(Arc<RawInput>, Vec<ambiguous_format::OptionSuggestion>)>,
 }
 
 impl RejectedImportSource {
@@ -97,13 +97,13 @@ impl RejectedImportSource {
 
     pub(super) async fn with_proposals(
         self,
-        resolve_options: impl option_search::OptionResolver + Send + 'static,
+        resolve_options: impl suggested_flags::OptionResolver + Send + 'static,
     ) -> (Failure, Vec<OptionProposal>) {
         let Some((input, suggestions)) = self.suggestions else {
             return (self.failure, Vec::new());
         };
         let task = tokio::task::spawn_blocking(move || {
-            option_search::find_proposals(&input, suggestions, &resolve_options)
+            suggested_flags::find_proposals(&input, suggestions, &resolve_options)
         });
         (self.failure, task.await.unwrap_or_default())
     }
@@ -195,6 +195,6 @@ impl EntryReceiver {
 }
 
 #[cfg(test)]
-mod option_search_tests;
+mod suggested_flags_tests;
 #[cfg(test)]
 mod tests;

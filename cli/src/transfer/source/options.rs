@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use super::ambiguity::{Ambiguity, OptionSuggestion};
+use super::ambiguous_format::{Ambiguity, OptionSuggestion};
 use crate::args::{ImportArgs, ImportFormat, ParseArgs};
 use crate::exit::Failure;
 use crate::transfer::import_format_for;

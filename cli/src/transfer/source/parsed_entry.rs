@@ -3,7 +3,7 @@
 
 use std::ops::ControlFlow;
 
-use super::ambiguity::Ambiguity;
+use super::ambiguous_format::Ambiguity;
 use crate::transfer::records::Record;
 
 /// Maximum size of a record in a file. It fits a key and a 1 MiB value in which every byte is

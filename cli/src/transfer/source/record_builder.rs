@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 
-use super::ambiguity::Ambiguity;
+use super::ambiguous_format::Ambiguity;
 use super::exporter_dialect::{ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES};
 use super::field_content::{FieldContent, minify_json};
 use super::field_mapping::Rules;

@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::ControlFlow;
 
-use super::ambiguity::Ambiguity;
+use super::ambiguous_format::Ambiguity;
 use super::detect_format::DetectedFormat;
 use super::duplicate_detector::DuplicateDetector;
 use super::input::is_end_of_buffer;

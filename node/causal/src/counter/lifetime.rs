@@ -114,7 +114,7 @@ pub(crate) struct CounterLifetime {
 const ACTOR_EXPIRY_BYTES_MIN: usize = 10;
 
 impl CounterLifetime {
-    /// Returns whether any lifetime information is recorded.
+    /// Returns whether the counter has a start time or an expiry time recorded.
     pub(crate) fn is_known(&self) -> bool {
         *self != Self::default()
     }

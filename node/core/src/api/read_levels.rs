@@ -37,8 +37,8 @@ pub struct AnnotatedRead {
     pub result: ReadResult,
     /// The node that served the read.
     pub served_by: NodeId,
-    /// A lower bound of the writes that the serving replica had received. A replica that has
-    /// received these has received every write in the result.
+    /// The writes that the serving replica had received, including every write in the result. A
+    /// session token records them, so that later reads see at least as much.
     pub seen: VersionVector,
     /// The staleness bound: the result reflects every write that any zone acknowledged more than
     /// this many milliseconds ago. `None` if unknown.

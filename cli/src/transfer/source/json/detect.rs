@@ -11,7 +11,7 @@ use super::document::{Layout, walk};
 use super::object::JsonObject;
 use super::sniff::{first_line, has_key, starts_with_record};
 use crate::args::ImportFormat;
-use crate::transfer::source::ambiguity::Ambiguity;
+use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::duplicate_detector::DuplicateDetector;
 use crate::transfer::source::field_mapping::Rules;
 use crate::transfer::source::input::is_end_of_buffer;

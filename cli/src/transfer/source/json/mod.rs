@@ -15,7 +15,7 @@ pub(super) use self::detect::detect;
 use self::document::{JsonElement, Layout, walk};
 use self::object::{JsonObject, parse_content};
 pub(super) use self::sniff::{is_json, starts_with_record};
-use super::ambiguity::Ambiguity;
+use super::ambiguous_format::Ambiguity;
 use super::decode::TextReader;
 use super::exporter_dialect::{ExporterDialect, FieldRole};
 use super::field_mapping::Rules;

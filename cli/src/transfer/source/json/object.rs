@@ -5,7 +5,7 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::transfer::records::Record;
-use crate::transfer::source::ambiguity::Ambiguity;
+use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::exporter_dialect::{
     ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES,
 };

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use super::column_stats::TableStats;
 use crate::args::ParseArgs;
-use crate::transfer::source::ambiguity::Ambiguity;
+use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::csv::{Field, Row};
 use crate::transfer::source::exporter_dialect::{ExporterDialect, FieldRole};
 use crate::transfer::source::field_mapping::Rules;

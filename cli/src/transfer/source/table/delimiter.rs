@@ -5,7 +5,7 @@ use super::column_stats::TableStats;
 use super::columns::{self, has_name, is_open_range};
 use super::messages::{delimiter_name, quoted_delimiter, suggest_other_delimiters};
 use crate::args::{ImportFormat, ParseArgs};
-use crate::transfer::source::ambiguity::Ambiguity;
+use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::csv::{UNCLOSED_QUOTE, Writing};
 use crate::transfer::source::options::{SourceError, SourceOptions};
 use crate::transfer::source::rewindable_input::RewindableInput;

@@ -9,7 +9,7 @@ use super::delimiter::{
 };
 use super::messages::{ALLOW_FAILURES, field_count_error, suggest_other_delimiters};
 use crate::args::{ImportFormat, Nulls, ParseArgs};
-use crate::transfer::source::ambiguity::Ambiguity;
+use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::escapes::BackslashUsage;
 use crate::transfer::source::field_mapping::Rules;
 use crate::transfer::source::options::{SourceError, SourceOptions};

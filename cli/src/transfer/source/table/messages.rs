@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use crate::transfer::source::ambiguity::Ambiguity;
+use crate::transfer::source::ambiguous_format::Ambiguity;
 
 /// The command-line option that makes an import report malformed rows and store the others. Errors
 /// about such rows suggest it.

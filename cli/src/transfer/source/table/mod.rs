@@ -9,7 +9,7 @@ mod messages;
 use std::borrow::Cow;
 use std::io;
 
-use super::ambiguity::Ambiguity;
+use super::ambiguous_format::Ambiguity;
 use super::byte_stats::END_OF_EXPORT;
 use super::csv::{Field, Row, RowReader, Writing};
 use super::decode::TextReader;

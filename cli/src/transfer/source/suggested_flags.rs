@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::ImportSource;
-use super::ambiguity::OptionSuggestion;
+use super::ambiguous_format::OptionSuggestion;
 use super::input::RawInput;
 use super::options::SourceOptions;
 

@@ -11,7 +11,7 @@ pub(super) type OptionSuggestion = Vec<CliOption>;
 /// Describes why the input cannot be parsed, and suggests options that may fix that.
 ///
 /// The suggestions are ordered with the most likely first. They are only candidates for the
-/// `option_search` module to try, and all of them may fail.
+/// `suggested_flags` module to try, and all of them may fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transfer) struct Ambiguity {
     pub(in crate::transfer) message: String,
