@@ -26,6 +26,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// client can be sent an error.
 const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Once the node stops, a connection that transfers nothing for this long is closed. Its requests have
+/// been answered by then, and a live client acknowledges the close within a round trip.
+const STOPPING_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Information about the remote end of a connection. It is attached to each request on that
 /// connection.
 #[derive(Clone, Debug)]
@@ -60,6 +64,10 @@ pub(crate) struct Connection {
     /// If set, disables the idle timeout. It is for protocols that have no pings, where TCP
     /// keepalive detects a dead peer instead.
     idle_allowed: Arc<AtomicBool>,
+    /// Becomes `true` when the node stops.
+    shutdown: Option<watch::Receiver<bool>>,
+    /// Set once the node stops. It is restarted by every read and write.
+    stop_timer: Option<Pin<Box<Sleep>>>,
     /// Dropped with the connection, which signals the receiver that the connection has closed.
     drop_signal: Option<oneshot::Sender<()>>,
     _permit: OwnedSemaphorePermit,
@@ -85,6 +93,8 @@ impl Connection {
             first_byte_check: None,
             has_read: false,
             idle_allowed: Arc::default(),
+            shutdown: None,
+            stop_timer: None,
             drop_signal: None,
             _permit: permit,
         }
@@ -106,6 +116,28 @@ impl Connection {
         self.remote.closing = closing_rx;
         drop(self.drop_signal.replace(drop_signal));
         (closing_tx, async { drop(dropped.await) })
+    }
+
+    /// Makes the connection close soon after `shutdown` is set, if it is idle. A client that has
+    /// sent nothing, or is frozen, never acknowledges a graceful close.
+    pub(super) fn close_when_idle_after(&mut self, shutdown: watch::Receiver<bool>) {
+        self.shutdown = Some(shutdown);
+    }
+
+    fn is_idle_after_shutdown(&mut self, cx: &mut Context<'_>) -> bool {
+        if !self.shutdown.as_ref().is_some_and(|stop| *stop.borrow()) {
+            return false;
+        }
+        let timer = self
+            .stop_timer
+            .get_or_insert_with(|| Box::pin(sleep(STOPPING_IDLE_TIMEOUT)));
+        timer.as_mut().poll(cx).is_ready()
+    }
+
+    fn record_activity(&mut self) {
+        if let Some(timer) = &mut self.stop_timer {
+            timer.as_mut().reset(Instant::now() + STOPPING_IDLE_TIMEOUT);
+        }
     }
 
     /// Makes this plain-text connection pass the first byte that it reads to `acceptor`, which
@@ -170,12 +202,13 @@ impl AsyncRead for Connection {
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if read.is_ready() {
             self.has_read = true;
+            self.record_activity();
             if let Some((acceptor, port)) = self.first_byte_check.take() {
                 acceptor.check_first_byte(port, self.remote.address, buffer.filled().first());
             }
             return read;
         }
-        if self.is_timed_out(cx) {
+        if self.is_timed_out(cx) || self.is_idle_after_shutdown(cx) {
             return Poll::Ready(Ok(()));
         }
         Poll::Pending
@@ -188,6 +221,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.record_activity();
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
@@ -196,6 +230,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.record_activity();
         Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
     }
 

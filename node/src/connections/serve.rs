@@ -57,6 +57,7 @@ async fn serve_connection(
 ) {
     let close_at = connection.cert_expiry().map(graceful_close_time);
     let (closing, dropped) = connection.close_signals();
+    connection.close_when_idle_after(shutdown.clone());
     let close_signal = async move {
         tokio::select! {
             () = dropped => {}

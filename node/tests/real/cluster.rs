@@ -191,6 +191,12 @@ impl Cluster {
         lines.collect::<Vec<_>>().join("\n")
     }
 
+    /// Like `log`, but waits for the last line of a node that has exited.
+    pub(crate) fn log_until_exit(&self, index: usize) -> String {
+        let lines = self.nodes[index].log.iter().flatten();
+        lines.collect::<Vec<_>>().join("\n")
+    }
+
     /// Kills the node with `SIGKILL`. This resembles a power loss, except that the page cache
     /// survives.
     pub(crate) fn kill(&mut self, index: usize) {

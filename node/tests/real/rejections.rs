@@ -349,3 +349,19 @@ async fn node_closes_open_streams_and_exits_with_0_on_sigterm() {
     while let Ok(Some(_)) = responses.message().await {}
     assert!(exited.await.unwrap().success());
 }
+
+#[tokio::test]
+async fn stop_does_not_wait_for_connections_that_send_nothing() {
+    let mut cluster = Cluster::start(&[1], &[]);
+    let connect = || TcpStream::connect((cluster.nodes[0].ip.as_str(), 7400)).unwrap();
+    let (_silent, mut frozen) = (connect(), connect());
+    frozen
+        .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        .unwrap();
+    // Connections are accepted in order, so the node now has both.
+    cluster.put(0, "k", "1").await.unwrap();
+    let stop = move || (cluster.terminate(0), cluster.log_until_exit(0));
+    let (status, log) = tokio::task::spawn_blocking(stop).await.unwrap();
+    assert!(status.success() && log.contains("stopped"), "{log}");
+    assert!(!log.contains("shutdown timeout"), "{log}");
+}
