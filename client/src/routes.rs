@@ -368,6 +368,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn node_that_accepts_connections_but_hangs_stays_suspect_until_it_is_gone() {
+        let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = NodeAddress::named("a1", &frozen.local_addr().unwrap().to_string());
+        let link = link_to(&address).unwrap();
+        link.mark_suspect();
+        link.end_suspect_time();
+        tokio::task::yield_now().await;
+        assert!(link.is_suspect());
+        drop(frozen);
+        while link.is_suspect() {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    #[tokio::test]
     async fn recorded_leader_is_tried_first_and_remote_leader_is_ignored() {
         let routes = routes(Some("a")).unwrap();
         let first = || {

@@ -61,9 +61,11 @@ where
     };
     let response = call(attempt).await;
     let response = response.map_err(|status| {
-        status_to_error(&node.addr, &status)
-            .without_effect()
-            .retryable_if_broken()
+        let error = status_to_error(&node.addr, &status);
+        if error.has_no_response() {
+            node.link.mark_suspect();
+        }
+        error.without_effect().retryable_if_broken()
     });
     response.map(Response::into_inner)
 }

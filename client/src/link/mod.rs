@@ -12,15 +12,16 @@
 
 mod operate_stream;
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
 use meridian_proto::MESSAGE_BYTES_MAX_KEY;
 use meridian_proto::kv::v1 as wire;
 use meridian_tls::HandshakeError;
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 use tonic::metadata::MetadataValue;
+use wire::kv_client::KvClient;
 
 use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::error::Error;
@@ -34,6 +35,8 @@ pub(crate) use operate_stream::payload_size;
 const OPEN_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long after a node has failed the client prefers other nodes to it.
 const SUSPECT_TIME: Duration = Duration::from_millis(500);
+/// Timeout of one request that checks whether a node that has failed responds again.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a failure to open the gRPC stream to a node is cached. During this time, other callers
 /// receive the same error without a new attempt.
 const FAILURE_CACHE_TIME: Duration = Duration::from_millis(100);
@@ -72,6 +75,8 @@ pub(crate) struct Link {
     /// The time until which other nodes are preferred because this node has recently failed, in
     /// milliseconds since `created_at`.
     suspect_until_ms: AtomicU64,
+    /// Whether the node has failed, and has neither answered nor refused a probe since.
+    is_probing: AtomicBool,
 }
 
 impl Link {
@@ -103,6 +108,7 @@ impl Link {
             opening: tokio::sync::Mutex::new(None),
             created_at: Instant::now(),
             suspect_until_ms: AtomicU64::new(0),
+            is_probing: AtomicBool::new(false),
         }
     }
 
@@ -115,15 +121,40 @@ impl Link {
         self.transport.channel(&self.address)
     }
 
-    /// Returns whether the node failed recently, so that other nodes should be tried first.
+    /// Returns whether the node failed recently or still hangs, so that other nodes should be tried first.
     pub(crate) fn is_suspect(&self) -> bool {
         let until = self.suspect_until_ms.load(Ordering::Relaxed);
-        until != 0 && self.elapsed_ms() < until
+        until != 0 && self.elapsed_ms() < until || self.is_probing.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn mark_suspect(&self) {
+    /// Records a failure. Other nodes are then preferred for a short time, and for as long as this
+    /// one hangs: each request that tested a frozen node would lose half of its timeout.
+    pub(crate) fn mark_suspect(self: &Arc<Self>) {
         let until = self.elapsed_ms() + crate::options::millis(SUSPECT_TIME);
         self.suspect_until_ms.store(until, Ordering::Relaxed);
+        if !self.is_probing.swap(true, Ordering::Relaxed) {
+            tokio::spawn(Self::probe_until_answered(Arc::downgrade(self)));
+        }
+    }
+
+    /// Probes the node until a request ends without a timeout, or the link is dropped. An error ends
+    /// the probing too, because a node that fails at once delays no request.
+    async fn probe_until_answered(link: Weak<Self>) {
+        while let Some(channel) = link.upgrade().map(|link| link.channel()) {
+            let hello = async { KvClient::new(channel).hello(wire::HelloRequest {}).await };
+            if timeout(PROBE_TIMEOUT, hello).await.is_ok() {
+                break;
+            }
+        }
+        if let Some(link) = link.upgrade() {
+            link.is_probing.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// Acts as if the last failure was long ago.
+    #[cfg(test)]
+    pub(crate) fn end_suspect_time(&self) {
+        self.suspect_until_ms.store(0, Ordering::Relaxed);
     }
 
     fn elapsed_ms(&self) -> u64 {
