@@ -299,12 +299,16 @@ fn core_threads(configured: Option<u32>) -> Result<u32, ConfigError> {
 /// Returns the configured default shard count, or else derives it from the number of core threads
 /// (which run the shards).
 ///
-/// Two shards per core thread spread the load evenly. The minimum of four allows for a later move
+/// Two shards per core thread spread the load evenly. The minimum of five allows for a later move
 /// to a larger machine. The default is no higher because each shard is a Raft group that adds work
 /// to most event loop iterations, however little data it holds.
+///
+/// One more shard makes the count odd. The low bits of the key hash are weak, so an even count puts
+/// keys such as `user/N/profile/N` on only some of the shards.
 fn default_shards(configured: Option<u16>, core_threads: u32) -> Result<u16, ConfigError> {
-    let derived = u16::try_from(core_threads.saturating_mul(2)).unwrap_or(SHARDS_MAX);
-    let shards = configured.unwrap_or_else(|| derived.clamp(4, SHARDS_MAX));
+    let derived =
+        u16::try_from(core_threads.saturating_mul(2).saturating_add(1)).unwrap_or(SHARDS_MAX);
+    let shards = configured.unwrap_or_else(|| derived.clamp(5, SHARDS_MAX - 1));
     in_range(
         "default_shards",
         u64::from(shards),

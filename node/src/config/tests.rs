@@ -86,17 +86,32 @@ fn config_file_without_flags_configures_a_node() {
 }
 
 #[test]
-fn default_shard_count_is_two_per_core_thread_unless_configured() {
+fn default_shard_count_is_odd_and_above_two_per_core_thread_unless_configured() {
     let shards = |file: &str, threads| {
         let config = load(CLUSTER, file, |args| args.core_threads = Some(threads));
         config.unwrap().default_shards
     };
     assert_eq!(
         [1, 2, 6, 256].map(|threads| shards(CONFIG, threads)),
-        [4, 4, 12, 256]
+        [5, 5, 13, 255]
     );
-    let overridden = format!("default_shards = 3\n{CONFIG}");
-    assert_eq!(shards(&overridden, 6), 3);
+    let overridden = format!("default_shards = 4\n{CONFIG}");
+    assert_eq!(shards(&overridden, 6), 4);
+}
+
+#[test]
+fn default_shard_counts_spread_keys_that_repeat_a_number() {
+    for threads in [1, 2, 4, 8, 16] {
+        let config = load(CLUSTER, CONFIG, |args| args.core_threads = Some(threads));
+        let shards = u32::from(config.unwrap().default_shards);
+        let mut counts = vec![0; shards as usize];
+        for n in 0..20_000 {
+            let key = format!("user/{n}/profile/{n}");
+            counts[meridian_proto::routing::shard_of(key.as_bytes(), shards) as usize] += 1;
+        }
+        let largest = counts.iter().max().unwrap();
+        assert!(largest * shards < 23_000, "{counts:?}");
+    }
 }
 
 #[test]
