@@ -108,7 +108,7 @@ struct CommonArgs {
     /// Duration of the load and faults, in simulated seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Cluster size as ZONESxNODES: 3x1, 3x3, 1x3 or 1x5. Default: chosen by the seed.
+    /// Cluster size as ZONESxNODES: 3x1, 3x3, 3x5, 1x3 or 1x5. Default: chosen by the seed.
     #[arg(long)]
     topology: Option<Topology>,
     /// Replication mode of the keyspace: async, sync or snapshot.

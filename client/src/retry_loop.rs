@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_proto::kv::v1 as wire;
+use meridian_proto::retry::MAJORITY_REACHABLE;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
@@ -19,10 +20,11 @@ use crate::routes::{RouteNode, RoutingScope, RoutingTable};
 use crate::tokens_and_op_ids::OpId;
 use crate::transaction::{ShardRef, shard_for_compare, shard_for_transact};
 
-/// How long to retry `NO_QUORUM` for a keyspace whose shards span zones.
+/// How long to retry `NO_QUORUM` for a keyspace whose shards span zones, unless the responding node
+/// reaches a majority of those zones.
 ///
-/// The limit is short because the responding node may be partitioned for hours, while a connected
-/// majority elects a leader quickly.
+/// The limit is short because such a node may be partitioned for hours. A node that does reach a
+/// majority is only waiting for an election, so the operation is then retried until its deadline.
 const NO_QUORUM_RETRY_TIME: Duration = Duration::from_secs(1);
 
 /// Maximum size of an operation that the client sends.
@@ -266,10 +268,7 @@ impl<'a> RetryLoop<'a> {
             return None;
         }
         let waited = self.timeout.saturating_sub(self.time_left());
-        if error.reason() == reason::NO_QUORUM
-            && waited >= NO_QUORUM_RETRY_TIME
-            && self.inner.routes().spans_zones(self.keyspace)
-        {
+        if is_lasting_quorum_loss(error, waited) && self.inner.routes().spans_zones(self.keyspace) {
             return None;
         }
         if !self.inner.budget.try_retry() {
@@ -303,6 +302,14 @@ impl<'a> RetryLoop<'a> {
             .unwrap_or_else(|| self.failures.finish(error));
         error.with_op_id(op_id)
     }
+}
+
+/// Returns whether `error` indicates a loss of quorum that an election will not end, for an
+/// operation that has been retried for `waited`.
+fn is_lasting_quorum_loss(error: &Error, waited: Duration) -> bool {
+    error.reason() == reason::NO_QUORUM
+        && waited >= NO_QUORUM_RETRY_TIME
+        && !error.metadata().contains_key(MAJORITY_REACHABLE)
 }
 
 /// Rejects an operation that may exceed a node's message size limit. Sending it would close the
@@ -510,5 +517,28 @@ mod tests {
         assert!(can_fail_over(&Operation::Scan(scan.clone())));
         scan.page_token = Bytes::from_static(b"token");
         assert!(!can_fail_over(&Operation::Scan(scan)));
+    }
+
+    #[test]
+    fn no_quorum_is_retried_for_longer_only_if_the_node_reaches_a_majority() {
+        let error = |keys: &[&str]| {
+            Error::from(wire::Error {
+                reason: reason::NO_QUORUM.to_owned(),
+                metadata: keys
+                    .iter()
+                    .map(|key| ((*key).to_owned(), "true".to_owned()))
+                    .collect(),
+                ..wire::Error::default()
+            })
+        };
+        assert!(!is_lasting_quorum_loss(
+            &error(&[]),
+            NO_QUORUM_RETRY_TIME / 2
+        ));
+        assert!(is_lasting_quorum_loss(&error(&[]), NO_QUORUM_RETRY_TIME));
+        assert!(!is_lasting_quorum_loss(
+            &error(&[MAJORITY_REACHABLE]),
+            NO_QUORUM_RETRY_TIME * 4
+        ));
     }
 }

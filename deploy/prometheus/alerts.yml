@@ -51,6 +51,14 @@ groups:
           summary: "Replication lag of keyspace {{ $labels.keyspace }} from {{ $labels.zone }} to {{ $labels.to }} is unknown, because {{ $labels.to }} has not reported its progress"
           todo: "Check the network between the two zones. `kv lag` shows an upper bound for the backlog."
 
+      - alert: MeridianMirrorStale
+        expr: max by (zone, keyspace) (meridian_mirror_stale_seconds) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The mirror of keyspace {{ $labels.keyspace }} in zone {{ $labels.zone }} serves data that is {{ $value | humanizeDuration }} old"
+          todo: "Run `kv status` to find unreachable nodes or zones, and `kv mirror status {{ $labels.keyspace }}` to see whether a transfer is in progress."
+
       - alert: MeridianCoresSilent
         expr: max by (zone, node) (meridian_cores_silent_seconds) > 30
         for: 1m

@@ -42,6 +42,22 @@ tests:
               summary: "No node in zone us-east has had contact with zone eu-west for 1m 0s"
               todo: "Check the network between the two zones. `kv status` shows which nodes are unreachable and the replication backlog."
 
+  - name: the mirror of prices is stale in us-east and current in ap-south
+    interval: 15s
+    input_series:
+      - series: 'meridian_mirror_stale_seconds{zone="us-east", node="n1", keyspace="prices"}'
+        values: "120+0x20"
+      - series: 'meridian_mirror_stale_seconds{zone="ap-south", node="n3", keyspace="prices"}'
+        values: "0+0x20"
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: MeridianMirrorStale
+        exp_alerts:
+          - exp_labels: { severity: ticket, zone: us-east, keyspace: prices }
+            exp_annotations:
+              summary: "The mirror of keyspace prices in zone us-east serves data that is 2m 0s old"
+              todo: "Run `kv status` to find unreachable nodes or zones, and `kv mirror status prices` to see whether a transfer is in progress."
+
   - name: carts was backed up three days ago, orders an hour ago in us-east and three days ago in eu-west
     interval: 15s
     input_series:

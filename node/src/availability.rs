@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{GroupStatus, RejectReasons};
-use meridian_core::catalog::mirror_placement::mirror_node;
+use meridian_core::catalog::mirror_placement::mirror_replicas;
 use meridian_core::catalog::{AckRequirement, Catalog, GroupRecord, Keyspace, Mode, OnZoneLoss};
 use meridian_core::ids::{GroupId, NodeId, ReplicaId, ShardId};
 
@@ -87,12 +87,13 @@ impl AvailabilityCheck<'_> {
         })
     }
 
-    /// Reports the shard if its mirror in this zone is down. A zone stores each shard of a mirror
-    /// on a single node.
+    /// Reports the shard if every replica of its mirror in this zone is down.
     fn check_mirror(&self, keyspace: &Keyspace, home: GroupId) -> Option<UnavailableShard> {
-        let node = mirror_node(self.catalog, (keyspace.id, home.shard), self.zone)?;
+        let mut replicas =
+            mirror_replicas(self.catalog, (keyspace.id, home.shard), self.zone).peekable();
+        replicas.peek()?;
         let is_mirrored = keyspace.policy.zones.contains(&self.zone);
-        (is_mirrored && self.down.contains(&node)).then(|| UnavailableShard {
+        (is_mirrored && replicas.all(|node| self.down.contains(&node))).then(|| UnavailableShard {
             group: GroupId {
                 zone: self.zone,
                 ..home

@@ -81,6 +81,15 @@ impl ChangeNotifier {
             }
         }
     }
+
+    /// Wakes every watcher for all of its shards, because a new catalog may have moved their
+    /// replicas or replaced their keyspace.
+    pub(crate) fn notify_all(&self) {
+        let wakers = self.wakers.read().unwrap_or_else(PoisonError::into_inner);
+        for waker in wakers.values().flatten() {
+            waker.shards.iter().for_each(|shard| waker.wake(*shard));
+        }
+    }
 }
 
 impl WatcherState {

@@ -237,8 +237,11 @@ impl CoreClient {
     }
 
     /// Records a completed request in the metrics, and in the last hour's statistics that the web
-    /// console displays.
+    /// console displays. The reads that serve watches are not client requests, and are omitted.
     pub(crate) fn record_response(&self, done: &CompletedRequest) {
+        if done.ticket.kind == RequestKind::Watch {
+            return;
+        }
         let outcome = done.result.as_ref().map_or_else(Error::reason, |_| "ok");
         self.record_outcome(
             done.ticket.keyspace,

@@ -40,6 +40,7 @@ mod limits;
 mod links;
 mod memory;
 mod metrics;
+mod mirror_ages;
 mod node_state;
 mod pubsub;
 mod reachability;

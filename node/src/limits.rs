@@ -254,6 +254,10 @@ pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// token from which a watch can resume).
 pub(crate) const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Timeout of a watch's read from another node's replica. It allows one replica to be unresponsive,
+/// and is shorter than the time that clients allow for opening a watch.
+pub(crate) const WATCH_REMOTE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Maximum number of changes of one shard that are examined before the matching ones are sent to
 /// the watcher.
 pub(crate) const WATCH_PAGE_CHANGES: u64 = 512;

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use meridian_causal::ZoneId;
+use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::NodeId;
 
@@ -80,6 +82,23 @@ impl Reachability {
             contact.has_message
                 && (OVERDUE_AFTER..UNREACHABLE_AFTER).contains(&contact.at.elapsed())
         })
+    }
+
+    /// Returns whether this node, which is in the zone `own`, has had a heartbeat from a majority of
+    /// `zones` without missing one since.
+    pub(crate) fn reaches_majority(
+        &self,
+        catalog: &Catalog,
+        own: ZoneId,
+        zones: &[ZoneId],
+    ) -> bool {
+        let recent = self
+            .last_contact_ages()
+            .into_iter()
+            .filter(|(_, age)| *age < OVERDUE_AFTER);
+        let reached = recent.filter_map(|(node, _)| Some(catalog.nodes.get(&node)?.zone));
+        let reached: BTreeSet<ZoneId> = reached.chain([own]).collect();
+        2 * zones.iter().filter(|zone| reached.contains(zone)).count() > zones.len()
     }
 
     /// Returns the time since the last message of each node that has ever sent one.

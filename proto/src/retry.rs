@@ -11,6 +11,10 @@ use crate::kv::v1::Effect;
 /// transaction.
 const CONFLICT: &str = "CONFLICT";
 
+/// The metadata key of a `NO_QUORUM` error from a node that is in contact with a majority of the
+/// keyspace's zones. The shard is then probably electing a leader, and a retry will succeed soon.
+pub const MAJORITY_REACHABLE: &str = "majority_reachable";
+
 /// Tracks whether any failed attempt of one operation was, or may have been, applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempts {

@@ -47,6 +47,7 @@ mod registers;
 mod sessions;
 mod sync_durability;
 mod tombstones;
+mod watches;
 mod write_visibility;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,6 +77,7 @@ pub use locks::{LockHolder, LockId};
 pub use mirrors::MirrorRead;
 pub use placement::find_misplacement;
 pub use sync_durability::WriteAck;
+pub use watches::WatchChecker;
 
 /// Receives the events of a simulated run and passes them to the checkers.
 #[derive(Debug, Default)]

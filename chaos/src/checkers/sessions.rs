@@ -201,6 +201,7 @@ fn revealed_dots(operation: &Operation) -> Vec<Dot> {
             | ReadResult::Digest(_)
             | ReadResult::Count(_)
             | ReadResult::Invalidation(_)
+            | ReadResult::Changes(_)
             | ReadResult::StampedKey { .. }
             | ReadResult::Range { .. }
             | ReadResult::Validated(_)

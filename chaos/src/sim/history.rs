@@ -313,6 +313,7 @@ fn format_output(operation: &Operation) -> Option<String> {
             ReadResult::Digest(_)
             | ReadResult::Count(_)
             | ReadResult::Invalidation(_)
+            | ReadResult::Changes(_)
             | ReadResult::StampedKey { .. }
             | ReadResult::Range { .. }
             | ReadResult::Validated(_)

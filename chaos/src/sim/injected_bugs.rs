@@ -54,6 +54,9 @@ pub enum InjectedBug {
     CountLearners,
     /// A mirror moves to new nodes before they have received its data.
     MirrorMovesEmpty,
+    /// A replica of a mirrored shard that has missed several snapshots is sent only the changes of
+    /// the last one.
+    MirrorSkipsChanges,
     /// A Raft group is bootstrapped again as soon as one of its replicas is empty.
     FoundAnewEarly,
     /// Replicas are reported as complete as soon as they are assigned to a node.
@@ -132,6 +135,7 @@ impl InjectedBug {
             Self::ReuseReplicaIds => &mut bugs.reuse_replica_ids,
             Self::CountLearners => &mut bugs.count_learners,
             Self::MirrorMovesEmpty => &mut bugs.mirror_moves_empty,
+            Self::MirrorSkipsChanges => &mut bugs.mirror_skips_changes,
             Self::FoundAnewEarly => &mut bugs.recreate_group_early,
             Self::CopiesByPlan => &mut bugs.report_planned_replicas,
             Self::NoDetours => &mut bugs.no_relays,

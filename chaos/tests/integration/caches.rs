@@ -1,4 +1,4 @@
-//! Simulator tests for client caches under faults.
+//! Simulator tests for client caches and watches under faults.
 //!
 //! They check that caches receive an invalidation for every change, and that the checkers detect a
 //! zone that changes keys without sending invalidations.
@@ -8,7 +8,7 @@
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
@@ -18,10 +18,19 @@ use meridian_core::config::InjectedBugs;
 const SEEDS: std::ops::Range<u64> = 19..80;
 
 fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
+    run_seed_on(seed, mode, None, injected_bugs)
+}
+
+fn run_seed_on(
+    seed: u64,
+    mode: Mode,
+    topology: Option<Topology>,
+    injected_bugs: InjectedBugs,
+) -> RunReport {
     let options = RunOptions {
         seed,
         seconds: 20,
-        topology: None,
+        topology,
         mode,
         alters: ScenarioToggle::Never,
         members: ScenarioToggle::Never,
@@ -56,4 +65,24 @@ fn change_without_an_invalidation_is_detected() {
         SEEDS.map(|seed| run_seed(seed, Mode::Async, InjectedBug::CompareInSilence.switches()));
     let violation = reports.find_map(|report| report.violation).unwrap();
     assert_eq!(violation.check, "caches", "{}", violation.message);
+}
+
+#[test]
+fn watchers_and_mirrors_work_in_zones_of_five_nodes() {
+    for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
+        let report = run_seed_on(
+            1,
+            mode,
+            Some(Topology::THREE_BY_FIVE),
+            InjectedBugs::default(),
+        );
+        assert!(report.violation.is_none(), "{:?}", report.failure_line());
+        let stats = report.stats;
+        assert!(
+            stats.watch_events > 20,
+            "{mode:?}: {} events",
+            stats.watch_events
+        );
+        assert_eq!(stats.mirror_reads > 0, mode == Mode::Snapshot);
+    }
 }

@@ -36,6 +36,7 @@ const NO_BUGS: InjectedBugs = InjectedBugs {
     reuse_replica_ids: BugSwitch::OFF,
     count_learners: BugSwitch::OFF,
     mirror_moves_empty: BugSwitch::OFF,
+    mirror_skips_changes: BugSwitch::OFF,
     recreate_group_early: BugSwitch::OFF,
     anti_entropy_drops_subkeys: BugSwitch::OFF,
     delete_concurrent_fields: BugSwitch::OFF,

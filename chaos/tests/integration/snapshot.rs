@@ -96,3 +96,16 @@ fn generation_switch_before_the_last_shard_arrives_is_detected() {
         .unwrap_or_default();
     assert!(line.contains("check=mirrors"), "not found: {line:?}");
 }
+
+#[test]
+fn replica_that_skips_the_changes_it_has_missed_is_detected() {
+    let injected_bugs = InjectedBugs {
+        mirror_skips_changes: BugSwitch::ON,
+        ..InjectedBugs::default()
+    };
+    let mut reports = (1..=40).map(|seed| run_seed(seed, Topology::THREE_BY_THREE, injected_bugs));
+    let violation = reports.find_map(|report| report.violation).unwrap();
+    // A client's read or the final comparison of the mirror with its source finds the difference.
+    let message = violation.message;
+    assert!(message.contains("read-only mirror in zone"), "{message}");
+}

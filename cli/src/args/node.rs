@@ -69,7 +69,8 @@ pub(crate) struct DrainArgs {
     /// Node name
     #[arg(value_parser = parse::name)]
     pub(crate) name: String,
-    /// Prepare for a restart: transfer Raft leadership to other nodes, but keep the replicas. The drain ends when the node restarts
+    /// Prepare for a restart: transfer Raft leadership to other nodes, and move only the replicas that writes with --ack all need.
+    /// The drain ends when the node restarts
     #[arg(long)]
     pub(crate) for_restart: bool,
     /// Maximum time to wait for the node to be drained of its replicas, or of its Raft leaders with --for-restart

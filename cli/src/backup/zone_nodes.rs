@@ -85,7 +85,11 @@ impl ZoneNodes {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            if !error.is_retryable() || Instant::now() >= deadline {
+            // A restore creates its keyspace on all nodes. With --ack all, the replicas on a node that
+            // is restarting then have to move before the keyspace accepts writes.
+            let may_pass =
+                error.is_retryable() || error.reason() == meridian_client::reason::ZONES_SHORT;
+            if !may_pass || Instant::now() >= deadline {
                 return Err(error);
             }
             node_index += 1;

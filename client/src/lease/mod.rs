@@ -213,6 +213,7 @@ impl Client {
                 ttl_ms: millis(options.ttl),
                 op_id: Some(op_id.to_wire()),
                 wait: Instant::now() < wait_deadline,
+                forward: self.inner().forward,
             };
             let until = if request.wait {
                 wait_deadline
@@ -353,6 +354,7 @@ impl Client {
             let message = wire::LeaseGetRequest {
                 keyspace: self.keyspace_name().to_owned(),
                 name: name.clone(),
+                forward: self.inner().forward,
             };
             let remaining = deadline.saturating_duration_since(Instant::now());
             let call = |mut node: NodeClient, request| async move { node.lease_get(request).await };

@@ -128,6 +128,7 @@ async fn open(
             deadline_ms: u32::try_from(millis(attempt.timeout))
                 .unwrap_or(u32::MAX)
                 .max(1),
+            forward: inner.forward,
         });
         KvClient::new(attempt.channel).view_open(request).await
     };

@@ -229,6 +229,7 @@ impl Watch {
             keyspace: self.keyspace.to_string(),
             keys: Some(self.keys.to_wire()),
             from: self.revision.as_bytes().clone(),
+            forward: self.inner.forward,
         });
         match timeout(OPEN_TIME_MAX, client.watch(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),

@@ -52,7 +52,7 @@ impl ReconnectBudget {
 fn classify_error(error: &Error) -> RetryClass {
     match error.reason() {
         reason::WATCH_TOO_SLOW => RetryClass::Permanent,
-        // `NO_REPLICA` is permanent if no node has all shards. A broken connection can be reported
+        // `NO_REPLICA` lasts until an upgrade is finished. A broken connection can be reported
         // under several different reasons.
         reason::NO_REPLICA | reason::TRANSPORT | reason::UNIMPLEMENTED => {
             RetryClass::MaybePermanent

@@ -214,6 +214,9 @@ pub struct InjectedBugs {
     /// A mirror (a zone's read-only copy of a `snapshot` keyspace) moves to other nodes before they
     /// have the snapshot that it currently serves.
     pub mirror_moves_empty: BugSwitch,
+    /// A replica of a mirrored shard that has missed several snapshots is sent only the changes of
+    /// the last one.
+    pub mirror_skips_changes: BugSwitch,
     /// A Raft group is considered lost, and is recreated, as soon as one of its replicas is empty,
     /// even if others still have the data.
     pub recreate_group_early: BugSwitch,

@@ -107,6 +107,7 @@ impl Core {
                 boot_id: boot,
                 catalog: Arc::new(Catalog::default()),
                 users: Arc::default(),
+                routes: Arc::default(),
                 now,
                 clock_state: DriverClockState::default(),
                 read_error: Cell::default(),
@@ -226,7 +227,7 @@ impl Core {
                 self.members.record_condition(node, condition);
                 self.members.share_conditions(&self.node, &mut self.groups);
             }
-            Input::RelayRoutes(relays) => self.members.relays = relays,
+            Input::PeerRoutes(routes) => self.node.routes = routes,
         }
         self.drain_internal_responses();
         self.members.relay_outgoing(&self.node, &mut self.tracker);
@@ -428,6 +429,7 @@ impl Core {
                 .min_mirrored_index(group, &self.node.catalog),
             config: &self.node.config,
             catalog: &self.node.catalog,
+            routes: &self.node.routes,
             engine: &*self.node.engine,
             rng: &mut self.rng,
             out: &mut self.tracker.out,

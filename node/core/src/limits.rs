@@ -369,6 +369,15 @@ pub const MIRROR_POLL_MS_MAX: u64 = 1_000;
 const _: () = assert!(2 * MIRROR_POLL_MS_MAX < MIRROR_CONTACT_TIMEOUT_MS);
 const _: () = assert!(CUT_IDLE_MS < VIEW_MS_MAX && 3 * MIRROR_POLL_MS_MAX < CUT_IDLE_MS);
 
+/// How long a mirror's replica keeps the generation that the shard's other replica last had, after
+/// that replica's last request. A node that returns in time copies only the changes, and a later
+/// one copies the shard in full. Every version that is written meanwhile stays on disk.
+pub const MIRROR_CATCH_UP_WINDOW_MS: u64 = 10 * 60 * 1000;
+
+/// Maximum time that a forwarded read waits for one replica in the same zone before it is sent to
+/// the next. It is far above a round trip within a zone, and well below a client's deadline.
+pub const REPLICA_ATTEMPT_MS_MAX: u64 = 1_000;
+
 /// Maximum number of concurrent leadership transfers per core. Each transfer briefly blocks the
 /// writes of its group.
 pub const LEADER_TRANSFERS_MAX: usize = 16;

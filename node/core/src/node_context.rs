@@ -7,6 +7,7 @@ use std::sync::Arc;
 use meridian_causal::ZoneId;
 use meridian_storage::Engine;
 
+use crate::api::message_relay::PeerRoutes;
 use crate::api::request::{Read, Request};
 use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
@@ -30,6 +31,8 @@ pub(crate) struct NodeContext {
     pub(crate) catalog: Arc<Catalog>,
     /// The users and roles with which the server authorizes requests. Set on core 0 only.
     pub(crate) users: Arc<Users>,
+    /// The routes to the peers that this node cannot reach directly.
+    pub(crate) routes: Arc<PeerRoutes>,
     /// The current time, as passed by the driver (the server or the simulator) with its latest call
     /// into the core.
     pub(crate) now: Now,
@@ -62,6 +65,11 @@ impl NodeContext {
                 None
             }
         }
+    }
+
+    /// Returns whether no message currently reaches `node`, directly or through a relay.
+    pub(crate) fn is_down(&self, node: NodeId) -> bool {
+        self.routes.down.contains(&node)
     }
 
     pub(crate) fn zone(&self) -> ZoneId {
@@ -133,30 +141,10 @@ impl NodeContext {
         record
             .map(|record| record.id)
             .ok_or_else(|| Error::InvalidArgument {
-                message: self.not_served_message(keyspace, shard),
+                message: self
+                    .catalog
+                    .not_served_message(keyspace, shard, self.zone()),
             })
-    }
-
-    /// Returns an error message that explains why no group in this zone serves a shard, and lists
-    /// the zones that do.
-    fn not_served_message(&self, keyspace: KeyspaceId, shard: ShardId) -> String {
-        let zone_names = &self.catalog.zones;
-        let record = self.catalog.keyspaces.get(&keyspace);
-        let Some(record) = record.filter(|record| shard.0 < record.shards) else {
-            return format!("the keyspace with id {keyspace} has no shard {}", shard.0);
-        };
-        let zones = record
-            .policy
-            .zones
-            .iter()
-            .filter_map(|zone| zone_names.get(zone));
-        let zones: Vec<&str> = zones.map(String::as_str).collect();
-        format!(
-            "zone {} does not store keyspace {}; connect to a node in one of its zones: {}",
-            zone_names.get(&self.zone()).map_or("", String::as_str),
-            record.name,
-            zones.join(", ")
-        )
     }
 
     /// Returns the number of shards of a keyspace, or 1 if the keyspace is unknown.

@@ -27,6 +27,9 @@ impl Core {
             replica.respond_to_zone_waiters(&self.node, &mut self.tracker);
         }
         for waiter in self.tracker.waiters.take_expired(now) {
+            let Some(waiter) = self.tracker.try_next_replica(&self.node, waiter) else {
+                continue;
+            };
             let error = self.error_for_unresolved_wait(&waiter);
             self.complete_waiter(waiter, Err(error));
         }
@@ -36,7 +39,8 @@ impl Core {
         self.tick_read_levels(&awake);
         self.members
             .tick_store_validity(&self.node, &mut self.tracker);
-        self.members.tick_bootstrap(&self.node, &mut self.tracker);
+        self.members
+            .tick_bootstrap(&mut self.node, &mut self.tracker);
         self.join_cluster();
         self.members
             .report_seed_differences(&self.node, &mut self.tracker);
@@ -163,7 +167,7 @@ impl Core {
         }
         let overdue = self.members.overdue_sealing_rounds(&self.node).into_iter();
         ops.extend(overdue.map(|(keyspace, round)| ControlOp::AbandonSealing { keyspace, round }));
-        ops.extend(self.members.plan_moves(&self.node.catalog));
+        ops.extend(self.members.plan_moves(&self.node));
         for op in ops {
             let waiter = self.node.proposal_waiter(NO_TICKET);
             let command = ControlCommand { waiter, op };

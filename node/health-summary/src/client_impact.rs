@@ -147,9 +147,9 @@ fn rejecting_locations<'a>(
 }
 
 /// Describes the snapshot keyspaces whose home zone is down or partitioned from one of their
-/// mirrors.
+/// mirrors, or whose mirror is stale for another reason.
 fn describe_mirrors(view: &ClusterView<'_>, down_zones: &[&str]) -> impl Iterator<Item = String> {
-    let (mut home_down, mut stale) = (Vec::new(), Vec::new());
+    let (mut home_down, mut stale, mut behind) = (Vec::new(), Vec::new(), Vec::new());
     let keyspaces = view
         .topology
         .keyspaces
@@ -166,6 +166,12 @@ fn describe_mirrors(view: &ClusterView<'_>, down_zones: &[&str]) -> impl Iterato
             .any(|zone| view.partition_ms(&policy.home, zone).is_some())
         {
             stale.push(name);
+        } else if view
+            .statuses()
+            .flat_map(|status| &status.stale_mirrors)
+            .any(|mirror| mirror.keyspace == name)
+        {
+            behind.push(name);
         }
     }
     let home_down = (!home_down.is_empty()).then(|| describe_promotion(view, &home_down));
@@ -173,7 +179,11 @@ fn describe_mirrors(view: &ClusterView<'_>, down_zones: &[&str]) -> impl Iterato
         let subject = keyspaces_with_verb(&stale, "serves", "serve");
         format!("{subject} stale data in zones that cannot reach the home (primary) zone")
     });
-    home_down.into_iter().chain(stale)
+    let behind = (!behind.is_empty()).then(|| {
+        let subject = keyspaces_with_verb(&behind, "serves", "serve");
+        format!("{subject} stale data from a mirror")
+    });
+    home_down.into_iter().chain(stale).chain(behind)
 }
 
 /// Returns a sentence that says that the home zone of the snapshot keyspaces `names` is

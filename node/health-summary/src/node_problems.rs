@@ -1,7 +1,7 @@
 //! Detects problems in the status reports of reachable nodes, such as full disks, clock skew,
 //! expiring certificates and missing replicas.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::admin::v1 as pb;
 
@@ -47,6 +47,7 @@ pub(crate) fn findings(view: &ClusterView<'_>) -> Vec<Finding> {
                 .filter_map(|item| check_keyspace(view, item, &status.zone)),
         );
     }
+    found.extend(stale_mirror_findings(view));
     found.extend(
         [check_lag(view), check_replicas(view), check_leaders(view)]
             .into_iter()
@@ -223,6 +224,26 @@ fn check_keyspace(
         )
         .with_command(format!("kv keyspace unlock {name}{zone_flag}")),
     )
+}
+
+/// Reports each stale mirror once per zone, with the age at its most outdated node.
+fn stale_mirror_findings(view: &ClusterView<'_>) -> impl Iterator<Item = Finding> {
+    let mut ages_ms: BTreeMap<(&str, &str), u64> = BTreeMap::new();
+    for status in view.statuses() {
+        for mirror in &status.stale_mirrors {
+            let age_ms = ages_ms.entry((&mirror.keyspace, &status.zone)).or_default();
+            *age_ms = mirror.age_ms.max(*age_ms);
+        }
+    }
+    ages_ms.into_iter().map(|((keyspace, zone), age_ms)| {
+        let problem = format!(
+            "The mirror of keyspace {keyspace} in zone {zone} is stale: its data is {} s old",
+            age_ms / 1000
+        );
+        let advice = "A mirror advances while it reaches the home zone and one replica of each of its shards is up. To see whether \
+            a transfer is in progress:";
+        Finding::warn(problem, advice).with_command(format!("kv mirror status {keyspace}"))
+    })
 }
 
 fn check_lag(view: &ClusterView<'_>) -> Option<Finding> {

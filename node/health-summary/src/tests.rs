@@ -277,3 +277,24 @@ fn node_with_damaged_values_is_reported() {
         .expect_text("Node b2 has damaged values on disk. Reads and writes are served normally.");
     assert_eq!(summary.findings.len(), 1);
 }
+
+#[test]
+fn stale_mirror_is_reported_once_per_zone_and_not_as_normal_service() {
+    let stale = |age_ms| {
+        move |status: &mut pb::StatusResponse| {
+            status.stale_mirrors = vec![pb::StaleMirror {
+                keyspace: "prices".into(),
+                age_ms,
+                interval_ms: 2_000,
+            }];
+        }
+    };
+    let statuses = ClusterStatuses::healthy()
+        .with("a1", stale(215_000))
+        .with("a2", stale(216_000));
+    let summary = statuses.expect_text(
+        "The mirror of keyspace prices in zone a is stale: its data is 216 s old. Keyspace prices serves stale data from a mirror. \
+         Other requests are served normally.",
+    );
+    assert_eq!(summary.findings.len(), 1);
+}

@@ -79,7 +79,7 @@ impl CoreThread {
                 Ok(
                     work @ (InboxItem::Catalog(_)
                     | InboxItem::StoreValidity(_)
-                    | InboxItem::RelayRoutes(_)
+                    | InboxItem::PeerRoutes(_)
                     | InboxItem::StoreRolledBack
                     | InboxItem::NodeCondition { .. }
                     | InboxItem::PeerVersion { .. }),

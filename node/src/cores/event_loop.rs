@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use meridian_core::api::message_relay::RelayRoutes;
+use meridian_core::api::message_relay::PeerRoutes;
 use meridian_core::api::store_validity::StoreValidity;
 use meridian_core::catalog::Catalog;
 use meridian_core::error::Error;
@@ -325,9 +325,9 @@ impl CoreThread {
                 self.core.step(now, input, &mut self.out);
                 Some(TurnInputSize::ONE)
             }
-            InboxItem::RelayRoutes(routes) => {
+            InboxItem::PeerRoutes(routes) => {
                 self.core
-                    .step(now, Input::RelayRoutes(routes), &mut self.out);
+                    .step(now, Input::PeerRoutes(routes), &mut self.out);
                 Some(TurnInputSize::ONE)
             }
             InboxItem::StoreRolledBack => {
@@ -475,11 +475,10 @@ impl CoreThread {
         self.shared.set_store_validity(validity);
     }
 
-    /// Sends the relay routes to the other cores. For each unreachable node, they name a node that
-    /// can forward messages to it.
-    pub(super) fn publish_relay_routes(&self, routes: &Arc<RelayRoutes>) {
+    /// Sends the routes to unreachable nodes to the other cores.
+    pub(super) fn publish_peer_routes(&self, routes: &Arc<PeerRoutes>) {
         for other in &self.other_inboxes {
-            drop(other.send(InboxItem::RelayRoutes(Arc::clone(routes))));
+            drop(other.send(InboxItem::PeerRoutes(Arc::clone(routes))));
         }
     }
 
@@ -502,5 +501,6 @@ impl CoreThread {
         }
         self.links.apply_catalog(&catalog);
         self.shared.set_catalog(catalog);
+        self.shared.change_notifier.notify_all();
     }
 }

@@ -26,7 +26,7 @@ use std::time::Duration;
 use meridian_core::Error;
 use meridian_core::api::core_routing;
 use meridian_core::api::inputs_outputs::ReleasedRead;
-use meridian_core::api::message_relay::RelayRoutes;
+use meridian_core::api::message_relay::PeerRoutes;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::Request;
@@ -109,7 +109,7 @@ enum InboxItem {
     ReadFailed(Box<FailedRead>),
     Catalog(Arc<Catalog>),
     StoreValidity(StoreValidity),
-    RelayRoutes(Arc<RelayRoutes>),
+    PeerRoutes(Arc<PeerRoutes>),
     StoreRolledBack,
     /// The health that a node has reported, such as being low on disk space or about to stop. The
     /// node may be this one.
@@ -374,7 +374,7 @@ fn unsent_requests(error: Option<SendError<InboxItem>>) -> Option<Vec<CoreSubmis
         | InboxItem::ReadFailed(_)
         | InboxItem::Catalog(_)
         | InboxItem::StoreValidity(_)
-        | InboxItem::RelayRoutes(_)
+        | InboxItem::PeerRoutes(_)
         | InboxItem::StoreRolledBack
         | InboxItem::PeerVersion { .. }
         | InboxItem::NodeCondition { .. }

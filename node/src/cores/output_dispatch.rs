@@ -9,7 +9,6 @@ use meridian_core::api::core_routing;
 use meridian_core::api::inputs_outputs::{OperatorNotice, ReleasedRead};
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{Query, ReadLevel, ReadResult, Response};
-use meridian_core::catalog::mirror_placement::mirror_node;
 use meridian_core::error::Error;
 use meridian_core::ids::NodeId;
 
@@ -62,7 +61,8 @@ impl CoreThread {
             catalog,
             users,
             store_validity: validity,
-            relay_routes: relays,
+            peer_routes,
+            read_responders,
             is_rolled_back: is_old_copy,
             notices,
             changed,
@@ -81,17 +81,19 @@ impl CoreThread {
         if let Some(validity) = validity {
             self.publish_store_validity(validity);
         }
-        if let Some(relays) = relays {
-            self.publish_relay_routes(&relays);
+        if let Some(routes) = peer_routes {
+            self.publish_peer_routes(&routes);
         }
         self.shared.change_notifier.notify_changed(&changed);
         for notice in notices {
             self.handle_notice(notice);
         }
         let mut to_wake: Vec<Arc<ResponseQueue>> = Vec::new();
+        let responders: BTreeMap<_, _> = read_responders.into_iter().collect();
         for (id, result) in replies {
             if let Some(ticket) = self.pending.remove(&id.0) {
-                let served_by = self.remote_responder(&ticket, &result);
+                let served_by = responders.get(&id).copied();
+                let served_by = served_by.or_else(|| self.remote_responder(&ticket, &result));
                 self.complete(
                     &mut to_wake,
                     CompletedRequest {
@@ -223,11 +225,6 @@ impl CoreThread {
             Ok(Response::Read(ReadResult::Annotated(annotated))) => {
                 Some(annotated.served_by).filter(|node| *node != self.shared.node)
             }
-            Ok(Response::Read(ReadResult::Mirrored(..))) => {
-                let shard_key = (ticket.keyspace, ticket.shard);
-                mirror_node(&self.catalog, shard_key, self.shared.zone)
-                    .filter(|node| *node != self.shared.node)
-            }
             Ok(Response::Written(_) | Response::Read(_) | Response::Transacted(_)) => view_node
                 .or_else(|| self.shared.leader_of(ticket.keyspace, ticket.shard))
                 .filter(|node| *node != self.shared.node),
@@ -314,6 +311,7 @@ fn is_small_query(query: &Query) -> bool {
         Query::Get { .. }
         | Query::StampedGet { .. }
         | Query::Metadata { .. }
+        | Query::Changes(_)
         | Query::Leases { .. } => true,
         Query::Validate { compare, .. } => {
             compare.len() <= INLINE_COMPARISONS_MAX

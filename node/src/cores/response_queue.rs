@@ -45,6 +45,8 @@ pub(crate) enum RequestKind {
     Digest,
     /// One shard's part of a client cache's query for the keys that have changed.
     Invalidation,
+    /// A read of a shard's changes from another node, for the watches on this node.
+    Watch,
     /// Any `admin.v1` request.
     Admin,
 }

@@ -83,6 +83,7 @@ impl ConsoleHistory {
             | RequestKind::Lease
             | RequestKind::Digest
             | RequestKind::Invalidation
+            | RequestKind::Watch
             | RequestKind::Admin => return,
         };
         let mut current = lock(&self.current);

@@ -8,7 +8,9 @@ use meridian_core::api::internal_requests::{InternalRequest, InternalResponse};
 use meridian_core::api::peer_message::{PeerMessage, RaftSnapshotMessage, ReplicationMessage};
 use meridian_core::api::request::{Query, ReadResult, Request, Response};
 use meridian_core::api::transaction::ActionResult;
+use meridian_core::api::watch::WatchResult;
 use meridian_core::api::write::Effect;
+use meridian_core::limits::KEY_SIZE_BYTES_MAX;
 
 use crate::convert::transactions;
 
@@ -95,6 +97,7 @@ fn request_size(request: &Request) -> usize {
             Query::RecoveredWrites { from, .. } | Query::BackupDelta(BackupQuery { from, .. }) => {
                 from.len() + OVERHEAD
             }
+            Query::Changes(_) => KEY_SIZE_BYTES_MAX + OVERHEAD,
             Query::Invalidation(query) => query.prefix.len() + OVERHEAD,
             Query::Leases { names, .. } => names.iter().map(Bytes::len).sum::<usize>() + OVERHEAD,
         },
@@ -143,10 +146,12 @@ fn internal_request_size(inner: &InternalRequest) -> usize {
         | InternalRequest::Read { .. }
         | InternalRequest::ViewDrop { .. }
         | InternalRequest::MirrorCut { .. }
+        | InternalRequest::MirrorPeerPointer { .. }
         | InternalRequest::MirrorPointer { .. } => OVERHEAD,
         InternalRequest::Handover(request) => request.encoded_bytes() + OVERHEAD,
         InternalRequest::ZoneKeyState { key, .. } => key.len() + OVERHEAD,
-        InternalRequest::MirrorFetch(fetch) => {
+        InternalRequest::MirrorPartnerFetch(fetch) => fetch.from.len() + 2 * OVERHEAD,
+        InternalRequest::MirrorFetch(fetch) | InternalRequest::MirrorReplicaFetch { fetch, .. } => {
             let known = fetch.range_hashes.iter();
             let known: usize = known.map(|(end, _)| end.len() + OVERHEAD).sum();
             fetch.from.len() + known + OVERHEAD
@@ -202,7 +207,8 @@ fn response_size(response: &Response) -> usize {
             InternalResponse::MirrorCut { offer } => {
                 offer.as_ref().map_or(0, |(cut, _)| cut.pins.len() * 8) + OVERHEAD
             }
-            InternalResponse::MirrorPointer(pointer) => {
+            InternalResponse::MirrorPointer(pointer)
+            | InternalResponse::MirrorPeerPointer { pointer, .. } => {
                 let pins = pointer
                     .as_ref()
                     .map_or(0, |(pointer, _)| pointer.cut.pins.len());
@@ -223,7 +229,10 @@ fn read_result_size(result: &ReadResult) -> usize {
         ReadResult::Annotated(annotated) => {
             read_result_size(&annotated.result) + annotated.seen.len() * 16 + OVERHEAD
         }
-        ReadResult::Digest(_) | ReadResult::Count(_) | ReadResult::Validated(_) => OVERHEAD,
+        ReadResult::Changes(WatchResult::Compacted(_) | WatchResult::NoReplica)
+        | ReadResult::Digest(_)
+        | ReadResult::Count(_)
+        | ReadResult::Validated(_) => OVERHEAD,
         ReadResult::RecoveredWrites { rows, .. } => rows
             .iter()
             .map(|row| row.key.len() + (1 + row.writes.len()) * OVERHEAD)
@@ -236,6 +245,12 @@ fn read_result_size(result: &ReadResult) -> usize {
         ReadResult::Invalidation(invalidation) => {
             let keys = invalidation.keys.iter().flatten();
             keys.map(Bytes::len).sum::<usize>() + OVERHEAD
+        }
+        ReadResult::Changes(WatchResult::Page { changes, .. }) => {
+            let sizes = changes
+                .iter()
+                .map(|change| change.key.len() + content_size(&change.content) + EFFECT_OVERHEAD);
+            sizes.sum::<usize>() + OVERHEAD
         }
         ReadResult::Mirrored(result, _) => read_result_size(result) + OVERHEAD,
     }

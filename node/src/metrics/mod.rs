@@ -105,6 +105,7 @@ pub(crate) struct Metrics {
     lag_entries: Family<ReplicationLabels, Gauge>,
     lag_unknown: Family<ReplicationLabels, Gauge>,
     mirror_age_seconds: Family<ReplicationLabels, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    mirror_stale_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
     mirror_bytes: Family<ReplicationLabels, Gauge>,
     backup_age_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
     log_entries: Gauge,
@@ -155,6 +156,7 @@ impl Metrics {
             lag_entries: Family::default(),
             lag_unknown: Family::default(),
             mirror_age_seconds: Family::default(),
+            mirror_stale_seconds: Family::default(),
             mirror_bytes: Family::default(),
             backup_age_seconds: Family::default(),
             log_entries: Gauge::default(),
@@ -370,6 +372,9 @@ impl Metrics {
         let age = "Age of the snapshot that a mirror zone serves. Exported by the leader of the keyspace's first shard";
         let ages = self.mirror_age_seconds.clone();
         all.register_with_unit("mirror_age", age, Unit::Seconds, ages);
+        let stale = "Age of the snapshot that this node serves from a mirror, or 0 while the mirror keeps up with its interval";
+        let ages = self.mirror_stale_seconds.clone();
+        all.register_with_unit("mirror_stale", stale, Unit::Seconds, ages);
         let bytes = "Bytes that were transferred to build the snapshot that a mirror zone now serves. Exported by the leader of the \
          keyspace's first shard";
         let shipped = self.mirror_bytes.clone();
@@ -496,6 +501,7 @@ const fn kind_name(kind: RequestKind) -> &'static str {
         RequestKind::Scan => "scan",
         RequestKind::Digest => "digest",
         RequestKind::Invalidation => "touched",
+        RequestKind::Watch => "watch",
         RequestKind::Admin => "admin",
     }
 }

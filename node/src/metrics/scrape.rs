@@ -16,6 +16,7 @@ use prometheus_client::encoding::text::encode;
 use super::{ClockLabels, CoreLabel, KeyspaceLabel, PeerLabels, ReplicationLabels};
 use crate::access::AccessLayer;
 use crate::core_client::CoreClient;
+use crate::mirror_ages;
 use crate::service::admin_api::peer_status;
 
 /// How long a Prometheus scrape waits for the core threads to report their values.
@@ -66,6 +67,7 @@ impl Scraper {
         self.update_groups(&groups);
         self.update_lag(&groups).await;
         self.update_mirrors(&groups).await;
+        self.update_stale_mirrors().await;
         self.update_backups(&groups);
         Some(())
     }
@@ -193,6 +195,21 @@ impl Scraper {
                 let bytes = to_i64(mirror.report.bytes);
                 metrics.mirror_bytes.get_or_create(&labels).set(bytes);
             }
+        }
+    }
+
+    /// Updates the staleness of the mirrors that this node serves.
+    async fn update_stale_mirrors(&self) {
+        let catalog = self.calls.shared.catalog();
+        let mirrors = mirror_ages::measure(&self.calls, &catalog, CORE_TIMEOUT).await;
+        let metric = &self.calls.shared.metrics.mirror_stale_seconds;
+        metric.clear();
+        for mirror in mirrors {
+            let keyspace = mirror.keyspace.name.clone();
+            let age = Duration::from_millis(if mirror.is_stale() { mirror.age_ms } else { 0 });
+            metric
+                .get_or_create(&KeyspaceLabel { keyspace })
+                .set(age.as_secs_f64());
         }
     }
 

@@ -40,6 +40,10 @@ fn sampled_metrics() -> Metrics {
     metrics.mirror_age_seconds.get_or_create(&pair).set(1.0);
     metrics.mirror_bytes.get_or_create(&pair).set(1);
     let keyspace = KeyspaceLabel { keyspace: name() };
+    metrics
+        .mirror_stale_seconds
+        .get_or_create(&keyspace)
+        .set(1.0);
     metrics.backup_age_seconds.get_or_create(&keyspace).set(1.0);
     let core = CoreLabel { core: name() };
     metrics.core_requests.get_or_create(&core).set(1);

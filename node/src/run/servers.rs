@@ -179,6 +179,7 @@ fn kv_service(node: &RunningNode) -> KvService {
     KvService {
         calls: Arc::clone(&node.calls),
         engine: StorageHandle(Arc::clone(&node.engine)),
+        remote_shards: Arc::default(),
     }
 }
 

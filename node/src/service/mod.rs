@@ -30,6 +30,7 @@ use crate::core_client::CoreClient;
 
 pub(crate) use client_api::dispatch::{ShardOp, WireResponse, fresh_op_id};
 pub(crate) use readers::ReadersService;
+pub(crate) use watch::RemoteShardPollers;
 
 /// Returns the current permissions of the principal that sent `request`.
 fn permissions_of<T>(request: &Request<T>) -> Arc<Permissions> {
@@ -52,6 +53,7 @@ pub(crate) struct KvService {
     pub(crate) calls: Arc<CoreClient>,
     /// The storage engine, from which watches read changed keys directly.
     pub(crate) engine: StorageHandle,
+    pub(crate) remote_shards: Arc<RemoteShardPollers>,
 }
 
 /// Implements the services of `admin.v1`.

@@ -27,6 +27,7 @@ impl ResumableWatch {
             keyspace: String::new(),
             keys: Some(kv::watch_request::Keys::Prefix(prefix.into())),
             from,
+            forward: false,
         };
         let mut client = cluster.kv(index).await;
         let mut stream = client.watch(request).await?.into_inner();
@@ -194,4 +195,24 @@ async fn watch_from_a_compacted_revision_fails_with_compacted() {
         }
     });
     assert_eq!(compacted.await, Ok(Code::OutOfRange));
+}
+
+#[tokio::test]
+async fn prefix_watch_in_a_zone_of_five_nodes_continues_when_another_node_is_killed() {
+    let mut cluster = Cluster::start(&[5], &[]);
+    let mut watcher = ResumableWatch::start(&cluster, 0, "k").await;
+    for (round, killed) in [None, Some(2)].into_iter().enumerate() {
+        if let Some(node) = killed {
+            cluster.kill(node);
+        }
+        for n in 0..20 {
+            put_once(&cluster, 1, &format!("k{n:02}"), &round.to_string()).await;
+        }
+        let expected = (0..20).map(|n| (format!("k{n:02}"), vec![round.to_string()]));
+        assert_eq!(
+            by_key(&watcher.next_events(20).await.unwrap()),
+            expected.collect()
+        );
+    }
+    cluster.expect_no_panic();
 }

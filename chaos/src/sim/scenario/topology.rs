@@ -22,6 +22,11 @@ impl Topology {
         zones: 3,
         nodes_per_zone: 3,
     };
+    /// Three zones with five nodes each. No node has a replica of every shard.
+    pub const THREE_BY_FIVE: Self = Self {
+        zones: 3,
+        nodes_per_zone: 5,
+    };
     /// One zone with three nodes.
     pub const ONE_BY_THREE: Self = Self {
         zones: 1,
@@ -73,10 +78,11 @@ impl std::str::FromStr for Topology {
         match text {
             "3x1" => Ok(Self::THREE_BY_ONE),
             "3x3" => Ok(Self::THREE_BY_THREE),
+            "3x5" => Ok(Self::THREE_BY_FIVE),
             "1x3" => Ok(Self::ONE_BY_THREE),
             "1x5" => Ok(Self::ONE_BY_FIVE),
             other => Err(format!(
-                "unknown topology {other:?}, expected 3x1, 3x3, 1x3 or 1x5"
+                "unknown topology {other:?}, expected 3x1, 3x3, 3x5, 1x3 or 1x5"
             )),
         }
     }

@@ -415,6 +415,7 @@ impl TxnExecution {
             ReadResult::Digest(_)
             | ReadResult::Count(_)
             | ReadResult::Invalidation(_)
+            | ReadResult::Changes(_)
             | ReadResult::Validated(_)
             | ReadResult::Leases(_)
             | ReadResult::BackupDelta(_)

@@ -12,8 +12,8 @@ use meridian_core::ids::KeyspaceId;
 use super::World;
 use super::event::Event;
 use super::request_ids::{
-    BACKUPS, CACHES, COUNTERS, LOCKS, OPERATOR, USERS, WORLD_CLIENT, attempt_id, split_attempt_id,
-    split_txn_id,
+    BACKUPS, CACHES, COUNTERS, LOCKS, OPERATOR, USERS, WATCHERS, WORLD_CLIENT, attempt_id,
+    split_attempt_id, split_txn_id,
 };
 use crate::checkers::MirrorRead;
 use crate::sim::client::{RetryDecision, RunningOp, build_request};
@@ -165,6 +165,10 @@ impl World {
             self.on_cache_result(id, Some(result));
             return;
         }
+        if id >> 32 == WATCHERS {
+            self.on_watch_result(id, Some(result));
+            return;
+        }
         if let Some(txn_request) = split_txn_id(id) {
             self.on_txn_result(txn_request, Some(result));
             return;
@@ -223,6 +227,10 @@ impl World {
         }
         if id >> 32 == CACHES {
             self.on_cache_result(id, None);
+            return;
+        }
+        if id >> 32 == WATCHERS {
+            self.on_watch_result(id, None);
             return;
         }
         if id >> 32 == BACKUPS {

@@ -97,14 +97,15 @@ impl World {
         if let Some(validity) = out.store_validity.take() {
             self.broadcast_to_cores(node, core, &Input::StoreValidity(validity))?;
         }
-        if let Some(relays) = out.relay_routes.take() {
-            self.broadcast_to_cores(node, core, &Input::RelayRoutes(relays))?;
+        if let Some(routes) = out.peer_routes.take() {
+            self.broadcast_to_cores(node, core, &Input::PeerRoutes(routes))?;
         }
         if let Some(catalog) = out.catalog.take() {
             self.publish_catalog(node, core, catalog)?;
         }
         // The simulation has no watchers to notify.
         out.changed.clear();
+        out.read_responders.clear();
         // Reuse the allocations of the vectors.
         if self.out.messages.is_empty()
             && self.out.replies.is_empty()

@@ -108,6 +108,11 @@ pub(super) enum Event {
         /// The index of the client.
         cache: usize,
     },
+    /// A watcher sends its next request.
+    WakeWatcher {
+        /// The index of the watcher.
+        watcher: usize,
+    },
     /// The backup client starts a backup or sends its next request.
     WakeBackup,
     /// The progress of the restore of the latest backup is checked.

@@ -43,6 +43,7 @@ impl World {
         self.schedule_counter_clients();
         self.schedule_lock_clients();
         self.schedule_cache_clients();
+        self.schedule_watchers();
         self.schedule_zone_disk_loss();
         self.schedule_zone_loss();
         self.queue.at(self.nemesis.first_fault_at(), Event::Nemesis);
@@ -82,6 +83,7 @@ impl World {
             Event::WakeTxn { client } => self.wake_txn_client(client),
             Event::WakeCounter { client: counter } => self.wake_counter_client(counter),
             Event::WakeLock { client: locker } => self.wake_lock_client(locker),
+            Event::WakeWatcher { watcher } => self.wake_watcher(watcher),
             Event::WakeCache { cache } => self.wake_cache_client(cache),
             Event::WakeBackup => self.wake_backup_client(),
             Event::PollRestore => return self.poll_restore(),
@@ -357,6 +359,7 @@ impl World {
             | Event::WakeCounter { .. }
             | Event::WakeLock { .. }
             | Event::WakeCache { .. }
+            | Event::WakeWatcher { .. }
             | Event::PollRestore
             | Event::Operate { .. }
             | Event::SwitchRelease { .. }

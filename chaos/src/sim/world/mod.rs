@@ -45,6 +45,7 @@ mod stale_disks;
 mod txn_clients;
 mod txn_crash_points;
 mod users;
+mod watch_clients;
 mod zone_disk_loss;
 mod zone_retirement;
 
@@ -118,6 +119,8 @@ pub struct RunStats {
     /// Number of cached keys whose value was found to have changed, and that an invalidation
     /// message therefore had to list.
     pub keys_invalidated: u64,
+    /// Number of events that watchers received.
+    pub watch_events: u64,
     /// Number of requests rejected with `DISK_FULL`.
     pub disk_full_errors: u64,
     /// Number of stored values in which a byte was flipped.
@@ -185,6 +188,7 @@ pub struct World {
     counters: counter_clients::CounterClients,
     locks: lock_clients::LockClients,
     caches: cache_clients::CacheClients,
+    watchers: watch_clients::WatchClients,
     corruption: corruption::CorruptionFault,
     restore: Option<restore::RestoreState>,
     /// The paused nodes, each with the time at which it resumes.
@@ -272,6 +276,7 @@ impl World {
             locks: lock_clients::LockClients::new(usize::from(topology.zones), streams),
             corruption: corruption::CorruptionFault::new(streams),
             caches: cache_clients::CacheClients::new(&scenario, streams),
+            watchers: watch_clients::WatchClients::new(&scenario, streams),
             backups: scenario
                 .backup_pause_ns
                 .map(|pause_ns| backups::BackupState::new(scenario.shards, pause_ns, streams)),

@@ -15,6 +15,8 @@ pub(super) const COUNTERS: u64 = 0xfffb;
 pub(super) const LOCKS: u64 = 0xfffa;
 /// Sender id of the caching clients.
 pub(super) const CACHES: u64 = 0xfff9;
+/// Sender id of the watchers.
+pub(super) const WATCHERS: u64 = 0xfff8;
 /// Sender id of the first transaction client.
 const FIRST_TXN_CLIENT: u64 = 0x4000;
 
@@ -43,6 +45,6 @@ pub(super) fn split_txn_id(id: u64) -> Option<(usize, u32)> {
     let sent = u32::try_from(id & 0xffff_ffff).unwrap_or(0);
     usize::try_from(index)
         .ok()
-        .filter(|_| id >> 32 < CACHES)
+        .filter(|_| id >> 32 < WATCHERS)
         .map(|index| (index, sent))
 }

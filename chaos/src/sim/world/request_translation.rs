@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use meridian_causal::ZoneId;
 use meridian_core::api::backup::BackupRequest;
-use meridian_core::api::request::{ReadLevel, Request};
+use meridian_core::api::request::{Query, ReadLevel, Request};
 use meridian_core::catalog::{Catalog, Keyspace, Mode, Policy};
 use meridian_core::ids::KeyspaceId;
 
@@ -165,7 +165,9 @@ fn with_write_level(keyspace: &Keyspace, request: Request) -> Request {
 /// requests except reads of the mirror itself.
 fn needs_home_zone(request: &Request) -> bool {
     match request {
-        Request::Read(read) => read.level != ReadLevel::Eventual,
+        Request::Read(read) => {
+            read.level != ReadLevel::Eventual || matches!(read.query, Query::Changes(_))
+        }
         Request::ViewClose { .. }
         | Request::Groups
         | Request::Backup(_)

@@ -86,6 +86,7 @@ impl Event {
             | Self::WakeCounter { .. }
             | Self::WakeLock { .. }
             | Self::WakeCache { .. }
+            | Self::WakeWatcher { .. }
             | Self::PollRestore
             | Self::Operate { .. }
             | Self::SwitchRelease { .. }

@@ -120,6 +120,7 @@ pub(super) async fn settle(
 
 /// Prepares a node for a restart. Waits until the other replicas of its shards have all their data,
 /// then has the node transfer the leadership of every Raft group that another node can lead.
+/// Also waits until the replicas that `--ack all` writes need have moved to other nodes of the zone.
 async fn prepare_restart(
     app: &mut App<'_>,
     admin: &Admin,
@@ -142,8 +143,28 @@ async fn prepare_restart(
         (u32::try_from(blockers.len()).unwrap_or(u32::MAX), blockers)
     };
     wait_for(app, admin, wait, blockers).await?;
+    let deadline = Instant::now() + wait;
+    let mut progress = node.node_rest(wire::NodeRestRequest {}).await?;
+    while progress.required_moving > 0 {
+        if Instant::now() >= deadline {
+            return Err(Failure::Other(format!(
+                "timed out after {wait:?}: node {name} still has {} that writes with --ack all need, and a restart now would \
+                 reject those writes. The replicas continue to move to other nodes of its zone. Run the command again to wait for them",
+                human_format::pluralize(progress.required_moving, "replica", "replicas")
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        progress = node.node_rest(wire::NodeRestRequest {}).await?;
+    }
+    if progress.required_staying > 0 {
+        app.out.note(&format!(
+            "keyspaces with --ack all will reject writes while node {name} is down, because zone {} has no other node for its \
+             replicas. To avoid that, add a node to the zone, or alter the keyspaces to --on-zone-loss degrade",
+            node.zone
+        ));
+    }
     let deadline = Instant::now() + wait.min(LEADER_TRANSFER_TIMEOUT);
-    let mut led = node.node_rest(wire::NodeRestRequest {}).await?.led;
+    let mut led = progress.led;
     while led > 0 && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
         led = node.node_rest(wire::NodeRestRequest {}).await?.led;
@@ -158,7 +179,9 @@ async fn prepare_restart(
         ),
     };
     if app.out.json {
-        app.out.object(&json!({"node": name, "leads": led}))?;
+        app.out.object(
+            &json!({"node": name, "leads": led, "required_replicas": progress.required_staying}),
+        )?;
         return Ok(CommandStatus::Success);
     }
     print_node_result(app, name, &line)

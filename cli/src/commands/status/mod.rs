@@ -27,7 +27,8 @@ use crate::{human_format, json};
 use network_partitions::NodeConnectivity;
 use node_problems::{
     breaches_json, clock_skew_json, clock_skew_lines, degraded_json, disk_loss_json,
-    keyspace_warnings, lock_waits_json, rejection_lines, rejections_json, unconnected_peers,
+    keyspace_warnings, lock_waits_json, rejection_lines, rejections_json, stale_mirror_lines,
+    stale_mirrors_json, unconnected_peers,
 };
 use replica_health::ReplicaHealth;
 
@@ -136,6 +137,7 @@ fn node_json((node, response): &NodeStatusResult, replicas: &ReplicaHealth) -> V
             "differences": status.differences,
             "refused": rejections_json(status),
             "disk": status.disk,
+            "stale_mirrors": stale_mirrors_json(status),
             "damaged_records": status.damaged_records,
             "clocks_apart": clock_skew_json(status),
             "only_here": loopback_warnings::to_json(status),
@@ -210,6 +212,7 @@ fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) ->
     for (node, response) in nodes {
         if let Ok(status) = response {
             text.extend(rejection_lines(&node.node, status));
+            text.extend(stale_mirror_lines(&node.node, status));
             text.extend(loopback_warnings::warnings(&node.node, status));
         }
         text.extend(
@@ -339,6 +342,7 @@ pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
                 "missing": replicas.missing_on(&node.node),
                 "unheard": status.map(network_partitions::unreachable_json),
                 "only_here": status.map(loopback_warnings::to_json),
+                "stale_mirrors": status.map(stale_mirrors_json),
             }))?;
         } else {
             let (zone, name, addr) = (&node.zone, &node.node, &node.addr);
@@ -363,10 +367,9 @@ pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
         app.out.hint(line.trim_start());
     }
     for (node, response) in &results {
-        let status = status_of(response);
-        for line in status
-            .iter()
-            .flat_map(|status| loopback_warnings::warnings(&node.node, status))
+        for line in status_of(response)
+            .into_iter()
+            .flat_map(|status| health_warnings(&node.node, status))
         {
             app.out.hint(line.trim_start());
         }
@@ -376,6 +379,15 @@ pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
     } else {
         Err(Failure::incomplete())
     }
+}
+
+/// Returns the problems of a node that `kv health` prints although the node serves its clients.
+fn health_warnings(node: &str, status: &wire::StatusResponse) -> Vec<String> {
+    [
+        loopback_warnings::warnings(node, status),
+        stale_mirror_lines(node, status),
+    ]
+    .concat()
 }
 
 /// Returns the status in a node's response to `kv health`, if the node returned one.

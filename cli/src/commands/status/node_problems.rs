@@ -53,6 +53,23 @@ pub(super) fn lock_waits_json(status: &wire::StatusResponse) -> Vec<Value> {
     waits.collect()
 }
 
+/// Returns, as JSON, the mirrors from which the node serves stale data.
+pub(super) fn stale_mirrors_json(status: &wire::StatusResponse) -> Vec<Value> {
+    let mirrors = status.stale_mirrors.iter().map(|mirror| {
+        json!({"keyspace": mirror.keyspace, "age_ms": mirror.age_ms, "interval_ms": mirror.interval_ms})
+    });
+    mirrors.collect()
+}
+
+/// Returns a line for each mirror from which the node serves stale data.
+pub(super) fn stale_mirror_lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
+    let lines = status.stale_mirrors.iter().map(|mirror| {
+        let (name, age_s) = (&mirror.keyspace, mirror.age_ms / 1000);
+        format!("\n{node}: the mirror of keyspace {name} is stale: its data is {age_s} s old. See: kv mirror status {name}")
+    });
+    lines.collect()
+}
+
 /// Returns, as JSON, the shards that reject client requests, grouped by keyspace and reason.
 pub(super) fn rejections_json(status: &wire::StatusResponse) -> Vec<Value> {
     let rejections = status.refused.iter().map(|rejection| {

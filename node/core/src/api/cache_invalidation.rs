@@ -16,6 +16,14 @@ pub struct ChangePosition {
     pub change: u64,
 }
 
+impl ChangePosition {
+    /// Returns whether a reader at `known` has yet to see this position. That includes any position
+    /// of another incarnation.
+    pub const fn is_after(self, known: Self) -> bool {
+        self.incarnation != known.incarnation || self.change > known.change
+    }
+}
+
 /// A client-side cache's query for the keys of a shard that may have changed since its previous
 /// query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

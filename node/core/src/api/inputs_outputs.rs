@@ -7,7 +7,7 @@ use bytes::Bytes;
 use meridian_causal::{Dot, OpId};
 use meridian_storage::{Batch, Durability, View};
 
-use crate::api::message_relay::RelayRoutes;
+use crate::api::message_relay::PeerRoutes;
 use crate::api::mirror::MirrorReadInfo;
 use crate::api::node_condition::NodeCondition;
 use crate::api::peer_message::PeerMessage;
@@ -64,8 +64,8 @@ pub enum Input {
     /// Whether the node may serve from its store. The other cores receive core 0's result, and core
     /// 0 receives the notification that the node was removed.
     StoreValidity(StoreValidity),
-    /// The relay routes to unreachable nodes, as determined by core 0, for the other cores.
-    RelayRoutes(Arc<RelayRoutes>),
+    /// The routes to unreachable nodes, as determined by core 0, for the other cores.
+    PeerRoutes(Arc<PeerRoutes>),
     /// Notifies the other cores that core 0 has detected that the store was rolled back to an old
     /// copy.
     StoreRolledBack,
@@ -96,8 +96,10 @@ pub struct Outputs {
     pub users: Option<Arc<Users>>,
     /// The new validity of the store, if it changed. For the other cores and the server.
     pub store_validity: Option<StoreValidity>,
-    /// The new relay routes, if they changed. For the other cores.
-    pub relay_routes: Option<Arc<RelayRoutes>>,
+    /// The new routes to unreachable nodes, if they changed. For the other cores.
+    pub peer_routes: Option<Arc<PeerRoutes>>,
+    /// For each entry of `replies` to a read that any replica could serve, the node that served it.
+    pub read_responders: Vec<(RequestId, NodeId)>,
     /// Whether the store was found to be rolled back to an old copy. The other cores must receive
     /// this before they learn that the store is valid.
     pub is_rolled_back: bool,

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::alter_handover::{HandoverPage, HandoverRequest};
 use crate::api::mirror::{
-    Cut, MirrorPage, MirrorReceiveOrder, MirrorZoneReport, ServedGeneration, ShardMirrorReport,
+    Cut, MirrorBase, MirrorPage, MirrorReceiveOrder, MirrorZoneReport, ServedGeneration,
+    ShardMirrorReport,
 };
 use crate::api::read_levels::ZoneKeyState;
 use crate::api::request::{Read, Request, Response};
@@ -138,6 +139,39 @@ pub enum InternalRequest {
     /// Requests a page of leases and transaction op ids. While a keyspace is altered, a new group
     /// sends it to the leader of an old group that it replaces.
     Handover(HandoverRequest),
+    /// Like `MirrorFetch`, from a zone that has two replicas of the shard.
+    MirrorReplicaFetch {
+        /// The page request. Its `since` describes the sender's replica only.
+        fetch: MirrorFetch,
+        /// A log position that both replicas are known to have. The home zone may drop the
+        /// tombstones up to it.
+        confirmed: Option<(Incarnation, u64)>,
+    },
+    /// Fetches a page of a generation from the other replica of a mirrored shard, in the same zone.
+    MirrorPartnerFetch(MirrorPartnerFetch),
+    /// Queries a node for its own copy of a mirror's pointer. Sent by the mirror's coordinator, which
+    /// may have been absent while another node advanced the pointer.
+    MirrorPeerPointer {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+    },
+}
+
+/// A request for one page of a generation, from one replica of a mirrored shard to the other.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorPartnerFetch {
+    /// The keyspace.
+    pub keyspace: KeyspaceId,
+    /// The shard.
+    pub shard: ShardId,
+    /// The number of the requested generation.
+    pub generation: u64,
+    /// The id of the home zone's snapshot that the requested generation copies.
+    pub view: u64,
+    /// The newest generation that the sender has, if any.
+    pub base: Option<MirrorBase>,
+    /// The first key of the page.
+    pub from: Bytes,
 }
 
 /// A mirror's request for one page of the changes to a shard.
@@ -232,6 +266,13 @@ pub enum InternalResponse {
     MirrorPointer(Option<(ServedGeneration, Option<u64>)>),
     /// A page of the transaction op ids and leases of a group that a keyspace alter replaces.
     HandoverPage(Box<HandoverPage>),
+    /// A node's own copy of a mirror's pointer.
+    MirrorPeerPointer {
+        /// The pointer, and an upper bound of its age in milliseconds, if known.
+        pointer: Option<(ServedGeneration, Option<u64>)>,
+        /// The revision of the node's catalog, or `None` while the node is advancing the pointer.
+        idle_revision: Option<u64>,
+    },
 }
 
 impl InternalRequest {
@@ -267,11 +308,14 @@ impl InternalRequest {
             | Self::MirrorReceive {
                 keyspace, shard, ..
             } => (*keyspace, *shard),
-            Self::MirrorFetch(fetch) => fetch.keyspace_and_shard(),
-            Self::Handover(request) => (request.source.keyspace, request.source.shard),
-            Self::MirrorCut { keyspace, .. } | Self::MirrorPointer { keyspace } => {
-                (*keyspace, ShardId(0))
+            Self::MirrorFetch(fetch) | Self::MirrorReplicaFetch { fetch, .. } => {
+                fetch.keyspace_and_shard()
             }
+            Self::MirrorPartnerFetch(fetch) => (fetch.keyspace, fetch.shard),
+            Self::Handover(request) => (request.source.keyspace, request.source.shard),
+            Self::MirrorCut { keyspace, .. }
+            | Self::MirrorPointer { keyspace }
+            | Self::MirrorPeerPointer { keyspace } => (*keyspace, ShardId(0)),
         }
     }
 }

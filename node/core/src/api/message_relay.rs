@@ -1,12 +1,22 @@
 //! Messages that are relayed between two nodes that cannot reach each other directly.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::peer_message::PeerMessage;
 use crate::ids::NodeId;
 
 /// Maps each node that this node cannot reach to a node that can reach it and relays messages.
 pub type RelayRoutes = BTreeMap<NodeId, NodeId>;
+
+/// How this node sends messages to the peers that it cannot reach directly.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PeerRoutes {
+    /// The relay for each unreachable node that has one.
+    pub relays: RelayRoutes,
+    /// The nodes that neither this node nor a relay can reach. They may still be running, so this
+    /// set only guides the choice among replicas, and no guarantee depends on it.
+    pub down: BTreeSet<NodeId>,
+}
 
 /// A message that travels through one or two relay nodes.
 #[derive(Clone, Debug, PartialEq)]

@@ -89,6 +89,18 @@ pub struct MirrorReceiveOrder {
     pub cut: Cut,
 }
 
+/// A generation that a replica of a mirrored shard has completely, and to which it can add changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorBase {
+    /// The number of the generation.
+    pub generation: u64,
+    /// The id of the home zone's snapshot that it copies.
+    pub view: u64,
+    /// The position of that snapshot in the home zone's Raft log: the incarnation that identifies
+    /// the log, and the log index.
+    pub position: (Incarnation, u64),
+}
+
 /// One page of the changes to a shard, sent to a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPage {

@@ -27,4 +27,5 @@ pub(crate) mod request_origin;
 pub mod store_validity;
 pub mod transaction;
 pub mod users;
+pub mod watch;
 pub mod write;

@@ -96,6 +96,12 @@ impl FeatureLevel {
     /// keys. Same level as `HANDOVER`.
     pub const SCRIPT_FILES: Self = Self::HANDOVER;
 
+    /// A node serves a watch of shards of which it has no replica. Same level as `HANDOVER`.
+    pub const REMOTE_WATCHES: Self = Self::HANDOVER;
+
+    /// A mirror zone with several nodes stores each shard on two of them. Same level as `HANDOVER`.
+    pub const MIRROR_STANDBYS: Self = Self::HANDOVER;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::HANDOVER;
 

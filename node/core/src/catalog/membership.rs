@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{Catalog, GroupRecord, NodeRecord};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::mirror_placement::MirrorPlacement;
+use crate::catalog::{AckRequirement, OnZoneLoss};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, StoreGeneration};
 
 /// The part of the catalog that changes when nodes join or leave, such as the nodes that are being
@@ -53,6 +54,27 @@ impl Catalog {
     /// Returns whether the cluster's feature level allows adding and removing nodes.
     pub fn supports_membership_changes(&self) -> bool {
         self.level >= FeatureLevel::MEMBERS
+    }
+
+    /// Returns the groups that reject writes while `node` is down, because they need the
+    /// acknowledgment of every zone and have their replica for its zone there. A replica that is
+    /// leaving counts until the move is complete.
+    pub fn groups_requiring(&self, node: NodeId) -> impl Iterator<Item = &GroupRecord> {
+        let keyspaces = self.keyspaces.values().filter(|keyspace| {
+            let policy = &keyspace.policy;
+            !keyspace.moved
+                && policy.ack == AckRequirement::All
+                && policy.on_zone_loss == OnZoneLoss::Refuse
+        });
+        let groups = keyspaces.flat_map(|keyspace| &keyspace.groups);
+        groups.filter(move |group| {
+            let mut replicas = group
+                .voters
+                .iter()
+                .copied()
+                .chain(self.leaving_replicas(group.id));
+            group.id.spans_zones() && replicas.any(|replica| replica.node() == node)
+        })
     }
 
     /// Returns whether a node has been removed from the cluster. This follows from its id, because

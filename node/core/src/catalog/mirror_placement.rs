@@ -1,8 +1,14 @@
 //! The placement of a `snapshot` keyspace's mirrors on zones and nodes.
+//!
+//! Each mirrored shard has a *primary* replica, whose node the catalog records. In a zone with
+//! several nodes it also has a *standby* replica, whose node is derived from the primaries.
+
+use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_policy::Mode;
 use crate::catalog::{Catalog, Keyspace};
 use crate::ids::{KeyspaceId, NodeId, ShardId};
@@ -14,7 +20,7 @@ use crate::ids::{KeyspaceId, NodeId, ShardId};
 /// were lost at that time, no zone would have a complete mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPlacement {
-    /// The node that stores each shard.
+    /// The node of each shard's primary replica.
     pub nodes: Vec<NodeId>,
     /// The move to other nodes, if one is in progress.
     pub next: Option<MirrorMove>,
@@ -58,8 +64,8 @@ impl MirrorPlacement {
     }
 }
 
-/// Returns the node that mirrors a shard in a zone. If no placement is recorded yet, the shards are
-/// assigned to the zone's nodes round-robin.
+/// Returns the node of a mirrored shard's primary replica in a zone. If no placement is recorded yet,
+/// the shards are assigned to the zone's nodes round-robin.
 pub fn mirror_node(
     catalog: &Catalog,
     (keyspace, shard): (KeyspaceId, ShardId),
@@ -75,7 +81,58 @@ pub fn mirror_node(
     node_at(&nodes, usize::from(shard.0).checked_rem(nodes.len())?)
 }
 
-/// Returns whether a node stores the mirror of a shard, or is the target of its move.
+/// Returns the node of a mirrored shard's standby replica, or `None` if the zone has no second node
+/// or the cluster's feature level is too low.
+///
+/// The standby is the next node, by id, that has a primary of the same mirror. It therefore changes
+/// only when a move completes, at which time every primary has the current generation. If all
+/// primaries are on one node, it is the next node of the zone.
+pub fn standby_node(
+    catalog: &Catalog,
+    (keyspace, shard): (KeyspaceId, ShardId),
+    zone: ZoneId,
+) -> Option<NodeId> {
+    let mirror = catalog.members.mirrors.get(&(keyspace, zone));
+    let mirror = mirror.filter(|_| catalog.level >= FeatureLevel::MIRROR_STANDBYS)?;
+    let primary = *mirror.nodes.get(usize::from(shard.0))?;
+    next_after(primary, mirror.nodes.iter().copied())
+        .or_else(|| next_after(primary, catalog.eligible_nodes(zone).map(|(node, _)| node)))
+}
+
+/// Returns the node that follows `node` in the cyclic order of ids, if `nodes` has another one.
+fn next_after(node: NodeId, nodes: impl Iterator<Item = NodeId>) -> Option<NodeId> {
+    let others = nodes.filter(|other| *other != node);
+    others.min_by_key(|other| (*other < node, *other))
+}
+
+/// Returns the nodes with a replica of a mirrored shard in a zone, the primary first.
+pub fn mirror_replicas(
+    catalog: &Catalog,
+    place: (KeyspaceId, ShardId),
+    zone: ZoneId,
+) -> impl Iterator<Item = NodeId> + Clone + use<> {
+    let primary = mirror_node(catalog, place, zone);
+    primary
+        .into_iter()
+        .chain(standby_node(catalog, place, zone))
+}
+
+/// Returns the first replica of a mirrored shard that is not in `down`, or the primary if all are.
+pub(crate) fn live_mirror_node(
+    catalog: &Catalog,
+    place: (KeyspaceId, ShardId),
+    zone: ZoneId,
+    down: &BTreeSet<NodeId>,
+) -> Option<NodeId> {
+    let primary = mirror_node(catalog, place, zone)?;
+    let standby = down
+        .contains(&primary)
+        .then(|| standby_node(catalog, place, zone));
+    let standby = standby.flatten().filter(|node| !down.contains(node));
+    Some(standby.unwrap_or(primary))
+}
+
+/// Returns whether a node stores a replica of a mirrored shard, or is the target of its move.
 pub(crate) fn has_mirror(
     catalog: &Catalog,
     place: (KeyspaceId, ShardId),
@@ -84,7 +141,9 @@ pub(crate) fn has_mirror(
 ) -> bool {
     let mirror = catalog.members.mirrors.get(&(place.0, zone));
     let next = mirror.and_then(|mirror| mirror.target_nodes().get(usize::from(place.1.0)));
-    mirror_node(catalog, place, zone) == Some(node) || next == Some(&node)
+    mirror_node(catalog, place, zone) == Some(node)
+        || next == Some(&node)
+        || standby_node(catalog, place, zone) == Some(node)
 }
 
 /// Returns the zones of a `snapshot` keyspace other than its home zone, whether or not they serve a

@@ -205,6 +205,28 @@ impl Catalog {
             .get(&node)
             .map(|record| ReplicaId::new(node, record.generation))
     }
+
+    /// Returns an error message that explains why no group in `zone` serves a shard, and lists
+    /// the zones that do.
+    pub fn not_served_message(&self, keyspace: KeyspaceId, shard: ShardId, zone: ZoneId) -> String {
+        let zone_names = &self.zones;
+        let record = self.keyspaces.get(&keyspace);
+        let Some(record) = record.filter(|record| shard.0 < record.shards) else {
+            return format!("the keyspace with id {keyspace} has no shard {}", shard.0);
+        };
+        let zones = record
+            .policy
+            .zones
+            .iter()
+            .filter_map(|zone| zone_names.get(zone));
+        let zones: Vec<&str> = zones.map(String::as_str).collect();
+        format!(
+            "zone {} does not store keyspace {}; connect to a node in one of its zones: {}",
+            zone_names.get(&zone).map_or("", String::as_str),
+            record.name,
+            zones.join(", ")
+        )
+    }
 }
 
 impl Keyspace {

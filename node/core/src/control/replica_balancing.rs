@@ -1,6 +1,7 @@
-//! Plans replica moves: off draining nodes, and onto nodes that have fewer replicas than others.
+//! Plans replica moves: off draining nodes, off stopping nodes whose absence would block writes, and
+//! onto nodes that have fewer replicas than others.
 //!
-//! The planner is a pure function of the catalog. The leader of the control group runs it after
+//! The planner is a pure function of the catalog and the nodes' availability. The leader of the control group runs it after
 //! each catalog change and proposes the resulting moves. It counts replicas at their target
 //! placement rather than their current one, so a move in progress is not planned again. It moves a
 //! replica only from a node that has at least two more than the receiving node, which minimizes the
@@ -44,8 +45,17 @@ pub(super) const fn replica_count(nodes: usize, current: usize) -> usize {
     }
 }
 
+/// The nodes that are absent or about to be, as far as the control group's leader knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct AbsentNodes {
+    /// The nodes that have announced a restart or a shutdown, and have not started again since.
+    pub(crate) stopping: BTreeSet<NodeId>,
+    /// The nodes that no message reaches.
+    pub(crate) down: BTreeSet<NodeId>,
+}
+
 /// Returns plans for the groups whose replicas should start to move to other nodes now.
-pub(crate) fn next_moves(catalog: &Catalog) -> Vec<GroupMovePlan> {
+pub(crate) fn next_moves(catalog: &Catalog, absent: &AbsentNodes) -> Vec<GroupMovePlan> {
     if !catalog.supports_membership_changes() {
         return Vec::new();
     }
@@ -58,11 +68,15 @@ pub(crate) fn next_moves(catalog: &Catalog) -> Vec<GroupMovePlan> {
         .count();
     let mut planner = ReplicaMovePlanner {
         catalog,
+        absent,
         loads: replicas_per_node(catalog),
         moves_left: GROUPS_MOVING_MAX.saturating_sub(moving),
         plans: Vec::new(),
     };
     planner.plan_repairs();
+    if planner.plans.is_empty() {
+        planner.plan_restarts();
+    }
     if planner.plans.is_empty() {
         planner.plan_balancing();
     }
@@ -86,6 +100,7 @@ fn replicas_per_node(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
 
 struct ReplicaMovePlanner<'a> {
     catalog: &'a Catalog,
+    absent: &'a AbsentNodes,
     loads: BTreeMap<NodeId, usize>,
     /// How many more groups may start to move.
     moves_left: usize,
@@ -169,9 +184,39 @@ impl<'a> ReplicaMovePlanner<'a> {
         (kept != current).then(|| others.chain(kept.iter().copied()).collect())
     }
 
-    /// Plans moves that even out the replica counts of the nodes in each zone.
+    /// Plans to move the replicas that groups with `ack = all` have on stopping nodes to other nodes
+    /// of the same zone. Such a group rejects writes until the node is back.
+    fn plan_restarts(&mut self) {
+        let (catalog, absent) = (self.catalog, self.absent);
+        let movable: BTreeSet<GroupId> = self.movable_groups().map(|group| group.id).collect();
+        for stopping in &absent.stopping {
+            let Some(record) = catalog.nodes.get(stopping) else {
+                continue;
+            };
+            for group in catalog.groups_requiring(*stopping) {
+                let is_planned = self.plans.iter().any(|plan| plan.group == group.id);
+                let others = catalog.eligible_nodes(record.zone).map(|(node, _)| node);
+                let present = others
+                    .filter(|node| !absent.stopping.contains(node) && !absent.down.contains(node));
+                let target = present.min_by_key(|node| self.load(*node));
+                if let Some(target) = target.filter(|_| movable.contains(&group.id) && !is_planned)
+                {
+                    let kept = group.voters.iter().map(|voter| voter.node());
+                    let nodes = kept.filter(|node| node != stopping).chain([target]);
+                    self.add_plan(group, nodes.collect());
+                }
+            }
+        }
+    }
+
+    /// Plans moves that even out the replica counts of the nodes in each zone. A zone with a stopping
+    /// node is skipped, because replicas would move back onto that node.
     fn plan_balancing(&mut self) {
         for zone in self.catalog.zones.keys() {
+            let mut nodes = self.catalog.eligible_nodes(*zone);
+            if nodes.any(|(node, _)| self.absent.stopping.contains(&node)) {
+                continue;
+            }
             while let Some((group, nodes)) = self.next_balancing_move(*zone) {
                 if !self.add_plan(group, nodes) {
                     return;
@@ -292,7 +337,7 @@ mod tests {
     fn apply_all_plans(catalog: &mut Catalog) -> usize {
         let mut created = 0;
         for _round in 0..1_000 {
-            let plans = next_moves(catalog);
+            let plans = next_moves(catalog, &AbsentNodes::default());
             if plans.is_empty() {
                 return created;
             }
@@ -368,12 +413,12 @@ mod tests {
     fn nothing_moves_below_the_feature_level_or_during_an_alter() {
         let mut old = catalog(1, Mode::Async);
         join(&mut old, 11);
-        assert!(!next_moves(&old).is_empty());
+        assert!(!next_moves(&old, &AbsentNodes::default()).is_empty());
         let mut altered = old.clone();
         let keyspace = altered.keyspaces.get_mut(&KeyspaceId::DEFAULT).unwrap();
         keyspace.predecessor = Some(KeyspaceId(9));
-        assert_eq!(next_moves(&altered), []);
+        assert_eq!(next_moves(&altered, &AbsentNodes::default()), []);
         old.level = FeatureLevel::EQUAL_SIBLINGS;
-        assert_eq!(next_moves(&old), []);
+        assert_eq!(next_moves(&old, &AbsentNodes::default()), []);
     }
 }

@@ -81,6 +81,7 @@ impl ZoneAckWaiters {
             deadline_capped: false,
             reason: WaitReason::ZoneAcks(Box::new(wait)),
             forwarded: None,
+            fallback: None,
         };
         match tracker.waiters.try_add(waiter) {
             Ok(ticket) => {

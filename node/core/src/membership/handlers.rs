@@ -29,6 +29,10 @@ impl Core {
         let result =
             self.members
                 .handle_hello_message(&self.node, &mut self.tracker, from, message);
+        if self.node.is_down(from) {
+            self.members
+                .update_peer_routes(&mut self.node, &mut self.tracker);
+        }
         let Some((report, earlier)) = result else {
             return;
         };

@@ -33,7 +33,7 @@ use meridian_causal::ZoneId;
 use super::Membership;
 use super::reachability::Reachability;
 use crate::api::core_routing;
-use crate::api::message_relay::{RelayRoutes, RelayedMessage};
+use crate::api::message_relay::{PeerRoutes, RelayRoutes, RelayedMessage};
 use crate::api::node_condition::UnhealthyNodes;
 use crate::api::peer_message::PeerMessage;
 use crate::catalog::Catalog;
@@ -108,30 +108,40 @@ fn choose_relay(candidates: &[NodeId], to: NodeId, ineligible: &UnhealthyNodes) 
 }
 
 impl Membership {
-    /// Recomputes which node relays the messages for each unreachable node. Runs on core 0 after a
-    /// reachability check.
+    /// Recomputes which node relays the messages for each unreachable node, and which nodes are
+    /// down. Runs on core 0 after a reachability check, and when a node that was down responds.
     ///
     /// The feature level is not checked, because this node's catalog may be outdated. If peers list
     /// their unreachable nodes in their heartbeats (hellos), all nodes support relaying.
-    pub(super) fn update_relay_routes(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
-        let routes = compute_routes(
+    pub(super) fn update_peer_routes(
+        &mut self,
+        node: &mut NodeContext,
+        tracker: &mut RequestTracker,
+    ) {
+        let mut relays = compute_routes(
             &node.catalog,
             node.config.node,
             &self.reachability,
             &self.ineligible,
         );
+        if node.config.injected_bugs.no_relays.is_on() {
+            relays.clear();
+        }
         let nodes = &node.catalog.nodes;
         self.unknown_node_relays
             .retain(|other, _| !nodes.contains_key(other));
-        if *self.relays != routes && !node.config.injected_bugs.no_relays.is_on() {
-            self.relays = Arc::new(routes);
-            tracker.out.relay_routes = Some(Arc::clone(&self.relays));
+        let silent = self.reachability.silent_nodes(node.now);
+        let down = silent.filter(|other| !relays.contains_key(other)).collect();
+        let routes = PeerRoutes { relays, down };
+        if *node.routes != routes {
+            node.routes = Arc::new(routes);
+            tracker.out.peer_routes = Some(Arc::clone(&node.routes));
         }
     }
 
     /// Returns the relay for messages to `to`, or `None` if they are sent directly.
     fn relay_for(&self, node: &NodeContext, to: NodeId) -> Option<NodeId> {
-        let route = self.relays.get(&to);
+        let route = node.routes.relays.get(&to);
         let is_unknown = || !node.catalog.nodes.contains_key(&to);
         let return_route = || self.unknown_node_relays.get(&to).filter(|_| is_unknown());
         route.or_else(return_route).copied()
@@ -140,7 +150,7 @@ impl Membership {
     /// Redirects all outgoing messages for unreachable nodes to their relays. Must be called before
     /// every point at which the code that runs the core may collect the outgoing messages.
     pub(crate) fn relay_outgoing(&self, node: &NodeContext, tracker: &mut RequestTracker) {
-        if self.relays.is_empty() && self.unknown_node_relays.is_empty() {
+        if node.routes.relays.is_empty() && self.unknown_node_relays.is_empty() {
             return;
         }
         let messages = std::mem::take(&mut tracker.out.messages).into_iter();

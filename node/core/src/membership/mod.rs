@@ -46,6 +46,7 @@ use std::sync::Arc;
 use crate::api::message_relay::RelayRoutes;
 use crate::api::node_condition::UnhealthyNodes;
 use crate::api::store_validity::StoreValidity;
+use crate::control::AbsentNodes;
 use crate::ids::{KeyspaceId, ReplicaId};
 use crate::membership::bootstrap::StoreBootstrap;
 use crate::membership::last_contact::ContactTracker;
@@ -68,7 +69,6 @@ pub(crate) struct Membership {
     /// The reachability of other nodes. Tracked only on core 0.
     reachability: Reachability,
     contacts: ContactTracker,
-    pub(crate) relays: Arc<RelayRoutes>,
     /// Relay routes to nodes that are not in this node's catalog yet: for each, the node that
     /// relayed its last message.
     unknown_node_relays: RelayRoutes,
@@ -88,8 +88,8 @@ pub(crate) struct Membership {
     retire_progress: zone_retirement::ZoneRetirementProgress,
     /// The time at which the store was found to be an outdated copy, if it is one.
     rollback_detected_at: Option<Now>,
-    /// The last catalog revision for which rebalancing found no replica or mirror to move.
-    balanced_revision: Option<u64>,
+    /// The last catalog revision and absent nodes for which rebalancing found nothing to move.
+    balanced_for: Option<(u64, AbsentNodes)>,
 }
 
 impl Membership {

@@ -116,6 +116,20 @@ impl Reachability {
         unreachable.copied()
     }
 
+    /// Returns the unreachable nodes that show no sign of recovery. Unlike `unreachable_nodes`, it
+    /// omits a node from its first response on, and a node that has had no time to respond yet.
+    pub(super) fn silent_nodes(&self, now: Now) -> impl Iterator<Item = NodeId> {
+        let is_silent = move |(node, link): &(&NodeId, &LinkState)| {
+            let has_missed_checks = match link {
+                LinkState::Unknown => self.unreachable_ms(**node, now) > CHECK_INTERVAL_MS,
+                LinkState::Down { responded } => *responded == 0,
+                LinkState::Up { .. } => false,
+            };
+            has_missed_checks && !self.responded.contains(node)
+        };
+        self.links.iter().filter(is_silent).map(|(node, _)| *node)
+    }
+
     /// Returns whether `node` is reachable from this node.
     pub(super) fn is_reachable(&self, node: NodeId) -> bool {
         matches!(self.links.get(&node), Some(LinkState::Up { .. }))
@@ -205,6 +219,24 @@ mod tests {
             .map(|(has_responded, second)| check(second, *has_responded))
             .collect();
         assert_eq!(durations, [0, 1_000, 0, 0, 0, 1_000]);
+    }
+
+    #[test]
+    fn node_is_silent_after_two_missed_checks_and_until_its_next_response() {
+        let mut reachability = Reachability::default();
+        let at = |second: u64| Now {
+            mono_ns: second * CHECK_INTERVAL_MS * MS,
+            wall_ms: 0,
+        };
+        let mut silent = Vec::new();
+        for second in 1..=3 {
+            reachability.check_if_due(at(second), &[OTHER]);
+            silent.push(reachability.silent_nodes(at(second)).count());
+        }
+        assert_eq!(silent, [0, 0, 1]);
+        reachability.record_response(OTHER);
+        assert_eq!(reachability.silent_nodes(at(3)).count(), 0);
+        assert!(!reachability.is_reachable(OTHER));
     }
 
     #[test]

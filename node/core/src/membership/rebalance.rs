@@ -7,12 +7,13 @@
 
 use rand::Rng;
 
+use crate::api::node_condition::NodeCondition;
 use crate::api::node_requests::NodeRequest;
 use crate::api::request::{Request, Response};
 use crate::catalog::{Catalog, GroupReport};
 use crate::consensus::conf_change::TargetMembers;
 use crate::consensus::{Group, Proposer};
-use crate::control::{ControlOp, next_mirrors, next_moves, spread_control_voters};
+use crate::control::{AbsentNodes, ControlOp, next_mirrors, next_moves, spread_control_voters};
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, ReplicaId};
@@ -130,13 +131,21 @@ impl Membership {
 
     /// Returns the catalog commands that should now start moving replicas and mirrors to other
     /// nodes, to rebalance the cluster. Called on the control group's leader.
-    pub(crate) fn plan_moves(&mut self, catalog: &Catalog) -> Vec<ControlOp> {
-        // Planning visits every shard, and the same catalog always gives the same plan, so an empty
+    pub(crate) fn plan_moves(&mut self, node: &NodeContext) -> Vec<ControlOp> {
+        let catalog = &node.catalog;
+        let conditions = self.ineligible.iter();
+        let stopping = conditions.filter(|(_, condition)| **condition == NodeCondition::Stopping);
+        let absent = AbsentNodes {
+            stopping: stopping.map(|(stopping, _)| *stopping).collect(),
+            down: node.routes.down.clone(),
+        };
+        let inputs = (catalog.revision, absent);
+        // Planning visits every shard, and the same inputs always give the same plan, so an empty
         // result is cached.
-        if self.balanced_revision == Some(catalog.revision) {
+        if self.balanced_for.as_ref() == Some(&inputs) {
             return Vec::new();
         }
-        let group_moves = next_moves(catalog).into_iter();
+        let group_moves = next_moves(catalog, &inputs.1).into_iter();
         let group_moves = group_moves.map(|plan| ControlOp::MoveGroup {
             group: plan.group,
             expected: plan.expected,
@@ -147,7 +156,7 @@ impl Membership {
             .chain(mirror_moves.map(ControlOp::MoveMirror))
             .collect();
         if moves.is_empty() {
-            self.balanced_revision = Some(catalog.revision);
+            self.balanced_for = Some(inputs);
         }
         moves
     }

@@ -170,16 +170,16 @@ impl Membership {
         Some(action(bootstrap, &mut ctx))
     }
 
-    /// Sends heartbeats (hellos) if they are due, and updates the relay routes after each
+    /// Sends heartbeats (hellos) if they are due, and updates the peer routes after each
     /// reachability check.
-    pub(crate) fn tick_bootstrap(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
+    pub(crate) fn tick_bootstrap(&mut self, node: &mut NodeContext, tracker: &mut RequestTracker) {
         let has_checked = self.with_bootstrap(node, &mut *tracker, |bootstrap, ctx| {
             bootstrap.tick(node.now, ctx)
         });
         if has_checked == Some(true) {
             let nodes = &node.catalog.nodes;
             self.contacts.retain(|other| nodes.contains_key(other));
-            self.update_relay_routes(node, tracker);
+            self.update_peer_routes(node, tracker);
         }
     }
 

@@ -3,7 +3,7 @@
 //!
 //! A zone counts as serving a cut as soon as its coordinator does, but its other nodes switch only
 //! when they next poll the coordinator. After the response, the client may read from any of those
-//! nodes, so the home zone polls each of them first.
+//! nodes, so the home zone polls each of them first. It does not wait for nodes that are down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,7 +73,8 @@ impl Mirrors {
         };
         let mut behind = nodes_in_zones(&node.catalog, zones);
         behind.retain(|other| {
-            !cuts.node_progress.serves(*other, cut_ms)
+            !node.is_down(*other)
+                && !cuts.node_progress.serves(*other, cut_ms)
                 && cuts.node_progress.in_flight.insert(*other)
         });
         let call = |target: NodeId| {

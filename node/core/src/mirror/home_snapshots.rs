@@ -317,15 +317,18 @@ impl Mirrors {
         keyspace: KeyspaceId,
         zones: &[ZoneId],
     ) {
-        let nodes = nodes_in_zones(&node.catalog, zones);
+        let mut nodes = nodes_in_zones(&node.catalog, zones);
+        nodes.retain(|other| !node.is_down(*other));
         let Some(cuts) = self.cuts.get_mut(&keyspace) else {
             return;
         };
+        let waiting = std::mem::take(&mut cuts.waiters).into_iter();
         let is_done = |waiting: &CutWaiter| {
             let cut_ms = waiting.cut_ms;
-            cut_ms.is_some_and(|cut_ms| cuts.node_progress.all_serve(&nodes, cut_ms))
+            cut_ms.is_some_and(|cut_ms| {
+                cuts.is_served_by_all(zones, cut_ms) && cuts.node_progress.all_serve(&nodes, cut_ms)
+            })
         };
-        let waiting = std::mem::take(&mut cuts.waiters).into_iter();
         let (done, mut pending): (Vec<CutWaiter>, Vec<CutWaiter>) = waiting.partition(is_done);
         pending.retain(|waiting| tracker.waiters.get(waiting.ticket).is_some());
         cuts.waiters = pending;

@@ -31,6 +31,11 @@
 //! * a delta contains every key whose record changed after the log index of its base generation,
 //!   and the home zone keeps a tombstone until every mirror has passed it (rule 24).
 //!
+//! In a zone with several nodes, each shard has two replicas, a *primary* and a *standby*, which are
+//! each other's *partners*. Normally the primary fetches a cut from the home zone, and the standby
+//! copies it from the primary. Either serves reads, and the standby of the first shard coordinates
+//! while its primary is down.
+//!
 //! A mirror has no log, originates no writes and makes no decisions about data. The home zone keeps
 //! its cuts in memory only, so they are lost with the leader, and the next leader takes a new cut.
 //! `control::promote` decides when a mirror becomes the home zone. This module only freezes the
@@ -39,20 +44,24 @@
 //! Start with `docs/internals/snapshot-mirroring.md`. The submodules are:
 //! * in the home zone: `home_snapshots` (takes cuts), `cut_propagation` (checks which nodes serve a
 //!   cut) and `page_server` (serves the pages of a shard);
-//! * in a mirror zone: `coordinator`, `shard` (receives and stores one shard), `relocation` (moves
+//! * in a mirror zone: `coordinator`, `replica_progress` (the coordinator's record of the replicas),
+//!   `pointer_sync` (distributes the pointer), `freshness`, `shard` (receives and stores one shard), `relocation` (moves
 //!   a mirror to other nodes), `predecessor_reuse` (reuses a predecessor keyspace's data), `reads`,
 //!   `promotion_freeze` and `successor_seeding`.
 
 mod codec;
 mod coordinator;
 mod cut_propagation;
+mod freshness;
 mod home_snapshots;
 mod page_server;
 mod periodic_work;
+mod pointer_sync;
 mod predecessor_reuse;
 mod promotion_freeze;
 mod reads;
 mod relocation;
+mod replica_progress;
 mod serve_read;
 mod shard;
 mod successor_seeding;
@@ -61,7 +70,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::MirrorCoordinator;
 use home_snapshots::KeyspaceCuts;
-use shard::MirrorShard;
+use replica_progress::ReplicaRole;
+use shard::{MirrorShard, PageSource};
 use successor_seeding::SeedSession;
 
 use crate::api::request::Response;
@@ -74,6 +84,7 @@ use crate::replica::alter_report::LastAlterReport;
 use crate::replica::groups::Groups;
 use crate::store::keys::{MirrorPointerKey, ShardPrefix, mirror_ranges, successor};
 use crate::store::write_workspace::WriteWorkspace;
+use crate::time::Now;
 use crate::tracker::wait_reason::MirrorCall;
 use crate::tracker::{InternalCall, RequestTracker};
 
@@ -97,7 +108,8 @@ pub(crate) struct Mirrors {
     /// In a mirror zone: for each mirror that is being promoted to home zone, when it last reported
     /// to the control group which snapshot it has stopped at.
     freeze_reports: BTreeMap<KeyspaceId, LastAlterReport>,
-    loaded: bool,
+    /// When the stored state was loaded, which happens at the first tick that has a catalog.
+    loaded_at: Option<Now>,
 }
 
 /// A mirror's progress report (on its promotion or relocation) that is due to be sent to the
@@ -112,7 +124,8 @@ impl Mirrors {
     /// Loads from the store the state of the mirrored shards, and the pointer records that name the
     /// snapshot that each mirror serves. Only the first call has an effect.
     fn load(&mut self, node: &NodeContext, tracker: &mut RequestTracker) {
-        if !std::mem::replace(&mut self.loaded, true) {
+        if self.loaded_at.is_none() {
+            self.loaded_at = Some(node.now);
             let loaded = self
                 .load_shards(node)
                 .and_then(|()| self.load_pointers(node));
@@ -201,10 +214,22 @@ impl Mirrors {
             }
             MirrorCall::Cut { sent_ns } => self.on_cut_offer(node, keyspace, sent_ns, result),
             MirrorCall::ShardProgress { shard } => {
-                self.on_shard_report(node, keyspace, shard, result);
+                self.on_shard_report(node, keyspace, shard, ReplicaRole::Primary, result);
+            }
+            MirrorCall::StandbyProgress { shard } => {
+                self.on_shard_report(node, keyspace, shard, ReplicaRole::Standby, result);
             }
             MirrorCall::Page { shard, view } => {
-                self.on_page_response(node, (keyspace, shard), view, result);
+                self.on_page_response(node, (keyspace, shard), view, PageSource::Home, result);
+            }
+            MirrorCall::PartnerPage { shard, view } => {
+                self.on_page_response(node, (keyspace, shard), view, PageSource::Partner, result);
+            }
+            MirrorCall::PeerPointer {
+                node: peer,
+                sent_ns,
+            } => {
+                self.on_peer_pointer(node, keyspace, peer, sent_ns, result);
             }
             MirrorCall::Pointer { sent_ns } => {
                 self.on_pointer_response(node, keyspace, sent_ns, result);

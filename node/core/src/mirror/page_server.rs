@@ -30,9 +30,11 @@ use crate::transactions::views::PinnedView;
 
 impl Core {
     /// Serves a mirror's request for the next page of a shard's records in a snapshot (cut).
+    /// `confirmed` is the log position that every replica of the shard in the mirror zone has.
     pub(crate) fn serve_mirror_fetch(
         &mut self,
         fetch: MirrorFetch,
+        confirmed: Option<(Incarnation, u64)>,
     ) -> Result<InternalResponse, Error> {
         let group = self.node.serving_group(fetch.keyspace, fetch.shard);
         let replica = group.and_then(|group| self.groups.get_mut(&group));
@@ -45,6 +47,7 @@ impl Core {
             &self.node,
             pinned_view,
             fetch,
+            confirmed,
         )
     }
 }
@@ -57,6 +60,7 @@ fn build_mirror_page(
     node: &NodeContext,
     pinned_view: &mut PinnedView,
     fetch: MirrorFetch,
+    confirmed: Option<(Incarnation, u64)>,
 ) -> Result<InternalResponse, Error> {
     let MirrorFetch {
         keyspace,
@@ -72,11 +76,12 @@ fn build_mirror_page(
     let (index, pinned) = pinned_view
         .state_for_cut(node.now, proposer.id())
         .ok_or(Error::ViewLost)?;
-    let is_usable =
-        |(incarnation, base): &(Incarnation, u64)| *incarnation == source && *base <= index;
-    let base = since.filter(|base| is_usable(base) && !mirrored.is_past(zone, base.0, base.1));
-    if let Some((incarnation, base)) = base {
-        mirrored.record(zone, incarnation, base);
+    let is_usable = |(incarnation, base): &(Incarnation, u64)| {
+        *incarnation == source && *base <= index && !mirrored.is_past(zone, source, *base)
+    };
+    let base = since.filter(is_usable);
+    if let Some((incarnation, position)) = confirmed.filter(is_usable) {
+        mirrored.record(zone, incarnation, position);
     }
     let Some(pinned) = pinned else {
         return Ok(InternalResponse::MirrorWait);

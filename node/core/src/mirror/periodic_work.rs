@@ -68,6 +68,8 @@ impl Core {
                 .poll_upstream(&self.node, keyspace, joined_late);
             self.send_all_internal(Vec::from_iter(upstream_call));
             if self.node.is_mirror_coordinator(keyspace) {
+                let peer_calls = self.mirrors.poll_peer_pointers(&self.node, keyspace);
+                self.send_all_internal(peer_calls);
                 let shard_calls = self.mirrors.poll_shards(&self.node, keyspace);
                 self.send_all_internal(shard_calls);
                 let (target_calls, due_report) =

@@ -3,8 +3,9 @@
 //!
 //! Invariant: the pointer (the record that names the served snapshot) does not move after the
 //! zone's coordinator has sent that report. The report is sent only while no pointer write is
-//! pending, and only by a core whose catalog contains the promotion. A catalog is durable before a
-//! core acts on it.
+//! pending, and only by a core whose catalog contains the promotion. The same must hold for the
+//! zone's other live nodes, because one of them may have coordinated too. A catalog is durable before
+//! a core acts on it.
 
 use meridian_causal::ZoneId;
 
@@ -12,7 +13,6 @@ use super::{DueControlReport, MirrorCoordinator, Mirrors};
 use crate::catalog::{Catalog, GroupReport, PromotionPoint};
 use crate::ids::{GroupId, KeyspaceId};
 use crate::node_context::NodeContext;
-use crate::time::Now;
 
 /// Returns whether the mirror of `keyspace` in `zone` is being promoted to home zone, and therefore
 /// accepts no more snapshots (cuts).
@@ -36,7 +36,7 @@ impl Mirrors {
         let coordinated = coordinated.filter(|(keyspace, _)| node.is_mirror_coordinator(*keyspace));
         coordinated
             .map(|(keyspace, group)| {
-                let report = self.freeze_and_report(node.now, keyspace)?;
+                let report = self.freeze_and_report(node, keyspace)?;
                 let last_report = self.freeze_reports.entry(keyspace).or_default();
                 let is_due = last_report.try_record(&report, node.now);
                 is_due.then_some(((group, report), last_report.attempts))
@@ -65,13 +65,16 @@ impl NodeContext {
 
 impl Mirrors {
     /// Stops the mirror of `keyspace` from receiving snapshots. Returns a report of the snapshot
-    /// that it serves, or `None` while a switch to another one is being written.
-    fn freeze_and_report(&mut self, now: Now, keyspace: KeyspaceId) -> Option<GroupReport> {
-        let Some(coordinator) = self.coordinators.get_mut(&keyspace) else {
-            return Some(GroupReport::MirrorEmpty);
-        };
+    /// that it serves, or `None` while this or another node may still switch to another one.
+    fn freeze_and_report(
+        &mut self,
+        node: &NodeContext,
+        keyspace: KeyspaceId,
+    ) -> Option<GroupReport> {
+        let coordinator = self.coordinators.entry(keyspace).or_default();
         let abandoned_keys = coordinator.freeze();
-        coordinator.freeze_report(now.wall_ms, abandoned_keys)
+        let report = coordinator.freeze_report(node.now.wall_ms, abandoned_keys);
+        report.filter(|_| coordinator.are_peers_idle(node, keyspace))
     }
 }
 
@@ -82,12 +85,7 @@ impl MirrorCoordinator {
         let current = self.current_generation_and_view().0;
         let order = self.order.take();
         if let Some(order) = order.filter(|order| order.generation != current) {
-            let view = order.cut.view;
-            let reports = self.reports.values();
-            let arrived = reports.filter(|report| {
-                report.durable.1 == view || report.receiving.is_some_and(|(_, id)| id == view)
-            });
-            self.abandoned_keys = arrived.map(|report| report.received.1).sum();
+            self.abandoned_keys = self.replicas.received(order.cut.view).1;
         }
         self.abandoned_keys
     }

@@ -19,9 +19,9 @@ use crate::api::request::{
     Query, Read as ReadRequest, ReadLevel, ReadResult, Request, Response, ScanFilter,
 };
 use crate::api::request_origin::{RequestOrigin, Requester};
-use crate::catalog::mirror_placement::{mirror_node, mirror_zones};
+use crate::catalog::mirror_placement::{mirror_replicas, mirror_zones};
 use crate::error::Error;
-use crate::ids::{KeyspaceId, ShardId};
+use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::node_context::NodeContext;
 use crate::store::keys::mirror::decode_shard_prefix;
 use crate::store::keys::{MirrorVersionKey, RecordKind, VersionKey};
@@ -160,6 +160,7 @@ pub(crate) const fn is_supported_by_mirror(query: &Query) -> bool {
         | Query::Leases { .. }
         | Query::BackupDelta(_)
         | Query::Invalidation(_)
+        | Query::Changes(_)
         | Query::RecoveredWrites { .. } => false,
     }
 }
@@ -244,7 +245,7 @@ impl Mirrors {
         None
     }
 
-    /// Serves a read locally, or forwards it to the node that mirrors the shard.
+    /// Serves a read locally, or forwards it to the nodes that mirror the shard.
     ///
     /// This is the only place where the request looks up which generation (stored snapshot) the
     /// zone serves. A request that already names a generation skips the lookup.
@@ -259,8 +260,10 @@ impl Mirrors {
         let generation = if let ReadLevel::Mirror { generation } = read.level {
             generation
         } else {
-            let pointer = node.load_mirror_pointer(read.keyspace)?;
-            check_staleness(read.level, self.age_ms(node, read.keyspace))?;
+            let pointer = self.pointer_for_read(node, read.keyspace)?;
+            let cut_ms = pointer.as_ref().map(|pointer| pointer.cut.time_ms);
+            let age_ms = cut_ms.and_then(|cut_ms| self.age_ms(node, read.keyspace, cut_ms));
+            check_staleness(read.level, age_ms)?;
             pointer.map_or(0, |pointer| pointer.generation)
         };
         if generation == 0 {
@@ -269,12 +272,19 @@ impl Mirrors {
                 node: None,
             });
         }
-        let shard_node = mirror_node(&node.catalog, (read.keyspace, shard), node.zone());
-        if shard_node == Some(node.config.node) {
+        let (place, own) = ((read.keyspace, shard), node.config.node);
+        let local = self.shards.get(&place);
+        let is_stored_here = local.is_some_and(|local| local.generation(generation).is_some());
+        if is_stored_here || !matches!(routed.origin, RequestOrigin::Driver(_)) {
+            return self.serve_local_read(node, tracker, routed.origin, shard, generation, read);
+        }
+        let replicas = mirror_replicas(&node.catalog, place, node.zone());
+        let others: Vec<NodeId> = replicas.filter(|other| *other != own).collect();
+        if others.is_empty() {
             return self.serve_local_read(node, tracker, routed.origin, shard, generation, read);
         }
         read.level = ReadLevel::Mirror { generation };
-        tracker.forward_to(node, routed, shard_node, Request::Read(read));
+        tracker.forward_to_any(node, routed, others, read);
         Ok(())
     }
 
@@ -304,7 +314,7 @@ impl Mirrors {
             });
         };
         let wall_age_ms = node.now.wall_ms.saturating_sub(stored.cut_ms);
-        let age_ms = self.age_ms(node, read.keyspace);
+        let age_ms = self.age_ms(node, read.keyspace, stored.cut_ms);
         let stamp = MirrorReadInfo {
             generation,
             view: stored.view,
@@ -336,7 +346,7 @@ impl Mirrors {
         if !node.has_mirror_of(keyspace) {
             return Ok(None);
         }
-        let pointer = node.load_mirror_pointer(keyspace)?;
+        let pointer = self.pointer_for_read(node, keyspace)?;
         let pointer = pointer.ok_or(Error::Stale {
             behind_ms: None,
             node: None,
@@ -346,7 +356,9 @@ impl Mirrors {
             generation: pointer.generation,
             view: pointer.cut.view,
             cut_ms: pointer.cut.time_ms,
-            age_ms: self.age_ms(node, keyspace).unwrap_or(wall_age_ms),
+            age_ms: self
+                .age_ms(node, keyspace, pointer.cut.time_ms)
+                .unwrap_or(wall_age_ms),
         }))
     }
 }

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::replica_progress::{ReplicaProgress, ReplicaRole};
 use super::{DueControlReport, MirrorCoordinator, Mirrors};
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::mirror::{MirrorReceiveOrder, ShardMirrorReport};
@@ -23,7 +24,7 @@ use crate::catalog::mirror_placement::{MirrorMove, MirrorPlacement};
 use crate::catalog::{GroupReport, Keyspace, MirrorMoveStep};
 use crate::config::BugSwitch;
 use crate::error::Error;
-use crate::ids::{KeyspaceId, ShardId};
+use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::node_context::NodeContext;
 use crate::replica::alter_report::LastAlterReport;
 use crate::time::Now;
@@ -78,17 +79,31 @@ impl MirrorRelocation {
             .unwrap_or(0)
     }
 
-    fn is_caught_up(&self, mirror: &MirrorPlacement, current: (u64, u64)) -> bool {
-        let has = |shard| {
-            self.reports
-                .get(&shard)
-                .is_some_and(|report| report.durable == current)
+    /// Returns whether the node of every primary after the move has the generation `current`. That
+    /// includes the shards that do not move, because the move may replace their standbys.
+    fn is_caught_up(
+        &self,
+        mirror: &MirrorPlacement,
+        replicas: &ReplicaProgress,
+        current: (u64, u64),
+    ) -> bool {
+        let has = |(shard, (node, target)): (ShardId, (&NodeId, &NodeId))| {
+            let report = if node == target {
+                replicas.live_report(shard, ReplicaRole::Primary)
+            } else {
+                self.reports.get(&shard)
+            };
+            // A primary that stays may already have a later cut, which the zone then abandoned.
+            report.is_some_and(|report| {
+                report.durable == current || (node == target && report.durable.0 > current.0)
+            })
         };
+        let nodes = mirror.nodes.iter().zip(mirror.target_nodes());
         let new_coordinator = mirror
             .moving_shards()
             .next()
             .filter(|(shard, _)| shard.0 == 0);
-        mirror.moving_shards().all(|(shard, _)| has(shard))
+        (0..).map(ShardId).zip(nodes).all(has)
             && (new_coordinator.is_none() || self.target_generation == current.0)
     }
 }
@@ -100,7 +115,9 @@ impl MirrorCoordinator {
         let current = self.current_generation_and_view();
         let relocation = &self.relocation;
         let is_done = |order: &mut MirrorReceiveOrder| {
-            (order.generation, order.cut.view) == current && !relocation.is_missing(current)
+            // The pointer passes an order if another node has coordinated at the same time.
+            let is_served = order.generation == current.0;
+            order.generation < current.0 || (is_served && !relocation.is_missing(current))
         };
         if self.order.take_if(is_done).is_some() {
             self.poll_now();
@@ -123,9 +140,11 @@ impl MirrorCoordinator {
             return None;
         }
         let caught_up = injected_bug.is_on()
-            || self
-                .relocation
-                .is_caught_up(mirror, self.current_generation_and_view());
+            || self.relocation.is_caught_up(
+                mirror,
+                &self.replicas,
+                self.current_generation_and_view(),
+            );
         if !next.is_sealed {
             return caught_up.then_some(MirrorMoveStep::Filled);
         }
@@ -166,13 +185,12 @@ impl Mirrors {
                 ..MirrorRelocation::default()
             };
         }
-        coordinator.drop_ambiguous_order();
         let found = node.catalog.keyspaces.get(&keyspace);
         let at_rest = found.is_some_and(Keyspace::is_stable);
         let injected_bug = node.config.injected_bugs.mirror_moves_empty;
         let step = coordinator.relocation_step(node.now, mirror, next, injected_bug);
         let calls = coordinator.poll_target_nodes(node.now, keyspace, mirror);
-        let step = step.filter(|_| at_rest);
+        let step = step.filter(|_| at_rest && coordinator.are_peers_idle(node, keyspace));
         let report = step.and_then(|step| coordinator.report_step(node, keyspace, step));
         (calls, report)
     }

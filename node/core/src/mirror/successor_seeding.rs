@@ -172,7 +172,7 @@ impl Mirrors {
     }
 
     /// Returns the node to forward an anti-entropy request to, if this node lacks the required
-    /// snapshot and the shard's mirror is moving to that node.
+    /// snapshot: the shard's other replica, or else the node to which the shard is moving.
     fn seed_forward_target(
         &self,
         node: &NodeContext,
@@ -180,11 +180,14 @@ impl Mirrors {
         to: ReplicationEndpoint,
     ) -> Option<NodeId> {
         let mirror = node.catalog.members.mirrors.get(&(to.keyspace, to.zone))?;
-        let (_, next) = mirror
+        let target = mirror
             .moving_shards()
-            .find(|(moving, _)| *moving == shard)?;
+            .filter(|(moving, _)| *moving == shard);
+        let partner = node.mirror_partner((to.keyspace, shard));
+        let mut others = partner.into_iter().chain(target.map(|(_, next)| next));
+        let next = others.find(|other| *other != node.config.node && !node.is_down(*other))?;
         let stored = node.ok_or_report(self.seed_generation(node, (to.keyspace, shard)))?;
-        (stored.is_none() && next != node.config.node).then_some(next)
+        stored.is_none().then_some(next)
     }
 
     fn new_seed_session(

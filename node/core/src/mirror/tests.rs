@@ -13,6 +13,7 @@ use proptest::prelude::*;
 use super::coordinator::MirrorCoordinator;
 use super::page_server::changed_records;
 use super::reads::MirrorGenerationReader;
+use super::replica_progress::ReplicaRole;
 use super::shard::{MirrorShard, ReceivedPage};
 use super::*;
 use crate::api::mirror::Cut;
@@ -320,7 +321,9 @@ fn durable_report(generation: u64, view: u64) -> ShardMirrorReport {
 fn coordinator_with_order(reports: [ShardMirrorReport; 2]) -> MirrorCoordinator {
     let mut coordinator = MirrorCoordinator::default();
     for (shard, report) in (0..).map(ShardId).zip(reports) {
-        coordinator.record_report(shard, report);
+        coordinator
+            .replicas
+            .record(shard, ReplicaRole::Primary, Some(report));
     }
     coordinator.consider_cut(
         Cut {
@@ -338,18 +341,24 @@ fn coordinator_with_order(reports: [ShardMirrorReport; 2]) -> MirrorCoordinator 
 fn pointer_advances_only_when_every_shard_is_durable() {
     let mut coordinator = coordinator_with_order([durable_report(0, 0), durable_report(0, 0)]);
     assert!(coordinator.next_pointer(2, BugSwitch::OFF).is_none());
-    coordinator.record_report(ShardId(0), durable_report(1, 7));
+    coordinator
+        .replicas
+        .record(ShardId(0), ReplicaRole::Primary, Some(durable_report(1, 7)));
     assert!(coordinator.next_pointer(2, BugSwitch::OFF).is_none());
     assert!(
         coordinator.next_pointer(2, BugSwitch::ON).is_some(),
         "the planted bug"
     );
-    coordinator.record_report(ShardId(1), durable_report(1, 6));
+    coordinator
+        .replicas
+        .record(ShardId(1), ReplicaRole::Primary, Some(durable_report(1, 6)));
     assert!(
         coordinator.next_pointer(2, BugSwitch::OFF).is_none(),
         "of another cut"
     );
-    coordinator.record_report(ShardId(1), durable_report(1, 7));
+    coordinator
+        .replicas
+        .record(ShardId(1), ReplicaRole::Primary, Some(durable_report(1, 7)));
     assert_eq!(
         coordinator
             .next_pointer(2, BugSwitch::OFF)
@@ -403,7 +412,9 @@ fn partly_received_cut_keeps_its_number_and_new_cut_gets_an_unused_one() {
 #[test]
 fn no_cut_is_accepted_until_every_shard_has_reported() {
     let mut coordinator = MirrorCoordinator::default();
-    coordinator.record_report(ShardId(0), durable_report(0, 0));
+    coordinator
+        .replicas
+        .record(ShardId(0), ReplicaRole::Primary, Some(durable_report(0, 0)));
     let cut = Cut {
         view: 7,
         time_ms: 7,

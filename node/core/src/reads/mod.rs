@@ -113,6 +113,7 @@ pub(crate) fn serve_at(
             key_count::count_shard(read, place(*shard), kind, expired_by_ms).map(ReadResult::Count)
         }
         Query::BackupDelta(request) => backup_delta::read_page(read, place(request.shard), request),
+        Query::Changes(query) => watch::serve_query(read, query).map(ReadResult::Changes),
         Query::Invalidation(request) => {
             invalidation::changed_keys(read, place(request.shard), request)
                 .map(ReadResult::Invalidation)

@@ -16,14 +16,13 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
 use meridian_causal::{Content, Incarnation, SiblingDedup, Subkey, parent_key};
 use meridian_storage::Read;
 
-pub use super::watch_event::WatchedChange;
 use super::watch_event::to_key_changes;
 pub use crate::api::cache_invalidation::ChangePosition;
-use crate::api::redis_script_keys::is_script_key;
+use crate::api::watch::{ChangesQuery, ChangesRequest};
+pub use crate::api::watch::{WatchPageLimits, WatchResult, WatchSelection, WatchedChange};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::consensus::log::GroupLog;
 use crate::error::Error;
@@ -34,54 +33,6 @@ use crate::shard::records::versions;
 use crate::shard::replication::outbox;
 use crate::store::keys::{LocalChangeKey, OutboxKey, ShardMetaKey, ShardPrefix, corruption_error};
 use crate::store::meta::ShardMeta;
-
-/// The keys that a watcher subscribes to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WatchSelection {
-    /// A single key.
-    Key(Bytes),
-    /// All keys with this prefix. An empty prefix selects every key.
-    Prefix(Bytes),
-}
-
-/// Limits on the work done for one page of changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WatchPageLimits {
-    /// Maximum number of changes to examine.
-    pub changes: u64,
-    /// Maximum size of the records to examine per incarnation (writer to the shard). The first
-    /// record is always included.
-    pub bytes: usize,
-}
-
-/// The result of reading a replica's changes after a position.
-#[derive(Clone, Debug, PartialEq)]
-pub enum WatchResult {
-    /// The next page of changes.
-    Page {
-        /// The changes to selected keys, in order.
-        changes: Vec<WatchedChange>,
-        /// The position from which to read the next page.
-        through: ChangePosition,
-        /// Whether more changes follow `through`.
-        more: bool,
-    },
-    /// Some changes after the requested position are no longer retained. Contains the oldest
-    /// position from which a watcher can continue.
-    Compacted(ChangePosition),
-    /// This node has no complete replica of the group.
-    NoReplica,
-}
-
-impl WatchSelection {
-    /// Returns whether `key` is watched.
-    pub fn covers(&self, key: &[u8]) -> bool {
-        match self {
-            Self::Key(watched) => watched == key,
-            Self::Prefix(prefix) => key.starts_with(prefix) && !is_script_key(key),
-        }
-    }
-}
 
 fn low_bits(incarnation: Incarnation) -> u32 {
     let [.., a, b, c, d] = incarnation.raw().to_be_bytes();
@@ -107,6 +58,28 @@ pub(super) fn head_position(meta: &ShardMeta) -> ChangePosition {
     ChangePosition {
         incarnation: low_bits(meta.incarnation),
         change: meta.changes,
+    }
+}
+
+/// Executes a watch's query against a snapshot of the store. A position is returned as an empty
+/// page that ends there.
+pub fn serve_query(read: &dyn Read, query: &ChangesQuery) -> Result<WatchResult, Error> {
+    match &query.request {
+        ChangesRequest::Page {
+            after,
+            selection,
+            limits,
+        } => read_page(read, query.group, *after, selection, *limits),
+        ChangesRequest::Position | ChangesRequest::NextPosition(_) => {
+            let position = current_position(read, query.group)?;
+            Ok(
+                position.map_or(WatchResult::NoReplica, |through| WatchResult::Page {
+                    changes: Vec::new(),
+                    through,
+                    more: false,
+                }),
+            )
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The change event that a watcher receives. An event always describes a key, never a subkey (one
+//! Builds the events that a watcher receives. An event always describes a key, never a subkey (one
 //! of the separate records that store a map's fields).
 //!
 //! All changes to a map's subkeys within one page become a single event, which contains the
@@ -8,39 +8,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_causal::{Content, Dot, Hlc, Subkey, TransactionTag, parent_key};
+use meridian_causal::{Content, Subkey, parent_key};
 
+use crate::api::watch::WatchedChange;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::error::Error;
 use crate::shard::records::key_reader::LogicalKeyReader;
-
-/// One change to one key, as delivered to a watcher.
-#[derive(Clone, Debug, PartialEq)]
-pub struct WatchedChange {
-    /// The change's number in the shard's sequence of changes.
-    pub number: u64,
-    /// The key that changed.
-    pub key: Bytes,
-    /// The written content, which is a tombstone for a delete or an expiry.
-    pub content: Content,
-    /// The unique id (dot) of the write. It identifies the zone that accepted the write.
-    pub dot: Dot,
-    /// The hybrid logical clock timestamp of the write.
-    pub written_at: Hlc,
-    /// The wall-clock time at which the version expires, in milliseconds.
-    pub expires_at_ms: Option<u64>,
-    /// The transaction that made the write, if any.
-    pub transaction: Option<TransactionTag>,
-    /// Whether the version expired, as opposed to being deleted by a client.
-    pub expired: bool,
-}
-
-impl WatchedChange {
-    /// Returns the approximate size of the event in memory and on the wire.
-    pub fn size_bytes(&self) -> usize {
-        self.key.len() + self.content.size_bytes() + 64
-    }
-}
 
 /// Converts changes to keys and to map fields (subkeys) into changes to whole keys only.
 ///

@@ -5,6 +5,7 @@ use meridian_storage::Engine;
 use rand::rngs::StdRng;
 
 use crate::api::inputs_outputs::Outputs;
+use crate::api::message_relay::PeerRoutes;
 use crate::api::peer_message::{PeerMessage, ReplicationMessage};
 use crate::catalog::Catalog;
 use crate::config::CoreConfig;
@@ -20,6 +21,7 @@ pub(crate) struct ReplicationContext<'a> {
     pub(crate) stamped: OpIdClockReading,
     pub(crate) config: &'a CoreConfig,
     pub(crate) catalog: &'a Catalog,
+    pub(crate) routes: &'a PeerRoutes,
     pub(crate) engine: &'a dyn Engine,
     pub(crate) rng: &'a mut StdRng,
     /// The log index that every mirror of the shard has passed. Tombstones that were written later

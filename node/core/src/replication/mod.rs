@@ -27,7 +27,7 @@
 //!   another zone.
 //!
 //! `docs/internals/async-replication.md` describes the protocol. Start with `sender`, `receiver`
-//! and `send_batching`. `anti_entropy` repairs a shard by key ranges, which `early_expiry` and
+//! and `send_batching`. `anti_entropy` repairs a shard by key ranges, which `premature_ttl_repair` and
 //! `successor_seeding` also use. `disk_loss_rebuild` and `quarantine` handle lost and rolled-back disks, and
 //! `gc` removes data that no zone needs any longer.
 
@@ -35,9 +35,9 @@ mod anti_entropy;
 mod backup_restore;
 mod context;
 mod disk_loss_rebuild;
-mod early_expiry;
 mod gc;
 mod peer_vectors;
+mod premature_ttl_repair;
 mod quarantine;
 mod receiver;
 mod recent_writes_cache;
@@ -78,7 +78,7 @@ fn is_accepted_source(
     from: ReplicationEndpoint,
 ) -> bool {
     let catalog = context.catalog;
-    let is_mirror = seed_mirror(catalog, id).is_some_and(|(side, _)| side == from);
+    let is_mirror = seed_mirror(catalog, id) == Some(from);
     let is_retiring =
         catalog.is_retiring(from.zone) && !context.config.injected_bugs.accept_retired_zone.is_on();
     (is_mirror || find_peer(catalog, id, from).is_some()) && !is_retiring

@@ -28,7 +28,7 @@ use crate::catalog::mirror_placement::{mirror_node, mirror_zones};
 use crate::catalog::replication_peers::{find_peer, same_shard_groups, source_keyspace};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::Group;
-use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
+use crate::ids::{GroupId, ReplicationEndpoint};
 use crate::time::Now;
 
 /// How long a new group waits for its zone's mirror to offer a snapshot to copy. The group then
@@ -107,7 +107,7 @@ impl SeedingProgress {
     ) -> Option<ReplicationEndpoint> {
         let seed = seed_mirror(context.catalog, group.id)
             .filter(|_| self.is_awaiting_mirror(group, context));
-        let Some((side, _)) = seed else {
+        let Some(side) = seed else {
             return self.old_group_source(group, context);
         };
         let since = *self.waiting_since.get_or_insert(context.now);
@@ -166,7 +166,7 @@ impl SeedingProgress {
         snapshot: &VersionVector,
         catalog: &Catalog,
     ) -> bool {
-        let is_seed = seed_mirror(catalog, group.id).is_some_and(|(seed, _)| seed == side);
+        let is_seed = seed_mirror(catalog, group.id) == Some(side);
         let meta = group.shard().map(crate::shard::Shard::meta);
         let is_complete = is_seed
             && meta.is_some_and(|meta| {
@@ -180,17 +180,16 @@ impl SeedingProgress {
 }
 
 /// Returns the mirror in the same zone from which a new group of an altered keyspace copies its
-/// initial data, as its replication endpoint and its node.
-pub(super) fn seed_mirror(catalog: &Catalog, id: GroupId) -> Option<(ReplicationEndpoint, NodeId)> {
+/// initial data.
+pub(super) fn seed_mirror(catalog: &Catalog, id: GroupId) -> Option<ReplicationEndpoint> {
     let own = catalog.keyspaces.get(&id.keyspace)?;
     let predecessor = own.predecessor.filter(|_| !own.is_open())?;
     let is_mirrored = mirror_zones(catalog, predecessor).contains(&id.zone);
-    let node = mirror_node(catalog, (predecessor, id.shard), id.zone).filter(|_| is_mirrored)?;
-    let side = ReplicationEndpoint {
+    mirror_node(catalog, (predecessor, id.shard), id.zone).filter(|_| is_mirrored)?;
+    Some(ReplicationEndpoint {
         keyspace: predecessor,
         zone: id.zone,
-    };
-    Some((side, node))
+    })
 }
 
 /// Returns the groups that the new group `id` replaces while its keyspace is being altered.

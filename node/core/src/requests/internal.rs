@@ -7,7 +7,7 @@
 
 use meridian_causal::OpId;
 
-use crate::api::internal_requests::{InternalRequest, PrepareRequest};
+use crate::api::internal_requests::{InternalRequest, MirrorFetch, PrepareRequest};
 use crate::api::node_condition::needs_disk_space;
 use crate::api::request::{Request, Response};
 use crate::api::request_origin::{RequestOrigin, Requester};
@@ -152,7 +152,20 @@ impl Core {
             return Some(request);
         };
         let result = match *inner {
-            InternalRequest::MirrorFetch(fetch) => self.serve_mirror_fetch(fetch),
+            InternalRequest::MirrorFetch(
+                fetch @ MirrorFetch {
+                    since: confirmed, ..
+                },
+            )
+            | InternalRequest::MirrorReplicaFetch { fetch, confirmed } => {
+                self.serve_mirror_fetch(fetch, confirmed)
+            }
+            InternalRequest::MirrorPartnerFetch(fetch) => {
+                self.mirrors.serve_partner_fetch(&self.node, fetch)
+            }
+            InternalRequest::MirrorPeerPointer { keyspace } => {
+                self.mirrors.peer_pointer_response(&self.node, keyspace)
+            }
             InternalRequest::MirrorReceive {
                 keyspace,
                 shard,
@@ -254,6 +267,9 @@ impl Core {
             }
             // `handle_internal_on_node` serves these before a group is looked up.
             InternalRequest::MirrorFetch(_)
+            | InternalRequest::MirrorReplicaFetch { .. }
+            | InternalRequest::MirrorPartnerFetch(_)
+            | InternalRequest::MirrorPeerPointer { .. }
             | InternalRequest::MirrorReceive { .. }
             | InternalRequest::MirrorPointer { .. }
             | InternalRequest::ZoneKeyState { .. } => return,

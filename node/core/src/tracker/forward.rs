@@ -14,7 +14,7 @@
 //! leader.
 
 use crate::api::peer_message::PeerMessage;
-use crate::api::request::{ReadLevel, Request, Response};
+use crate::api::request::{Query, ReadLevel, Request, Response};
 use crate::api::request_origin::RequestOrigin;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, RequestId};
@@ -35,13 +35,14 @@ pub(crate) struct ForwardedRequest {
 }
 
 impl RequestTracker {
-    /// Forwards a request to the leader of its group. An eventual read of a multi-zone group goes
-    /// to the nearest replica instead.
+    /// Forwards a request to the leader of its group. An eventual read goes to the nearest replica
+    /// that responds instead.
     pub(crate) fn forward(&mut self, node: &NodeContext, routed: &RoutedRequest, request: Request) {
-        if routed.group.spans_zones() && is_eventual(&request) {
-            let this_node = node.config.node;
-            let nearest = node.nearest_voter(routed.group, |other| *other != this_node);
-            self.forward_to(node, routed, nearest, request);
+        if let Request::Read(read) = &request
+            && read.level == ReadLevel::Eventual
+        {
+            let replicas = self.replicas_by_preference(node, routed.group);
+            self.forward_to_any(node, routed, replicas, read.clone());
         } else {
             let reason = WaitReason::Forwarded(no_response_error(&request));
             self.forward_to_leader(node, routed, reason, request);
@@ -124,7 +125,7 @@ impl RequestTracker {
 
     /// Handles the response to a forwarded request, and returns the waiter together with its
     /// result. Returns `None` if the waiter no longer exists, or if the request was resent to
-    /// another leader.
+    /// another node.
     pub(crate) fn on_forward_response(
         &mut self,
         node: &NodeContext,
@@ -133,6 +134,9 @@ impl RequestTracker {
     ) -> Option<(Waiter, Result<Response, Error>)> {
         let mut waiter = self.waiters.take(id)?;
         let mut result = result.map(Response::into_local_form);
+        if waiter.fallback.is_some() {
+            waiter = self.on_replica_response(node, waiter, &result)?;
+        }
         if let Some(forwarded) = waiter.forwarded.take() {
             self.learn_leader(node, forwarded.group, forwarded.target, &result);
             if let Err(Error::NotLeader { leader }) = result {
@@ -171,15 +175,18 @@ impl RequestTracker {
 
 impl NodeContext {
     /// Returns the deadline of a request, and whether it was shortened. The client's deadline is
-    /// capped so that a partitioned node responds in time. Lease acquisitions are exempt, because
-    /// they wait for the lease's holder and not for other zones.
+    /// capped so that a partitioned node responds in time. Lease acquisitions and the reads of
+    /// watches are exempt, because they wait for the lease's holder or for a change, and not for
+    /// other zones.
     pub(crate) fn request_deadline(
         now: Now,
         group: GroupId,
         request: &Request,
         deadline_ns: u64,
     ) -> (u64, bool) {
-        if matches!(request, Request::LeaseAcquire(_)) {
+        let is_watch =
+            matches!(request, Request::Read(read) if matches!(read.query, Query::Changes(_)));
+        if is_watch || matches!(request, Request::LeaseAcquire(_)) {
             return (deadline_ns, false);
         }
         Self::cap_deadline(now, group, deadline_ns)
@@ -247,7 +254,7 @@ fn claim_forward_hop(origin: RequestOrigin, request: &mut Request) -> bool {
 }
 
 /// Returns the error for a request that cannot be forwarded.
-const fn cannot_forward_error(routed: &RoutedRequest, leader: Option<NodeId>) -> Error {
+pub(super) const fn cannot_forward_error(routed: &RoutedRequest, leader: Option<NodeId>) -> Error {
     match (leader, routed.origin) {
         (None, RequestOrigin::Driver(_)) => Error::NoQuorum,
         (
@@ -308,8 +315,4 @@ fn map_capped_timeout(error: Error, deadline_capped: bool) -> Error {
     } else {
         error
     }
-}
-
-const fn is_eventual(request: &Request) -> bool {
-    matches!(request, Request::Read(read) if matches!(read.level, ReadLevel::Eventual))
 }

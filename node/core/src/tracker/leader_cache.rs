@@ -2,7 +2,7 @@
 //! otherwise from the responses of other nodes. No other component caches leaders.
 //!
 //! An entry may be stale. A node that is not the leader responds with the current one, and after a
-//! timeout the next replica is tried.
+//! timeout the next replica is tried. An entry that names a node that is down is ignored.
 
 use std::collections::BTreeMap;
 
@@ -34,14 +34,17 @@ impl RequestTracker {
     }
 
     /// Returns the presumed leader of a group. For a group on this core, that is the leader that
-    /// the replica knows. Otherwise it is the last reported leader, or else the nearest voter.
+    /// the replica knows. Otherwise it is the last reported leader, or else the nearest voter
+    /// that is up.
     pub(crate) fn presumed_leader(&self, node: &NodeContext, group: GroupId) -> Option<NodeId> {
         if let Some(known) = self.leaders.local.get(&group) {
             return *known;
         }
         let voters = &node.group_record(group)?.voters;
         let hint = self.leaders.hints.get(&group).copied();
-        hint.filter(|hint| voters.iter().any(|voter| voter.node() == *hint))
+        let is_up = |voter: &NodeId| !node.is_down(*voter);
+        hint.filter(|hint| is_up(hint) && voters.iter().any(|voter| voter.node() == *hint))
+            .or_else(|| node.nearest_voter(group, is_up))
             .or_else(|| node.nearest_voter(group, |_| true))
     }
 
@@ -70,17 +73,18 @@ impl RequestTracker {
         }
     }
 
-    /// Makes the voter after `target` the presumed leader, because `target` did not respond or
+    /// Makes the next live voter after `target` the presumed leader, because `target` did not respond or
     /// knows no leader.
     pub(super) fn try_next_voter(&mut self, node: &NodeContext, group: GroupId, target: NodeId) {
         let Some(record) = node.group_record(group) else {
             self.leaders.hints.remove(&group);
             return;
         };
-        let mut voters = record.voters.iter().map(|voter| voter.node());
-        let first = voters.clone().next();
-        let after = voters.find(|voter| *voter == target).and(voters.next());
-        if let Some(next) = after.or(first) {
+        let voters = record.voters.iter().map(|voter| voter.node());
+        let later = voters.clone().skip_while(|voter| *voter != target).skip(1);
+        let mut candidates = later.chain(voters);
+        let live = candidates.clone().find(|voter| !node.is_down(*voter));
+        if let Some(next) = live.or_else(|| candidates.next()) {
             self.set_leader_hint(group, next);
         }
     }
@@ -100,22 +104,18 @@ impl NodeContext {
 
     /// Returns a voter of `group` that satisfies `is_eligible`: one in this node's zone if
     /// possible, and otherwise the first.
-    pub(super) fn nearest_voter(
+    fn nearest_voter(
         &self,
         group: GroupId,
         is_eligible: impl Fn(&NodeId) -> bool,
     ) -> Option<NodeId> {
-        let zone = self.zone();
         let replicas = || {
             let voters = self.group_record(group).into_iter();
             let nodes = voters.flat_map(|record| &record.voters);
             nodes.map(|voter| voter.node()).filter(&is_eligible)
         };
-        let is_in_zone = |node: &NodeId| {
-            let record = self.catalog.nodes.get(node);
-            record.is_some_and(|record| record.zone == zone)
-        };
-        replicas().find(is_in_zone).or_else(|| replicas().next())
+        let in_zone = replicas().find(|node| self.is_in_own_zone(*node));
+        in_zone.or_else(|| replicas().next())
     }
 }
 

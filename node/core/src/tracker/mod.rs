@@ -5,10 +5,12 @@
 //! The tracker only keeps records. Routing and request handling are in `requests`.
 //!
 //! `wait_reason` defines the events that a request can wait for, `waiters` stores the waiting
-//! requests, `leader_cache` tracks leaders, and `forward` sends requests to other nodes.
+//! requests, `leader_cache` tracks leaders, `forward` sends requests to other nodes, and
+//! `replica_fallback` resends a read to another replica.
 
 pub(crate) mod forward;
 pub(crate) mod leader_cache;
+pub(crate) mod replica_fallback;
 pub(crate) mod wait_reason;
 pub(crate) mod waiters;
 

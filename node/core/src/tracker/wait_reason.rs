@@ -149,15 +149,13 @@ pub(crate) enum ReadLevelWait {
     /// A request for this node's state of a key waits until the group has applied the given log
     /// index.
     KeyState(GroupId, Bytes, u64),
-    /// A read was forwarded to another node.
-    Forwarded(GroupId),
 }
 
 impl ReadLevelWait {
     /// Returns the group whose replica has to catch up.
     pub(crate) const fn group(&self) -> GroupId {
         match self {
-            Self::Read(group, _) | Self::KeyState(group, ..) | Self::Forwarded(group) => *group,
+            Self::Read(group, _) | Self::KeyState(group, ..) => *group,
         }
     }
 }
@@ -246,10 +244,16 @@ pub(crate) enum MirrorCall {
     OpenView { started: Now },
     /// Polls the home zone for its newest consistent snapshot (cut) of the keyspace.
     Cut { sent_ns: u64 },
-    /// Polls how far a shard of the mirror has received the current snapshot.
+    /// Polls how far the primary replica of a mirrored shard has received the current snapshot.
     ShardProgress { shard: ShardId },
+    /// Polls the same of the shard's standby replica.
+    StandbyProgress { shard: ShardId },
     /// Fetches a page of a shard's records from the home zone's snapshot `view`.
     Page { shard: ShardId, view: u64 },
+    /// Fetches such a page from the shard's other replica in this zone.
+    PartnerPage { shard: ShardId, view: u64 },
+    /// Queries another node of the mirror zone for its copy of the pointer.
+    PeerPointer { node: NodeId, sent_ns: u64 },
     /// Asks the node that coordinates this zone's mirror which snapshot (generation) the zone
     /// serves.
     Pointer { sent_ns: u64 },

@@ -14,6 +14,7 @@ use crate::limits::WAITERS_MAX;
 use crate::time::Now;
 use crate::tracker::RoutedRequest;
 use crate::tracker::forward::ForwardedRequest;
+use crate::tracker::replica_fallback::ReplicaFallback;
 use crate::tracker::wait_reason::{InternalWait, WaitReason};
 
 /// The number of bits in the first ticket (the id of a waiting request) after a start. The server
@@ -31,6 +32,8 @@ pub(crate) struct Waiter {
     pub(crate) reason: WaitReason,
     /// Set while the request is in flight to the presumed leader.
     pub(crate) forwarded: Option<ForwardedRequest>,
+    /// Set while a read that any replica can serve is in flight to one of them.
+    pub(crate) fallback: Option<Box<ReplicaFallback>>,
 }
 
 impl Waiter {
@@ -42,6 +45,7 @@ impl Waiter {
             deadline_capped: routed.deadline_capped,
             reason,
             forwarded: None,
+            fallback: None,
         }
     }
 
@@ -53,6 +57,7 @@ impl Waiter {
             deadline_capped: false,
             reason: WaitReason::Internal(wait),
             forwarded: None,
+            fallback: None,
         }
     }
 }

@@ -22,6 +22,7 @@ mod expiry;
 mod leases;
 mod lost_op_ids_and_leases;
 mod lww_losers;
+mod node_down;
 mod partial_partition;
 mod promotion;
 mod quarantine;

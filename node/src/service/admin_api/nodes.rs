@@ -300,7 +300,17 @@ impl Nodes for AdminService {
         let leaders = shared.leaders();
         let led_here = leaders.values().filter(|leader| leader.node == shared.node);
         let led = u32::try_from(led_here.count()).unwrap_or(u32::MAX);
-        Ok(Response::new(pb::NodeRestResponse { led }))
+        let catalog = shared.catalog();
+        let required = catalog.groups_requiring(shared.node).count();
+        let required = u32::try_from(required).unwrap_or(u32::MAX);
+        let mut others = catalog.eligible_nodes(shared.zone);
+        let can_move =
+            catalog.supports_membership_changes() && others.any(|(node, _)| node != shared.node);
+        Ok(Response::new(pb::NodeRestResponse {
+            led,
+            required_moving: if can_move { required } else { 0 },
+            required_staying: if can_move { 0 } else { required },
+        }))
     }
 }
 

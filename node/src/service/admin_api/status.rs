@@ -14,6 +14,7 @@ use super::peer_status;
 use crate::config::LoopbackName;
 use crate::convert::keyspace_policy::keyspace_to_wire;
 use crate::health::NodeHealth;
+use crate::mirror_ages::{self, MirrorAge};
 use crate::node_state::NodeState;
 use crate::service::AdminService;
 
@@ -25,7 +26,10 @@ impl AdminService {
         let groups = self.calls.group_statuses(timeout).await;
         let cores_unresponsive = groups.is_none();
         let groups = groups.unwrap_or_default();
-        let replicas = self.calls.replica_health(timeout).await;
+        let (replicas, mirrors) = tokio::join!(
+            self.calls.replica_health(timeout),
+            mirror_ages::measure(&self.calls, &catalog, timeout)
+        );
         let control = groups
             .iter()
             .find(|group| group.group.keyspace == KeyspaceId::CONTROL);
@@ -79,8 +83,17 @@ impl AdminService {
                 .collect(),
             cores_silent: cores_unresponsive,
             damaged_records: u32::try_from(shared.damaged_records()).unwrap_or(u32::MAX),
+            stale_mirrors: mirrors.iter().filter_map(stale_mirror_to_wire).collect(),
         }
     }
+}
+
+fn stale_mirror_to_wire(mirror: &MirrorAge<'_>) -> Option<pb::StaleMirror> {
+    mirror.is_stale().then(|| pb::StaleMirror {
+        keyspace: mirror.keyspace.name.clone(),
+        age_ms: mirror.age_ms,
+        interval_ms: mirror.keyspace.policy.interval_ms,
+    })
 }
 
 fn loopback_name_to_wire(loopback: &LoopbackName) -> pb::OnlyHere {

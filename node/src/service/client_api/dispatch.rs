@@ -12,8 +12,10 @@ use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::read_levels::AnnotatedRead;
 use meridian_core::api::request::{ReadResult, Request, Response};
 use meridian_core::catalog::Catalog;
+use meridian_core::ids::KeyspaceId;
 use meridian_core::ids::NodeId;
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::retry::MAJORITY_REACHABLE;
 
 use crate::access::Permissions;
 use crate::convert::request_scope::{PreparedRequest, RequestScope};
@@ -181,8 +183,10 @@ impl KvService {
             result,
         } = done;
         let op_id = ticket.op_id;
-        let response = result
-            .map_err(|error| ApiError::from_core_with_names(error, catalog).with_op_id(op_id))?;
+        let response = result.map_err(|error| {
+            self.operation_error(error, catalog, ticket.keyspace)
+                .with_op_id(op_id)
+        })?;
         let (response, metadata) = sessions::split_metadata(response);
         let keyspace = catalog
             .keyspaces
@@ -199,6 +203,29 @@ impl KvService {
         let (response, mirror) = split_mirror_stamp(response);
         let served = self.served_metadata(server, session, mirror, mode);
         self.encode_response(&scope, ticket, response, served, metadata)
+    }
+
+    /// Converts the error of an operation on `keyspace`. `NO_QUORUM` also reports whether this node
+    /// reaches a majority of the keyspace's zones, from which a client decides how long to retry.
+    pub(super) fn operation_error(
+        &self,
+        error: Error,
+        catalog: &Catalog,
+        keyspace: KeyspaceId,
+    ) -> ApiError {
+        let shared = &self.calls.shared;
+        let is_electing = error == Error::NoQuorum
+            && catalog.keyspaces.get(&keyspace).is_some_and(|found| {
+                shared
+                    .reachability
+                    .reaches_majority(catalog, shared.zone, &found.policy.zones)
+            });
+        let error = ApiError::from_core_with_names(error, catalog);
+        if is_electing {
+            error.with(MAJORITY_REACHABLE, true)
+        } else {
+            error
+        }
     }
 
     fn record_read(&self, scope: &RequestScope<'_>, set: &SiblingSet) {
@@ -256,6 +283,7 @@ impl KvService {
                 | ReadResult::Digest(_)
                 | ReadResult::Count(_)
                 | ReadResult::Invalidation(_)
+                | ReadResult::Changes(_)
                 | ReadResult::Range { .. }
                 | ReadResult::Leases(_)
                 | ReadResult::RecoveredWrites { .. }

@@ -392,7 +392,7 @@ impl Kv for KvService {
             permissions: &permissions_of(&request),
             timeout,
         };
-        let opened = self.open_view(&request.get_ref().keyspace, ctx);
+        let opened = self.open_view(&request.get_ref().keyspace, request.get_ref().forward, ctx);
         opened
             .await
             .map(Response::new)

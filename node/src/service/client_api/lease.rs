@@ -41,6 +41,7 @@ impl KvService {
         timeout: Duration,
     ) -> Result<kv::LeaseResponse, ApiError> {
         let (keyspace, name) = (message.keyspace.clone(), message.name.clone());
+        let forward = message.forward;
         let permissions = || {
             principal
                 .as_ref()
@@ -49,7 +50,8 @@ impl KvService {
         let acquire = |scope: &RequestScope<'_>| scope.prepare_lease_acquire(message, fresh_op_id);
         let (shard, acquire, authorized) = self.with_scope(&keyspace, &permissions(), acquire)?;
         let op_id = acquire.op_id;
-        let attempt = AcquireAttempt::start(&self.calls, shard, acquire, authorized, timeout);
+        let attempt =
+            AcquireAttempt::start(&self.calls, shard, acquire, authorized, forward, timeout);
         let result = attempt.result().await;
         let result = result.map_err(|error| ApiError::from_core(error).with_op_id(Some(op_id)))?;
         // Check the permission again, because it may have been revoked while the call waited for
@@ -135,11 +137,17 @@ impl KvService {
         }: CallContext<'_>,
     ) -> Result<kv::LeaseGetResponse, ApiError> {
         let (keyspace, name) = (message.keyspace.clone(), message.name.clone());
+        let forward = message.forward;
         let (target, request) = self.with_scope(&keyspace, permissions, |scope| {
             let authorized = scope.authorize_lease(Permission::Read, &message.name)?;
             let (shard, request) = scope.prepare_lease_get(message)?;
             Ok(((scope.keyspace.id, shard, authorized), request))
         })?;
+        let request = if forward {
+            Request::ForwardToHome(Box::new(request))
+        } else {
+            request
+        };
         let result = self.send_lease_request(target, request, timeout);
         let Response::Read(ReadResult::Leases(mut leases)) = result.await? else {
             return Err(ApiError::unexpected_response());

@@ -51,6 +51,8 @@ struct AcquireCall {
     shard: ShardId,
     acquire: LeaseAcquire,
     authorized: Authorized,
+    /// Whether a mirror zone forwards the requests to the home zone.
+    forward: bool,
 }
 
 impl AcquireAttempt {
@@ -59,6 +61,7 @@ impl AcquireAttempt {
         shard: ShardId,
         mut acquire: LeaseAcquire,
         authorized: Authorized,
+        forward: bool,
         timeout: Duration,
     ) -> Self {
         let op_id = acquire.op_id;
@@ -68,6 +71,7 @@ impl AcquireAttempt {
             shard,
             acquire,
             authorized,
+            forward,
         };
         let task_call = call.clone();
         let task = tokio::spawn(async move {
@@ -120,7 +124,9 @@ impl AcquireCall {
             request: Request::LeaseAcquire(acquire),
             authorized: self.authorized,
         };
-        self.calls.call(call, timeout).await
+        self.calls
+            .call(call.with_forwarding(self.forward), timeout)
+            .await
     }
 
     /// Cancels the attempt after the client has gone away. The attempt stops waiting for the lease,

@@ -400,8 +400,8 @@ impl KvService {
         let results = self.calls.call_all(requests, timeout).await;
         let (mut seen, mut age_ms) = (Vec::new(), Some(0));
         for (position, result) in results.into_iter().enumerate() {
-            let result =
-                result.map_err(|error| ApiError::from_core_with_names(error, scope.catalog))?;
+            let result = result
+                .map_err(|error| self.operation_error(error, scope.catalog, scope.keyspace.id))?;
             let (result, metadata) = sessions::split_metadata(result);
             let shard = ShardId(u16::try_from(position).unwrap_or(u16::MAX));
             if let Some(metadata) = metadata {
@@ -431,6 +431,7 @@ impl KvService {
                 | ReadResult::Digest(_)
                 | ReadResult::Count(_)
                 | ReadResult::Invalidation(_)
+                | ReadResult::Changes(_)
                 | ReadResult::StampedKey { .. }
                 | ReadResult::Validated(_)
                 | ReadResult::Leases(_)

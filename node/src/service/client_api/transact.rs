@@ -48,9 +48,12 @@ impl KvService {
         timeout: Duration,
     ) -> Result<bool, ApiError> {
         let mut all = true;
-        for result in self.calls.call_all(requests, timeout).await {
+        let keyspaces: Vec<KeyspaceId> = requests.iter().map(|call| call.keyspace).collect();
+        let results = self.calls.call_all(requests, timeout).await;
+        let catalog = self.calls.shared.catalog();
+        for (keyspace, result) in keyspaces.into_iter().zip(results) {
             let Response::Read(ReadResult::Validated(holds)) =
-                result.map_err(ApiError::from_core)?
+                result.map_err(|error| self.operation_error(error, &catalog, keyspace))?
             else {
                 return Err(ApiError::unexpected_response());
             };
@@ -84,6 +87,7 @@ impl KvService {
     pub(in crate::service) async fn open_view(
         &self,
         keyspace: &str,
+        forward: bool,
         CallContext {
             permissions,
             timeout,
@@ -100,7 +104,8 @@ impl KvService {
         let authorized =
             permissions.authorize(Permission::Read, ProtectedResource::AnyKey(scope.keyspace))?;
         let keyspace = scope.keyspace.id;
-        let call = view_call(keyspace, Request::ViewOpen { keyspace }, authorized);
+        let call = view_call(keyspace, Request::ViewOpen { keyspace }, authorized)
+            .with_forwarding(forward);
         let core = self.calls.next_core();
         let result = self.calls.call_core(core, call, timeout).await;
         let Response::ViewOpened(view) = result.map_err(ApiError::from_core)? else {

@@ -138,9 +138,8 @@ async fn wait_for_local_change(
         // A new registration reports all shards as changed, so discard that initial set.
         drop(registration.take_changed());
         while let Ok(current) = service.current_positions(groups.clone()).await {
-            let is_past = |(local, known): (&ChangePosition, &ChangePosition)| {
-                local.incarnation != known.incarnation || local.change > known.change
-            };
+            let is_past =
+                |(local, known): (&ChangePosition, &ChangePosition)| local.is_after(*known);
             if current.values().zip(after.values()).any(is_past) {
                 return;
             }

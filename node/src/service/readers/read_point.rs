@@ -8,7 +8,8 @@
 use bytes::Bytes;
 use meridian_core::api::backup::{BackupQuery, BackupSelection};
 use meridian_core::api::request::{Query, Read, ReadLevel, Request};
-use meridian_core::catalog::mirror_placement::mirror_node;
+use meridian_core::catalog::Mode;
+use meridian_core::catalog::mirror_placement::mirror_replicas;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
@@ -71,6 +72,7 @@ async fn pin_read_point(
     }
     let opened = service.open_view(
         &scope.keyspace.name,
+        false,
         CallContext {
             permissions: &ctx.permissions,
             timeout: ctx.timeout,
@@ -91,15 +93,18 @@ fn nearest_node(
     let (catalog, keyspace) = (scope.catalog, scope.keyspace.id);
     let group = catalog.serving_group(keyspace, shard, scope.zone);
     let voters = group.into_iter().flat_map(|group| &group.voters);
-    let preferred = [
-        pinned,
-        mirror_node(catalog, (keyspace, shard), scope.zone),
-        service.calls.shared.leader_of(keyspace, shard),
-    ];
-    let candidates = preferred
+    let shared = &service.calls.shared;
+    let is_mirror = scope.keyspace.policy.mode == Mode::Snapshot
+        && scope.keyspace.policy.home != Some(scope.zone);
+    let mirrors = mirror_replicas(catalog, (keyspace, shard), scope.zone).filter(|_| is_mirror);
+    let candidates = pinned
         .into_iter()
-        .flatten()
-        .chain(voters.map(|voter| voter.node()));
+        .chain(mirrors)
+        .chain(shared.leader_of(keyspace, shard))
+        .chain(voters.map(|voter| voter.node()))
+        .filter(|node| {
+            *node == shared.node || shared.reachability.unreachable_for(*node, None).is_none()
+        });
     let mut nodes = candidates.filter_map(|node| catalog.nodes.get(&node));
     nodes
         .find(|node| node.zone == scope.zone)
@@ -153,8 +158,8 @@ pub(super) async fn renew(
     Ok(kv::PartsKeepResponse {})
 }
 
-/// Returns the read level that reads `shard` as of `moment`, the point in time that was fixed when
-/// the parallel scan began. Fails if `moment` does not match the keyspace or this zone.
+/// Returns the read level that selects a parallel scan's snapshot of `shard`. Fails if `moment`, the
+/// client's reference to that snapshot, was issued for another keyspace or in another zone.
 pub(super) fn read_level_at(
     scope: &RequestScope<'_>,
     moment: &kv::Moment,

@@ -1,7 +1,7 @@
-//! The `Watch` RPC, which streams the changes of a key or prefix from this node's own replicas for
-//! as long as the client consumes them.
+//! The `Watch` RPC, which streams the changes of a key or prefix for as long as the client consumes
+//! them.
 //!
-//! Each watcher has a task that reads pages of changes from the store and puts them into a small
+//! Each watcher has a task that reads pages of changes (`change_source`) and puts them into a small
 //! bounded queue. The task stops reading while the queue is full, and ends the watch if the client
 //! consumes nothing for too long.
 //!
@@ -11,7 +11,9 @@
 //! Every replica of a shard numbers its changes in the same way, so a client can resume on another
 //! node where it left off. See `docs/internals/watch.md` and `meridian_core::reads::watch`.
 
+mod change_source;
 mod queue;
+mod remote_poller;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -23,6 +25,7 @@ use bytes::Bytes;
 use futures::Stream;
 use meridian_core::Error;
 use meridian_core::api::store_validity::StoreValidity;
+use meridian_core::api::watch::{ChangesQuery, ChangesRequest};
 use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
@@ -36,7 +39,7 @@ use tonic::Status;
 
 use super::KvService;
 use super::size_limit::{ENVELOPE_BYTES, PageBudget};
-use crate::access::{Permissions, Principal, ProtectedResource, while_authorized};
+use crate::access::{Authorized, Permissions, Principal, ProtectedResource, while_authorized};
 use crate::change_notifier::WatcherRegistration;
 use crate::convert::ApiError;
 use crate::convert::operations::check_key;
@@ -46,7 +49,9 @@ use crate::limits::{
     PAGE_BYTES_MAX, WATCH_MESSAGES_MAX, WATCH_PAGE_BYTES, WATCH_PAGE_CHANGES,
     WATCH_PROGRESS_INTERVAL, WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,
 };
+use change_source::ChangeSource;
 use queue::EventSender;
+pub(crate) use remote_poller::RemoteShardPollers;
 
 pub(super) type WatchStream = Pin<Box<dyn Stream<Item = Result<kv::WatchResponse, Status>> + Send>>;
 
@@ -64,6 +69,7 @@ struct WatchTask {
     catalog: Arc<Catalog>,
     keyspace: KeyspaceId,
     groups: BTreeMap<ShardId, GroupId>,
+    source: ChangeSource,
     selection: WatchSelection,
     positions: ShardPositions,
     registration: WatcherRegistration,
@@ -91,7 +97,7 @@ impl KvService {
         )?;
         let selection = selection_from_wire(request.keys)?;
         let check = permission_check(scope.keyspace, &selection);
-        check(&principal.permissions())?;
+        let authorized = check(&principal.permissions())?;
         let shards = watched_shards(&scope, &selection);
         let keyspace = scope.keyspace.id;
         let registration = self
@@ -101,7 +107,8 @@ impl KvService {
             .register(keyspace, shards.clone(), WATCHERS_MAX)
             .ok_or_else(|| ApiError::too_many_watchers(WATCHERS_MAX))?;
         let groups = self.serving_groups(&catalog, keyspace, &shards)?;
-        let current = self.current_positions(groups.clone()).await?;
+        let mut source = ChangeSource::new(self.clone(), authorized, request.forward);
+        let current = source.positions(&catalog, &groups).await?;
         let positions = if request.from.is_empty() {
             current
         } else {
@@ -113,6 +120,7 @@ impl KvService {
             catalog: Arc::clone(&catalog),
             keyspace,
             groups,
+            source,
             selection,
             positions,
             registration,
@@ -120,6 +128,7 @@ impl KvService {
             skipped: 0,
         };
         let stream = receiver.into_stream(task.run());
+        let check = move |permissions: &Permissions| check(permissions).map(drop);
         Ok(while_authorized(principal, stream, check))
     }
 
@@ -133,7 +142,10 @@ impl KvService {
         let zone = self.calls.shared.zone;
         let group = |shard: &ShardId| {
             let record = catalog.serving_group(keyspace, *shard, zone);
-            let record = record.ok_or_else(|| ApiError::no_replica(*shard))?;
+            let record = record.ok_or_else(|| {
+                let message = catalog.not_served_message(keyspace, *shard, zone);
+                ApiError::from_core(Error::InvalidArgument { message })
+            })?;
             Ok((*shard, record.id))
         };
         shards.iter().map(group).collect()
@@ -186,6 +198,7 @@ impl WatchTask {
     async fn stream_changes(&mut self) -> Result<Infallible, ApiError> {
         self.send_events(Vec::new()).await?;
         let mut behind = BTreeSet::new();
+        let mut last_read = None;
         loop {
             let changed = if behind.is_empty() {
                 self.wait_for_changes(WATCH_PROGRESS_INTERVAL).await
@@ -194,7 +207,11 @@ impl WatchTask {
             };
             behind.extend(changed);
             self.refresh_catalog()?;
-            let batch: Vec<ShardId> = behind.iter().copied().take(SHARDS_PER_READ).collect();
+            // Busy shards must not keep the later ones from being read.
+            let mut batch: Vec<ShardId> = behind.iter().copied().collect();
+            batch.sort_by_key(|shard| Some(*shard) <= last_read);
+            batch.truncate(SHARDS_PER_READ);
+            last_read = batch.last().copied();
             for (shard, page) in self.read_pages(batch).await? {
                 if !self.send_page(shard, page).await? {
                     behind.remove(&shard);
@@ -221,13 +238,19 @@ impl WatchTask {
     }
 
     /// Switches the watch to the latest cluster metadata, in which the keyspace may have been
-    /// deleted or a shard's Raft group recreated.
+    /// deleted or replaced, or a shard's Raft group recreated.
     fn refresh_catalog(&mut self) -> Result<(), ApiError> {
         let catalog = self.service.calls.shared.catalog();
         if catalog.revision == self.catalog.revision {
             return Ok(());
         }
+        let lineage = self.scope()?.keyspace.lineage;
         self.catalog = catalog;
+        let mut open = self.catalog.open_keyspaces();
+        if open.any(|other| other.lineage == lineage && other.id != self.keyspace) {
+            // An alter has replaced the keyspace, and the new one numbers its changes from the start.
+            return Err(ApiError::compacted());
+        }
         self.scope()?;
         let shards = self.groups.keys().copied().collect();
         self.groups = self
@@ -247,27 +270,22 @@ impl WatchTask {
         })
     }
 
-    /// Reads the next page of changes of each of `shards`, all from one snapshot of the store.
+    /// Reads the next page of changes of each of `shards`.
     async fn read_pages(
-        &self,
+        &mut self,
         shards: Vec<ShardId>,
     ) -> Result<Vec<(ShardId, WatchResult)>, ApiError> {
-        let cursor = |shard: ShardId| {
-            let (group, position) = (self.groups.get(&shard)?, self.positions.get(&shard)?);
-            Some((shard, *group, *position))
-        };
-        let cursors: Vec<(ShardId, GroupId, ChangePosition)> =
-            shards.into_iter().filter_map(cursor).collect();
-        let (engine, selection) = (self.service.engine.clone(), self.selection.clone());
-        let read = move || -> Result<Vec<(ShardId, WatchResult)>, ApiError> {
-            let view = engine.0.view().map_err(storage_error)?;
-            let page = |(shard, group, position)| {
-                let page = watch::read_page(&*view, group, position, &selection, PAGE_LIMITS);
-                page.map(|page| (shard, page)).map_err(ApiError::from_core)
+        let query = |shard: ShardId| {
+            let request = ChangesRequest::Page {
+                after: *self.positions.get(&shard)?,
+                selection: self.selection.clone(),
+                limits: PAGE_LIMITS,
             };
-            cursors.into_iter().map(page).collect()
+            let group = *self.groups.get(&shard)?;
+            Some(ChangesQuery { group, request })
         };
-        run_blocking(read).await?
+        let queries = shards.into_iter().filter_map(query).collect();
+        self.source.read(&self.catalog, queries).await
     }
 
     /// Sends a page of changes to the client, and returns whether the shard has more changes.
@@ -385,7 +403,7 @@ fn selection_from_wire(keys: Option<kv::watch_request::Keys>) -> Result<WatchSel
 fn permission_check(
     keyspace: &Keyspace,
     selection: &WatchSelection,
-) -> impl Fn(&Permissions) -> Result<(), ApiError> + Send + 'static {
+) -> impl Fn(&Permissions) -> Result<Authorized, ApiError> + Send + 'static {
     let (lineage, name) = (keyspace.lineage, &keyspace.name);
     // Authorization needs only the keyspace's name and lineage. A watch can outlive the keyspace's
     // groups.
@@ -402,7 +420,7 @@ fn permission_check(
                 ProtectedResource::Range(&keyspace, (prefix, Some(&range_end)))
             }
         };
-        permissions.authorize(Permission::Read, resource).map(drop)
+        permissions.authorize(Permission::Read, resource)
     }
 }
 

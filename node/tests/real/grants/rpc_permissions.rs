@@ -115,6 +115,7 @@ pub(super) fn watch(prefix: &'static str) -> kv::WatchRequest {
         keyspace: orders(),
         keys: Some(kv::watch_request::Keys::Prefix(prefix.into())),
         from: Bytes::new(),
+        forward: false,
     }
 }
 
@@ -156,6 +157,7 @@ fn lease_calls() -> Vec<RpcCase> {
     let show = kv::LeaseGetRequest {
         keyspace: orders(),
         name: key(),
+        forward: false,
     };
     vec![
         (
@@ -252,6 +254,7 @@ fn keyspace_calls() -> Vec<RpcCase> {
     let view = kv::ViewOpenRequest {
         keyspace: orders(),
         deadline_ms: 0,
+        forward: false,
     };
     // These bytes decode as any request whose first field is a keyspace name, whatever its other
     // fields are.

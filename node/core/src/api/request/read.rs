@@ -8,6 +8,7 @@ use crate::api::cache_invalidation::InvalidationQuery;
 use crate::api::key_count::CountKind;
 use crate::api::read_levels::ShardSession;
 use crate::api::transaction::TransactionComparison;
+use crate::api::watch::ChangesQuery;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_policy::DefaultReadLevel;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
@@ -169,6 +170,9 @@ pub enum Query {
         /// The key.
         key: Bytes,
     },
+    /// Reads a shard's changes for a watch. Returns
+    /// [`ReadResult::Changes`](super::ReadResult::Changes).
+    Changes(Box<ChangesQuery>),
 }
 
 impl Query {
@@ -182,6 +186,7 @@ impl Query {
             } => FeatureLevel::KEY_COUNTS,
             Self::BackupDelta(_) => FeatureLevel::BACKUPS,
             Self::Invalidation(_) => FeatureLevel::CACHES,
+            Self::Changes(_) => FeatureLevel::REMOTE_WATCHES,
             Self::Metadata { .. } => FeatureLevel::METADATA_READS,
             Self::Get { .. }
             | Self::Scan { .. }
@@ -207,6 +212,7 @@ impl Query {
             | Self::RecoveredWrites { shard, .. } => *shard,
             Self::BackupDelta(query) => query.shard,
             Self::Invalidation(query) => query.shard,
+            Self::Changes(query) => query.group.shard,
         }
     }
 }

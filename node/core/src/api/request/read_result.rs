@@ -12,6 +12,7 @@ use crate::api::mirror::MirrorReadInfo;
 use crate::api::read_levels::AnnotatedRead;
 use crate::api::recovered_writes::{RecoveredWrite, RecoveredWriteCounts};
 use crate::api::transaction::KeyChangeIndex;
+use crate::api::watch::WatchResult;
 
 /// The result of a read. Each kind of `Query` returns its own variant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -78,6 +79,8 @@ pub enum ReadResult {
     Count(KeyCount),
     /// The keys that may have changed, for a client-side cache.
     Invalidation(InvalidatedKeys),
+    /// A page of a shard's changes, or its position, for a watch.
+    Changes(WatchResult),
 }
 
 /// A key with the writes to it that were recovered from a former home zone after a failover.
@@ -99,6 +102,7 @@ impl ReadResult {
             | Self::Digest(_)
             | Self::Count(_)
             | Self::Invalidation(_)
+            | Self::Changes(_)
             | Self::StampedKey { .. }
             | Self::Range { .. }
             | Self::Validated(_)

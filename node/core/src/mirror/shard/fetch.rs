@@ -1,13 +1,19 @@
-//! Fetches a snapshot of one shard, a page at a time, from the node in the home zone that holds it.
+//! Fetches a snapshot of one shard, a page at a time, from the node in the home zone that holds it
+//! or from the shard's other replica in this zone.
+
+use bytes::Bytes;
 
 use super::{MirrorShard, ReceivedPage};
-use crate::api::internal_requests::{InternalRequest, InternalResponse, MirrorFetch};
-use crate::api::mirror::MirrorPage;
+use crate::api::internal_requests::{
+    InternalRequest, InternalResponse, MirrorFetch, MirrorPartnerFetch,
+};
+use crate::api::mirror::{MirrorBase, MirrorPage};
 use crate::api::request::Response;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{MIRROR_FETCH_FAILURES_MAX, MIRROR_FETCHES_MAX};
 use crate::mirror::Mirrors;
+use crate::mirror::predecessor_reuse::PredecessorCopy;
 use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
 use crate::time::Now;
@@ -17,12 +23,24 @@ use crate::tracker::{CallTarget, InternalCall};
 /// Timeout for a page request, in milliseconds.
 const FETCH_TIMEOUT_MS: u64 = 5_000;
 
-/// Delay before retrying while the source shard has unresolved prepared transactions, in
-/// milliseconds.
-const UNRESOLVED_RETRY_MS: u64 = 50;
+/// Timeout for a page request to the shard's other replica, in milliseconds.
+const PARTNER_TIMEOUT_MS: u64 = 2_000;
+
+/// Delay before retrying while the source does not have the page yet, in milliseconds. The home zone
+/// waits for prepared transactions, and the other replica for its own pages.
+const NOT_READY_RETRY_MS: u64 = 50;
 
 /// Delay before retrying a failed page request, in milliseconds.
 const RETRY_MS: u64 = 200;
+
+/// The node from which a replica of a mirrored shard fetches a page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::mirror) enum PageSource {
+    /// The node in the home zone that holds the cut.
+    Home,
+    /// The node with the shard's other replica in this zone.
+    Partner,
+}
 
 impl Mirrors {
     pub(in crate::mirror) fn tick_shards(
@@ -30,6 +48,9 @@ impl Mirrors {
         node: &NodeContext,
         groups: &Groups,
     ) -> Vec<InternalCall> {
+        for mirror in self.shards.values_mut() {
+            mirror.partner.expire(node.now);
+        }
         let shard_keys: Vec<(KeyspaceId, ShardId)> = self.shards.keys().copied().collect();
         let pages = shard_keys.into_iter();
         pages
@@ -44,59 +65,34 @@ impl Mirrors {
         groups: &Groups,
         shard_key: (KeyspaceId, ShardId),
     ) -> Option<InternalCall> {
-        let now = node.now;
-        let in_flight = self
-            .shards
-            .values()
-            .filter(|mirror| mirror.is_fetching)
-            .count();
-        let is_first_fill =
-            |mirror: &MirrorShard| mirror.newest().is_none() && mirror.pending_order().is_some();
-        let is_first_fill = self.shards.get(&shard_key).is_some_and(is_first_fill);
-        let base = is_first_fill.then(|| self.find_predecessor_copy(node, groups, shard_key));
-        let base = base.flatten();
-        let mirror = self.shards.get_mut(&shard_key)?;
-        if in_flight >= MIRROR_FETCHES_MAX
-            || !mirror.is_idle()
-            || mirror.has_stale_partial()
-            || now.mono_ns < mirror.retry_ns
-        {
+        let mirror = self.shards.get(&shard_key)?;
+        let may_fetch = mirror.pending_order().is_some()
+            && mirror.is_idle()
+            && !mirror.has_stale_partial()
+            && node.now.mono_ns >= mirror.retry_ns;
+        let in_flight = || {
+            self.shards
+                .values()
+                .filter(|mirror| mirror.is_fetching)
+                .count()
+        };
+        if !may_fetch || in_flight() >= MIRROR_FETCHES_MAX {
             return None;
         }
-        let order = mirror.pending_order()?;
-        let (keyspace, shard) = shard_key;
-        let source = order.cut.pins.get(usize::from(shard.0)).copied()?;
-        let view = order.cut.view;
-        let since = mirror.newest().filter(|_| !mirror.needs_full_copy);
-        let since = since.map(|stored| (stored.source, stored.index));
-        let partial = mirror.state.partial.as_ref();
-        let from = partial.map(|partial| partial.from.clone());
-        let from = from.unwrap_or_default();
-        // If the local data cannot be read, no hashes are sent, and the source sends all records.
-        let known = base
-            .as_ref()
-            .map(|base| base.range_hashes(&*node.engine, &from));
-        let known = known
-            .and_then(|known| node.ok_or_report(known))
-            .unwrap_or_default();
-        mirror.base = base;
-        mirror.sent_hashes.clone_from(&known);
-        mirror.is_fetching = true;
-        let fetch = InternalRequest::MirrorFetch(MirrorFetch {
-            keyspace,
-            shard,
-            view,
-            zone: node.zone(),
-            since,
-            from,
-            range_hashes: known,
-        });
-        let call = MirrorCall::Page { shard, view };
-        let wait = (
-            InternalWait::Mirror { keyspace, call },
-            now.after_ms(FETCH_TIMEOUT_MS),
-        );
-        Some(InternalCall::new(CallTarget::Node(source), fetch, wait))
+        match mirror.page_source(node, shard_key)? {
+            PageSource::Partner => self
+                .shards
+                .get_mut(&shard_key)?
+                .fetch_from_partner(node, shard_key),
+            PageSource::Home => {
+                let is_first_fill = mirror.newest().is_none();
+                let base =
+                    is_first_fill.then(|| self.find_predecessor_copy(node, groups, shard_key));
+                self.shards
+                    .get_mut(&shard_key)?
+                    .fetch_from_home(node, shard_key, base.flatten())
+            }
+        }
     }
 
     /// Handles the response to a page request, or its failure.
@@ -105,6 +101,7 @@ impl Mirrors {
         node: &NodeContext,
         shard_key: (KeyspaceId, ShardId),
         view: u64,
+        source: PageSource,
         result: Result<Response, Error>,
     ) {
         let now = node.now;
@@ -124,8 +121,9 @@ impl Mirrors {
             Err(error) => Err(error),
         };
         match response {
-            Ok(InternalResponse::MirrorPage(page)) => mirror.accept_page(node, *page),
-            Ok(_) => mirror.retry_ns = now.after_ms(UNRESOLVED_RETRY_MS),
+            Ok(InternalResponse::MirrorPage(page)) => mirror.accept_page(node, source, *page),
+            Ok(_) => mirror.retry_ns = now.after_ms(NOT_READY_RETRY_MS),
+            Err(_) if source == PageSource::Partner => mirror.record_miss(now),
             Err(Error::ViewLost) => mirror.lost_view = Some(view),
             Err(_) => mirror.record_failure(now),
         }
@@ -133,10 +131,108 @@ impl Mirrors {
 }
 
 impl MirrorShard {
-    fn accept_page(&mut self, node: &NodeContext, page: MirrorPage) {
+    /// Returns the first key of the next page.
+    fn next_key(&self) -> Bytes {
+        let partial = self.state.partial.as_ref();
+        partial
+            .map(|partial| partial.from.clone())
+            .unwrap_or_default()
+    }
+
+    /// Returns the request for the next page from the home zone. `base` is local data of the
+    /// keyspace's predecessor, which the home zone need not send again.
+    fn fetch_from_home(
+        &mut self,
+        node: &NodeContext,
+        (keyspace, shard): (KeyspaceId, ShardId),
+        base: Option<PredecessorCopy>,
+    ) -> Option<InternalCall> {
+        let cut = &self.pending_order()?.cut;
+        let (view, source) = (cut.view, cut.pins.get(usize::from(shard.0)).copied()?);
+        let since = self.newest().filter(|_| !self.is_behind);
+        let since = since.map(|stored| (stored.source, stored.index));
+        let from = self.next_key();
+        // If the local data cannot be read, no hashes are sent, and the source sends all records.
+        let known = base
+            .as_ref()
+            .map(|base| base.range_hashes(&*node.engine, &from));
+        let known = known
+            .and_then(|known| node.ok_or_report(known))
+            .unwrap_or_default();
+        self.base = base;
+        self.sent_hashes.clone_from(&known);
+        self.is_fetching = true;
+        let fetch = MirrorFetch {
+            keyspace,
+            shard,
+            view,
+            zone: node.zone(),
+            since,
+            from,
+            range_hashes: known,
+        };
+        let request = if node.has_mirror_standbys(keyspace) {
+            let confirmed = self.partner.common_position(since);
+            InternalRequest::MirrorReplicaFetch { fetch, confirmed }
+        } else {
+            InternalRequest::MirrorFetch(fetch)
+        };
+        let call = MirrorCall::Page { shard, view };
+        let wait = (
+            InternalWait::Mirror { keyspace, call },
+            node.now.after_ms(FETCH_TIMEOUT_MS),
+        );
+        Some(InternalCall::new(CallTarget::Node(source), request, wait))
+    }
+
+    /// Returns the request for the next page from the shard's other replica.
+    fn fetch_from_partner(
+        &mut self,
+        node: &NodeContext,
+        (keyspace, shard): (KeyspaceId, ShardId),
+    ) -> Option<InternalCall> {
+        let (order, partner) = (
+            self.pending_order()?,
+            node.mirror_partner((keyspace, shard))?,
+        );
+        let view = order.cut.view;
+        let request = InternalRequest::MirrorPartnerFetch(MirrorPartnerFetch {
+            keyspace,
+            shard,
+            generation: order.generation,
+            view,
+            base: self.newest().map(|stored| MirrorBase {
+                generation: stored.generation,
+                view: stored.view,
+                position: (stored.source, stored.index),
+            }),
+            from: self.next_key(),
+        });
+        self.is_fetching = true;
+        let call = MirrorCall::PartnerPage { shard, view };
+        let wait = (
+            InternalWait::Mirror { keyspace, call },
+            node.now.after_ms(PARTNER_TIMEOUT_MS),
+        );
+        Some(InternalCall::new(CallTarget::Node(partner), request, wait))
+    }
+
+    fn accept_page(&mut self, node: &NodeContext, source: PageSource, page: MirrorPage) {
+        if let Some(order) = self
+            .pending_order()
+            .filter(|_| source == PageSource::Partner)
+        {
+            let base = MirrorBase {
+                generation: order.generation,
+                view: order.cut.view,
+                position: (page.source, page.index),
+            };
+            self.partner.confirm(node.now, Some(base), base.generation);
+            self.partner.misses = 0;
+        }
         let received = ReceivedPage::decode(page).map_err(|error| Error::Corruption {
             detail: format!(
-                "cannot decode a batch of mirror data received from the home zone: {error}"
+                "cannot decode a batch of mirror data received from another node: {error}"
             ),
         });
         match node.ok_or_report(received) {
@@ -146,6 +242,13 @@ impl MirrorShard {
             }
             None => self.record_failure(node.now),
         }
+    }
+
+    /// Records a failed request to the shard's other replica, and schedules a retry.
+    fn record_miss(&mut self, now: Now) {
+        self.partner.misses = self.partner.misses.saturating_add(1);
+        let delay_ms = NOT_READY_RETRY_MS * u64::from(self.partner.misses);
+        self.retry_ns = now.after_ms(delay_ms.min(RETRY_MS));
     }
 
     /// Records a failed page request and schedules a retry. After too many consecutive failures,

@@ -13,7 +13,8 @@ use crate::error::Error;
 use crate::limits::MIRROR_SWEEP_KEYS;
 use crate::shard::records::key_reader::is_live_key;
 use crate::store::keys::{
-    MirrorChangeKey, MirrorShardRecord, MirrorVersionKey, ShardPrefix, VersionKey,
+    CompleteGeneration, MirrorChangeKey, MirrorShardRecord, MirrorVersionKey, ShardPrefix,
+    VersionKey,
 };
 use crate::store::write_workspace::WriteWorkspace;
 
@@ -39,7 +40,8 @@ impl MirrorShard {
     }
 
     /// Drops the generations (stored snapshots) that are older than the one before the currently
-    /// served one, and the versions that only they needed.
+    /// served one, and the versions that only they needed. The generations that the shard's other
+    /// replica needs to catch up are kept.
     ///
     /// Tombstones that must be kept are listed as changes of generation 0, so that a later pass
     /// finds them once they can be dropped.
@@ -48,14 +50,20 @@ impl MirrorShard {
         place: ShardPrefix,
         work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
-        let floor = self.oldest_retained();
-        if floor <= self.state.swept_through {
+        let oldest = self.oldest_retained();
+        let needed = self.partner.needed_generations(&self.state.complete);
+        let is_kept = |complete: &CompleteGeneration| {
+            complete.generation >= oldest || needed.contains(&complete.generation)
+        };
+        let floor = needed.iter().copied().fold(oldest, u64::min);
+        if floor <= self.state.swept_through && self.state.complete.iter().all(is_kept) {
             return Ok(None);
         }
         let mut state = self.state.clone();
-        state
-            .complete
-            .retain(|complete| complete.generation >= floor);
+        state.complete.retain(is_kept);
+        if floor <= state.swept_through {
+            return Ok(Some(state));
+        }
         let first = u64::from(self.keeps_tombstones);
         let changes = load_changes(work, place, (first, floor))?;
         for (stored, _, key) in &changes {

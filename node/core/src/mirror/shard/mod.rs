@@ -4,26 +4,32 @@
 //! A page and the position of the next page are written in one batch, so a node resumes at the
 //! right position after a crash. A partial generation from a different cut is rolled back before a
 //! new one starts. `fetch` requests the pages, `write` stores them, and `gc` removes data that is
-//! no longer needed.
+//! no longer needed. `partner` and `partner_pages` copy generations between the shard's two replicas.
 //!
 //! Invariant: `state` equals the state in the store. It changes only after a batch is written.
 
 mod fetch;
 mod gc;
+mod partner;
+mod partner_pages;
 mod write;
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+pub(super) use fetch::PageSource;
+use partner::PartnerState;
+
 use super::codec::{self, KeyedRecords as Page};
 use super::predecessor_reuse::{PredecessorCopy, RangeHashes};
+use super::promotion_freeze::is_frozen;
 use super::{Mirrors, StorageKeyRange};
 use crate::api::inputs_outputs::CrashPoint;
 use crate::api::internal_requests::InternalResponse;
 use crate::api::mirror::{MirrorPage, MirrorReceiveOrder, ShardMirrorReport};
 use crate::api::transaction::TransactionId;
-use crate::catalog::mirror_placement::{has_mirror, mirror_node, zones_to_mirror};
+use crate::catalog::mirror_placement::{has_mirror, mirror_replicas, zones_to_mirror};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::node_context::NodeContext;
@@ -66,10 +72,10 @@ pub(super) struct MirrorShard {
     /// was replaced in a failover may still deliver writes that are concurrent with those deletes,
     /// and if this mirror is promoted, the new keyspace must know of the deletes.
     pub(super) keeps_tombstones: bool,
-    /// Whether the next snapshot must be fetched in full, because this shard had missed the one
-    /// that the zone was serving when it was ordered to fetch. The home zone may have dropped
-    /// tombstones since then, so a delta is not enough.
-    needs_full_copy: bool,
+    /// Whether this replica had missed the snapshot that the zone was serving when it got its order.
+    /// The home zone may have dropped tombstones since then, so a delta from there is not enough.
+    is_behind: bool,
+    partner: PartnerState,
     /// When this node noticed that the shard has moved to another node.
     moved_at: Option<Now>,
 }
@@ -98,10 +104,14 @@ impl MirrorShard {
         self.state.complete.last()
     }
 
+    fn newest_generation(&self) -> u64 {
+        self.newest().map_or(0, |stored| stored.generation)
+    }
+
     /// Returns the coordinator's order to receive a snapshot, unless the shard already has that
     /// snapshot or the home zone can no longer serve it.
     fn pending_order(&self) -> Option<&MirrorReceiveOrder> {
-        let newest = self.newest().map_or(0, |stored| stored.generation);
+        let newest = self.newest_generation();
         self.order
             .as_ref()
             .filter(|order| order.generation > newest && self.lost_view != Some(order.cut.view))
@@ -112,7 +122,7 @@ impl MirrorShard {
     /// learned of that. Such an order can never complete. The next order gets a number above those
     /// of all shards.
     fn is_generation_number_taken(&self, order: &MirrorReceiveOrder) -> bool {
-        let newest = self.newest().map_or(0, |stored| stored.generation);
+        let newest = self.newest_generation();
         let stored = self.generation(order.generation);
         order.generation <= newest && stored.is_none_or(|stored| stored.view != order.cut.view)
     }
@@ -172,9 +182,8 @@ impl MirrorShard {
             return;
         }
         self.order = order;
-        self.needs_full_copy = self
-            .newest()
-            .is_some_and(|stored| stored.generation < self.current_generation);
+        self.is_behind = self.newest_generation() < self.current_generation;
+        self.partner.misses = 0;
         self.page = None;
         self.failures = 0;
         self.retry_ns = 0;
@@ -218,17 +227,27 @@ impl Mirrors {
             node.zone(),
             node.config.node,
         );
-        if !is_own || !node.has_mirror_of(keyspace) || !self.loaded {
+        if !is_own || !node.has_mirror_of(keyspace) || self.loaded_at.is_none() {
             return Err(Error::NotAdmitted);
         }
         let mirror = self.shards.entry((keyspace, shard)).or_default();
-        mirror.advance_current(current);
-        mirror.set_order(order);
-        Ok(InternalResponse::MirrorProgress(mirror.report()))
+        // A promotion needs the generation at which the mirror was frozen, even if a node that has not
+        // learned of the promotion goes on to later ones.
+        if !is_frozen(&node.catalog, keyspace, node.zone()) {
+            mirror.advance_current(current);
+        }
+        let report = if let Some(partner) = node.mirror_partner((keyspace, shard)) {
+            let pointer = node.load_mirror_pointer(keyspace)?;
+            mirror.follow_zone(node.now, order, pointer, !node.is_down(partner))
+        } else {
+            mirror.set_order(order);
+            mirror.report()
+        };
+        Ok(InternalResponse::MirrorProgress(report))
     }
 
-    /// Returns the keyspace id of each shard that this core should mirror but has no complete
-    /// snapshot of.
+    /// Returns the keyspace id of each shard of which this core should have a replica, but lacks the
+    /// snapshot that the zone serves.
     pub(crate) fn unfilled_shards(&self, node: &NodeContext) -> Vec<KeyspaceId> {
         let (catalog, zone) = (&node.catalog, node.zone());
         let open = catalog.open_keyspaces();
@@ -237,11 +256,14 @@ impl Mirrors {
             mirrored.flat_map(|found| (0..found.shards).map(|shard| (found.id, ShardId(shard))));
         let is_here = |shard_key: &(KeyspaceId, ShardId)| {
             node.is_own_shard(shard_key.1)
-                && mirror_node(catalog, *shard_key, zone) == Some(node.config.node)
+                && mirror_replicas(catalog, *shard_key, zone).any(|other| other == node.config.node)
         };
         let is_filled = |shard_key: &(KeyspaceId, ShardId)| {
-            let mirror = self.shards.get(shard_key);
-            mirror.is_some_and(|mirror| mirror.newest().is_some())
+            let pointer = node.ok_or_report(node.load_mirror_pointer(shard_key.0));
+            let served = pointer.flatten().map_or(0, |pointer| pointer.generation);
+            self.shards.get(shard_key).is_some_and(|mirror| {
+                mirror.newest_generation() >= served.max(mirror.current_generation).max(1)
+            })
         };
         let unfilled = shards.filter(|shard_key| is_here(shard_key) && !is_filled(shard_key));
         unfilled.map(|(keyspace, _)| keyspace).collect()
@@ -307,6 +329,9 @@ impl Mirrors {
         let mut written = Vec::new();
         for (shard_key, mirror) in &mut self.shards {
             if let Some(state) = mirror.writing.take() {
+                if state.complete.last() != mirror.newest() {
+                    mirror.partner.completed_at = Some(node.now);
+                }
                 mirror.set_state(state);
                 written.push(*shard_key);
             }

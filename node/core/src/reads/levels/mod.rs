@@ -33,12 +33,14 @@ mod zone_key_state;
 use bounded_staleness::BOUNDED_WAIT_MS_MAX;
 
 use crate::api::read_levels::{AnnotatedRead, ReadMetadata};
-use crate::api::request::{Read, ReadLevel, ReadResult, Request};
+use crate::api::request::{Query, Read, ReadLevel, ReadResult, Request};
+use crate::api::watch::ChangesRequest;
 use crate::consensus::Group;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, RequestId};
 use crate::node_context::NodeContext;
+use crate::reads::watch::head_position;
 use crate::replica::Replica;
 use crate::shard;
 use crate::tracker::RoutedRequest;
@@ -73,10 +75,8 @@ impl Core {
             ReadLevel::Session | ReadLevel::Bounded { .. } if local_shard.is_none() => {
                 // This node has no complete replica. The leader applies the same check, and its
                 // response is passed on to the client.
-                let reason = WaitReason::Level(Box::new(ReadLevelWait::Forwarded(routed.group)));
-                let read = Request::Read(read);
                 self.tracker
-                    .forward_to_leader(&self.node, &routed, reason, read);
+                    .forward(&self.node, &routed, Request::Read(read));
             }
             ReadLevel::Session => self.read_local_replica(&routed, read),
             ReadLevel::Bounded { .. } => self.read_bounded(&routed, read),
@@ -89,8 +89,19 @@ impl Core {
     }
 
     /// Serves a read from the complete local replica, once the replica has every write that the
-    /// read's session has seen.
+    /// read's session has seen, or the change that a watch waits for.
     pub(crate) fn read_local_replica(&mut self, routed: &RoutedRequest, read: Read) {
+        if let Some(replica) = self.groups.get_mut(&routed.group)
+            && awaits_change(&replica.group, &read)
+        {
+            let (node, tracker) = (&self.node, &mut self.tracker);
+            // The response may have to cross zones before the sender's deadline.
+            let deadline_ns = node.now.mono_ns.midpoint(routed.deadline_ns);
+            let wait = ReadLevelWait::Read(routed.group, Box::new(read));
+            return replica
+                .waiting_reads
+                .wait_at_level(tracker, routed, deadline_ns, wait);
+        }
         if let Some(read) = self.enforce_session(routed, read) {
             self.execute_read((routed.origin, read, (None, 0)));
         }
@@ -126,9 +137,7 @@ impl Core {
             ReadLevelWait::Read(_, read) if can_serve(replica, node, read) => {
                 Some((**read).clone())
             }
-            ReadLevelWait::Read(..) | ReadLevelWait::KeyState(..) | ReadLevelWait::Forwarded(_) => {
-                None
-            }
+            ReadLevelWait::Read(..) | ReadLevelWait::KeyState(..) => None,
         };
         if response.is_none() && read.is_none() {
             return None;
@@ -240,6 +249,17 @@ impl Core {
     }
 }
 
+/// Returns whether `read` waits for a change that the replica has not applied yet.
+fn awaits_change(group: &Group, read: &Read) -> bool {
+    let Query::Changes(query) = &read.query else {
+        return false;
+    };
+    let (ChangesRequest::NextPosition(known), Some(shard)) = (&query.request, group.shard()) else {
+        return false;
+    };
+    !head_position(shard.meta()).is_after(*known)
+}
+
 /// Returns whether the replica satisfies the read's session token and its staleness bound.
 fn can_serve(replica: &Replica, node: &NodeContext, read: &Read) -> bool {
     let session = read.session.as_deref();
@@ -248,6 +268,7 @@ fn can_serve(replica: &Replica, node: &NodeContext, read: &Read) -> bool {
         .complete_shard()
         .is_some_and(|shard| node.has_session_writes(shard, session));
     has_session_writes
+        && !awaits_change(&replica.group, read)
         && match read.level {
             ReadLevel::Session | ReadLevel::Linearizable | ReadLevel::Eventual => true,
             ReadLevel::Bounded { max_age_ms } => {

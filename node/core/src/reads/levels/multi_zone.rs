@@ -22,11 +22,11 @@ use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::read_levels::{AnnotatedRead, ShardSession, ZoneKeyState};
 use crate::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use crate::api::request_origin::RequestOrigin;
-use crate::catalog::mirror_placement::{mirror_node, mirror_zones};
+use crate::catalog::mirror_placement::{live_mirror_node, mirror_replicas, mirror_zones};
 use crate::catalog::replication_policy::Mode;
 use crate::catalog::{Policy, replication_peers};
 use crate::error::Error;
-use crate::ids::{GroupId, NodeId};
+use crate::ids::{GroupId, KeyspaceId, NodeId};
 use crate::limits::ZONE_READS_MAX;
 use crate::node_context::NodeContext;
 use crate::tracker::wait_reason::{InternalWait, ZoneReadCall, ZoneReadTarget};
@@ -174,7 +174,7 @@ impl MultiZoneReads {
     }
 
     /// Handles one zone's response or failure, and completes the read if possible. Returns a retry
-    /// if the request reached a node that is not the leader.
+    /// if the request reached a node that is not the leader, or a mirror's replica that is behind.
     pub(crate) fn handle_response(
         &mut self,
         node: &NodeContext,
@@ -184,10 +184,16 @@ impl MultiZoneReads {
     ) -> Option<InternalCall> {
         let names_leader = matches!(result, Err(Error::NotLeader { leader: Some(_) }));
         let targets_leader = matches!(call.target, ZoneReadTarget::Leader(_));
-        let can_retry = names_leader && targets_leader && call.attempts < ATTEMPTS_MAX;
         let pending = self.reads.get_mut(&call.id)?;
-        if can_retry && node.now.mono_ns < pending.deadline_ns {
+        let next_target = if targets_leader {
+            Some(call.target).filter(|_| names_leader && call.attempts < ATTEMPTS_MAX)
+        } else {
+            let other = node.other_mirror_replica(pending.read.keyspace, call);
+            other.filter(|_| result.is_err() && call.attempts == 1)
+        };
+        if let Some(target) = next_target.filter(|_| node.now.mono_ns < pending.deadline_ns) {
             return Some(pending.build_call(ZoneReadCall {
+                target,
                 attempts: call.attempts.saturating_add(1),
                 ..call
             }));
@@ -298,6 +304,21 @@ impl NodeContext {
         zones.into_iter().collect()
     }
 
+    /// Returns the other replica of the mirrored shard that `call` was sent to, if there is one.
+    fn other_mirror_replica(
+        &self,
+        keyspace: KeyspaceId,
+        call: ZoneReadCall,
+    ) -> Option<ZoneReadTarget> {
+        let ZoneReadTarget::Holder(tried, shard) = call.target else {
+            return None;
+        };
+        let is_mirror = mirror_zones(&self.catalog, keyspace).contains(&call.zone);
+        let mut replicas = mirror_replicas(&self.catalog, (keyspace, shard), call.zone);
+        let other = replicas.find(|node| is_mirror && *node != tried && !self.is_down(*node))?;
+        Some(ZoneReadTarget::Holder(other, shard))
+    }
+
     fn snapshot_zone_targets(
         &self,
         group: GroupId,
@@ -308,7 +329,12 @@ impl NodeContext {
             .map(|home| (home, ZoneReadTarget::Leader(group)));
         let mirrors = mirror_zones(&self.catalog, group.keyspace).into_iter();
         let mirrors = mirrors.filter_map(|zone| {
-            let node = mirror_node(&self.catalog, (group.keyspace, group.shard), zone)?;
+            let node = live_mirror_node(
+                &self.catalog,
+                (group.keyspace, group.shard),
+                zone,
+                &self.routes.down,
+            )?;
             Some((zone, ZoneReadTarget::Holder(node, group.shard)))
         });
         home.into_iter().chain(mirrors).collect()

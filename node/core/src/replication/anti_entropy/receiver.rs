@@ -24,6 +24,7 @@ use rand::Rng;
 
 use crate::api::inputs_outputs::OperatorNotice;
 use crate::api::peer_message::ReplicationMessage;
+use crate::catalog::mirror_placement::live_mirror_node;
 use crate::catalog::replication_peers::{find_peer, peer_groups};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::{Group, Proposer};
@@ -32,7 +33,7 @@ use crate::limits::ANTI_ENTROPY_FETCH_RANGES;
 use crate::log::command::{AntiEntropyJoinAtOp, Op};
 use crate::replication::ReplicationContext;
 use crate::replication::anti_entropy::completed_rounds::CompletedRounds;
-use crate::replication::early_expiry::{EarlyExpiryRepair, can_revive_versions};
+use crate::replication::premature_ttl_repair::{EarlyExpiryRepair, can_revive_versions};
 use crate::replication::receiver::EffectReceiver;
 use crate::replication::successor_seeding::{SeedingProgress, seed_mirror};
 use crate::shard::replication::anti_entropy;
@@ -208,8 +209,11 @@ impl AntiEntropyReceiver {
             },
             AntiEntropyPhase::Beginning(_) | AntiEntropyPhase::Ending => return,
         };
-        let mirror = seed_mirror(context.catalog, group.id).filter(|(seed, _)| *seed == side);
-        let node = mirror.map(|(_, node)| node);
+        let mirror = seed_mirror(context.catalog, group.id).filter(|seed| *seed == side);
+        let node = mirror.and_then(|seed| {
+            let place = (seed.keyspace, group.id.shard);
+            live_mirror_node(context.catalog, place, seed.zone, &context.routes.down)
+        });
         if let Some(node) = node.or_else(|| receiver.target_node(group.id, side, context)) {
             context.send(group.id, side, node, body);
         }
@@ -529,7 +533,7 @@ impl AntiEntropyReceiver {
             // The log records only the zone. Any peer that holds the shard is equally suitable,
             // because the round uses a new view.
             let side = logged.and_then(|zone| {
-                if let Some((seed, _)) = seed_mirror(context.catalog, proposer.id())
+                if let Some(seed) = seed_mirror(context.catalog, proposer.id())
                     && seed.zone == zone
                 {
                     return Some(seed);
@@ -579,8 +583,7 @@ impl AntiEntropyReceiver {
     fn cancel_if_peer_removed(&mut self, group: &Group, catalog: &Catalog) {
         let round = self.round.as_ref();
         let is_removed = round.is_some_and(|round| {
-            let is_seed =
-                seed_mirror(catalog, group.id).is_some_and(|(seed, _)| seed == round.side);
+            let is_seed = seed_mirror(catalog, group.id) == Some(round.side);
             !is_seed && find_peer(catalog, group.id, round.side).is_none()
         });
         if is_removed {

@@ -55,7 +55,10 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => within(from, to.as_deref()),
         Query::Digest { .. } | Query::Count { .. } => true,
         Query::BackupDelta(request) => request.selection != BackupSelection::KeepAlive,
-        Query::Leases { .. } | Query::RecoveredWrites { .. } | Query::Invalidation(_) => false,
+        Query::Leases { .. }
+        | Query::RecoveredWrites { .. }
+        | Query::Invalidation(_)
+        | Query::Changes(_) => false,
         Query::Validate { compare, .. } => compare.iter().any(|compare| match compare {
             TransactionComparison::RangeUnchanged { from, to, .. } => {
                 within(from, (!to.is_empty()).then_some(to.as_ref()))
@@ -84,9 +87,10 @@ fn blocking_transactions(locks: &ShardLocks, query: &Query) -> BTreeSet<Transact
         Query::Digest { .. } | Query::Count { .. } | Query::BackupDelta(_) => {
             locks.writers_in(&[], None)
         }
-        Query::Leases { .. } | Query::RecoveredWrites { .. } | Query::Invalidation(_) => {
-            BTreeSet::new()
-        }
+        Query::Leases { .. }
+        | Query::RecoveredWrites { .. }
+        | Query::Invalidation(_)
+        | Query::Changes(_) => BTreeSet::new(),
         Query::Validate { .. } => locks
             .prepared()
             .iter()
@@ -104,6 +108,7 @@ fn is_multi_key(query: &Query) -> bool {
         | Query::Digest { .. }
         | Query::Count { .. }
         | Query::Invalidation(_)
+        | Query::Changes(_)
         | Query::BackupDelta(_) => true,
         // Keys that are each unchanged at some later time were all unchanged when the read was
         // released, so they need no snapshot.

@@ -236,7 +236,7 @@ impl SimulatedZones {
         for (to, message) in out.messages.drain(..) {
             let to = cores::index(to);
             self.subscriptions += usize::from(is_subscription(&message));
-            if to != node {
+            if to / self.per_zone != node / self.per_zone {
                 self.cross_zone_bytes += state_bytes(&message);
             }
             let is_blocked = self.isolated[node]

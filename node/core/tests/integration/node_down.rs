@@ -1,0 +1,354 @@
+//! Tests of zones with several nodes while one of them is down: mirrors, reads and watches.
+//!
+//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
+
+use bytes::Bytes;
+use meridian_causal::ZoneId;
+use meridian_core::api::mirror::MirrorRequest;
+use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::api::request::{
+    AlterAction, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
+};
+use meridian_core::api::watch::{ChangesQuery, ChangesRequest, WatchResult};
+use meridian_core::catalog::{AckRequirement, Mode, Policy};
+use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_core::reads::watch::ChangePosition;
+use meridian_core::{Error, Input};
+
+use crate::cores;
+use crate::three_zones::{SimulatedZones, ZONES};
+
+const SHARDS: u16 = 5;
+const KEYS: usize = 20;
+
+/// Enough time to detect a node that is down, and to mirror a few cuts afterwards.
+const SETTLE_MS: u64 = 8_000;
+
+fn new_cluster(per_zone: usize, policy: Policy) -> SimulatedZones {
+    let mut world = SimulatedZones::with_zone_size(per_zone, SHARDS, policy);
+    world.finish_upgrade();
+    world
+}
+
+/// Returns a cluster whose first zone is the home of a `snapshot` keyspace.
+fn mirrored_cluster(per_zone: usize) -> SimulatedZones {
+    let policy = Policy {
+        mode: Mode::Snapshot,
+        home: Some(ZoneId(1)),
+        interval_ms: 500,
+        ..Policy::default()
+    };
+    new_cluster(per_zone, policy)
+}
+
+fn sync_policy(ack: AckRequirement) -> Policy {
+    Policy {
+        mode: Mode::Sync,
+        ack,
+        ..Policy::default()
+    }
+}
+
+fn key(number: usize) -> String {
+    format!("key{number}")
+}
+
+/// Writes every key through `node`. A first attempt may only find the leader.
+fn write_all(world: &mut SimulatedZones, node: usize, text: &str) {
+    for number in 0..KEYS {
+        let first = world.write(node, &key(number), text);
+        first
+            .or_else(|_| world.write(node, &key(number), text))
+            .unwrap();
+    }
+}
+
+fn read(keyspace: KeyspaceId, level: ReadLevel, query: Query) -> Request {
+    Request::Read(Read {
+        keyspace,
+        level,
+        query,
+        session: None,
+    })
+}
+
+/// Reads every key through `node`, each with a single request.
+#[track_caller]
+fn assert_all_read(world: &mut SimulatedZones, node: usize, level: ReadLevel, text: Option<&str>) {
+    for number in 0..KEYS {
+        let query = Query::Get {
+            key: key(number).into(),
+        };
+        let response = world.request_within(node, read(world.keyspace(node), level, query), 3_000);
+        let Ok(Response::Read(result)) = response else {
+            panic!("node {node}, key {number}: {response:?}")
+        };
+        let ReadResult::Key(set) = result.without_mirror_stamp() else {
+            panic!("node {node}, key {number}: not a key")
+        };
+        let value = set
+            .siblings()
+            .iter()
+            .find_map(|sibling| sibling.content.value());
+        assert_eq!(
+            value.map(Bytes::as_ref),
+            text.map(str::as_bytes),
+            "node {node}, key {number}"
+        );
+    }
+}
+
+fn stop(world: &mut SimulatedZones, node: usize) {
+    world.nodes[node].core = None;
+}
+
+fn missing_replicas(world: &SimulatedZones, node: usize) -> usize {
+    let health = world.nodes[node].core.as_ref().unwrap().replica_health();
+    health.missing.values().sum()
+}
+
+#[test]
+fn mirror_serves_and_advances_with_any_one_node_down() {
+    for per_zone in [2, 3, 5] {
+        let mut world = mirrored_cluster(per_zone);
+        let zone = per_zone..2 * per_zone;
+        write_all(&mut world, 0, "start");
+        let mut previous = "start".to_owned();
+        for down in zone.clone() {
+            world.run(SETTLE_MS);
+            stop(&mut world, down);
+            let live = zone.clone().filter(|node| *node != down);
+            // The node is not known to be down yet.
+            assert_all_read(
+                &mut world,
+                live.clone().next().unwrap(),
+                ReadLevel::Eventual,
+                Some(&previous),
+            );
+            previous = format!("without {down}");
+            write_all(&mut world, 0, &previous);
+            world.run(SETTLE_MS);
+            for node in live {
+                let level = ReadLevel::Bounded { max_age_ms: 2_000 };
+                assert_all_read(&mut world, node, level, Some(&previous));
+            }
+            world.restart(down);
+        }
+    }
+}
+
+#[test]
+fn returning_mirror_node_catches_up_within_its_zone_and_sees_the_deletes() {
+    let mut world = mirrored_cluster(3);
+    write_all(&mut world, 0, "old");
+    world.run(SETTLE_MS);
+    stop(&mut world, 3);
+    for number in 0..KEYS {
+        world.delete(0, &key(number)).unwrap();
+    }
+    world.run(30_000);
+    world.restart(3);
+    // The home zone is unreachable, so the node can only copy from its neighbours.
+    (0..3).for_each(|node| world.isolated[node] = true);
+    world.run(SETTLE_MS);
+    assert_eq!(missing_replicas(&world, 3), 0);
+    stop(&mut world, 4);
+    assert_all_read(&mut world, 3, ReadLevel::Eventual, None);
+}
+
+#[test]
+fn mirror_node_with_an_empty_disk_is_refilled_while_reads_continue() {
+    let mut world = mirrored_cluster(3);
+    write_all(&mut world, 0, "kept");
+    world.run(SETTLE_MS);
+    world.replace_disk(3, meridian_storage::MemoryEngine::new());
+    assert_all_read(&mut world, 4, ReadLevel::Eventual, Some("kept"));
+    world.run(20_000);
+    assert_eq!(missing_replicas(&world, 3), 0);
+    stop(&mut world, 4);
+    assert_all_read(&mut world, 3, ReadLevel::Eventual, Some("kept"));
+}
+
+#[test]
+fn standby_replicas_add_no_traffic_between_zones() {
+    let bytes = [1, 3].map(|per_zone| {
+        let mut world = mirrored_cluster(per_zone);
+        world.run(SETTLE_MS);
+        world.cross_zone_bytes = 0;
+        write_all(&mut world, 0, &"v".repeat(10_000));
+        world.run(2_000);
+        world.cross_zone_bytes
+    });
+    assert!(
+        bytes[0] >= 2 * KEYS * 10_000 && bytes[1] < bytes[0] * 11 / 10,
+        "{bytes:?}"
+    );
+}
+
+#[test]
+fn mirror_is_promoted_while_its_first_node_is_down() {
+    let mut world = mirrored_cluster(3);
+    stop(&mut world, 3);
+    write_all(&mut world, 0, "last");
+    world.run(SETTLE_MS);
+    let alter = KeyspaceAlter {
+        name: "default".to_owned(),
+        request: AlterAction::Promote {
+            zone: ZoneId(2),
+            force: true,
+        },
+        local_zone: ZoneId(2),
+    };
+    world
+        .request_within(4, Request::KeyspaceAlter(Box::new(alter)), 3_000)
+        .unwrap();
+    world.run(30_000);
+    let catalog = world.nodes[4].core.as_ref().unwrap().catalog();
+    assert_eq!(
+        catalog.keyspace_named("default").unwrap().policy.home,
+        Some(ZoneId(2))
+    );
+    assert_all_read(&mut world, 4, ReadLevel::Linearizable, Some("last"));
+}
+
+#[test]
+fn cut_on_demand_skips_a_node_that_is_down_but_not_a_zone() {
+    let mut world = mirrored_cluster(3);
+    let cut_now = |world: &mut SimulatedZones| {
+        world.run(SETTLE_MS);
+        let (keyspace, request) = (world.keyspace(0), MirrorRequest::CutNow);
+        world.request_within(0, Request::Mirrors { keyspace, request }, 5_000)
+    };
+    stop(&mut world, 3);
+    cut_now(&mut world).unwrap();
+    (4..6).for_each(|node| stop(&mut world, node));
+    assert!(matches!(
+        cut_now(&mut world),
+        Err(Error::DeadlineExceeded { .. })
+    ));
+}
+
+#[test]
+fn mirror_rejects_reads_of_a_shard_whose_two_replicas_are_down() {
+    let mut world = mirrored_cluster(3);
+    write_all(&mut world, 0, "v");
+    world.run(SETTLE_MS);
+    (3..5).for_each(|node| stop(&mut world, node));
+    world.run(SETTLE_MS);
+    let request = read(
+        world.keyspace(5),
+        ReadLevel::Eventual,
+        Query::Digest { shard: ShardId(0) },
+    );
+    assert!(world.request_within(5, request, 3_000).is_err());
+}
+
+#[test]
+fn first_reads_of_a_sync_keyspace_succeed_with_a_node_down() {
+    for down in 0..3 {
+        let mut world = new_cluster(3, sync_policy(AckRequirement::Majority));
+        let via = (down + 1) % 3;
+        write_all(&mut world, via, "v");
+        world.run(1_000);
+        stop(&mut world, down);
+        assert_all_read(&mut world, via, ReadLevel::Eventual, Some("v"));
+        world.run(15_000);
+        assert_all_read(
+            &mut world,
+            (down + 2) % 3,
+            ReadLevel::Linearizable,
+            Some("v"),
+        );
+    }
+}
+
+/// Returns the request of a watch on `node` for the changes of the first shard.
+fn changes_request(world: &SimulatedZones, node: usize, request: ChangesRequest) -> Request {
+    let (keyspace, core) = (
+        world.keyspace(node),
+        world.nodes[node].core.as_ref().unwrap(),
+    );
+    let group = core
+        .catalog()
+        .serving_group(keyspace, ShardId(0), ZoneId(1))
+        .unwrap()
+        .id;
+    let query = Query::Changes(Box::new(ChangesQuery { group, request }));
+    read(keyspace, ReadLevel::Eventual, query)
+}
+
+fn position(response: Result<Response, Error>) -> ChangePosition {
+    match response {
+        Ok(Response::Read(ReadResult::Changes(WatchResult::Page { through, .. }))) => through,
+        other => panic!("not a position: {other:?}"),
+    }
+}
+
+#[test]
+fn every_node_can_wait_for_the_next_change_of_a_shard() {
+    let mut world = new_cluster(5, Policy::default());
+    for node in 0..5 {
+        let current = changes_request(&world, node, ChangesRequest::Position);
+        let known = position(world.request_within(node, current, 3_000));
+        let next = changes_request(&world, node, ChangesRequest::NextPosition(known));
+        let idle = world.request_within(node, next.clone(), 3_000);
+        assert!(matches!(idle, Err(Error::Stale { .. })), "{idle:?}");
+        let poll = world.submit(node, next);
+        assert_eq!(world.take_response(poll), None);
+        for number in 0..KEYS {
+            let write = world.write_request(0, &key(number), "v");
+            world.submit(0, write);
+        }
+        world.run(100);
+        assert!(position(world.take_response(poll).unwrap()).is_after(known));
+    }
+}
+
+#[test]
+fn mirror_zone_rejects_a_watch_and_names_the_home_zone() {
+    let mut world = mirrored_cluster(3);
+    let request = changes_request(&world, 3, ChangesRequest::Position);
+    let rejected = world.request(3, request.clone());
+    assert!(
+        matches!(rejected, Some(Err(Error::NotHomeZone { .. }))),
+        "{rejected:?}"
+    );
+    position(world.request_within(3, Request::ForwardToHome(Box::new(request)), 3_000));
+}
+
+#[test]
+fn announced_restart_does_not_block_writes_that_need_all_zones() {
+    let mut world = new_cluster(3, sync_policy(AckRequirement::All));
+    let (node, condition) = (cores::node_id(4), NodeCondition::Stopping);
+    let required = |world: &SimulatedZones| {
+        let catalog = world.nodes[0].core.as_ref().unwrap().catalog();
+        catalog.groups_requiring(node).count()
+    };
+    assert!(required(&world) > 0);
+    for other in 0..3 * ZONES {
+        world.input(other, Input::NodeCondition { node, condition });
+    }
+    world.run(20_000);
+    assert_eq!(required(&world), 0);
+    stop(&mut world, 4);
+    world.run(SETTLE_MS);
+    write_all(&mut world, 0, "v");
+}
+
+#[test]
+fn unannounced_crash_blocks_the_writes_that_need_all_zones() {
+    let mut world = new_cluster(3, sync_policy(AckRequirement::All));
+    stop(&mut world, 4);
+    world.run(SETTLE_MS);
+    let writes = (0..KEYS).map(|number| {
+        let write = world.write_request(0, &key(number), "v");
+        world.request_within(0, write, 3_000)
+    });
+    let errors: Vec<Error> = writes.filter_map(Result::err).collect();
+    assert!(
+        errors
+            .iter()
+            .any(|error| matches!(error, Error::ZonesShort { .. })),
+        "{errors:?}"
+    );
+}
