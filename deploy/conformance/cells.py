@@ -13,6 +13,8 @@ from targets import Cell
 HANG_SECONDS = 45
 # A permanent condition must be reported without waiting for the client's timeout of 5 s.
 REJECTION_SECONDS = 3
+# A client notices a frozen node only through a timeout, so its first request to that node takes longer.
+FROZEN_REJECTION_SECONDS = 5
 
 
 @dataclass(frozen=True)
@@ -23,9 +25,18 @@ class Outcome:
     failure: str | None = None
 
 
+# The documented outcome of a write that needs every zone while a node has crashed.
+ZONES_SHORT = Outcome("no zone")
+
+
 def is_mirror_rejection(error: Exception) -> bool:
     reason = getattr(error, "reason", None)
     return reason == "NOT_HOME_ZONE" or isinstance(error, redis.ReadOnlyError) or "NOT_HOME_ZONE" in str(error)
+
+
+def is_zone_missing(error: Exception) -> bool:
+    """Returns whether a write failed for lack of a zone. One that was in flight during the crash has an unknown outcome."""
+    return any(text in describe(error) for text in ("ZONES_SHORT", "LEVEL_NOT_REACHED", "not enough zones are reachable"))
 
 
 def describe(error: Exception) -> str:
@@ -40,7 +51,7 @@ def must_be_rejected(feature: Feature, cell: Cell) -> bool:
     return feature.in_mirror is InMirror.REJECTED or not cell.target.forward
 
 
-def run_cell(feature: Feature, cell: Cell) -> Outcome:
+def run_cell(feature: Feature, cell: Cell, condition: str) -> Outcome:
     errors: list[Exception] = []
 
     def run() -> None:
@@ -56,12 +67,15 @@ def run_cell(feature: Feature, cell: Cell) -> Outcome:
     seconds = time.monotonic() - started
     if thread.is_alive():
         return Outcome("HANG", f"no result after {HANG_SECONDS} s")
+    has_crashed_node = condition in ("killed", "frozen")
+    if errors and has_crashed_node and cell.target.needs_all_zones and feature.writes and is_zone_missing(errors[0]):
+        return ZONES_SHORT
     if not must_be_rejected(feature, cell):
         return Outcome("FAIL", describe(errors[0])) if errors else Outcome("ok")
     if not errors:
         return Outcome("FAIL", "succeeded, although a mirror must reject it")
     if not is_mirror_rejection(errors[0]):
         return Outcome("FAIL", describe(errors[0]))
-    if seconds > REJECTION_SECONDS:
+    if seconds > (FROZEN_REJECTION_SECONDS if condition == "frozen" else REJECTION_SECONDS):
         return Outcome("SLOW", f"rejected only after {seconds:.1f} s")
     return Outcome("rejected")

@@ -10,7 +10,7 @@ from enum import Enum
 
 import meridian
 from cluster import CLIENT_PORT, CONSOLE_PORT, wait_until
-from targets import Cell
+from targets import EXISTING_KEYS, Cell
 
 
 class InMirror(Enum):
@@ -26,14 +26,16 @@ class Feature:
     name: str
     run: Callable[[Cell], None]
     in_mirror: InMirror
+    # Whether the function writes, if only to prepare its keys.
+    writes: bool
 
 
 FEATURES: list[Feature] = []
 
 
-def feature(in_mirror: InMirror):
+def feature(in_mirror: InMirror, writes: bool = True):
     def register(run: Callable[[Cell], None]):
-        FEATURES.append(Feature(run.__name__.replace("_", " "), run, in_mirror))
+        FEATURES.append(Feature(run.__name__.replace("_", " "), run, in_mirror, writes))
         return run
 
     return register
@@ -64,6 +66,14 @@ def get_bounded(cell):
 @feature(InMirror.SERVED)
 def get_from_zones(cell):
     expect_read(cell, meridian.zones(min(2, len(cell.cluster.topology.zones))))
+
+
+@feature(InMirror.SERVED, writes=False)
+def get_existing_keys(cell):
+    is_mirror = cell.target.home and not cell.target.forward
+    for level in ["eventual", meridian.bounded(10)] + ([] if is_mirror else ["linearizable"]):
+        for key in EXISTING_KEYS:
+            assert cell.client.get(key, level=level).text == "1"
 
 
 @feature(InMirror.FORWARDED)

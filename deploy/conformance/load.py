@@ -8,10 +8,12 @@ import meridian
 
 KEYS = 32
 PAUSE_SECONDS = 0.05
+# A mirror that stopped advancing while a node is down would exceed this age.
+MIRROR_AGE_SECONDS = 10
 
 
 class Load:
-    """Writes and reads through one client until it is stopped. A read-only load reads at the level `eventual`."""
+    """Writes and reads through one client until it is stopped. A read-only load only reads a mirror."""
 
     def __init__(self, client: meridian.Client, is_read_only: bool):
         self.client = client
@@ -30,7 +32,7 @@ class Load:
             self.requests += 1
             try:
                 if self.is_read_only:
-                    self.client.get(key, level="eventual")
+                    self.client.get(key, level=meridian.bounded(MIRROR_AGE_SECONDS))
                     continue
                 self.client.put(key, str(number))
                 self.requests += 1

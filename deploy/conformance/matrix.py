@@ -9,11 +9,11 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cells import Outcome, run_cell
+from cells import ZONES_SHORT, Outcome, run_cell
 from cluster import Cluster, Node, Topology, wait_until
 from features import FEATURES, Feature
 from load import Load
-from targets import Cell, Clients, Target, targets_for
+from targets import EXISTING_KEYS, Cell, Clients, Target, targets_for
 
 TOPOLOGIES = {
     "3x3": Topology("three zones of three nodes", ("us-east", "eu-west", "ap-south"), 3),
@@ -40,15 +40,18 @@ class Matrix:
         for target in targets:
             if not target.forward:
                 cluster.kv("keyspace", "create", target.keyspace, *target.options)
-            if target.home and not target.forward:
-                cluster.kv("--timeout", "30s", "mirror", "now", target.keyspace)
         cluster.wait_until_healthy()
         self.clients = {target: Clients(cluster, target) for target in targets}
+        for target, clients in self.clients.items():
+            if not target.forward:
+                clients.home.put_many(dict.fromkeys(EXISTING_KEYS, "1"))
+            if target.home and not target.forward:
+                cluster.kv("--timeout", "30s", "mirror", "now", target.keyspace)
 
-    def run_cells(self, pairs: list[tuple[Feature, Target]]) -> Table:
+    def run_cells(self, pairs: list[tuple[Feature, Target]], condition: str) -> Table:
         def run(pair: tuple[Feature, Target]) -> Outcome:
             feature, target = pair
-            return run_cell(feature, Cell(self.cluster, target, self.clients[target]))
+            return run_cell(feature, Cell(self.cluster, target, self.clients[target]), condition)
 
         with ThreadPoolExecutor(PARALLEL_CELLS) as pool:
             outcomes = pool.map(run, pairs)
@@ -60,7 +63,8 @@ class Matrix:
         headline = self.cluster.try_kv("status").stdout.partition("\n")[0]
         reports = {}
         for target in self.targets:
-            has_failed = any(outcome.failure for (_, column), outcome in table.items() if column == target.name)
+            outcomes = [outcome for (_, column), outcome in table.items() if column == target.name]
+            has_failed = any(outcome.failure or outcome == ZONES_SHORT for outcome in outcomes)
             failure = None
             if code != (5 if down else 0):
                 failure = f"kv health exited with {code}"
@@ -71,20 +75,20 @@ class Matrix:
             reports[HEALTH_ROW, target.name] = Outcome("FAIL" if failure else "ok", failure)
         return reports
 
-    def run_with(self, down: Node | None) -> Table:
+    def run_with(self, condition: str, down: Node | None) -> Table:
         if down:
             wait_until(lambda: down.name in self.cluster.try_kv("status").stdout.partition("\n")[0], "kv status", 30)
-        table = self.run_cells(self.pairs)
+        table = self.run_cells(self.pairs, condition)
         return table | self.check_reports(table, down)
 
     def healthy(self) -> Table:
-        return self.run_with(None)
+        return self.run_with("healthy", None)
 
     def killed(self) -> Table:
         # The first node of a zone coordinates its mirrors.
         node = self.cluster.nodes[0]
         self.cluster.kill(node)
-        table = self.run_with(node)
+        table = self.run_with("killed", node)
         self.cluster.start(node)
         self.cluster.wait_until_healthy()
         return table
@@ -92,7 +96,7 @@ class Matrix:
     def frozen(self) -> Table:
         node = self.cluster.nodes[1]
         self.cluster.freeze(node)
-        table = self.run_with(node)
+        table = self.run_with("frozen", node)
         self.cluster.thaw(node)
         self.cluster.wait_until_healthy()
         return table
@@ -106,7 +110,7 @@ class Matrix:
         for index, node in enumerate(self.cluster.nodes):
             self.cluster.kv("node", "drain", node.name, "--for-restart")
             self.cluster.stop(node)
-            table |= self.run_cells(self.pairs[index :: len(self.cluster.nodes)])
+            table |= self.run_cells(self.pairs[index :: len(self.cluster.nodes)], "rolling-restart")
             self.cluster.start(node)
             self.cluster.wait_until_healthy()
         for target, load in loads.items():

@@ -11,6 +11,8 @@ from redis.retry import Retry
 
 # Enough keys that each cell uses every shard.
 KEYS_PER_CELL = 12
+# Keys that every keyspace has before the first fault.
+EXISTING_KEYS = [f"existing/{number:02}" for number in range(KEYS_PER_CELL)]
 
 
 @dataclass(frozen=True)
@@ -22,6 +24,8 @@ class Target:
     # The index of the zone that accepts writes. If it is not 0, the clients' zone has a mirror.
     home: int = 0
     forward: bool = False
+    # Whether writes need every zone, and are therefore rejected while a node with a replica is down unannounced.
+    needs_all_zones: bool = False
 
 
 def targets_for(zones: tuple[str, ...]) -> list[Target]:
@@ -31,6 +35,7 @@ def targets_for(zones: tuple[str, ...]) -> list[Target]:
     targets = [Target("async", "sessions", ("--mode", "async")), Target("home", "products", snapshot(0))]
     if len(zones) >= 3:
         targets.insert(0, Target("sync", "orders", ("--mode", "sync", "--home", zones[0])))
+        targets.insert(1, Target("ack all", "ledger", ("--mode", "sync", "--ack", "all"), needs_all_zones=True))
         targets.append(Target("mirror", "prices", snapshot(1), home=1))
         targets.append(Target("forward", "prices", snapshot(1), home=1, forward=True))
     return targets
