@@ -222,12 +222,15 @@ impl Core {
             }
             Input::VersionAnnounced { node, announcement } => {
                 self.members.record_announcement(node, announcement);
+                self.members.record_connection(node, announcement.is_some());
+                self.members
+                    .update_peer_routes(&mut self.node, &mut self.tracker);
             }
             Input::NodeCondition { node, condition } => {
                 self.members.record_condition(node, condition);
                 self.members.share_conditions(&self.node, &mut self.groups);
             }
-            Input::PeerRoutes(routes) => self.node.routes = routes,
+            Input::PeerRoutes(routes) => self.tracker.set_routes(&mut self.node, routes),
         }
         self.drain_internal_responses();
         self.members.relay_outgoing(&self.node, &mut self.tracker);

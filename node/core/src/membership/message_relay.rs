@@ -34,7 +34,7 @@ use super::Membership;
 use super::reachability::Reachability;
 use crate::api::core_routing;
 use crate::api::message_relay::{PeerRoutes, RelayRoutes, RelayedMessage};
-use crate::api::node_condition::UnhealthyNodes;
+use crate::api::node_condition::{NodeCondition, UnhealthyNodes};
 use crate::api::peer_message::PeerMessage;
 use crate::catalog::Catalog;
 use crate::catalog::feature_level::FeatureLevel;
@@ -109,11 +109,12 @@ fn choose_relay(candidates: &[NodeId], to: NodeId, ineligible: &UnhealthyNodes) 
 
 impl Membership {
     /// Recomputes which node relays the messages for each unreachable node, and which nodes are
-    /// down. Runs on core 0 after a reachability check, and when a node that was down responds.
+    /// down. Runs on core 0 after a reachability check, when a link connects or closes, and when a
+    /// node that was down responds.
     ///
     /// The feature level is not checked, because this node's catalog may be outdated. If peers list
     /// their unreachable nodes in their heartbeats (hellos), all nodes support relaying.
-    pub(super) fn update_peer_routes(
+    pub(crate) fn update_peer_routes(
         &mut self,
         node: &mut NodeContext,
         tracker: &mut RequestTracker,
@@ -130,12 +131,24 @@ impl Membership {
         let nodes = &node.catalog.nodes;
         self.unknown_node_relays
             .retain(|other, _| !nodes.contains_key(other));
+        self.stopped.retain(|other| nodes.contains_key(other));
         let silent = self.reachability.silent_nodes(node.now);
+        let silent = silent.chain(self.stopped.iter().copied());
         let down = silent.filter(|other| !relays.contains_key(other)).collect();
         let routes = PeerRoutes { relays, down };
         if *node.routes != routes {
-            node.routes = Arc::new(routes);
+            tracker.set_routes(node, Arc::new(routes));
             tracker.out.peer_routes = Some(Arc::clone(&node.routes));
+        }
+    }
+
+    /// Records that the link from `peer` has connected or closed. If it closes after the peer has
+    /// announced a stop, the peer is down without any missed heartbeat.
+    pub(crate) fn record_connection(&mut self, peer: NodeId, is_connected: bool) {
+        if is_connected {
+            self.stopped.remove(&peer);
+        } else if self.ineligible.get(&peer) == Some(&NodeCondition::Stopping) {
+            self.stopped.insert(peer);
         }
     }
 

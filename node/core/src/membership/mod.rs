@@ -40,14 +40,14 @@ pub(crate) mod upgrade;
 pub(crate) mod zone_fencing;
 mod zone_retirement;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::api::message_relay::RelayRoutes;
 use crate::api::node_condition::UnhealthyNodes;
 use crate::api::store_validity::StoreValidity;
 use crate::control::AbsentNodes;
-use crate::ids::{KeyspaceId, ReplicaId};
+use crate::ids::{KeyspaceId, NodeId, ReplicaId};
 use crate::membership::bootstrap::StoreBootstrap;
 use crate::membership::last_contact::ContactTracker;
 use crate::membership::reachability::Reachability;
@@ -69,6 +69,8 @@ pub(crate) struct Membership {
     /// The reachability of other nodes. Tracked only on core 0.
     reachability: Reachability,
     contacts: ContactTracker,
+    /// The nodes that announced a stop and have then closed their link. Tracked only on core 0.
+    stopped: BTreeSet<NodeId>,
     /// Relay routes to nodes that are not in this node's catalog yet: for each, the node that
     /// relayed its last message.
     unknown_node_relays: RelayRoutes,

@@ -13,6 +13,9 @@
 //! `leader_cache` selects the presumed leader, and `requests::route` handles a request at the
 //! leader.
 
+use std::sync::Arc;
+
+use crate::api::message_relay::PeerRoutes;
 use crate::api::peer_message::PeerMessage;
 use crate::api::request::{Query, ReadLevel, Request, Response};
 use crate::api::request_origin::RequestOrigin;
@@ -161,6 +164,15 @@ impl RequestTracker {
         }
         let result = result.map_err(|error| map_capped_timeout(error, waiter.deadline_capped));
         Some((waiter, result))
+    }
+
+    /// Replaces the routes to unreachable nodes. Requests in flight to a node that is now down time
+    /// out at the next tick, so that their senders can retry before their own deadlines.
+    pub(crate) fn set_routes(&mut self, node: &mut NodeContext, routes: Arc<PeerRoutes>) {
+        for target in routes.down.difference(&node.routes.down) {
+            self.waiters.expire_sent_to(*target);
+        }
+        node.routes = routes;
     }
 
     /// Handles a waiter that got no response in time, and returns its error. If its request was

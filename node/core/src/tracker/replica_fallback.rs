@@ -21,7 +21,7 @@ use crate::tracker::{RequestTracker, RoutedRequest};
 pub(crate) struct ReplicaFallback {
     read: Read,
     /// The replica to which the read is in flight.
-    target: NodeId,
+    pub(super) target: NodeId,
     untried: VecDeque<NodeId>,
     /// The deadline of the request. The waiter has the deadline of the current attempt.
     deadline_ns: u64,

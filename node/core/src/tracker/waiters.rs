@@ -148,6 +148,18 @@ impl WaiterTable {
         self.extract(|waiter| waiter.deadline_ns <= now.mono_ns)
     }
 
+    /// Ends the deadline of the waiters whose request was forwarded to `target`, as the presumed
+    /// leader or as one of several replicas.
+    pub(super) fn expire_sent_to(&mut self, target: NodeId) {
+        for waiter in self.by_ticket.values_mut() {
+            let leader = waiter.forwarded.as_ref().map(|forwarded| forwarded.target);
+            let replica = waiter.fallback.as_ref().map(|fallback| fallback.target);
+            if leader.or(replica) == Some(target) {
+                waiter.deadline_ns = 0;
+            }
+        }
+    }
+
     /// Removes and returns the waiters that depend on `group`.
     pub(crate) fn take_for_group(&mut self, group: GroupId) -> Vec<Waiter> {
         self.extract(|waiter| waiter.reason.group() == Some(group))

@@ -55,7 +55,8 @@ fn result_after_deletion(
     let mut world = SimulatedZones::with_policy(1, throttling_policy());
     world.isolated[2] = true;
     world.write(0, "k", "v").unwrap();
-    world.run(3_000);
+    // A request that is in flight when the node starts to count as down fails at that moment.
+    world.run(5_000);
     let request = request(&mut world);
     let waiting = world.submit(0, request);
     world.run(SHORT_WAIT_MS);

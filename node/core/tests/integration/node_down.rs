@@ -10,7 +10,7 @@ use meridian_core::api::request::{
     AlterAction, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
 };
 use meridian_core::api::watch::{ChangesQuery, ChangesRequest, WatchResult};
-use meridian_core::catalog::{AckRequirement, Mode, Policy};
+use meridian_core::catalog::{AckRequirement, Mode, Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::reads::watch::ChangePosition;
 use meridian_core::{Error, Input};
@@ -258,6 +258,60 @@ fn first_reads_of_a_sync_keyspace_succeed_with_a_node_down() {
             (down + 2) % 3,
             ReadLevel::Linearizable,
             Some("v"),
+        );
+    }
+}
+
+/// Returns a node of the first zone without a replica of the shard of `key(0)`, which has just
+/// forwarded a write of that key, and the shard's leader.
+fn forwarder_and_leader(world: &mut SimulatedZones) -> (usize, usize) {
+    let (keyspace, shard) = (world.keyspace(0), shard_of(key(0).as_bytes(), SHARDS));
+    let leader_at = |node: usize| {
+        world.nodes[node]
+            .core
+            .as_ref()
+            .unwrap()
+            .shard_leader(keyspace, shard)
+    };
+    let forwarder = (0..5).find(|node| leader_at(*node).is_none()).unwrap();
+    let leader = cores::index((0..5).find_map(leader_at).unwrap());
+    write_all(world, forwarder, "v");
+    (forwarder, leader)
+}
+
+#[test]
+fn request_to_a_dead_leader_fails_as_soon_as_the_node_counts_as_down() {
+    for is_announced in [false, true] {
+        let mut world = new_cluster(5, Policy::default());
+        let (forwarder, leader) = forwarder_and_leader(&mut world);
+        stop(&mut world, leader);
+        let write = world.write_request(forwarder, &key(0), "v");
+        let id = world.submit(forwarder, write);
+        let node = cores::node_id(leader);
+        if is_announced {
+            let condition = NodeCondition::Stopping;
+            world.input(forwarder, Input::NodeCondition { node, condition });
+        }
+        world.input(
+            forwarder,
+            Input::VersionAnnounced {
+                node,
+                announcement: None,
+            },
+        );
+        world.run(100);
+        if !is_announced {
+            assert_eq!(
+                world.take_response(id),
+                None,
+                "a broken link alone proves nothing"
+            );
+            world.run(4_500);
+        }
+        let response = world.take_response(id);
+        assert!(
+            matches!(response, Some(Err(Error::OutcomeUnknown { .. }))),
+            "{response:?}"
         );
     }
 }
