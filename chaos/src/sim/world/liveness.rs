@@ -23,6 +23,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
@@ -703,9 +704,13 @@ impl World {
         let topology = self.scenario.topology;
         let zone = topology.zone_of(node);
         let serving = self.observer.lineage().serving();
-        let group = self
-            .latest_catalog
-            .serving_group(serving, shard, zone_id(zone))?;
+        // The newest catalog is tracked only in runs in which the placement can change.
+        let catalog = if self.scenario.changes_members {
+            Arc::clone(&self.latest_catalog)
+        } else {
+            self.catalog_of(node)?
+        };
+        let group = catalog.serving_group(serving, shard, zone_id(zone))?;
         let holders = group.voters.iter().map(|voter| node_index(voter.node()));
         let in_zone: Vec<usize> = holders
             .filter(|holder| topology.zone_of(*holder) == zone)
