@@ -37,6 +37,7 @@ environment=$(kv demo --detach)
 # shellcheck disable=SC1090
 source "$environment"
 kv backup create "$work/backup" >/dev/null
+kv keyspace create mirrored --mode snapshot --home us-east --interval 1s >/dev/null
 
 # The same rules, told of things sooner: a test should not take as long as an outage.
 sed -E 's/for: [0-9]+[smh]/for: 1s/; s/(meridian_lag_seconds\)) > 30/\1 > 3/' "$here/alerts.yml" >"$work/alerts.yml"
@@ -62,7 +63,6 @@ say "every metric of the rules has data"
 waits_for "no alert while all is well" is_quiet
 
 # One of everything that the dashboard shows: a read, a refusal, a mirror.
-kv keyspace create mirrored --mode snapshot --home us-east --interval 1s >/dev/null
 kv put greeting hello >/dev/null
 kv get greeting >/dev/null
 ! kv put greeting hello --if-absent 2>/dev/null || fail "a second version was taken for the first"
