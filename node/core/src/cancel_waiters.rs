@@ -5,6 +5,7 @@
 //! is either in the core's table of waiters, with a reason that names its group
 //! (`WaitReason::group`), or is returned by the group's `LeaderState`.
 
+use crate::api::request::Response;
 use crate::api::request_origin::RequestOrigin;
 use crate::consensus::LeadershipChange;
 use crate::core::Core;
@@ -12,6 +13,8 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
+use crate::tracker::wait_reason::WaitReason;
+use crate::tracker::waiters::Waiter;
 
 impl Core {
     /// Handles this node gaining or losing the leadership of a group. Requests that depend only on
@@ -32,7 +35,7 @@ impl Core {
         let reads = replica.group.reads.fail_reads();
         self.drop_coordinations(id, leader);
         for waiter in self.tracker.waiters.take_writes_for_group(id) {
-            let error = self.error_for_unresolved_wait(&waiter);
+            let error = self.error_for_interrupted_write(&waiter);
             self.complete_waiter(waiter, Err(error));
         }
         for ticket in reads {
@@ -51,7 +54,7 @@ impl Core {
         self.views.drop_group(id);
         for waiter in self.tracker.waiters.take_for_group(id) {
             let error = if waiter.reason.is_write() {
-                self.error_for_unresolved_wait(&waiter)
+                self.error_for_interrupted_write(&waiter)
             } else {
                 self.node.group_unavailable_error(id, waiter.origin, None)
             };
@@ -67,6 +70,23 @@ impl Core {
             let unavailable = self.node.group_unavailable_error(id, origin, None);
             self.tracker.respond(origin, Err(unavailable));
         }
+    }
+
+    /// Returns the error for a write whose replica no longer leads its group.
+    ///
+    /// A write that waits for the other zones of a multi-zone group may still reach them through the
+    /// next leader. Clients retry `OUTCOME_UNKNOWN` under the same op id, which resumes the wait
+    /// there, whereas `LEVEL_NOT_REACHED` would fail the write at every leadership transfer.
+    fn error_for_interrupted_write(&mut self, waiter: &Waiter) -> Error {
+        if let WaitReason::ZoneAcks(wait) = &waiter.reason
+            && let Response::Written(receipt) = &wait.response
+            && wait.group.spans_zones()
+        {
+            return Error::OutcomeUnknown {
+                op_id: receipt.op_id,
+            };
+        }
+        self.error_for_unresolved_wait(waiter)
     }
 
     /// Fails all waiting requests with `Error::Poisoned`, after the store has failed.
