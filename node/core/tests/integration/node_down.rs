@@ -170,6 +170,16 @@ fn mirror_node_with_an_empty_disk_is_refilled_while_reads_continue() {
 }
 
 #[test]
+fn node_that_briefly_misses_the_pointer_still_finds_its_generation() {
+    let mut world = mirrored_cluster(3);
+    write_all(&mut world, 0, "v");
+    world.run(SETTLE_MS);
+    world.blocked_links = [(3, 5), (5, 3)].into();
+    world.run(1_800);
+    assert_all_read(&mut world, 5, ReadLevel::Eventual, Some("v"));
+}
+
+#[test]
 fn standby_replicas_add_no_traffic_between_zones() {
     let bytes = [1, 3].map(|per_zone| {
         let mut world = mirrored_cluster(per_zone);
@@ -404,5 +414,43 @@ fn unannounced_crash_blocks_the_writes_that_need_all_zones() {
             .iter()
             .any(|error| matches!(error, Error::ZonesShort { .. })),
         "{errors:?}"
+    );
+}
+
+#[test]
+fn write_that_waits_for_a_zone_during_a_leadership_transfer_succeeds_when_retried() {
+    let mut world = new_cluster(1, sync_policy(AckRequirement::All));
+    write_all(&mut world, 0, "v");
+    let (keyspace, shard) = (world.keyspace(0), shard_of(key(0).as_bytes(), SHARDS));
+    let node = world.nodes[0]
+        .core
+        .as_ref()
+        .unwrap()
+        .shard_leader(keyspace, shard)
+        .unwrap();
+    let (leader, slow) = (cores::index(node), (cores::index(node) + 1) % ZONES);
+    world.isolated[slow] = true;
+    let write = world.write_request(leader, &key(0), "w");
+    let id = world.submit(leader, write.clone());
+    assert_eq!(world.take_response(id), None);
+    // The leader must not choose the unreachable replica as its successor.
+    for node in [node, cores::node_id(slow)] {
+        let condition = NodeCondition::Stopping;
+        world.input(leader, Input::NodeCondition { node, condition });
+    }
+    world.run(500);
+    let response = world.take_response(id);
+    assert!(
+        matches!(response, Some(Err(Error::OutcomeUnknown { .. }))),
+        "{response:?}"
+    );
+    world.isolated[slow] = false;
+    world.run(3_000);
+    let Ok(Response::Written(receipt)) = world.request_within(leader, write, 3_000) else {
+        panic!("the retry failed")
+    };
+    assert!(
+        receipt.repeated && receipt.zones.len() == ZONES,
+        "{receipt:?}"
     );
 }

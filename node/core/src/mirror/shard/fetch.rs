@@ -48,8 +48,17 @@ impl Mirrors {
         node: &NodeContext,
         groups: &Groups,
     ) -> Vec<InternalCall> {
-        for mirror in self.shards.values_mut() {
+        for ((keyspace, _), mirror) in &mut self.shards {
             mirror.partner.expire(node.now);
+            if node.has_mirror_standbys(*keyspace) {
+                let oldest = mirror.oldest_retained();
+                mirror
+                    .gc_delay
+                    .get_or_insert_default()
+                    .tick(node.now, oldest);
+            } else {
+                mirror.gc_delay = None;
+            }
         }
         let shard_keys: Vec<(KeyspaceId, ShardId)> = self.shards.keys().copied().collect();
         let pages = shard_keys.into_iter();

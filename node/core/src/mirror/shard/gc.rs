@@ -9,6 +9,7 @@ use meridian_causal::parent_key;
 use meridian_storage::Read;
 
 use super::MirrorShard;
+use super::gc_delay::GcDelay;
 use crate::error::Error;
 use crate::limits::MIRROR_SWEEP_KEYS;
 use crate::shard::records::key_reader::is_live_key;
@@ -50,7 +51,8 @@ impl MirrorShard {
         place: ShardPrefix,
         work: &mut WriteWorkspace<'_>,
     ) -> Result<Option<MirrorShardRecord>, Error> {
-        let oldest = self.oldest_retained();
+        let delayed = self.gc_delay.as_ref().map(GcDelay::oldest);
+        let oldest = delayed.unwrap_or_else(|| self.oldest_retained());
         let needed = self.partner.needed_generations(&self.state.complete);
         let is_kept = |complete: &CompleteGeneration| {
             complete.generation >= oldest || needed.contains(&complete.generation)

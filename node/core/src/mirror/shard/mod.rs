@@ -10,6 +10,7 @@
 
 mod fetch;
 mod gc;
+mod gc_delay;
 mod partner;
 mod partner_pages;
 mod write;
@@ -19,6 +20,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 pub(super) use fetch::PageSource;
+use gc_delay::GcDelay;
 use partner::PartnerState;
 
 use super::codec::{self, KeyedRecords as Page};
@@ -76,6 +78,8 @@ pub(super) struct MirrorShard {
     /// The home zone may have dropped tombstones since then, so a delta from there is not enough.
     is_behind: bool,
     partner: PartnerState,
+    /// In a zone with standby replicas, the delay with which old generations are dropped.
+    gc_delay: Option<GcDelay>,
     /// When this node noticed that the shard has moved to another node.
     moved_at: Option<Now>,
 }
