@@ -70,19 +70,21 @@ fn change_without_an_invalidation_is_detected() {
 #[test]
 fn watchers_and_mirrors_work_in_zones_of_five_nodes() {
     for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
-        let report = run_seed_on(
-            1,
-            mode,
-            Some(Topology::THREE_BY_FIVE),
-            InjectedBugs::default(),
-        );
-        assert!(report.violation.is_none(), "{:?}", report.failure_line());
-        let stats = report.stats;
-        assert!(
-            stats.watch_events > 20,
-            "{mode:?}: {} events",
-            stats.watch_events
-        );
-        assert_eq!(stats.mirror_reads > 0, mode == Mode::Snapshot);
+        // Seed 1 mixes releases, so the feature level rejects its watchers' requests.
+        let reports = [1, 2].map(|seed| {
+            run_seed_on(
+                seed,
+                mode,
+                Some(Topology::THREE_BY_FIVE),
+                InjectedBugs::default(),
+            )
+        });
+        let mut events = 0;
+        for report in reports {
+            assert!(report.violation.is_none(), "{:?}", report.failure_line());
+            assert_eq!(report.stats.mirror_reads > 0, mode == Mode::Snapshot);
+            events += report.stats.watch_events;
+        }
+        assert!(events > 20, "{mode:?}: {events} events");
     }
 }
