@@ -36,6 +36,11 @@ pub mod routing;
 /// default is 16 MiB.
 pub const MESSAGE_BYTES_MAX_KEY: &str = "message-bytes-max";
 
+/// The metadata key with which a `Watch`, `ViewOpen`, `LeaseAcquire` or `LeaseGet` call has a mirror
+/// zone forward it to the home zone, if the value is `1`. It is not a field of those requests,
+/// because released programs build them with complete struct literals.
+pub const FORWARD_KEY: &str = "forward-to-home";
+
 /// The metadata key with which an admin.v1 call that injects a fault specifies the fault's
 /// duration, as a decimal number of milliseconds.
 pub const FAULT_FOR_MS_KEY: &str = "fault-for-ms";

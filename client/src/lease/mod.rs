@@ -213,7 +213,6 @@ impl Client {
                 ttl_ms: millis(options.ttl),
                 op_id: Some(op_id.to_wire()),
                 wait: Instant::now() < wait_deadline,
-                forward: self.inner().forward,
             };
             let until = if request.wait {
                 wait_deadline
@@ -354,7 +353,6 @@ impl Client {
             let message = wire::LeaseGetRequest {
                 keyspace: self.keyspace_name().to_owned(),
                 name: name.clone(),
-                forward: self.inner().forward,
             };
             let remaining = deadline.saturating_duration_since(Instant::now());
             let call = |mut node: NodeClient, request| async move { node.lease_get(request).await };
@@ -404,7 +402,8 @@ impl Client {
         let Some(node) = candidates.get(index) else {
             return Err(Error::no_node_in(&routes.local_zone));
         };
-        let mut request = tonic::Request::new(request);
+        let mut request =
+            crate::link::with_forwarding(tonic::Request::new(request), self.inner().forward);
         request.set_timeout(timeout);
         let client = KvClient::new(node.link.channel());
         let response = tokio::time::timeout(timeout, call(client, request)).await;

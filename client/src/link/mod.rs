@@ -49,6 +49,19 @@ pub(crate) fn request_with_size_limit<T>(message: T) -> tonic::Request<T> {
     request
 }
 
+/// If `forward` is set, marks a call so that a mirror zone forwards it to the home zone.
+pub(crate) fn with_forwarding<T>(
+    mut request: tonic::Request<T>,
+    forward: bool,
+) -> tonic::Request<T> {
+    if forward {
+        request
+            .metadata_mut()
+            .insert(meridian_proto::FORWARD_KEY, MetadataValue::from_static("1"));
+    }
+    request
+}
+
 /// A node's response to one operation.
 pub(crate) struct OperationReply {
     pub(crate) outcome: wire::outcome::Outcome,

@@ -128,8 +128,8 @@ async fn open(
             deadline_ms: u32::try_from(millis(attempt.timeout))
                 .unwrap_or(u32::MAX)
                 .max(1),
-            forward: inner.forward,
         });
+        let request = crate::link::with_forwarding(request, inner.forward);
         KvClient::new(attempt.channel).view_open(request).await
     };
     unary_calls::call_with_retries(inner, "", call).await

@@ -229,8 +229,8 @@ impl Watch {
             keyspace: self.keyspace.to_string(),
             keys: Some(self.keys.to_wire()),
             from: self.revision.as_bytes().clone(),
-            forward: self.inner.forward,
         });
+        let request = crate::link::with_forwarding(request, self.inner.forward);
         match timeout(OPEN_TIME_MAX, client.watch(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(status_to_error(&node.addr, &status)),

@@ -22,7 +22,6 @@ fn lease_request(name: &str, ttl_ms: u64, owner: u8, wait: bool) -> kv::LeaseAcq
             id: vec![owner; 16].into(),
         }),
         wait,
-        forward: false,
     }
 }
 
@@ -181,7 +180,6 @@ async fn lease_has_one_holder_across_nodes_and_each_holder_gets_a_greater_token(
         .lease_get(kv::LeaseGetRequest {
             keyspace: String::new(),
             name: "l".into(),
-            forward: false,
         })
         .await
         .unwrap()

@@ -27,7 +27,6 @@ impl ResumableWatch {
             keyspace: String::new(),
             keys: Some(kv::watch_request::Keys::Prefix(prefix.into())),
             from,
-            forward: false,
         };
         let mut client = cluster.kv(index).await;
         let mut stream = client.watch(request).await?.into_inner();

@@ -20,6 +20,12 @@ use crate::service::CallContext;
 use crate::service::watch::WatchStream;
 use crate::service::{KvService, deadline, permissions_of, size_limit};
 
+/// Returns whether a call's metadata has a mirror zone forward it to the home zone.
+fn is_forwarded<T>(request: &Request<T>) -> bool {
+    let value = request.metadata().get(meridian_proto::FORWARD_KEY);
+    value.is_some_and(|value| value == "1")
+}
+
 impl KvService {
     /// Executes the operations of one call, and returns one result for each, in request order.
     pub(crate) async fn execute_batch(
@@ -392,7 +398,7 @@ impl Kv for KvService {
             permissions: &permissions_of(&request),
             timeout,
         };
-        let opened = self.open_view(&request.get_ref().keyspace, request.get_ref().forward, ctx);
+        let opened = self.open_view(&request.get_ref().keyspace, is_forwarded(&request), ctx);
         opened
             .await
             .map(Response::new)
@@ -421,7 +427,12 @@ impl Kv for KvService {
         let timeout = deadline::from_header(request.metadata(), DEADLINE_DEFAULT);
         let principal = request.extensions().get::<Principal>().cloned();
         let result = self
-            .acquire_lease(request.into_inner(), principal, timeout)
+            .acquire_lease(
+                is_forwarded(&request),
+                request.into_inner(),
+                principal,
+                timeout,
+            )
             .await;
         result.map(Response::new).map_err(|error| error.to_status())
     }
@@ -472,6 +483,7 @@ impl Kv for KvService {
         let lease = {
             let permissions = permissions_of(&request);
             self.get_lease(
+                is_forwarded(&request),
                 request.into_inner(),
                 CallContext {
                     permissions: &permissions,
@@ -496,7 +508,9 @@ impl Kv for KvService {
         request: Request<kv::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let principal = request.extensions().get::<Principal>().cloned();
-        let stream = self.serve_watch(request.into_inner(), principal).await;
+        let stream = self
+            .serve_watch(is_forwarded(&request), request.into_inner(), principal)
+            .await;
         stream.map(Response::new).map_err(|error| error.to_status())
     }
 }

@@ -36,12 +36,12 @@ const fn keyspace_or_default(keyspace: &str) -> &str {
 impl KvService {
     pub(super) async fn acquire_lease(
         &self,
+        forward: bool,
         message: kv::LeaseAcquireRequest,
         principal: Option<Principal>,
         timeout: Duration,
     ) -> Result<kv::LeaseResponse, ApiError> {
         let (keyspace, name) = (message.keyspace.clone(), message.name.clone());
-        let forward = message.forward;
         let permissions = || {
             principal
                 .as_ref()
@@ -130,6 +130,7 @@ impl KvService {
 
     pub(super) async fn get_lease(
         &self,
+        forward: bool,
         message: kv::LeaseGetRequest,
         CallContext {
             permissions,
@@ -137,7 +138,6 @@ impl KvService {
         }: CallContext<'_>,
     ) -> Result<kv::LeaseGetResponse, ApiError> {
         let (keyspace, name) = (message.keyspace.clone(), message.name.clone());
-        let forward = message.forward;
         let (target, request) = self.with_scope(&keyspace, permissions, |scope| {
             let authorized = scope.authorize_lease(Permission::Read, &message.name)?;
             let (shard, request) = scope.prepare_lease_get(message)?;

@@ -83,6 +83,7 @@ impl KvService {
     /// Authorizes and registers a watch, spawns its task, and returns the stream of responses.
     pub(super) async fn serve_watch(
         &self,
+        forward: bool,
         request: kv::WatchRequest,
         principal: Option<Principal>,
     ) -> Result<WatchStream, ApiError> {
@@ -107,7 +108,7 @@ impl KvService {
             .register(keyspace, shards.clone(), WATCHERS_MAX)
             .ok_or_else(|| ApiError::too_many_watchers(WATCHERS_MAX))?;
         let groups = self.serving_groups(&catalog, keyspace, &shards)?;
-        let mut source = ChangeSource::new(self.clone(), authorized, request.forward);
+        let mut source = ChangeSource::new(self.clone(), authorized, forward);
         let current = source.positions(&catalog, &groups).await?;
         let positions = if request.from.is_empty() {
             current

@@ -115,7 +115,6 @@ pub(super) fn watch(prefix: &'static str) -> kv::WatchRequest {
         keyspace: orders(),
         keys: Some(kv::watch_request::Keys::Prefix(prefix.into())),
         from: Bytes::new(),
-        forward: false,
     }
 }
 
@@ -157,7 +156,6 @@ fn lease_calls() -> Vec<RpcCase> {
     let show = kv::LeaseGetRequest {
         keyspace: orders(),
         name: key(),
-        forward: false,
     };
     vec![
         (
@@ -254,7 +252,6 @@ fn keyspace_calls() -> Vec<RpcCase> {
     let view = kv::ViewOpenRequest {
         keyspace: orders(),
         deadline_ms: 0,
-        forward: false,
     };
     // These bytes decode as any request whose first field is a keyspace name, whatever its other
     // fields are.
