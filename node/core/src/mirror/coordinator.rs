@@ -80,7 +80,7 @@ pub(super) struct MirrorCoordinator {
     numbering: GenerationNumbering,
 }
 
-/// How much a coordinator knows about the generation numbers that its zone has used.
+/// The origin of the generation numbers that a zone has used, as seen by its coordinator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum GenerationNumbering {
     /// This node has chosen all of them.

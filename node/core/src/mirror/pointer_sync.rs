@@ -35,7 +35,7 @@ const STARTUP_SYNC_MS: u64 = 3_000;
 /// Such a node, for example one whose store was rejected, cannot advance the pointer either.
 const FAILING_PEER_TIMEOUT_MS: u64 = 5_000;
 
-/// What a core knows about the pointers of the zone's other nodes.
+/// The results of a core's polls for the pointers of the zone's other nodes.
 #[derive(Default)]
 pub(super) struct PeerPointers {
     /// The highest generation in any response since this core started, or `None` before the first

@@ -27,7 +27,7 @@ const NEARLY_CURRENT_MS: u64 = 2_000;
 /// have. It may have completed later ones just before it stopped.
 const KEPT_FOR_PARTNER: usize = 3;
 
-/// What a replica knows about its partner. It is not stored: after a restart, the partner may have
+/// The last known progress of the partner. It is not stored: after a restart, the partner may have
 /// to copy the shard in full, and the home zone keeps its tombstones for longer.
 #[derive(Default)]
 pub(super) struct PartnerState {
