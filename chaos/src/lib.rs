@@ -19,5 +19,6 @@ pub mod histories;
 pub mod processes;
 pub mod serializability;
 pub mod sim;
+pub mod wan;
 #[cfg(feature = "local")]
 pub mod workloads;

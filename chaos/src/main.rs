@@ -43,6 +43,8 @@ enum Command {
     Sim(SimArgs),
     /// Run simulations for a range of seeds, in parallel on all CPUs.
     Swarm(SwarmArgs),
+    /// Measure sync latency, a saturated link and regions on simulated wide-area links.
+    Wan,
     /// Kill local node processes under load, and check that no acknowledged write is lost.
     #[cfg(feature = "local")]
     Local(meridian_chaos::processes::KillExperimentArgs),
@@ -132,6 +134,10 @@ struct CommonArgs {
     /// Whether the files that store large values are corrupted during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     corruption: ScenarioToggle,
+    /// Whether to use read leases and regions, and to inject pauses, quick restarts, leadership
+    /// transfers, late duplicates and narrow links: by-seed, always or never.
+    #[arg(long, default_value = "by-seed")]
+    wan: ScenarioToggle,
     /// Inject a known bug, to verify that the checkers detect it.
     #[arg(long)]
     plant: Option<InjectedBug>,
@@ -201,6 +207,7 @@ impl CommonArgs {
             retires: self.retires,
             caches: self.caches,
             corruption: self.corruption,
+            wan: self.wan,
             injected_bugs,
         }
     }
@@ -208,6 +215,12 @@ impl CommonArgs {
 
 fn main() -> ExitCode {
     let result = match Cli::parse().command {
+        Command::Wan => meridian_chaos::wan::report()
+            .map_err(std::io::Error::other)
+            .map(|lines| {
+                println!("{}", lines.join("\n"));
+                true
+            }),
         Command::Sim(sim) => run_sim(&sim),
         Command::Swarm(swarm) => Ok(run_swarm(&swarm)),
         #[cfg(feature = "local")]

@@ -341,6 +341,9 @@ pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
         }
         let read_level = human_format::read_level(policy);
         object.insert("read_level".to_owned(), read_level.into());
+        if !policy.read_leases.is_empty() {
+            object.insert("read_leases".to_owned(), policy.read_leases.clone().into());
+        }
         if policy.conflicts == "newest" {
             object.insert("conflicts".to_owned(), "newest".into());
             object.insert("keep_losers_ms".to_owned(), policy.keep_losers_ms.into());
@@ -454,6 +457,8 @@ pub(crate) fn fault(fault: &admin::Fault) -> Value {
         "block_for_ms": fault.block_for_ms,
         "delay_for_ms": fault.delay_for_ms,
         "loss_for_ms": fault.loss_for_ms,
+        "bits_per_s": fault.bits_per_s,
+        "bandwidth_for_ms": fault.bandwidth_for_ms,
     })
 }
 

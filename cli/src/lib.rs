@@ -21,6 +21,7 @@
 mod app;
 mod args;
 mod backup;
+mod bandwidth;
 mod certs;
 mod commands;
 mod demo;

@@ -149,6 +149,8 @@ impl NodeAdmin {
         invoke fault_delay = fault_delay: FaultDelayRequest => FaultDelayResponse;
         /// Injects message loss on a link at this node.
         invoke fault_loss = fault_loss: FaultLossRequest => FaultLossResponse;
+        /// Limits the bandwidth that this node has between two zones.
+        invoke fault_bandwidth = fault_bandwidth: FaultBandwidthRequest => FaultBandwidthResponse;
         /// Lists the faults that are injected at this node.
         read fault_list = fault_list: FaultListRequest => FaultListResponse;
     }
@@ -171,6 +173,10 @@ impl NodeAdmin {
         invoke zone_remove = remove_zone: ZoneRemoveRequest => ZoneRemoveResponse;
         /// Retires a zone that is permanently lost, so that the cluster continues without it.
         invoke zone_retire = retire_zone: ZoneRetireRequest => ZoneRetireResponse;
+        /// Assigns zones to a region, or removes them from their regions.
+        invoke zone_region = set_region: ZoneRegionRequest => ZoneSettingResponse;
+        /// Sets or removes the cap on bulk traffic between two zones.
+        invoke zone_bandwidth = set_bandwidth_cap: ZoneBandwidthRequest => ZoneSettingResponse;
         /// Makes this node hand the leadership of all its Raft groups to other nodes, and lead no
         /// shard until it is restarted.
         invoke node_rest = rest: NodeRestRequest => NodeRestResponse;

@@ -36,6 +36,7 @@ def targets_for(zones: tuple[str, ...]) -> list[Target]:
     if len(zones) >= 3:
         targets.insert(0, Target("sync", "orders", ("--mode", "sync", "--home", zones[0])))
         targets.insert(1, Target("ack all", "ledger", ("--mode", "sync", "--ack", "all"), needs_all_zones=True))
+        targets.insert(2, Target("leases", "accounts", ("--mode", "sync", "--read-leases", "all")))
         targets.append(Target("mirror", "prices", snapshot(1), home=1))
         targets.append(Target("forward", "prices", snapshot(1), home=1, forward=True))
     return targets

@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meridian_core::Now;
 use meridian_core::ids::NodeId;
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 /// timestamps for op ids (the idempotency keys of writes).
 #[derive(Debug)]
 pub(crate) struct Clock {
-    start: Instant,
+    start: Duration,
     cluster: Mutex<ClusterClock>,
     /// The offset from the monotonic clock to the cluster clock (the wall clock that the nodes
     /// agree on).
@@ -73,7 +73,7 @@ impl Clock {
     /// arrive.
     pub(crate) fn start(node: NodeId, nodes: usize) -> Self {
         let clock = Self {
-            start: Instant::now(),
+            start: time_since_boot(),
             cluster: Mutex::new(ClusterClock::new(node, nodes)),
             offset_ms: AtomicI64::new(0),
             is_certain: watch::Sender::new(false),
@@ -107,7 +107,7 @@ impl Clock {
 
     /// Returns the nanoseconds of monotonic time since this clock was started.
     pub(crate) fn mono_ns(&self) -> u64 {
-        u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(time_since_boot().saturating_sub(self.start).as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Returns whether a majority of the nodes agree on the wall clock.
@@ -230,11 +230,16 @@ impl Clock {
 fn read_system_clocks() -> Now {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     let wall_ms = since_epoch.map_or(0, |since_epoch| since_epoch.as_millis());
-    let uptime = Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default();
+    let uptime = time_since_boot();
     Now {
         mono_ns: u64::try_from(uptime.as_nanos()).unwrap_or(u64::MAX),
         wall_ms: u64::try_from(wall_ms).unwrap_or(u64::MAX),
     }
+}
+
+/// Reads a monotonic clock that keeps running while the machine is suspended, so that leases expire.
+fn time_since_boot() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -84,6 +84,14 @@ pub(crate) const FRAME_MESSAGES_MAX: usize = 256;
 /// always fits.
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 20;
 
+/// Maximum size of a batch of large or bulk messages between zones. The receiver handles none of them
+/// before the batch is complete, which takes 200 ms at 5 Mbit/s. A single message always fits.
+pub(crate) const DATA_FRAME_BYTES_MAX: usize = 128 << 10;
+
+/// Maximum size of a chunk of such a batch before compression. It is large enough to compress well,
+/// and takes 50 ms at 5 Mbit/s.
+pub(crate) const CHUNK_BYTES_MAX: usize = 32 << 10;
+
 /// The HTTP/2 flow-control window of a gRPC connection. 8 MiB sustains 60 MB/s at a round-trip time
 /// of 140 ms.
 pub(crate) const WINDOW_BYTES: u32 = 8 << 20;

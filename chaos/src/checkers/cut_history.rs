@@ -55,6 +55,7 @@ impl CutHistory {
             | Observation::Effect { .. }
             | Observation::CrashPointReached { .. }
             | Observation::Durable { .. }
+            | Observation::SyncRead { .. }
             | Observation::BecameLeader { .. } => {}
         }
     }

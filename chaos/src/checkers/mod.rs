@@ -4,6 +4,7 @@
 //!
 //! * `apply_determinism`, `dots`, `expiry`, `op_ids` and `sync_durability` observe every log entry
 //!   that a replica applies.
+//! * `sync_reads` observes the linearizable reads and read leases of `sync` keyspaces.
 //! * `locks` observes the lease grants that clients receive.
 //! * `mirrors` and `backups` compare each mirror response and each backup, as it arrives, with the
 //!   past states of the Raft groups that `cut_history` records.
@@ -46,6 +47,7 @@ mod promotions;
 mod registers;
 mod sessions;
 mod sync_durability;
+mod sync_reads;
 mod tombstones;
 mod watches;
 mod write_visibility;
@@ -77,6 +79,7 @@ pub use locks::{LockHolder, LockId};
 pub use mirrors::MirrorRead;
 pub use placement::find_misplacement;
 pub use sync_durability::WriteAck;
+pub use sync_reads::SyncReadChecker;
 pub use watches::WatchChecker;
 
 /// Receives the events of a simulated run and passes them to the checkers.
@@ -86,6 +89,7 @@ pub struct RunObserver {
     dots: dots::DotChecker,
     op_ids: op_ids::OpIdChecker,
     sync: sync_durability::SyncDurabilityChecker,
+    sync_reads: SyncReadChecker,
     causal_history: CausalHistory,
     cuts: cut_history::CutHistory,
     mirrors: mirrors::MirrorChecker,
@@ -202,6 +206,11 @@ impl RunObserver {
         self.locks.expire_all();
     }
 
+    /// Returns how often a valid read lease has been checked.
+    pub const fn read_leases_checked(&self) -> u64 {
+        self.sync_reads.leases_checked
+    }
+
     /// Records that a node has restarted.
     pub fn record_restart(&mut self, node: usize) {
         self.dots.record_restart(node);
@@ -253,6 +262,7 @@ impl RunObserver {
     /// that use it.
     pub fn observe(&mut self, now: u64, node: usize, observation: Observation) -> CheckerResult {
         self.cuts.observe(&observation);
+        self.sync_reads.observe(now, node, &observation)?;
         match observation {
             Observation::Applied {
                 group,
@@ -295,6 +305,7 @@ impl RunObserver {
             }
             Observation::CrashPointReached { .. }
             | Observation::Stored { .. }
+            | Observation::SyncRead { .. }
             | Observation::Pinned { .. } => Ok(()),
             Observation::Durable { group, index, term } => {
                 self.sync.record_durable(node, group, index, term);

@@ -8,7 +8,7 @@ macro_rules! experiments {
 }
 
 /// The name and TOML definition of each built-in experiment.
-pub(super) const ALL: [(&str, &str); 19] = experiments![
+pub(super) const ALL: [(&str, &str); 20] = experiments![
     "zone-cut",
     "one-way",
     "bridge",
@@ -16,6 +16,7 @@ pub(super) const ALL: [(&str, &str); 19] = experiments![
     "slow-link",
     "leader-killed",
     "leader-paused",
+    "read-leases",
     "zone-killed",
     "power-lost",
     "rolling-restart",

@@ -136,6 +136,8 @@ pub struct ExperimentKeyspace {
     /// Whether the experiment file lists the guarantees to check, in its `hold` setting. Otherwise
     /// all guarantees of the keyspace's mode are checked.
     pub has_hold_list: bool,
+    /// The read leases of a `sync` keyspace.
+    pub read_leases: meridian_core::catalog::wan_settings::ReadLeases,
 }
 
 impl ExperimentKeyspace {

@@ -171,7 +171,7 @@ impl Guarantee {
         match check {
             "durability" | "damage" => Self::Durable,
             "siblings" | "justified" | "values" | "read" => Self::Siblings,
-            "linear" | "registers" => Self::Linearizable,
+            "linear" | "registers" | "freshness" | "read-lease" => Self::Linearizable,
             "session" => Self::Sessions,
             "staleness" => Self::Staleness,
             "mirrors" => Self::Mirrors,

@@ -12,6 +12,10 @@ use crate::sim::scenario::FaultProfile;
 /// The true wall-clock time at the start of every run, in milliseconds: 2026-01-01.
 pub const EPOCH_MS: u64 = 1_767_225_600_000;
 
+/// The maximum drift of a wall clock, which time synchronization corrects. Wall clocks that are
+/// further off are separate faults.
+const WALL_DRIFT_PPM_MAX: u64 = 200;
+
 /// The monotonic clock and the wall clock of one node.
 #[derive(Debug)]
 pub struct NodeClock {
@@ -76,13 +80,22 @@ impl NodeClock {
         let elapsed = virtual_ns.saturating_sub(self.boot_at);
         Now {
             mono_ns: self.mono_base + self.apply_drift(elapsed),
-            wall_ms: self.wall_base_ms + self.apply_drift(virtual_ns) / MS,
+            wall_ms: self.wall_base_ms + self.wall_elapsed_ns(virtual_ns) / MS,
         }
+    }
+
+    fn wall_elapsed_ns(&self, elapsed: u64) -> u64 {
+        let error_max = elapsed / MS * WALL_DRIFT_PPM_MAX;
+        self.apply_drift(elapsed)
+            .clamp(elapsed - error_max, elapsed + error_max)
     }
 
     fn apply_drift(&self, elapsed: u64) -> u64 {
         let millis = elapsed / MS;
-        (elapsed + millis * self.drift).saturating_sub(millis * self.drift_max)
+        // A slow clock would otherwise step back at the start of each millisecond.
+        let fraction_max = MS - self.drift_max.saturating_sub(self.drift);
+        (millis * MS + (elapsed % MS).min(fraction_max) + millis * self.drift)
+            .saturating_sub(millis * self.drift_max)
     }
 }
 
@@ -95,6 +108,7 @@ mod tests {
 
     fn clock(seed: u64) -> NodeClock {
         let options = RunOptions {
+            wan: crate::sim::scenario::ScenarioToggle::Never,
             seed,
             seconds: 60,
             topology: None,

@@ -103,11 +103,60 @@ pub enum InjectedBug {
     DeletesUnseen,
     /// Keys changed by anti-entropy are not invalidated in client caches.
     CompareInSilence,
+    /// A leader reports entries as stored before its fsync.
+    ReportBeforeFsync,
+    /// A follower counts the reports of earlier terms toward a commit.
+    ReportOfOldTerm,
+    /// A leader's read index omits the entries that only a follower knows to be committed.
+    ReadIndexAtCommit,
+    /// A follower commits although its log contains an unapplied membership change.
+    CommitAcrossConfChange,
+    /// A view is pinned before the leader has applied the entries that it has announced.
+    ViewPinsEarly,
+    /// A leader announces entries while it delays its responses for a view.
+    ViewWithoutFence,
+    /// A follower exposes committed entries that the leader has not announced.
+    FenceLeaksCommit,
+    /// A quorum read does not wait for the entries in the reader's own log.
+    PollIgnoresOwnLog,
+    /// A quorum read uses a poll that was sent before the read arrived.
+    ReadJoinsRunningPoll,
+    /// A restarted replica accepts responses to the polls of its previous start.
+    PollIdReused,
+    /// Polls and read leases stay valid across a membership change.
+    PollSurvivesConfChange,
+    /// A lease read does not wait for unapplied writes to its key.
+    LeaseIgnoresPending,
+    /// A grantor forgets its lease holders in a new term.
+    PromiseEndsWithTerm,
+    /// A restarted replica counts toward commits before the leases that it granted have ended.
+    PromiseLostInRestart,
+    /// A lease is valid before its holder has the grantor's log.
+    LeaseWithoutFloor,
+    /// A lease is timed from the grant's arrival instead of from the request.
+    LeaseTimedFromReply,
+    /// A lease lasts as long as the grantor's promise, with no margin for clock drift.
+    LeaseWithoutMargin,
+    /// A follower commits without waiting for lease holders.
+    FollowerIgnoresHolders,
+    /// A follower rejects a write to a locked key, although the leader will propose it again.
+    FollowerAnswersLocked,
+    /// A read is served although the entries that it waited for have sealed the shard.
+    ReadPastSeal,
+    /// A lease read does not wait for an unapplied entry that prepares a transaction on its key.
+    PrepareTouchesNothing,
+    /// A follower decides by its own clock whether a version has expired.
+    FollowerJudgesExpiry,
+    /// All traffic between two zones shares one queue.
+    ShareLinkQueue,
+    /// Senders treat messages that are queued on a slow link as lost.
+    IgnoreLinkDelays,
 }
 
 impl InjectedBug {
     /// Returns the set of on/off flags through which bugs are injected into a node, with only this
     /// bug enabled.
+    #[expect(clippy::too_many_lines, reason = "one arm for each bug")]
     pub fn switches(self) -> InjectedBugs {
         let mut bugs = InjectedBugs::default();
         let bug = match self {
@@ -159,6 +208,30 @@ impl InjectedBug {
             Self::JoinDropsParts => &mut bugs.anti_entropy_drops_subkeys,
             Self::DeletesUnseen => &mut bugs.delete_concurrent_fields,
             Self::CompareInSilence => &mut bugs.anti_entropy_skips_invalidation,
+            Self::ReportBeforeFsync => &mut bugs.fast_path.report_before_fsync,
+            Self::ReportOfOldTerm => &mut bugs.fast_path.report_of_old_term,
+            Self::ReadIndexAtCommit => &mut bugs.fast_path.read_index_at_commit,
+            Self::CommitAcrossConfChange => &mut bugs.fast_path.commit_across_conf_change,
+            Self::ViewPinsEarly => &mut bugs.fast_path.view_pins_early,
+            Self::ViewWithoutFence => &mut bugs.fast_path.view_without_fence,
+            Self::FenceLeaksCommit => &mut bugs.fast_path.fence_leaks_commit,
+            Self::PollIgnoresOwnLog => &mut bugs.fast_path.poll_ignores_own_log,
+            Self::ReadJoinsRunningPoll => &mut bugs.fast_path.read_joins_running_poll,
+            Self::PollIdReused => &mut bugs.fast_path.poll_id_reused,
+            Self::PollSurvivesConfChange => &mut bugs.fast_path.poll_survives_conf_change,
+            Self::LeaseIgnoresPending => &mut bugs.fast_path.lease_ignores_pending,
+            Self::PromiseEndsWithTerm => &mut bugs.fast_path.promise_ends_with_term,
+            Self::PromiseLostInRestart => &mut bugs.fast_path.promise_lost_in_restart,
+            Self::LeaseWithoutFloor => &mut bugs.fast_path.lease_without_floor,
+            Self::LeaseTimedFromReply => &mut bugs.fast_path.lease_timed_from_reply,
+            Self::LeaseWithoutMargin => &mut bugs.fast_path.lease_without_margin,
+            Self::FollowerIgnoresHolders => &mut bugs.fast_path.follower_ignores_holders,
+            Self::FollowerAnswersLocked => &mut bugs.fast_path.follower_answers_locked,
+            Self::ReadPastSeal => &mut bugs.fast_path.read_past_seal,
+            Self::PrepareTouchesNothing => &mut bugs.fast_path.prepare_touches_nothing,
+            Self::FollowerJudgesExpiry => &mut bugs.fast_path.follower_judges_expiry,
+            Self::ShareLinkQueue => &mut bugs.share_link_queue,
+            Self::IgnoreLinkDelays => &mut bugs.ignore_link_delays,
         };
         *bug = BugSwitch::ON;
         bugs

@@ -12,6 +12,7 @@
 //! `node` (one simulated machine).
 
 pub mod backup;
+pub mod bandwidth;
 pub mod client;
 pub mod cluster_clock;
 pub mod disk;
@@ -33,6 +34,7 @@ pub mod replication_lag;
 pub mod rng;
 pub mod run;
 pub mod scenario;
+pub mod scripted_cluster;
 pub mod trace;
 pub mod transact;
 pub mod violation;

@@ -564,6 +564,7 @@ mod tests {
 
     fn nemesis_in_mode(seed: u64, topology: Topology, mode: Mode) -> Nemesis {
         let options = RunOptions {
+            wan: crate::sim::scenario::ScenarioToggle::Never,
             seed,
             seconds: 60,
             topology: Some(topology),

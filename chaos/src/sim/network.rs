@@ -191,6 +191,7 @@ mod tests {
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            wan: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         });
         scenario.network = NetworkProfile::RELIABLE;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use meridian_causal::ZoneId;
 use meridian_core::api::inputs_outputs::{Observation, ReleasedRead};
+use meridian_core::api::link_delays::LinkDelays;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::replica_health::ReplicaHealth;
 use meridian_core::api::request::ReadResult;
@@ -170,6 +171,13 @@ pub fn zone_id(zone: usize) -> ZoneId {
 }
 
 impl SimNode {
+    /// Passes the current delays of bulk traffic to the node's cores.
+    pub fn set_link_delays(&mut self, delays: &LinkDelays) {
+        for slot in &mut self.slots {
+            slot.core.set_link_delays(delays.clone());
+        }
+    }
+
     /// Creates a node with an empty disk. The node is not started yet.
     pub fn new(node: usize, scenario: &Scenario, streams: RngStreams) -> Self {
         let index = u64::try_from(node).unwrap_or(0);

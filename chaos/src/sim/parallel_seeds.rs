@@ -152,6 +152,7 @@ impl RunStats {
         self.mirror_reads += other.mirror_reads;
         self.generations += other.generations;
         self.leaders += other.leaders;
+        self.read_leases += other.read_leases;
         self.alters.started += other.alters.started;
         self.alters.completed += other.alters.completed;
         self.alters.promoted += other.alters.promoted;
@@ -251,12 +252,13 @@ impl RunStats {
             self.alters_line(),
             self.backups_line(),
             format!(
-                "events={} messages={} leaders-elected={} anti-entropy-rounds={} raft-snapshots-installed={} values-corrupted={} \
+                "events={} messages={} leaders-elected={} read-leases-checked={} anti-entropy-rounds={} raft-snapshots-installed={} values-corrupted={} \
                  corruption-detections={} mirror-reads-checked={} mirror-snapshots-checked={} write-batches-lost-in-crashes={} \
                  simulated={seconds}s longest-recovery={}ms",
                 self.events,
                 self.messages,
                 self.leaders,
+                self.read_leases,
                 self.anti_entropy_rounds,
                 self.snapshots,
                 self.values_damaged,

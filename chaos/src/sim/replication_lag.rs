@@ -12,6 +12,13 @@ use meridian_core::ids::{GroupId, ShardId};
 pub struct EffectArrivals(BTreeMap<(ShardId, Dot), Vec<(usize, u64)>>);
 
 impl EffectArrivals {
+    /// Returns, for each write, the time that it took to reach `zones` zones, or `None` if it has not.
+    pub fn spread_ns(&self, zones: usize) -> impl Iterator<Item = Option<u64>> {
+        self.0
+            .values()
+            .map(move |arrivals| Some(arrivals.get(zones - 1)?.1 - arrivals.first()?.1))
+    }
+
     /// Records that a node in `zone` (a zero-based index) applied the replicated write with the id
     /// `dot`.
     pub fn record(&mut self, now: u64, zone: usize, group: GroupId, dot: Dot) {

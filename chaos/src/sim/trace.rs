@@ -88,6 +88,7 @@ pub fn debug_hash(value: &impl fmt::Debug) -> u64 {
 
 fn summarize(message: &PeerMessage) -> String {
     match message {
+        PeerMessage::FastPath { group, message } => format!("fast-path {group} {:?}", message.body),
         PeerMessage::Raft { group, message } => format!(
             "raft {group} {:?} term={} index={} entries={} commit={} reject={}",
             message.msg_type(),

@@ -27,6 +27,7 @@ fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBu
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
         injected_bugs,
     };
     run(options, TraceWriter::default())
@@ -66,6 +67,7 @@ fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
     let report = run(options, TraceWriter::default());
@@ -88,6 +90,7 @@ fn read_from_the_old_keyspace_does_not_validate_against_the_successor_log() {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
     let report = run(options, TraceWriter::default());
@@ -143,6 +146,7 @@ fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            wan: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         };
         run(options, TraceWriter::default()).failure_line()
@@ -166,6 +170,7 @@ fn sync_failure_line(seed: u64, topology: Topology) -> Option<String> {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
     run(options, TraceWriter::default()).failure_line()
@@ -225,6 +230,7 @@ fn detecting_check(bug: InjectedBug) -> &'static str {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
         injected_bugs: bug.switches(),
     };
     let first = (8..80).find_map(|seed| run(options(seed), TraceWriter::default()).violation);

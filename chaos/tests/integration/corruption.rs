@@ -17,6 +17,7 @@ fn run_seed(
     injected_bugs: InjectedBugs,
 ) -> RunReport {
     let options = RunOptions {
+        wan: ScenarioToggle::Never,
         seed,
         seconds: 15,
         topology: Some(Topology::THREE_BY_THREE),

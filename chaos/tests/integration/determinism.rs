@@ -32,6 +32,7 @@ impl Write for SharedBuffer {
 fn record_trace(seed: u64, alters: ScenarioToggle, topology: Topology) -> Vec<u8> {
     let buffer = SharedBuffer::default();
     let options = RunOptions {
+        wan: ScenarioToggle::BySeed,
         seed,
         seconds: 12,
         topology: Some(topology),

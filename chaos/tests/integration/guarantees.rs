@@ -11,57 +11,6 @@ use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
-const NO_BUGS: InjectedBugs = InjectedBugs {
-    lose_sibling_in_merge: BugSwitch::OFF,
-    reply_before_durable: BugSwitch::OFF,
-    forget_op_ids_at_restart: BugSwitch::OFF,
-    skip_range_validation: BugSwitch::OFF,
-    decide_before_durable: BugSwitch::OFF,
-    forget_locks_at_restart: BugSwitch::OFF,
-    read_through_prepared: BugSwitch::OFF,
-    session_ignores_a_shard: BugSwitch::OFF,
-    staleness_ignores_a_zone: BugSwitch::OFF,
-    commit_in_one_zone: BugSwitch::OFF,
-    mirror_swap_early: BugSwitch::OFF,
-    deposed_home_serves: BugSwitch::OFF,
-    move_before_final: BugSwitch::OFF,
-    unseal_in_round: BugSwitch::OFF,
-    ready_before_handover: BugSwitch::OFF,
-    adopt_stale_round: BugSwitch::OFF,
-    raise_level_early: BugSwitch::OFF,
-    dedup_by_length: BugSwitch::OFF,
-    stamps_by_wall_clock: BugSwitch::OFF,
-    keep_old_clock_samples: BugSwitch::OFF,
-    erase_before_removal: BugSwitch::OFF,
-    reuse_replica_ids: BugSwitch::OFF,
-    count_learners: BugSwitch::OFF,
-    mirror_moves_empty: BugSwitch::OFF,
-    mirror_skips_changes: BugSwitch::OFF,
-    recreate_group_early: BugSwitch::OFF,
-    anti_entropy_drops_subkeys: BugSwitch::OFF,
-    delete_concurrent_fields: BugSwitch::OFF,
-    anti_entropy_skips_invalidation: BugSwitch::OFF,
-    accept_retired_zone: BugSwitch::OFF,
-    retire_skips_anti_entropy: BugSwitch::OFF,
-    report_planned_replicas: BugSwitch::OFF,
-    no_relays: BugSwitch::OFF,
-    old_disk_serves: BugSwitch::OFF,
-    skip_deletion_log: BugSwitch::OFF,
-    forget_users: BugSwitch::OFF,
-    forget_expired_early: BugSwitch::OFF,
-    counters_use_maximum: BugSwitch::OFF,
-    recount_retries: BugSwitch::OFF,
-    resets_forget: BugSwitch::OFF,
-    writes_see_expired: BugSwitch::OFF,
-    retain_losers_by_write_time: BugSwitch::OFF,
-    regrant_lost_leases: BugSwitch::OFF,
-    reapply_lost_ops: BugSwitch::OFF,
-    counter_ttl_stays_local: BugSwitch::OFF,
-    record_before_value: BugSwitch::OFF,
-    collect_referenced_values: BugSwitch::OFF,
-    store_stand_ins: BugSwitch::OFF,
-};
-
 /// Simulated seconds of load when searching for a transaction bug. Most of these bugs appear only
 /// if a node crashes at the right stage of a transaction.
 const TRANSACTION_SECONDS: u64 = 60;
@@ -79,6 +28,7 @@ fn run_seed(seed: u64, seconds: u64, topology: Topology, injected_bugs: Injected
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            wan: ScenarioToggle::Never,
             injected_bugs,
         },
         TraceWriter::default(),
@@ -90,7 +40,7 @@ const OPERATIONS_MIN: u64 = 400;
 
 /// Runs a seed, expects no violation, and returns the number of completed operations.
 fn completed_without_violation(seed: u64, seconds: u64, topology: Topology) -> u64 {
-    let report = run_seed(seed, seconds, topology, NO_BUGS);
+    let report = run_seed(seed, seconds, topology, InjectedBugs::default());
     let details = report
         .violation
         .as_ref()
@@ -171,7 +121,7 @@ fn guarantees_hold_under_faults_in_a_single_zone() {
 /// replaced, because their write ids (dots) are folded into its version vector.
 #[test]
 fn context_that_covers_a_collected_tombstone_is_not_a_violation() {
-    let report = run_seed(4832, 60, Topology::THREE_BY_THREE, NO_BUGS);
+    let report = run_seed(4832, 60, Topology::THREE_BY_THREE, InjectedBugs::default());
     assert_eq!(report.failure_line(), None);
 }
 
@@ -180,7 +130,12 @@ fn context_that_covers_a_collected_tombstone_is_not_a_violation() {
 /// after the delete but has a smaller causal context.
 #[test]
 fn version_written_after_a_collected_tombstone_is_not_stale() {
-    let report = run_seed(20_524, 60, Topology::THREE_BY_THREE, NO_BUGS);
+    let report = run_seed(
+        20_524,
+        60,
+        Topology::THREE_BY_THREE,
+        InjectedBugs::default(),
+    );
     assert_eq!(report.failure_line(), None);
 }
 
@@ -190,7 +145,7 @@ fn sibling_lost_in_a_merge_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             lose_sibling_in_merge: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -201,7 +156,7 @@ fn anti_entropy_that_drops_a_subkey_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             anti_entropy_drops_subkeys: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -212,7 +167,7 @@ fn field_delete_that_removes_concurrent_writes_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             delete_concurrent_fields: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -223,7 +178,7 @@ fn counter_that_uses_the_maximum_instead_of_the_sum_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             counters_use_maximum: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -234,7 +189,7 @@ fn retried_increment_that_is_applied_twice_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             recount_retries: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -245,7 +200,7 @@ fn lock_granted_to_two_holders_after_a_disk_loss_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             regrant_lost_leases: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -256,7 +211,7 @@ fn operation_applied_again_after_a_disk_loss_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             reapply_lost_ops: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -267,7 +222,7 @@ fn counter_reset_that_forgets_the_observed_increments_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             resets_forget: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -278,7 +233,7 @@ fn write_that_sees_an_expired_value_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             writes_see_expired: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -289,7 +244,7 @@ fn different_siblings_treated_as_equal_are_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             dedup_by_length: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -300,7 +255,7 @@ fn acknowledgement_before_durability_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             reply_before_durable: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -311,7 +266,7 @@ fn op_ids_lost_in_a_restart_are_detected() {
         Topology::ONE_BY_THREE,
         InjectedBugs {
             forget_op_ids_at_restart: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -322,7 +277,7 @@ fn op_ids_stamped_by_the_wall_clock_are_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             stamps_by_wall_clock: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -337,7 +292,7 @@ fn use_of_clock_samples_from_before_a_clock_jump_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             keep_old_clock_samples: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -349,7 +304,7 @@ fn skipped_range_validation_is_detected() {
         Topology::ONE_BY_THREE,
         InjectedBugs {
             skip_range_validation: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -361,7 +316,7 @@ fn transaction_decision_sent_before_it_is_durable_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             decide_before_durable: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -373,7 +328,7 @@ fn transaction_locks_lost_in_a_restart_are_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             forget_locks_at_restart: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -385,7 +340,7 @@ fn read_that_ignores_a_prepared_transaction_is_detected() {
         Topology::ONE_BY_THREE,
         InjectedBugs {
             read_through_prepared: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -396,7 +351,7 @@ fn session_token_ignored_in_one_shard_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             session_ignores_a_shard: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -408,7 +363,7 @@ fn staleness_that_ignores_a_zone_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             staleness_ignores_a_zone: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }
@@ -419,7 +374,7 @@ fn feature_level_raised_before_all_nodes_support_it_is_detected() {
         Topology::THREE_BY_ONE,
         InjectedBugs {
             raise_level_early: BugSwitch::ON,
-            ..NO_BUGS
+            ..InjectedBugs::default()
         },
     );
 }

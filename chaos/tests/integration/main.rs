@@ -25,4 +25,6 @@ mod promotion;
 mod snapshot;
 mod stale_disks;
 mod sync;
+#[cfg(test)]
+mod wan;
 mod zone_retirement;

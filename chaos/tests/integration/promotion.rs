@@ -28,6 +28,7 @@ fn run_seed(seed: u64, injected_bugs: InjectedBugs) -> RunReport {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
         injected_bugs,
     };
     run(options, TraceWriter::default())
@@ -67,6 +68,7 @@ fn assert_guarantees_hold(seed: u64, topology: Topology) {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
     assert_eq!(run(options, TraceWriter::default()).failure_line(), None);

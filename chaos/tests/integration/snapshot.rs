@@ -24,6 +24,7 @@ fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunRe
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
         injected_bugs,
     };
     run(options, TraceWriter::default())
@@ -76,6 +77,7 @@ fn generation_number_that_a_shard_used_for_another_cut_does_not_stall_the_mirror
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
     assert_eq!(run(options, TraceWriter::default()).failure_line(), None);

@@ -81,6 +81,7 @@ impl From<Settings> for Policy {
             read_zones: u32::try_from(settings.read_zones).unwrap_or(u32::MAX),
             conflicts: settings.conflicts,
             keep_losers_ms: settings.keep_losers_ms,
+            read_leases: String::new(),
         }
     }
 }

@@ -16,7 +16,7 @@ pub(crate) enum FaultCommand {
         #[command(flatten)]
         options: FaultArgs,
     },
-    /// Undo `kv fault block` and `kv fault loss` between two zones, or between all zones. Latency added with `kv fault delay` remains
+    /// Undo `kv fault block`, `loss` and `bandwidth` between two zones, or between all zones. Latency added with `kv fault delay` remains
     Heal {
         /// First zone [default: heal all links]
         #[arg(requires = "b", value_parser = parse::name)]
@@ -42,6 +42,16 @@ pub(crate) enum FaultCommand {
         /// Probability that a message is dropped, from 0 to 1
         #[arg(value_parser = parse::probability)]
         probability: f64,
+        #[command(flatten)]
+        options: FaultArgs,
+    },
+    /// Limit the bandwidth that each node has between two zones. Excess messages are queued
+    Bandwidth {
+        #[command(flatten)]
+        pair: ZonePairArgs,
+        /// Bandwidth, such as 20mbit, or `none`
+        #[arg(value_parser = crate::bandwidth::parse)]
+        rate: u64,
         #[command(flatten)]
         options: FaultArgs,
     },

@@ -104,6 +104,25 @@ pub(crate) enum ZoneCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
+    /// List the zones with their regions and bandwidth caps
+    List,
+    /// Group nearby zones into a region. An async write is sent to each other region once, and is relayed within it
+    Region {
+        /// Region name, or `none` to remove the zones from their regions
+        #[arg(value_parser = parse::name)]
+        region: String,
+        /// Zone names
+        #[arg(required = true, value_delimiter = ',', value_parser = parse::name)]
+        zones: Vec<String>,
+    },
+    /// Cap the bulk traffic between two zones: replication, anti-entropy, Raft snapshots and mirrors
+    Bandwidth {
+        #[command(flatten)]
+        pair: super::fault::ZonePairArgs,
+        /// Cap for each direction, such as 50mbit, or `none`
+        #[arg(value_parser = crate::bandwidth::parse)]
+        rate: u64,
+    },
 }
 
 /// Arguments of `kv zone retire`.

@@ -94,6 +94,11 @@ pub(crate) struct PolicyArgs {
     /// resolve` can restore them [default: 7d]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) keep_losers: Option<Duration>,
+    /// For sync: the replicas that serve linearizable reads without a round trip. With `all`, writes wait for every zone that reads.
+    /// Leases assume that every node's clock runs within 5% of the true rate: a virtual machine whose clock is frozen with it can
+    /// return stale values for 450 ms after it resumes [default: off]
+    #[arg(long, value_parser = ["off", "leader", "all"])]
+    pub(crate) read_leases: Option<String>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -110,7 +115,7 @@ pub(crate) struct AlterArgs {
     /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
         "mode", "zones", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",
-        "read_level", "conflicts", "keep_losers",
+        "read_level", "conflicts", "keep_losers", "read_leases",
     ])]
     pub(crate) cancel: bool,
     /// Start the change and return immediately
@@ -140,6 +145,7 @@ impl PolicyArgs {
             read_max_age_ms,
             read_zones,
             conflicts: value_name(self.conflicts),
+            read_leases: self.read_leases.clone().unwrap_or_default(),
             keep_losers_ms: self.keep_losers.map(|keep| millis(Some(keep))),
         }
     }

@@ -287,6 +287,8 @@ async fn apply_fault(node: &NodeAdmin, fault: wire::Fault) -> Result<(), Failure
         block_for_ms,
         delay_for_ms,
         loss_for_ms,
+        bits_per_s,
+        bandwidth_for_ms,
     } = fault;
     let one_way = true;
     if delay_ms > 0 {
@@ -299,6 +301,17 @@ async fn apply_fault(node: &NodeAdmin, fault: wire::Fault) -> Result<(), Failure
         };
         let node = node.clone().with_faults_for(delay_for_ms);
         node.fault_delay(request).await?;
+    }
+    if bits_per_s > 0 {
+        let (from, to) = (from.clone(), to.clone());
+        let request = wire::FaultBandwidthRequest {
+            from,
+            to,
+            bits_per_s,
+            one_way,
+        };
+        let node = node.clone().with_faults_for(bandwidth_for_ms);
+        node.fault_bandwidth(request).await?;
     }
     if loss > 0.0 {
         let (from, to) = (from.clone(), to.clone());

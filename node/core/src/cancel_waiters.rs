@@ -32,7 +32,7 @@ impl Core {
             return;
         }
         replica.group.drop_queued_decisions();
-        let reads = replica.group.reads.fail_reads();
+        let reads = replica.group.fail_leader_reads();
         self.drop_coordinations(id, leader);
         for waiter in self.tracker.waiters.take_writes_for_group(id) {
             let error = self.error_for_interrupted_write(&waiter);

@@ -274,6 +274,62 @@ pub struct InjectedBugs {
     /// The placeholder that a node substitutes for a value that is damaged on disk is stored as if
     /// it were the real value.
     pub store_stand_ins: BugSwitch,
+    /// All traffic between two zones shares one queue. The simulator's network implements this bug.
+    pub share_link_queue: BugSwitch,
+    /// Senders treat a message as lost although it is still queued on a slow link. The simulator's
+    /// network implements this bug.
+    pub ignore_link_delays: BugSwitch,
+    /// The bugs in follower commit, quorum reads and read leases.
+    pub fast_path: FastPathBugs,
+}
+
+/// The injected bugs in follower commit, quorum reads and read leases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FastPathBugs {
+    /// A leader reports entries as stored before its fsync.
+    pub report_before_fsync: BugSwitch,
+    /// A follower counts the reports of earlier terms toward a commit.
+    pub report_of_old_term: BugSwitch,
+    /// A leader's read index omits the entries that only a follower knows to be committed.
+    pub read_index_at_commit: BugSwitch,
+    /// A follower commits although its log contains an unapplied membership change.
+    pub commit_across_conf_change: BugSwitch,
+    /// A view is pinned before the leader has applied the entries that it has announced.
+    pub view_pins_early: BugSwitch,
+    /// A leader announces entries while it delays its responses for a view.
+    pub view_without_fence: BugSwitch,
+    /// A follower exposes committed entries that the leader has not announced.
+    pub fence_leaks_commit: BugSwitch,
+    /// A quorum read does not wait for the entries in the reader's own log.
+    pub poll_ignores_own_log: BugSwitch,
+    /// A quorum read uses a poll that was sent before the read arrived.
+    pub read_joins_running_poll: BugSwitch,
+    /// A restarted replica accepts responses to the polls of its previous start.
+    pub poll_id_reused: BugSwitch,
+    /// Polls and read leases stay valid across a membership change.
+    pub poll_survives_conf_change: BugSwitch,
+    /// A lease read does not wait for unapplied writes to its key.
+    pub lease_ignores_pending: BugSwitch,
+    /// A grantor forgets its lease holders in a new term.
+    pub promise_ends_with_term: BugSwitch,
+    /// A restarted replica counts toward commits before the leases that it granted have ended.
+    pub promise_lost_in_restart: BugSwitch,
+    /// A lease is valid before its holder has the grantor's log.
+    pub lease_without_floor: BugSwitch,
+    /// A lease is timed from the grant's arrival instead of from the request.
+    pub lease_timed_from_reply: BugSwitch,
+    /// A lease lasts as long as the grantor's promise, with no margin for clock drift.
+    pub lease_without_margin: BugSwitch,
+    /// A follower commits without waiting for lease holders.
+    pub follower_ignores_holders: BugSwitch,
+    /// A follower rejects a write to a locked key, although the leader will propose it again.
+    pub follower_answers_locked: BugSwitch,
+    /// A read is served although the entries that it waited for have sealed the shard.
+    pub read_past_seal: BugSwitch,
+    /// A lease read does not wait for an unapplied entry that prepares a transaction on its key.
+    pub prepare_touches_nothing: BugSwitch,
+    /// A follower decides by its own clock whether a version has expired.
+    pub follower_judges_expiry: BugSwitch,
 }
 
 /// The configuration of one core, the deterministic state machine that runs a share of a node's

@@ -11,7 +11,9 @@ use meridian_storage::{Engine, Read};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use crate::api::fast_path::FastPathMessage;
 use crate::api::inputs_outputs::{Input, Outputs};
+use crate::api::link_delays::LinkDelays;
 use crate::api::peer_message::{PeerMessage, ReplicationMessage};
 use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::catalog::Catalog;
@@ -108,6 +110,7 @@ impl Core {
                 catalog: Arc::new(Catalog::default()),
                 users: Arc::default(),
                 routes: Arc::default(),
+                link_delays: LinkDelays::default(),
                 now,
                 clock_state: DriverClockState::default(),
                 read_error: Cell::default(),
@@ -293,6 +296,7 @@ impl Core {
                     self.groups.active.insert(group);
                 }
             }
+            PeerMessage::FastPath { group, message } => self.handle_fast_path(group, *message),
             PeerMessage::Admission(message) => self.handle_bootstrap_message(from, message),
             PeerMessage::Relayed(relayed) => {
                 if let Some((from, message)) =
@@ -348,6 +352,15 @@ impl Core {
                 body: incoming.body,
             };
             self.tracker.out.messages.push((leader, message));
+        }
+    }
+
+    fn handle_fast_path(&mut self, id: GroupId, message: FastPathMessage) {
+        let group = self.groups.group_mut(id);
+        if group.is_some_and(|group| {
+            group.receive_fast_path(&self.node, message, &mut self.tracker.out)
+        }) {
+            self.groups.active.insert(id);
         }
     }
 
@@ -433,6 +446,7 @@ impl Core {
             config: &self.node.config,
             catalog: &self.node.catalog,
             routes: &self.node.routes,
+            link_delays: &self.node.link_delays,
             engine: &*self.node.engine,
             rng: &mut self.rng,
             out: &mut self.tracker.out,
@@ -472,6 +486,11 @@ impl Core {
     /// The initial value is `true`. While it is `false`, no version expires on this core.
     pub const fn set_clock_agreed(&mut self, is_agreed: bool) {
         self.node.clock_state.is_certain = is_agreed;
+    }
+
+    /// Sets the current delays of bulk traffic between zones. The driver calls this before each tick.
+    pub fn set_link_delays(&mut self, delays: LinkDelays) {
+        self.node.link_delays = delays;
     }
 
     /// Sets the timestamp that the node currently issues for new op ids (idempotency keys). The

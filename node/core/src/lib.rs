@@ -38,6 +38,7 @@ pub mod ids;
 mod leader;
 mod leases;
 pub mod limits;
+mod local_reads;
 pub mod log;
 mod membership;
 pub mod mirror;

@@ -285,9 +285,9 @@ pub const EXPIRE_KEYS_MAX: usize = 512;
 pub const MULTI_ZONE_WAIT_MS_MAX: u64 = 900;
 
 /// Maximum time that write acknowledgments are delayed while a consistent snapshot opens whose
-/// shards are in several zones. It replaces [`VIEW_BARRIER_MS_MAX`], and allows for two
+/// shards are in several zones. It replaces [`VIEW_BARRIER_MS_MAX`], and allows for three
 /// intercontinental round trips.
-pub const MULTI_ZONE_BARRIER_MS_MAX: u64 = 400;
+pub const MULTI_ZONE_BARRIER_MS_MAX: u64 = 550;
 
 const _: () = assert!(
     VALUE_SIZE_BYTES_MAX + CONTEXT_SIZE_BYTES_MAX + KEY_SIZE_BYTES_MAX
@@ -447,3 +447,29 @@ pub const ZONES_MAX: usize = 64;
 /// Maximum size of a node or zone name, as in the cluster file. It equals the limit for a label of
 /// a host name.
 pub const NODE_NAME_BYTES_MAX: usize = 63;
+
+/// Minimum bandwidth that a cap or an injected fault may set, in bits per second. The largest
+/// replication message takes 17 s at this rate.
+pub const BANDWIDTH_BITS_PER_S_MIN: u64 = 1_000_000;
+
+/// Delay of the bulk traffic to a zone above which each shard keeps only one chunk of writes in
+/// flight to it. It exceeds any round trip, so the link stays busy, and it bounds how long one
+/// keyspace's backlog delays the replication of others.
+pub const LINK_CONGESTED_MS: u64 = 500;
+
+/// Time for which the grantor of a read lease counts toward a commit only together with the holder.
+/// It ends before the first election after a leader's failure, so leases do not delay a failover.
+pub const READ_LEASE_PROMISE_MS: u64 = 500;
+
+/// Time for which the holder of a read lease uses it, counted from its request. It ends before the
+/// grantor's promise if both clocks run within 5 % of the true rate.
+pub const READ_LEASE_MS: u64 = 450;
+const _: () = assert!(READ_LEASE_MS * 105 < READ_LEASE_PROMISE_MS * 95);
+
+/// Time beyond one round trip for which a replica tries to serve a linearizable read itself. The
+/// rest of [`MULTI_ZONE_WAIT_MS_MAX`] remains for sending the read to the leader.
+pub const LOCAL_READ_WAIT_MS_MAX: u64 = 250;
+
+/// Time before a version's expiry from which only the leader serves linearizable reads of it. The
+/// nodes' agreed clocks differ by less, so an expired key cannot reappear in another zone.
+pub const EXPIRY_MARGIN_MS: u64 = 3_000;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use meridian_causal::ZoneId;
 use meridian_storage::Engine;
 
+use crate::api::link_delays::LinkDelays;
 use crate::api::message_relay::PeerRoutes;
 use crate::api::request::{Read, Request};
 use crate::api::write::ProposalWaiter;
@@ -33,6 +34,7 @@ pub(crate) struct NodeContext {
     pub(crate) users: Arc<Users>,
     /// The routes to the peers that this node cannot reach directly.
     pub(crate) routes: Arc<PeerRoutes>,
+    pub(crate) link_delays: LinkDelays,
     /// The current time, as passed by the driver (the server or the simulator) with its latest call
     /// into the core.
     pub(crate) now: Now,
@@ -70,6 +72,12 @@ impl NodeContext {
     /// Returns whether no message currently reaches `node`, directly or through a relay.
     pub(crate) fn is_down(&self, node: NodeId) -> bool {
         self.routes.down.contains(&node)
+    }
+
+    /// Returns the time against which the timeouts of bulk transfers are checked. It stands still
+    /// while a bulk message stays queued on a slow link.
+    pub(crate) fn transfer_time(&self) -> Now {
+        self.now.earlier_by_ms(self.link_delays.longest_ms())
     }
 
     pub(crate) fn zone(&self) -> ZoneId {

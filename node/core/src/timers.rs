@@ -26,7 +26,11 @@ impl Core {
         for replica in self.groups.values_mut() {
             replica.respond_to_zone_waiters(&self.node, &mut self.tracker);
         }
-        for waiter in self.tracker.waiters.take_expired(now) {
+        for waiter in self
+            .tracker
+            .waiters
+            .take_expired(now, self.node.transfer_time())
+        {
             let Some(waiter) = self.tracker.try_next_replica(&self.node, waiter) else {
                 continue;
             };
@@ -36,6 +40,8 @@ impl Core {
         self.tick_coordinations();
         self.views.tick(now, &mut self.groups, &awake);
         self.views.tick_blocked(&self.tracker);
+        self.views
+            .resume_pins(&self.node, &mut self.tracker, &mut self.groups);
         self.tick_read_levels(&awake);
         self.members
             .tick_store_validity(&self.node, &mut self.tracker);
@@ -72,7 +78,7 @@ impl Core {
 
     /// Withdraws the Raft snapshots that no follower has fetched for a while.
     fn close_idle_snapshot_views(&mut self) {
-        for id in self.snapshots.close_idle(self.node.now) {
+        for id in self.snapshots.close_idle(self.node.transfer_time()) {
             if let Some(group) = self.groups.group_mut(id) {
                 group.withdraw_snapshot();
                 self.snapshots.record_request(group);
@@ -91,7 +97,10 @@ impl Core {
         if group.recover_from_lost_voter(&self.node.catalog, &mut self.rng) {
             self.groups.active.insert(id);
         }
-        group.tick(now, &mut self.rng);
+        if group.tick(now, &mut self.rng) {
+            self.groups.active.insert(id);
+        }
+        group.drop_completed_forwards(&self.tracker);
         if !target.voters.is_empty() {
             group.reconcile_members(&target);
             group.confirm_members(&target);
@@ -99,10 +108,12 @@ impl Core {
         group.update_degraded_zones();
         group.transfer_to_preferred_zone();
         group.request_snapshot();
-        self.tracker
-            .out
-            .messages
-            .extend(group.download.request_page(id, now));
+        if group.download.is_request_due(self.node.transfer_time()) {
+            self.tracker
+                .out
+                .messages
+                .extend(group.download.request_page(id, now));
+        }
         self.after_raft(id);
         self.reroute_failed_reads(id);
         self.with_replication(id, Replicator::tick);

@@ -107,6 +107,16 @@ impl Core {
             needs_sync |= pending.needs_sync;
             catalog_changed |= pending.catalog_changed;
             self.groups_in_turn.push(id);
+            if self
+                .node
+                .config
+                .injected_bugs
+                .fast_path
+                .report_before_fsync
+                .is_on()
+            {
+                self.report_stored(id);
+            }
             for waiter in pending.rejected {
                 self.fail_rejected_proposal(waiter);
             }
@@ -148,7 +158,7 @@ impl Core {
                 continue;
             };
             group.wake();
-            let finished = group.finish_turn(&mut self.tracker.out);
+            let mut finished = group.finish_turn(&mut self.tracker.out);
             group.override_election_timeout(&mut self.rng);
             // This must come after Raft's `Ready` is finished. A message that was stepped earlier
             // would be treated as part of that `Ready`.
@@ -158,6 +168,10 @@ impl Core {
             }
             if finished.has_more_work {
                 self.groups.active.insert(id);
+            }
+            if id.spans_zones() {
+                self.report_stored(id);
+                finished.reads.extend(self.finish_local_reads(id));
             }
             let responses = ReadyResponses {
                 outcomes: finished.outcomes,
@@ -192,6 +206,8 @@ impl Core {
             self.serve_waiting_reads(id);
         }
         self.flush_due_replication();
+        self.views
+            .resume_pins(&self.node, &mut self.tracker, &mut self.groups);
         self.open_deferred_groups();
         let calls = self
             .mirrors
@@ -200,6 +216,18 @@ impl Core {
         self.join_cluster();
         self.drain_internal_responses();
         self.members.relay_outgoing(&self.node, &mut self.tracker);
+    }
+
+    /// Reports a group's durable entries to its followers, except those that a view must hide.
+    fn report_stored(&mut self, id: GroupId) {
+        if let Some(replica) = self.groups.get_mut(&id) {
+            let fence = if self.views.has_pending_pin(id.keyspace) {
+                0
+            } else {
+                replica.leader_state.view_barrier.fence()
+            };
+            replica.group.report_stored(fence, &mut self.tracker);
+        }
     }
 
     /// Sends followers the commit indexes that are due and that no append has carried.

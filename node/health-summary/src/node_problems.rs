@@ -47,7 +47,7 @@ pub(crate) fn findings(view: &ClusterView<'_>) -> Vec<Finding> {
                 .filter_map(|item| check_keyspace(view, item, &status.zone)),
         );
     }
-    found.extend(stale_mirror_findings(view));
+    found.extend(stale_mirror_findings(view).chain(check_saturation(view)));
     found.extend(
         [check_lag(view), check_replicas(view), check_leaders(view)]
             .into_iter()
@@ -244,6 +244,26 @@ fn stale_mirror_findings(view: &ClusterView<'_>) -> impl Iterator<Item = Finding
             a transfer is in progress:";
         Finding::warn(problem, advice).with_command(format!("kv mirror status {keyspace}"))
     })
+}
+
+/// Returns a warning if any node has more to send to another zone than the link allows.
+fn check_saturation(view: &ClusterView<'_>) -> Option<Finding> {
+    let mut links: Vec<String> = Vec::new();
+    for status in view.statuses() {
+        links.extend(
+            status
+                .saturated_links
+                .iter()
+                .map(|link| format!("from {} to {}", status.zone, link.zone)),
+        );
+    }
+    links.sort();
+    links.dedup();
+    let advice = "Replication and large values are queueing, while small sync requests use a connection of their own. If this persists, \
+                  add bandwidth or raise the cap. To list the caps:";
+    let problem = format!("The link is saturated {}", links.join(", and "));
+    (!links.is_empty())
+        .then(|| Finding::warn(problem, advice).with_command("kv zone list".to_owned()))
 }
 
 fn check_lag(view: &ClusterView<'_>) -> Option<Finding> {

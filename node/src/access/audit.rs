@@ -80,6 +80,9 @@ audit_targets! {
     FaultBlockRequest: request => format_zone_pair(&request.from, &request.to);
     FaultHealRequest: request => format_zone_pair(&request.from, &request.to);
     FaultDelayRequest: request => format_zone_pair(&request.from, &request.to);
+    FaultBandwidthRequest: request => format_zone_pair(&request.from, &request.to);
+    ZoneBandwidthRequest: request => format_zone_pair(&request.zone, &request.other_zone);
+    ZoneRegionRequest: request => format!("zones {}", request.zones.join(" "));
     FaultLossRequest: request => format_zone_pair(&request.from, &request.to);
 }
 
@@ -117,7 +120,7 @@ const fn audited_method<T: AuditTarget>(
     }
 }
 
-const AUDITED_METHODS: [AuditedMethod; 31] = [
+const AUDITED_METHODS: [AuditedMethod; 34] = [
     admin_method::<pb::KeyspaceCreateRequest>("KeyspaceCreate"),
     admin_method::<pb::KeyspaceAlterRequest>("KeyspaceAlter"),
     admin_method::<pb::KeyspaceDeleteRequest>("KeyspaceDelete"),
@@ -127,12 +130,15 @@ const AUDITED_METHODS: [AuditedMethod; 31] = [
     admin_method::<pb::FaultHealRequest>("FaultHeal"),
     admin_method::<pb::FaultDelayRequest>("FaultDelay"),
     admin_method::<pb::FaultLossRequest>("FaultLoss"),
+    admin_method::<pb::FaultBandwidthRequest>("FaultBandwidth"),
     audited_method::<pb::NodeAddRequest>(NODES, "Add"),
     audited_method::<pb::NodeMoveRequest>(NODES, "Move"),
     audited_method::<pb::NodeDrainRequest>(NODES, "Drain"),
     audited_method::<pb::NodeRemoveRequest>(NODES, "Remove"),
     audited_method::<pb::ZoneAddRequest>(NODES, "AddZone"),
     audited_method::<pb::ZoneAddRequest>(NODES, "AddWitness"),
+    audited_method::<pb::ZoneRegionRequest>(NODES, "SetRegion"),
+    audited_method::<pb::ZoneBandwidthRequest>(NODES, "SetBandwidthCap"),
     audited_method::<pb::ZoneRemoveRequest>(NODES, "RemoveZone"),
     audited_method::<pb::ZoneRetireRequest>(NODES, "RetireZone"),
     audited_method::<pb::NodeRestRequest>(NODES, "Rest"),

@@ -10,9 +10,12 @@ use crate::limits::{CONNECTIONS_MAX, CONNECTIONS_MIN, EXCESS_CONNECTIONS_MAX, SC
 /// tables being written) and for the process itself.
 const MISC_FILES: usize = 128;
 
-/// Incoming connections allowed per peer: its current connection, and earlier ones that this node
-/// has not yet detected as closed.
-const LINKS_PER_NODE: usize = 4;
+/// Incoming connections allowed per peer: one for each traffic class and one for RPCs, and earlier
+/// ones that this node has not yet detected as closed.
+const LINKS_PER_NODE: usize = 10;
+
+/// Outgoing connections per peer: one for each traffic class.
+const OUTGOING_LINKS_PER_NODE: usize = 3;
 
 /// The maximum numbers of client and peer connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +50,7 @@ pub(crate) fn allocate(nodes: usize) -> ConnectionLimits {
 
 /// Returns the number of file descriptors that are not available for client connections.
 const fn reserved_fds(nodes: usize) -> usize {
-    let links = (LINKS_PER_NODE + 1) * nodes;
+    let links = (LINKS_PER_NODE + OUTGOING_LINKS_PER_NODE) * nodes;
     RocksOptions::TABLES_OPEN_MAX + MISC_FILES + links + EXCESS_CONNECTIONS_MAX + SCRAPERS_MAX
 }
 
@@ -93,7 +96,7 @@ mod tests {
         assert_eq!(clients(reserved_fds(9) + 700), 700);
         assert_eq!(clients(256), CONNECTIONS_MIN);
         assert_eq!(clients(usize::MAX), CONNECTIONS_MAX);
-        assert_eq!(ConnectionLimits::from_fd_limit(256, 9).links, 36);
+        assert_eq!(ConnectionLimits::from_fd_limit(256, 9).links, 90);
     }
 
     #[test]

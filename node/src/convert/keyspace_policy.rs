@@ -139,6 +139,7 @@ pub(crate) fn alter_from_wire(
     let actions = [
         change != PolicyChange::default()
             || !policy.conflicts.is_empty()
+            || !policy.read_leases.is_empty()
             || policy.keep_losers_ms.is_some(),
         request.cancel,
         promote,
@@ -237,7 +238,10 @@ pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Ke
         mode: keyspace.policy.mode.name().to_owned(),
         shards: u32::from(keyspace.shards),
         policy: Some(with_conflicts(
-            to_wire(catalog, &keyspace.policy),
+            pb::Policy {
+                read_leases: super::read_leases::to_wire(catalog, keyspace),
+                ..to_wire(catalog, &keyspace.policy)
+            },
             catalog.conflict_policy(keyspace),
         )),
         altering: keyspace
@@ -364,6 +368,7 @@ fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
         read_zones: u32::from(read_zones),
         conflicts: String::new(),
         keep_losers_ms: None,
+        read_leases: String::new(),
     }
 }
 

@@ -20,6 +20,7 @@ mod maps;
 pub(crate) mod operations;
 pub(crate) mod peer;
 mod raft;
+pub(crate) mod read_leases;
 mod replication;
 pub(crate) mod request_scope;
 pub(crate) mod responses;

@@ -67,6 +67,10 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
             group: Some(group_to_wire(group)),
             body: Some(snapshot_to_wire(body)),
         }),
+        PeerMessage::FastPath { group, message } => Wire::FastPath(pb::FastPath {
+            group: Some(group_to_wire(group)),
+            message: pack(&*message),
+        }),
         PeerMessage::Admission(admission) => Wire::Admission(pb::Admission {
             body: Some(admission_to_wire(admission)),
         }),
@@ -105,6 +109,7 @@ pub(crate) fn shrink_response(
         | Wire::Forward(_)
         | Wire::Exchange(_)
         | Wire::Image(_)
+        | Wire::FastPath(_)
         | Wire::Admission(_) => {
             return None;
         }
@@ -161,6 +166,10 @@ pub(crate) fn from_wire(message: pb::PeerMessage) -> Result<PeerMessage, WireErr
         Wire::Image(image) => PeerMessage::RaftSnapshot {
             group: group_from_wire(image.group)?,
             body: snapshot_from_wire(require_variant("image", image.body)?),
+        },
+        Wire::FastPath(wire) => PeerMessage::FastPath {
+            group: group_from_wire(wire.group)?,
+            message: Box::new(unpack("message", &wire.message)?),
         },
         Wire::Admission(admission) => PeerMessage::Admission(admission_from_wire(
             require_variant("admission", admission.body)?,

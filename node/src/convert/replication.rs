@@ -25,12 +25,14 @@ pub(crate) fn to_wire(body: ReplicationMessage) -> Body {
             received,
             known,
             relay,
+            omit_own,
             rewind,
             incarnation,
             no_expiry_by_ms: nothing_ends_by_ms,
         } => Body::Subscribe(pb::Subscribe {
             received: vector_to_wire(&received),
             known: known_to_wire(known),
+            omit_own,
             relay: relay.into_iter().map(Incarnation::raw).collect(),
             rewind,
             incarnation: incarnation.raw(),
@@ -192,6 +194,7 @@ fn subscribe_from_wire(subscribe: pb::Subscribe) -> Result<ReplicationMessage, W
     Ok(ReplicationMessage::Subscribe {
         received: vector_from_wire("received", &subscribe.received)?,
         known,
+        omit_own: subscribe.omit_own,
         relay: subscribe
             .relay
             .into_iter()

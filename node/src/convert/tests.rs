@@ -105,6 +105,7 @@ fn replication() -> impl Strategy<Value = ReplicationMessage> {
             .prop_map(
                 |(received, known, relay, rewind, incarnation, nothing_ends_by_ms)| {
                     ReplicationMessage::Subscribe {
+                        omit_own: true,
                         received,
                         known,
                         relay,

@@ -243,6 +243,7 @@ impl CoreThread {
                 // is the one that the nodes agreed on.
                 self.core.set_clock_agreed(self.shared.clock.is_certain());
                 self.core.set_op_id_stamp(self.shared.clock.stamp_ms());
+                self.core.set_link_delays(self.links.delays());
                 let now = self.shared.clock.now();
                 self.core.step(now, Input::Tick, &mut self.out);
                 next_tick = (next_tick + self.tick).max(Instant::now());

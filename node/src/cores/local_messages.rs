@@ -11,7 +11,7 @@ use meridian_core::catalog::Catalog;
 
 use super::{Cores, Inbox, InboxItem};
 use crate::limits::CORE_PEER_BYTES_MAX;
-use crate::links::estimate_size;
+use meridian_core::api::message_size::estimate_size;
 
 impl Cores {
     /// Delivers messages that this node addressed to itself to their destination cores.

@@ -27,6 +27,7 @@ use meridian_core::Error;
 use meridian_core::api::core_routing;
 use meridian_core::api::inputs_outputs::ReleasedRead;
 use meridian_core::api::message_relay::PeerRoutes;
+use meridian_core::api::message_size::transaction_size;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::Request;
@@ -35,7 +36,6 @@ use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::ids::{NodeId, ShardId};
 
-use crate::convert::transactions;
 use crate::limits::{CORE_PEER_BYTES_MAX, CORE_REQUESTS_MAX, TURN_BYTES_MAX};
 use crate::node_state::NodeState;
 
@@ -70,7 +70,7 @@ fn value_bytes(request: &Request) -> usize {
         Request::Write(write)
         | Request::LeasedWrite { write, .. }
         | Request::WriteAt { write, .. } => write.content.size_bytes(),
-        Request::Transact(transaction) => transactions::size_bytes(transaction),
+        Request::Transact(transaction) => transaction_size(transaction),
         Request::Read(_)
         | Request::KeyspaceCreate(_)
         | Request::KeyspaceDelete { .. }
@@ -79,6 +79,7 @@ fn value_bytes(request: &Request) -> usize {
         | Request::Nodes(_)
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
+        | Request::SetWan(_)
         | Request::Reincarnate { .. }
         | Request::Lag { .. }
         | Request::ViewOpen { .. }

@@ -94,6 +94,7 @@ impl CoreThread {
             if let Some(ticket) = self.pending.remove(&id.0) {
                 let served_by = responders.get(&id).copied();
                 let served_by = served_by.or_else(|| self.remote_responder(&ticket, &result));
+                let served_by = served_by.filter(|node| *node != self.shared.node);
                 self.complete(
                     &mut to_wake,
                     CompletedRequest {

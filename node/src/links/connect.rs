@@ -5,7 +5,10 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use meridian_proto::peer::v1::Frame;
+use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_tls::{Dialer, HandshakeError, connector};
+use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
@@ -17,6 +20,27 @@ use crate::tls::NodeTls;
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
+/// Timeout for a keepalive on a data link, where it may be queued behind many seconds of data.
+const DATA_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Number of frames that are buffered in the transport ahead of the socket. Further messages wait
+/// in the send queue.
+pub(super) const FRAME_BUFFER_LEN: usize = 4;
+
+pub(super) async fn connect_data_link(
+    address: &PeerAddress,
+    tls: &NodeTls,
+) -> Result<Channel, Status> {
+    let endpoint = endpoint(&address.peer_addr)?.keep_alive_timeout(DATA_KEEPALIVE_TIMEOUT);
+    open_channel(
+        endpoint,
+        &address.peer_addr,
+        tls.dialer(&address.name),
+        tls.mode,
+    )
+    .await
+}
+
 pub(super) async fn connect(address: &PeerAddress, tls: &NodeTls) -> Result<Channel, Status> {
     connect_to(&address.peer_addr, tls.dialer(&address.name), tls.mode).await
 }
@@ -27,7 +51,15 @@ pub(crate) async fn connect_to(
     dial: Option<Dialer>,
     mode: TlsMode,
 ) -> Result<Channel, Status> {
-    let endpoint = endpoint(addr)?;
+    open_channel(endpoint(addr)?, addr, dial, mode).await
+}
+
+async fn open_channel(
+    endpoint: Endpoint,
+    addr: &str,
+    dial: Option<Dialer>,
+    mode: TlsMode,
+) -> Result<Channel, Status> {
     if let Some(dial) = dial {
         match dial.connect(addr).await {
             Ok(stream) => return channel_from_stream(&endpoint, stream).await,
@@ -85,4 +117,17 @@ pub(super) fn format_error_chain(error: &dyn std::error::Error) -> String {
         cause = error.source();
     }
     text
+}
+
+/// Passes a frame to the connection, waiting while its buffer is full.
+pub(super) async fn send(frames: &mpsc::Sender<Frame>, body: Body) -> Result<(), Status> {
+    let frame = Frame { frame: Some(body) };
+    frames
+        .send(frame)
+        .await
+        .map_err(|_closed| Status::unavailable("the peer connection is closed"))
+}
+
+pub(super) fn handshake_timeout(_elapsed: tokio::time::error::Elapsed) -> Status {
+    Status::deadline_exceeded("timed out waiting for the handshake response")
 }

@@ -52,10 +52,6 @@ impl<T> DelayQueue<T> {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.items.is_empty()
-    }
-
     pub(super) const fn has_capacity(&self) -> bool {
         self.bytes < BYTES_MAX
     }
@@ -77,7 +73,7 @@ mod tests {
         tokio::time::advance(30 * MS).await;
         assert_eq!(queue.pop_due(Instant::now()), Some("first"));
         assert_eq!(queue.pop_due(Instant::now()), Some("second"));
-        assert!(queue.is_empty());
+        assert!(queue.items.is_empty());
     }
 
     #[tokio::test(start_paused = true)]

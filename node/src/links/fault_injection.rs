@@ -1,5 +1,5 @@
-//! Injects faults into the links between an ordered pair of zones: blocking, delay and message
-//! loss.
+//! Injects faults into the links between an ordered pair of zones: blocking, delay, message loss
+//! and limited bandwidth.
 //!
 //! Each node applies the faults to the messages that it sends. It also discards incoming messages
 //! in a blocked direction, so setting a block on either side is sufficient.
@@ -14,6 +14,8 @@ use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use meridian_causal::ZoneId;
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
 
 /// The faults that apply to messages in one direction between two zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -22,6 +24,8 @@ pub(crate) struct FaultRule {
     pub(crate) delay: Duration,
     /// Probability that a message is lost, 0 to 1.
     pub(crate) loss: f64,
+    /// The bandwidth that each node has to the other zone.
+    pub(crate) bits_per_s: Option<u64>,
 }
 
 /// The remaining duration of each fault in a rule. It is zero for a permanent fault.
@@ -30,6 +34,7 @@ pub(crate) struct FaultTimeLeft {
     pub(crate) block: Duration,
     pub(crate) delay: Duration,
     pub(crate) loss: Duration,
+    pub(crate) bandwidth: Duration,
 }
 
 /// The zones that a fault applies to, in one direction or in both.
@@ -67,12 +72,13 @@ impl<T: Copy> FaultSetting<T> {
     }
 }
 
-/// The injected block, delay and loss for messages in one direction between two zones.
+/// The injected faults for messages in one direction between two zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct LinkFaultSettings {
     blocked: FaultSetting<bool>,
     delay: FaultSetting<Duration>,
     loss: FaultSetting<f64>,
+    bits_per_s: FaultSetting<Option<u64>>,
 }
 
 impl LinkFaultSettings {
@@ -81,6 +87,7 @@ impl LinkFaultSettings {
             blocked: self.blocked.value_at(now),
             delay: self.delay.value_at(now),
             loss: self.loss.value_at(now),
+            bits_per_s: self.bits_per_s.value_at(now),
         }
     }
 
@@ -89,6 +96,7 @@ impl LinkFaultSettings {
             block: self.blocked.time_left(now),
             delay: self.delay.time_left(now),
             loss: self.loss.time_left(now),
+            bandwidth: self.bits_per_s.time_left(now),
         }
     }
 
@@ -96,6 +104,7 @@ impl LinkFaultSettings {
     fn heal(&mut self) {
         self.blocked = FaultSetting::default();
         self.loss = FaultSetting::default();
+        self.bits_per_s = FaultSetting::default();
         self.delay.temporary = None;
     }
 }
@@ -123,8 +132,16 @@ impl FaultInjector {
         self.update(zones, |settings| settings.loss.set(probability, until));
     }
 
-    /// Removes injected blocks, message loss and temporary delays, for one pair of zones or for
-    /// all.
+    pub(crate) fn set_bandwidth(
+        &self,
+        zones: ZonePair,
+        bits_per_s: Option<u64>,
+        until: Option<Instant>,
+    ) {
+        self.update(zones, |settings| settings.bits_per_s.set(bits_per_s, until));
+    }
+
+    /// Removes all injected faults except permanent delays, for one pair of zones or for all.
     pub(crate) fn heal(&self, pair: Option<ZonePair>) {
         if let Some(zones) = pair {
             self.update(zones, LinkFaultSettings::heal);
@@ -174,6 +191,19 @@ impl FaultInjector {
         rules.retain(|_, settings| *settings != LinkFaultSettings::default());
         self.has_rules.store(!rules.is_empty(), Ordering::Release);
     }
+}
+
+/// Removes the messages that an injected block or loss drops.
+pub(super) fn apply_faults<T>(mut messages: Vec<T>, rule: FaultRule, rng: &mut SmallRng) -> Vec<T> {
+    messages
+        .retain(|_| !rule.blocked && (rule.loss <= 0.0 || !rng.random_bool(rule.loss.min(1.0))));
+    messages
+}
+
+/// Creates the RNG for jitter and message loss, which need no cryptographic strength. If the system
+/// provides no entropy, the sequence is the same at each start.
+pub(super) fn new_rng() -> SmallRng {
+    SmallRng::seed_from_u64(getrandom::u64().unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 use meridian_proto::peer::v1::{Batch, PeerMessage};
 use prost::Message as _;
 
+use super::log_limiter::LogLimiter;
 use crate::convert::peer;
 
 /// Bytes reserved for the frame that wraps a batch.
@@ -36,6 +37,18 @@ pub(super) fn split_batch(mut batch: Batch, limit: usize) -> (Vec<Batch>, usize)
         batches.push(Batch { published, ..batch });
     }
     (batches, dropped)
+}
+
+/// Logs that [`split_batch`] has dropped a message for `node`.
+pub(super) fn log_oversized(limiter: &LogLimiter, node: &str, limit: usize) {
+    if let Some(suppressed) = limiter.allow() {
+        tracing::warn!(
+            node,
+            limit,
+            suppressed,
+            "dropped a message that exceeds the peer's size limit"
+        );
+    }
 }
 
 /// Returns `message` if it fits within `limit`. An oversized response is replaced with a smaller
@@ -111,6 +124,8 @@ mod tests {
             wall_ms: u64::MAX,
             stamp_ms: u64::MAX,
             fitness: 1,
+            bulk_delay_ms: 0,
+            capped_zones: Vec::new(),
             clocks: Some(Clocks {
                 since_ms: u64::MAX,
                 agreed_ms: u64::MAX,

@@ -8,18 +8,22 @@ use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_server::Peer;
 use meridian_proto::peer::v1::{
-    Batch, Frame, HistoryRequest, HistoryResponse, JoinRequest, JoinResponse, LookRequest,
-    LookResponse, ScriptsRequest, ScriptsResponse, SubscribedRequest, SubscribedResponse,
-    UsersRequest, UsersResponse, Welcome,
+    Batch, Delivered, Frame, HistoryRequest, HistoryResponse, JoinRequest, JoinResponse,
+    LookRequest, LookResponse, ScriptsRequest, ScriptsResponse, SubscribedRequest,
+    SubscribedResponse, UsersRequest, UsersResponse, Welcome,
 };
 use prost::Message as _;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::wrappers::WatchStream;
+use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Links;
 use super::acl_propagation;
+use super::chunks::ChunkDecoder;
 use super::handshake::{
     LinkRejection, PROTOCOL, check_certificate, rejection_status, validate_handshake,
 };
@@ -38,6 +42,9 @@ use crate::node_state::NodeState;
 /// How long a new stream may take to send its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Minimum interval between two delivery reports on a data link.
+const REPORT_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The `peer.v1` gRPC service, which other nodes call on this node's peer port.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerService {
@@ -53,6 +60,7 @@ struct ConnectedPeer {
     node: NodeId,
     address: PeerAddress,
     announcement: VersionAnnouncement,
+    clocks: PeerClockReport,
 }
 
 impl PeerService {
@@ -115,14 +123,10 @@ impl PeerService {
                 check_certificate(identity, &address.name).map(|()| (node, address))
             })
             .map_err(|rejection| rejection_status(&rejection, &self.shared.catalog()))?;
-        self.links.on_peer_connected(node, &address);
-        self.shared.clock.receive_report(
-            node,
-            PeerClockReport {
-                cluster: clocks::from_wire(handshake.wall_ms, handshake.clocks),
-                stamp_ms: handshake.stamp_ms,
-            },
-        );
+        let clocks = PeerClockReport {
+            cluster: clocks::from_wire(handshake.wall_ms, handshake.clocks),
+            stamp_ms: handshake.stamp_ms,
+        };
         let announcement = VersionAnnouncement {
             level: FeatureLevel(handshake.level),
             manual_upgrade: handshake.rise_by_hand,
@@ -131,6 +135,7 @@ impl PeerService {
             node,
             address,
             announcement,
+            clocks,
         })
     }
 
@@ -148,26 +153,21 @@ impl PeerService {
                 Some(Body::Handshake(_)) => {
                     return Err(Status::invalid_argument("unexpected second handshake"));
                 }
+                Some(Body::Chunk(_)) => {
+                    return Err(Status::invalid_argument(
+                        "unexpected chunk outside of a data link",
+                    ));
+                }
                 // The frame is of a kind that only newer releases know.
                 None => {
                     self.shared.metrics.record_dropped_in(1);
                     continue;
                 }
             };
-            if self
-                .links
-                .faults
-                .rule(address.zone, self.shared.zone)
-                .blocked
-            {
+            if !self.accepts_messages(from, address)? {
                 continue;
             }
-            if self.shared.catalog().has_removed(from) {
-                // The peer learns the reason when it reconnects.
-                return Err(Status::not_found(
-                    "the connecting node was removed from the cluster",
-                ));
-            }
+            self.links.record_peer_load(from, &batch);
             if batch.wall_ms > 0 {
                 let clocks = clocks::from_wire(batch.wall_ms, batch.clocks);
                 let stamp_ms = batch.stamp_ms;
@@ -189,6 +189,50 @@ impl PeerService {
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
         }
         Ok(())
+    }
+
+    /// Receives the chunks of a data link until the stream ends, breaks or carries a malformed frame.
+    async fn receive_chunks(
+        &self,
+        mut frames: Streaming<Frame>,
+        peer: &ConnectedPeer,
+        reports: &watch::Sender<Result<Delivered, Status>>,
+    ) -> Result<(), Status> {
+        fn malformed(error: impl std::fmt::Display) -> Status {
+            Status::invalid_argument(error.to_string())
+        }
+        let mut decoder = ChunkDecoder::new()?;
+        while let Some(frame) = frames.message().await? {
+            let Some(Body::Chunk(chunk)) = frame.frame else {
+                return Err(malformed("a data link carries only chunks"));
+            };
+            if let Some((batch, through)) = decoder.push(chunk).map_err(malformed)? {
+                if self.accepts_messages(peer.node, &peer.address)? {
+                    let batch = Batch::decode(batch).map_err(malformed)?;
+                    self.deliver_batch(batch, peer.node)
+                        .await
+                        .map_err(malformed)?;
+                }
+                reports.send_modify(|report| *report = Ok(Delivered { through }));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false while an injected fault blocks a peer, and an error once it has been removed.
+    fn accepts_messages(&self, from: NodeId, address: &PeerAddress) -> Result<bool, Status> {
+        let is_blocked = self
+            .links
+            .faults
+            .rule(address.zone, self.shared.zone)
+            .blocked;
+        if !is_blocked && self.shared.catalog().has_removed(from) {
+            // The peer learns the reason when it reconnects.
+            return Err(Status::not_found(
+                "the connecting node was removed from the cluster",
+            ));
+        }
+        Ok(!is_blocked)
     }
 
     async fn deliver_batch(&self, batch: Batch, from: NodeId) -> Result<(), WireError> {
@@ -216,6 +260,33 @@ impl PeerService {
 #[tonic::async_trait]
 impl Peer for PeerService {
     type LinkStream = ReceiverStream<Result<Welcome, Status>>;
+
+    type DataLinkStream = BoxStream<Delivered>;
+
+    async fn data_link(
+        &self,
+        request: Request<Streaming<Frame>>,
+    ) -> Result<Response<Self::DataLinkStream>, Status> {
+        let remote = request.extensions().get::<RemoteInfo>().cloned();
+        let mut frames = request.into_inner();
+        let peer = self.accept_handshake(&mut frames, remote.as_ref()).await;
+        let peer = peer.map_err(|status| self.record_rejection(status, remote.as_ref()))?;
+        let (reports, changes) = watch::channel(Ok(Delivered::default()));
+        let service = self.clone();
+        tokio::spawn(async move {
+            // Only a malformed message is logged, because broken connections are routine.
+            if let Err(status) = service.receive_chunks(frames, &peer, &reports).await
+                && status.code() == tonic::Code::InvalidArgument
+            {
+                reports.send_modify(|report| {
+                    *report = Err(service.record_rejection(status, remote.as_ref()));
+                });
+            }
+        });
+        Ok(Response::new(Box::pin(
+            WatchStream::from_changes(changes).throttle(REPORT_INTERVAL),
+        )))
+    }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let remote = request.extensions().get::<RemoteInfo>().cloned();
@@ -297,10 +368,13 @@ impl Peer for PeerService {
             node,
             address,
             announcement,
+            clocks,
         } = self
             .accept_handshake(&mut frames, remote.as_ref())
             .await
             .map_err(|status| self.record_rejection(status, remote.as_ref()))?;
+        self.links.on_peer_connected(node, &address);
+        self.shared.clock.receive_report(node, clocks);
         let (responses, stream) = mpsc::channel(1);
         let service = self.clone();
         tokio::spawn(async move {

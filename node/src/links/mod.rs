@@ -1,50 +1,57 @@
-//! Links to other nodes: one outgoing stream to each peer, and one incoming stream from each.
+//! Links to other nodes: one outgoing stream to each peer, and one incoming stream from each. Large
+//! and bulk messages between zones have connections of their own, the *data links*.
 //!
 //! Links are not reliable. They may lose messages because of full queues, broken connections or
 //! injected faults, and the protocols in the core tolerate this. This module inspects a message
-//! only for its size and its destination core.
+//! only for its size, its traffic class and its destination core.
 //!
 //! Invariants: each peer's send queue is bounded in messages and in bytes; a core thread never
 //! blocks on a link; malformed data closes only the stream that carried it.
 //!
 //! `outgoing` is the sending side and `incoming` the receiving side. `connect` opens TLS or
 //! plain-text connections, `framing` handles oversized messages, and `fault_injection` holds the
-//! injected faults.
+//! injected faults. `data_links` distributes messages by class, and `data_link` sends one class with
+//! `chunks`, `pacing` and `delivery_tracker`. See `docs/internals/links.md`.
 
 mod acl_propagation;
+mod chunks;
 mod connect;
+mod data_link;
+mod data_links;
 mod delay_queue;
+mod delivery_tracker;
 pub(crate) mod fault_injection;
 mod framing;
 mod handshake;
 mod incoming;
 mod join;
 pub(crate) mod log_limiter;
-mod message_size;
 mod outgoing;
+mod pacing;
 mod peer_address;
 mod peer_rpc;
 mod peer_status;
 mod peer_versions;
 mod send_queue;
 
-pub(crate) use message_size::estimate_size;
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use meridian_causal::ZoneId;
+use meridian_core::api::link_delays::LinkDelays;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::catalog::Catalog;
 use meridian_core::config::ClusterSeed;
 use meridian_core::ids::NodeId;
-use meridian_proto::peer::v1::{Handshake, Published};
+use meridian_proto::peer::v1::{Batch, Handshake, Published};
 use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::node_state::NodeState;
+use data_link::LinkContext;
 use fault_injection::FaultInjector;
 use outgoing::OutgoingLink;
+use pacing::Pacer;
 use peer_address::PeerAddress;
 use peer_versions::PeerVersions;
 
@@ -52,12 +59,20 @@ pub(crate) use connect::connect_to;
 pub(crate) use incoming::PeerService;
 pub(crate) use peer_status::{PeerStatusSample, StatusProvider};
 
+/// The load on this node's busiest data link to one zone.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LinkLoad {
+    pub(crate) queue_delay_ms: u64,
+    pub(crate) is_saturated: bool,
+}
+
 /// This node's links (message streams) to all other nodes of the cluster.
 #[derive(Debug)]
 pub(crate) struct Links {
     pub(crate) faults: Arc<FaultInjector>,
     pub(crate) peer_versions: PeerVersions,
     shared: Arc<NodeState>,
+    pacer: Arc<Pacer>,
     /// Peer addresses from the cluster file, the configuration file that lists the cluster's nodes.
     file_addrs: BTreeMap<NodeId, String>,
     outgoing: RwLock<BTreeMap<NodeId, Arc<OutgoingLink>>>,
@@ -75,6 +90,7 @@ impl Links {
             faults: Arc::new(FaultInjector::default()),
             peer_versions: PeerVersions::default(),
             shared: Arc::clone(shared),
+            pacer: Arc::default(),
             file_addrs: seed
                 .nodes
                 .iter()
@@ -180,7 +196,12 @@ impl Links {
             link.set_address(address);
             return;
         }
-        let link = OutgoingLink::new(node, address, &self.shared, &self.faults);
+        let context = LinkContext {
+            node: Arc::clone(&self.shared),
+            faults: Arc::clone(&self.faults),
+            pacer: Arc::clone(&self.pacer),
+        };
+        let link = OutgoingLink::new(node, address, &context);
         self.runtime.spawn(Arc::clone(&link).run());
         outgoing.insert(node, link);
     }
@@ -263,6 +284,50 @@ impl Links {
             .iter()
             .map(|(node, link)| (*node, link.address(), link.is_connected()))
             .collect()
+    }
+
+    /// Records the queueing that a peer reports in a batch on its main link.
+    fn record_peer_load(&self, peer: NodeId, batch: &Batch) {
+        self.pacer.record_peer(peer, &batch.capped_zones);
+        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some(data) = outgoing.get(&peer).and_then(|link| link.data.as_ref()) {
+            data.record_inbound_delay(self.shared.clock.mono_ns(), batch.bulk_delay_ms);
+        }
+    }
+
+    /// Returns the current delays of bulk traffic, by which the cores extend their timeouts.
+    pub(crate) fn delays(&self) -> LinkDelays {
+        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let (mut delays, now_ns) = (LinkDelays::default(), self.shared.clock.mono_ns());
+        for data in outgoing
+            .values()
+            .filter(|link| link.is_connected())
+            .filter_map(|link| link.data.as_ref())
+        {
+            delays.record(
+                data.zone,
+                data.bulk.queue_delay_ms(now_ns),
+                data.inbound_delay_ms(now_ns),
+            );
+        }
+        delays
+    }
+
+    /// Returns the load on the links to each other zone that is connected, by the zone's name.
+    pub(crate) fn load_by_zone(&self) -> BTreeMap<String, LinkLoad> {
+        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        let (mut loads, now_ns) = (
+            BTreeMap::<String, LinkLoad>::new(),
+            self.shared.clock.mono_ns(),
+        );
+        for link in outgoing.values().filter(|link| link.is_connected()) {
+            for data in link.data_links() {
+                let load = loads.entry(link.address().zone_name).or_default();
+                load.queue_delay_ms = load.queue_delay_ms.max(data.queue_delay_ms(now_ns));
+                load.is_saturated |= data.tracker().is_saturated(now_ns);
+            }
+        }
+        loads
     }
 
     /// Returns the total number of messages that are queued for peers.

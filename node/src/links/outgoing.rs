@@ -5,29 +5,37 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use meridian_causal::ZoneId;
 use meridian_core::api::peer_message::PeerMessage;
+use meridian_core::api::traffic_class::TrafficClass;
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{self as wire, Batch, Frame, Handshake, Welcome};
+use prometheus_client::metrics::counter::Counter;
+use prost::Message as _;
+use rand::Rng as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use super::connect::{CONNECT_TIMEOUT, connect};
+use super::connect::{CONNECT_TIMEOUT, FRAME_BUFFER_LEN, connect, handshake_timeout, send};
+use super::data_link::{DataLink, LinkContext};
+use super::data_links::PeerDataLinks;
 use super::delay_queue::DelayQueue;
-use super::fault_injection::{FaultInjector, FaultRule};
+use super::fault_injection::{FaultInjector, FaultRule, apply_faults, new_rng};
 use super::framing;
 use super::handshake::PROTOCOL;
 use super::log_limiter::LogLimiter;
+use super::pacing::Pacer;
 use super::peer_address::PeerAddress;
 use super::send_queue::SendQueue;
 use crate::clock::PeerClockReport;
 use crate::convert::{clocks, peer};
-use crate::limits::{LINK_MESSAGE_BYTES_DEFAULT, LINK_MESSAGE_BYTES_MAX};
+use crate::limits::{FRAME_BYTES_MAX, LINK_MESSAGE_BYTES_DEFAULT, LINK_MESSAGE_BYTES_MAX};
 use crate::node_state::NodeState;
 use crate::pubsub::PubSubMailbox;
 
@@ -41,9 +49,9 @@ const BLOCKED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which this node sends its clock readings to each peer, regardless of other traffic.
 const CLOCK_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of frames that are buffered in the transport ahead of the socket. Further messages wait
-/// in the send queue.
-const FRAME_BUFFER_LEN: usize = 4;
+/// Interval at which a peer is sent the delay of its bulk messages while they queue. It is well below
+/// the timeouts that the delay extends.
+const DELAY_REPORT_MS: u64 = 100;
 
 /// The outgoing link to one peer.
 #[derive(Debug)]
@@ -51,6 +59,9 @@ pub(super) struct OutgoingLink {
     node: NodeId,
     address: Mutex<PeerAddress>,
     queue: SendQueue,
+    /// The data links, if the peer is in another zone.
+    pub(super) data: Option<PeerDataLinks>,
+    pacer: Arc<Pacer>,
     /// Pub/sub messages that are waiting to be sent. They are queued separately, so that a flood of
     /// them cannot displace Raft and replication messages.
     pub(super) published: PubSubMailbox,
@@ -66,14 +77,16 @@ pub(super) struct OutgoingLink {
 }
 
 impl OutgoingLink {
-    pub(super) fn new(
-        node: NodeId,
-        address: PeerAddress,
-        shared: &Arc<NodeState>,
-        faults: &Arc<FaultInjector>,
-    ) -> Arc<Self> {
+    pub(super) fn new(node: NodeId, address: PeerAddress, context: &LinkContext) -> Arc<Self> {
+        let LinkContext {
+            node: shared,
+            faults,
+            pacer,
+        } = context;
         Arc::new(Self {
             node,
+            data: (address.zone != shared.zone).then(|| PeerDataLinks::new(address.zone, context)),
+            pacer: Arc::clone(pacer),
             address: Mutex::new(address),
             queue: SendQueue::default(),
             published: PubSubMailbox::default(),
@@ -88,6 +101,13 @@ impl OutgoingLink {
     }
 
     pub(super) fn send(&self, messages: Vec<PeerMessage>) {
+        let messages = match &self.data {
+            Some(data) => data.divert(messages),
+            None => messages,
+        };
+        if messages.is_empty() {
+            return;
+        }
         let dropped = self.queue.push(messages);
         if dropped > 0 {
             self.shared.metrics.record_dropped_out(dropped);
@@ -111,6 +131,22 @@ impl OutgoingLink {
 
     pub(super) fn queued_messages(&self) -> usize {
         self.queue.len()
+            + self
+                .data_links()
+                .map(|link| link.queued_messages())
+                .sum::<usize>()
+    }
+
+    pub(super) fn data_links(&self) -> impl Iterator<Item = &Arc<DataLink>> {
+        self.data.iter().flat_map(PeerDataLinks::both)
+    }
+
+    fn bulk_delay_ms(&self) -> u64 {
+        self.data.as_ref().map_or(0, |data| {
+            data.bulk
+                .tracker()
+                .oldest_age_ms(self.shared.clock.mono_ns())
+        })
     }
 
     fn record_rejection(&self, status: &Status) {
@@ -220,12 +256,26 @@ impl OutgoingLink {
         let frames = FrameSender {
             sender: frames,
             limit,
+            zone: address.zone,
+            sent_bytes: self.data.is_some().then(|| {
+                self.shared
+                    .metrics
+                    .links
+                    .sent_bytes(&address.zone_name, TrafficClass::Urgent)
+            }),
         };
+        // Dropping the set aborts the data links together with this connection.
+        let _data_links: JoinSet<()> = self
+            .data_links()
+            .map(|link| Arc::clone(link).run(address.clone(), self.handshake()))
+            .collect();
         self.send_loop(address, &frames, &mut responses, rng).await
     }
 
     fn drop_queued(&self) {
-        let dropped = self.queue.clear() + self.published.clear();
+        let dropped = self.queue.clear()
+            + self.published.clear()
+            + self.data_links().map(|link| link.clear()).sum::<usize>();
         self.shared.metrics.record_dropped_out(dropped);
     }
 
@@ -240,7 +290,7 @@ impl OutgoingLink {
     /// Takes the next batch from the queues and applies the injected faults. Returns the batch with
     /// its size, or `None` if no message remains.
     fn take_batch(&self, rule: FaultRule, rng: &mut SmallRng) -> Option<(Batch, usize)> {
-        let (messages, bytes) = self.queue.take_frame();
+        let (messages, bytes) = self.queue.take_frame(FRAME_BYTES_MAX);
         let (published, published_bytes) = self.published.take_batch();
         let messages = apply_faults(messages, rule, rng).into_iter();
         let batch = Batch {
@@ -278,6 +328,7 @@ impl OutgoingLink {
         Batch {
             messages,
             fitness: i32::from(peer::condition_to_wire(self.shared.condition())),
+            bulk_delay_ms: self.bulk_delay_ms(),
             ..Batch::default()
         }
     }
@@ -292,6 +343,11 @@ impl OutgoingLink {
             wall_ms: clocks.wall_ms,
             stamp_ms,
             clocks: Some(clocks::to_wire(clocks)),
+            capped_zones: if self.data.is_none() {
+                self.pacer.capped_zones()
+            } else {
+                Vec::new()
+            },
             ..self.batch(Vec::new())
         }
     }
@@ -324,17 +380,17 @@ impl OutgoingLink {
         let (batches, dropped) = framing::split_batch(batch, frames.limit);
         if dropped > 0 {
             self.shared.metrics.record_dropped_out(dropped);
-            if let Some(suppressed) = self.log_limiter.allow() {
-                let (node, limit) = (self.address().name, frames.limit);
-                tracing::warn!(
-                    node,
-                    limit,
-                    suppressed,
-                    "dropped a message that exceeds the peer's size limit"
-                );
-            }
+            framing::log_oversized(&self.log_limiter, &self.address().name, frames.limit);
         }
         for batch in batches {
+            if let Some(sent_bytes) = &frames.sent_bytes {
+                let bytes = batch.encoded_len();
+                sent_bytes.inc_by(bytes as u64);
+                if let Some(bits_per_s) = self.faults.rule(self.shared.zone, frames.zone).bits_per_s
+                {
+                    self.pacer.await_fault(frames.zone, bytes, bits_per_s).await;
+                }
+            }
             send(&frames.sender, Body::Batch(batch)).await?;
         }
         Ok(())
@@ -351,45 +407,37 @@ impl OutgoingLink {
         let mut delayed: DelayQueue<Batch> = DelayQueue::new();
         let mut clocks_due = interval(CLOCK_REPORT_INTERVAL);
         clocks_due.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut delay_due = interval(Duration::from_millis(DELAY_REPORT_MS));
+        delay_due.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
-            tokio::select! {
+            let next = tokio::select! {
                 biased;
                 _ = clocks_due.tick() => {
                     let has_moved = !self.address().has_addr(&address.peer_addr);
                     if has_moved || self.closed.load(Ordering::Relaxed) {
                         return Err(Status::unavailable("the peer was removed or has a new address"));
                     }
-                    let rule = self.fault_rule(address);
-                    if rule.blocked {
-                        continue;
-                    }
-                    if rule.delay.is_zero() && delayed.is_empty() {
-                        self.send_batch(frames, self.clock_batch()).await?;
-                    } else {
-                        delayed.push(Instant::now(), rule.delay, self.clock_batch(), 0);
-                    }
-                }
-                () = delayed.wait_until_due() => {
-                    while let Some(batch) = delayed.pop_due(Instant::now()) {
-                        if !self.fault_rule(address).blocked {
-                            self.send_batch(frames, batch).await?;
-                        }
-                    }
+                    Some((self.clock_batch(), 0))
                 }
                 () = self.wait_for_messages(), if delayed.has_capacity() => {
-                    let rule = self.fault_rule(address);
-                    let Some((batch, bytes)) = self.take_batch(rule, rng) else {
-                        continue;
-                    };
-                    if rule.delay.is_zero() && delayed.is_empty() {
-                        self.send_batch(frames, batch).await?;
-                    } else {
-                        delayed.push(Instant::now(), rule.delay, batch, bytes);
-                    }
+                    self.take_batch(self.fault_rule(address), rng)
+                }
+                () = delayed.wait_until_due() => None,
+                _ = delay_due.tick(), if self.data.is_some() => {
+                    (self.bulk_delay_ms() >= DELAY_REPORT_MS).then(|| (self.batch(Vec::new()), 0))
                 }
                 end = responses.message() => {
                     end?;
                     return Err(Status::unavailable("the peer closed the connection"));
+                }
+            };
+            let (rule, now) = (self.fault_rule(address), Instant::now());
+            if let Some((batch, bytes)) = next.filter(|_| !rule.blocked) {
+                delayed.push(now, rule.delay, batch, bytes);
+            }
+            while let Some(batch) = delayed.pop_due(now) {
+                if !rule.blocked {
+                    self.send_batch(frames, batch).await?;
                 }
             }
         }
@@ -401,6 +449,9 @@ struct FrameSender {
     sender: mpsc::Sender<Frame>,
     /// The size of the largest message that the peer accepts.
     limit: usize,
+    zone: ZoneId,
+    /// The metric of the bytes sent, if the peer is in another zone.
+    sent_bytes: Option<Counter>,
 }
 
 fn peer_size_limit(welcome: &Welcome) -> usize {
@@ -411,36 +462,12 @@ fn peer_size_limit(welcome: &Welcome) -> usize {
     }
 }
 
-/// Removes the messages that an injected block or loss drops.
-fn apply_faults<T>(mut messages: Vec<T>, rule: FaultRule, rng: &mut SmallRng) -> Vec<T> {
-    messages
-        .retain(|_| !rule.blocked && (rule.loss <= 0.0 || !rng.random_bool(rule.loss.min(1.0))));
-    messages
-}
-
-async fn send(frames: &mpsc::Sender<Frame>, body: Body) -> Result<(), Status> {
-    let frame = Frame { frame: Some(body) };
-    frames
-        .send(frame)
-        .await
-        .map_err(|_closed| Status::unavailable("the peer connection is closed"))
-}
-
-fn handshake_timeout(_elapsed: tokio::time::error::Elapsed) -> Status {
-    Status::deadline_exceeded("timed out waiting for the handshake response")
-}
-
-/// Creates the RNG for jitter and message loss, which need no cryptographic strength. If the system
-/// provides no entropy, the sequence is the same at each start.
-fn new_rng() -> SmallRng {
-    SmallRng::seed_from_u64(getrandom::u64().unwrap_or(0))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use meridian_core::api::peer_message::RaftSnapshotMessage;
     use meridian_core::ids::GroupId;
+    use rand::SeedableRng as _;
 
     fn messages(count: u64) -> Vec<PeerMessage> {
         let lost = |snapshot| PeerMessage::RaftSnapshot {

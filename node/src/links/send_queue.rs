@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use meridian_core::api::peer_message::PeerMessage;
 use tokio::sync::Notify;
 
-use super::message_size::estimate_size;
-use crate::limits::{FRAME_BYTES_MAX, FRAME_MESSAGES_MAX, LINK_BYTES_MAX, LINK_MESSAGES_MAX};
+use crate::limits::{FRAME_MESSAGES_MAX, LINK_BYTES_MAX, LINK_MESSAGES_MAX};
+use meridian_core::api::message_size::estimate_size;
 
 #[derive(Debug, Default)]
 struct SendQueueState {
@@ -47,12 +47,12 @@ impl SendQueue {
 
     /// Takes as many messages as fit into one frame, and at least one if the queue is not empty.
     /// Also returns their total size.
-    pub(super) fn take_frame(&self) -> (Vec<PeerMessage>, usize) {
+    pub(super) fn take_frame(&self, bytes_max: usize) -> (Vec<PeerMessage>, usize) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let mut taken = Vec::new();
         let mut size = 0;
         while let Some((_, bytes)) = state.messages.front() {
-            let fits = taken.len() < FRAME_MESSAGES_MAX && size + bytes <= FRAME_BYTES_MAX;
+            let fits = taken.len() < FRAME_MESSAGES_MAX && size + bytes <= bytes_max;
             if !fits && !taken.is_empty() {
                 break;
             }
@@ -93,6 +93,7 @@ impl SendQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::FRAME_BYTES_MAX;
     use bytes::Bytes;
     use meridian_core::api::peer_message::RaftSnapshotMessage;
     use meridian_core::ids::GroupId;
@@ -124,11 +125,14 @@ mod tests {
     fn frame_is_bounded_and_holds_at_least_one_message() {
         let queue = SendQueue::default();
         queue.push(vec![page(FRAME_BYTES_MAX * 2), page(1)]);
-        assert_eq!(queue.take_frame().0.len(), 1);
-        assert_eq!(queue.take_frame().0.len(), 1);
-        assert_eq!(queue.take_frame().0.len(), 0);
+        assert_eq!(queue.take_frame(FRAME_BYTES_MAX).0.len(), 1);
+        assert_eq!(queue.take_frame(FRAME_BYTES_MAX).0.len(), 1);
+        assert_eq!(queue.take_frame(FRAME_BYTES_MAX).0.len(), 0);
         queue.push((0..=FRAME_MESSAGES_MAX).map(|_| page(1)).collect());
-        assert_eq!(queue.take_frame().0.len(), FRAME_MESSAGES_MAX);
+        assert_eq!(
+            queue.take_frame(FRAME_BYTES_MAX).0.len(),
+            FRAME_MESSAGES_MAX
+        );
     }
 
     #[test]

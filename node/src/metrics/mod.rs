@@ -5,6 +5,7 @@
 //! otherwise.
 
 mod http;
+mod links;
 mod rejections;
 mod scrape;
 #[cfg(test)]
@@ -108,6 +109,7 @@ pub(crate) struct Metrics {
     mirror_stale_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
     mirror_bytes: Family<ReplicationLabels, Gauge>,
     backup_age_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    pub(crate) links: links::LinkMetrics,
     log_entries: Gauge,
     log_bytes: Gauge,
     outbox_bytes: Gauge,
@@ -159,6 +161,7 @@ impl Metrics {
             mirror_stale_seconds: Family::default(),
             mirror_bytes: Family::default(),
             backup_age_seconds: Family::default(),
+            links: links::LinkMetrics::default(),
             log_entries: Gauge::default(),
             log_bytes: Gauge::default(),
             outbox_bytes: Gauge::default(),
@@ -372,6 +375,7 @@ impl Metrics {
         let age = "Age of the snapshot that a mirror zone serves. Exported by the leader of the keyspace's first shard";
         let ages = self.mirror_age_seconds.clone();
         all.register_with_unit("mirror_age", age, Unit::Seconds, ages);
+        self.links.register(all);
         let stale = "Age of the snapshot that this node serves from a mirror, or 0 while the mirror keeps up with its interval";
         let ages = self.mirror_stale_seconds.clone();
         all.register_with_unit("mirror_stale", stale, Unit::Seconds, ages);

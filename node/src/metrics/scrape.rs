@@ -68,6 +68,7 @@ impl Scraper {
         self.update_lag(&groups).await;
         self.update_mirrors(&groups).await;
         self.update_stale_mirrors().await;
+        self.update_links();
         self.update_backups(&groups);
         Some(())
     }
@@ -210,6 +211,14 @@ impl Scraper {
             metric
                 .get_or_create(&KeyspaceLabel { keyspace })
                 .set(age.as_secs_f64());
+        }
+    }
+
+    fn update_links(&self) {
+        let metrics = &self.calls.shared.metrics.links;
+        metrics.clear_load();
+        for (zone, load) in self.calls.links.load_by_zone() {
+            metrics.set_load(zone, load.queue_delay_ms, load.is_saturated);
         }
     }
 

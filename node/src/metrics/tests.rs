@@ -60,6 +60,10 @@ fn sampled_metrics() -> Metrics {
     };
     metrics.unreachable_seconds.get_or_create(&peer).set(1.0);
     metrics
+        .links
+        .sent_bytes("b", meridian_core::api::traffic_class::TrafficClass::Bulk);
+    metrics.links.set_load("b".to_owned(), 0, false);
+    metrics
 }
 
 /// Returns a metric's signature, `NAME TYPE LABEL, LABEL`. `family` is the text after `# TYPE ` in

@@ -47,12 +47,12 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "admin.v1.Admin",
-        "KeyspaceCreate KeyspaceAlter KeyspaceDelete KeyspaceUnlock Returned Mirror Lag Digest UpgradeFinish FaultBlock FaultHeal FaultDelay FaultLoss FaultList",
+        "KeyspaceCreate KeyspaceAlter KeyspaceDelete KeyspaceUnlock Returned Mirror Lag Digest UpgradeFinish FaultBlock FaultHeal FaultDelay FaultLoss FaultBandwidth FaultList",
         OPERATORS,
     ),
     (
         "admin.v1.Nodes",
-        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone Rest",
+        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone SetRegion SetBandwidthCap Rest",
         OPERATORS,
     ),
     (
@@ -68,7 +68,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "peer.v1.Peer",
-        "Link Join Users Look Subscribed History Scripts",
+        "Link DataLink Join Users Look Subscribed History Scripts",
         NODES,
     ),
     ("grpc.health.v1.Health", "Check List Watch", ALL),

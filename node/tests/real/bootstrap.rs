@@ -12,7 +12,7 @@ use tonic_types::StatusExt as _;
 use crate::cluster::{Cluster, TIMEOUT, eventually};
 use crate::redis::RedisTestClient;
 
-async fn nodes_client(cluster: &Cluster, index: usize) -> NodesClient<Channel> {
+pub(crate) async fn nodes_client(cluster: &Cluster, index: usize) -> NodesClient<Channel> {
     let address = format!("http://{}:7400", cluster.nodes[index].ip);
     let connected = eventually(async || NodesClient::connect(address.clone()).await);
     connected.await.unwrap()

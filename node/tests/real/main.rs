@@ -80,6 +80,8 @@ mod tls;
 #[cfg(test)]
 mod transactions;
 #[cfg(test)]
+mod wan_links;
+#[cfg(test)]
 mod watch;
 #[cfg(test)]
 mod zones;

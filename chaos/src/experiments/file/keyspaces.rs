@@ -1,6 +1,7 @@
 //! Parses the `[[keyspace]]` tables: the keyspaces to test, and the guarantees to check for each.
 
 use meridian_causal::ZoneId;
+use meridian_core::catalog::wan_settings::{ALL_LEASES_ZONES, ReadLeases};
 use meridian_core::catalog::{AckRequirement, Mode, OnZoneLoss, Policy};
 use serde::Deserialize;
 use toml::Spanned;
@@ -25,6 +26,7 @@ pub(super) struct RawKeyspace {
     on_zone_loss: Option<Spanned<String>>,
     home: Option<Spanned<String>>,
     interval: Option<Spanned<String>>,
+    read_leases: Option<Spanned<String>>,
     hold: Option<Spanned<Vec<String>>>,
 }
 
@@ -43,11 +45,33 @@ pub(super) fn parse_keyspaces(
             policy: Policy::default(),
             guarantees: parse_guarantees(None, Mode::Async, load)?,
             has_hold_list: false,
+            read_leases: ReadLeases::Off,
         }]);
     }
     raw.iter()
         .map(|raw| parse_keyspace(raw.get_ref(), topology, load))
         .collect()
+}
+
+fn parse_read_leases(
+    raw: &RawKeyspace,
+    mode: Mode,
+    topology: &ClusterTopology,
+) -> Result<ReadLeases, ParseError> {
+    check_applies("read-leases", raw.read_leases.as_ref(), mode, &[Mode::Sync])?;
+    let is_supported = |leases: &ReadLeases| {
+        *leases != ReadLeases::All || topology.zones.len() == ALL_LEASES_ZONES
+    };
+    let choices: Vec<_> = ReadLeases::ALL
+        .into_iter()
+        .filter(is_supported)
+        .map(|leases| (leases.name(), leases))
+        .collect();
+    raw.read_leases
+        .as_ref()
+        .map_or(Ok(ReadLeases::Off), |given| {
+            parse_choice("read-leases", given, &choices)
+        })
 }
 
 fn parse_keyspace(
@@ -113,6 +137,7 @@ fn parse_keyspace(
     }
     let label = raw.label.clone().unwrap_or_else(|| default_label(&policy));
     Ok(ExperimentKeyspace {
+        read_leases: parse_read_leases(raw, mode, topology)?,
         label,
         policy,
         guarantees: parse_guarantees(raw.hold.as_ref(), mode, load)?,

@@ -53,6 +53,7 @@ pub(super) async fn create(
             },
             home: home.unwrap_or_default(),
             interval_ms: policy.interval_ms,
+            read_leases: if_sync(keyspace.read_leases.name()),
             zones,
             ..admin::Policy::default()
         }),

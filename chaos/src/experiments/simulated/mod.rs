@@ -65,6 +65,7 @@ impl SimulatedTrial<'_> {
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            wan: ScenarioToggle::Never,
             injected_bugs: self.injected_bugs,
         };
         let report = run_scenario(options, self.build_scenario(&options), trace);
@@ -134,6 +135,7 @@ impl SimulatedTrial<'_> {
             },
             workload: build_workload(drawn.workload, self.experiment.load),
             policy: self.keyspace.policy.clone(),
+            read_leases: self.keyspace.read_leases,
             alters,
             promotions,
             mixed_versions: false,
@@ -333,8 +335,9 @@ mod tests {
 
     #[test]
     fn requiring_linearizable_eventual_reads_yields_a_counterexample() {
+        // A replica is stale only briefly after each write, so the load is mostly reads.
         let text = format!(
-            "about = \"x\"\n[load]\nreads = \"eventual\"\n[[keyspace]]\nmode = \"sync\"\nhold = [\"linearizable\"]\n{CUT}"
+            "about = \"x\"\n[load]\nreads = \"eventual\"\nwrites = 10\n[[keyspace]]\nmode = \"sync\"\nhold = [\"linearizable\"]\n{CUT}"
         );
         let run = run(&text, 1);
         let [verdict] = run.verdicts.as_slice() else {

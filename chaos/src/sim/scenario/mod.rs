@@ -15,6 +15,7 @@ mod zone_retirement;
 
 use std::collections::BTreeSet;
 
+use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::config::{ConfigurableLimits, InjectedBugs};
 
@@ -59,6 +60,10 @@ const BACKUP_PAUSE_NS: u64 = 8 * SEC;
 const PARTIAL_PARTITION_SHARE: f64 = 0.4;
 /// The fraction of seeds in which disks fill up.
 const DISK_FULL_SHARE: f64 = 0.3;
+/// The fraction of seeds with WAN faults and settings.
+const WAN_FAULTS_SHARE: f64 = 0.6;
+/// The error in a clock's rate that read leases tolerate, in parts per million.
+const LEASE_DRIFT_PPM_MAX: u64 = 50_000;
 
 /// The complete configuration of a run, as determined by its seed and options.
 #[derive(Clone, Debug)]
@@ -122,6 +127,10 @@ pub struct Scenario {
     /// Whether bytes in value log files (which store large values) are flipped, on one node at a
     /// time.
     pub has_corruption: bool,
+    /// Whether the faults and setting changes of `world::wan_faults` occur.
+    pub has_wan_faults: bool,
+    /// The read leases that the operator requests first, once the keyspace is `sync`.
+    pub read_leases: ReadLeases,
     /// Whether one node stays partitioned from other zones at the end, until the cluster has
     /// converged despite the partition.
     pub ends_partitioned: bool,
@@ -204,8 +213,20 @@ impl Scenario {
                 faults.set_weight(kind, 0);
             }
         }
+        let mut wan_rng = streams.stream("scenario.wan", 0);
+        let has_wan_faults =
+            options.wan.resolve(wan_rng.chance(WAN_FAULTS_SHARE)) && topology.zones > 1;
+        let read_leases = wan_rng
+            .pick(&ReadLeases::ALL)
+            .filter(|_| has_wan_faults)
+            .copied();
+        if has_wan_faults && options.mode == Mode::Sync && wan_rng.chance(0.3) {
+            faults.drift_ppm_max = LEASE_DRIFT_PPM_MAX;
+        }
         Self {
             seed: options.seed,
+            has_wan_faults,
+            read_leases: read_leases.unwrap_or_default(),
             topology,
             cores: draw_cores(&mut streams.stream("scenario.cores", 0)),
             shards: u16::try_from(rng.between(2, 5)).unwrap_or(2),
@@ -273,6 +294,7 @@ mod tests {
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            wan: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         }
     }

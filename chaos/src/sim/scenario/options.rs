@@ -30,6 +30,8 @@ pub struct RunOptions {
     pub caches: ScenarioToggle,
     /// Whether bytes in value log files (which store large values) are flipped during the run.
     pub corruption: ScenarioToggle,
+    /// Whether the run has read leases, regions, fast clocks and the faults that they are sensitive to.
+    pub wan: ScenarioToggle,
     /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.
     pub injected_bugs: InjectedBugs,
 }

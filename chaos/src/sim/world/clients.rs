@@ -137,6 +137,7 @@ impl World {
 
     pub(super) fn on_response(&mut self, id: u64, result: Result<Response, Error>) {
         let now = self.queue.now();
+
         if id >> 32 == WORLD_CLIENT {
             self.liveness.responses.insert(id, result);
             return;

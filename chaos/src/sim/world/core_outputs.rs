@@ -31,6 +31,7 @@ pub(super) fn response_in(message: &PeerMessage, own: NodeId) -> Option<&Result<
         | PeerMessage::Forward { .. }
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
+        | PeerMessage::FastPath { .. }
         | PeerMessage::Admission(_)
         | PeerMessage::Relayed(_) => None,
     }
@@ -139,10 +140,15 @@ impl World {
                 .after(20_000, Event::Deliver { from, to, message });
             return;
         }
-        let arrivals = self.network.send(self.queue.now(), from, to);
-        if let Some(at) = arrivals.second {
+        let now = self.queue.now();
+        let Some(queued_ns) = self.wan.bandwidth.enqueue(now, from, to, &message) else {
+            return;
+        };
+        let arrivals = self.network.send(now, from, to);
+        let late = arrivals.first.and_then(|_| self.wan.late_duplicate(now));
+        if let Some(at) = arrivals.second.or(late) {
             self.queue.at(
-                at,
+                at + queued_ns,
                 Event::Deliver {
                     from,
                     to,
@@ -152,7 +158,7 @@ impl World {
         }
         if let Some(at) = arrivals.first {
             self.queue.at(
-                at,
+                at + queued_ns,
                 Event::Deliver {
                     from,
                     to,
@@ -222,7 +228,8 @@ impl World {
                 | Observation::CrashPointReached { .. }
                 | Observation::Stored { .. }
                 | Observation::Pinned { .. }
-                | Observation::Durable { .. } => {}
+                | Observation::Durable { .. }
+                | Observation::SyncRead { .. } => {}
             }
             self.observer.observe(now, node, observation)?;
         }

@@ -10,6 +10,7 @@ use meridian_core::ids::RequestId;
 
 use super::World;
 use super::event::Event;
+use super::request_ids::WAN_SETTINGS;
 use crate::sim::node::NextCoreStep;
 use crate::sim::operator_plan;
 use crate::sim::rng::{MS, RandomDraws, RngStreams};
@@ -44,6 +45,7 @@ impl World {
         self.schedule_lock_clients();
         self.schedule_cache_clients();
         self.schedule_watchers();
+        self.schedule_wan_step();
         self.schedule_zone_disk_loss();
         self.schedule_zone_loss();
         self.queue.at(self.nemesis.first_fault_at(), Event::Nemesis);
@@ -78,6 +80,7 @@ impl World {
                 let (core, read) = *read;
                 return self.serve_read(node, boot, core, read);
             }
+            Event::Response { id, .. } if id >> 32 == WAN_SETTINGS => {}
             Event::Response { id, result } => self.on_response(id, *result),
             Event::WakeClient { client } => self.wake_client(client),
             Event::WakeTxn { client } => self.wake_txn_client(client),
@@ -178,6 +181,9 @@ impl World {
         self.queue.after(tick, Event::Tick { node, boot });
         self.prune_informed_peers(node);
         self.tick_corruption(node)?;
+        if let Some(machine) = self.nodes.get_mut(node) {
+            machine.set_link_delays(&self.wan.bandwidth.delays(self.queue.now(), node));
+        }
         for core in 0..cores {
             self.push_input(node, core, Input::Tick)?;
         }

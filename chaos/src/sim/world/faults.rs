@@ -57,6 +57,8 @@ pub(super) enum FaultStep {
     /// Shifts this node's wall clock by a number of milliseconds, either to make it wrong or to
     /// correct it.
     ShiftClock(usize, i64),
+    /// Runs the next step of `wan_faults`.
+    Wan,
 }
 
 impl World {
@@ -291,6 +293,7 @@ impl World {
             FaultStep::Reconnect(_) if self.is_healing => {}
             FaultStep::Reconnect(links) => self.for_links(&links, Network::unblock),
             FaultStep::Stabilize(links) => self.for_links(&links, Network::end_burst),
+            FaultStep::Wan => return self.run_wan_step(),
             FaultStep::EndDelay(links) => {
                 self.for_links(&links, |network, from, to| network.slow_down(from, to, 0));
             }

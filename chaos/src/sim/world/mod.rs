@@ -45,6 +45,7 @@ mod stale_disks;
 mod txn_clients;
 mod txn_crash_points;
 mod users;
+mod wan_faults;
 mod watch_clients;
 mod zone_disk_loss;
 mod zone_retirement;
@@ -129,6 +130,8 @@ pub struct RunStats {
     pub damage_found: u64,
     /// Number of times that a replica became the leader of its Raft group.
     pub leaders: u64,
+    /// The number of times that a valid read lease was checked.
+    pub read_leases: u64,
     /// The simulated duration of the run in nanoseconds, including the time to converge after the
     /// faults were healed.
     pub simulated_ns: u64,
@@ -143,6 +146,7 @@ pub struct World {
     queue: EventQueue<Event>,
     nodes: Vec<SimNode>,
     network: Network,
+    wan: wan_faults::WanFaults,
     clients: Vec<KeyValueClient>,
     txn_clients: Vec<TxnClient>,
     records: Vec<TxnRecord>,
@@ -245,6 +249,7 @@ impl World {
                 .map(|node| SimNode::new(node, &scenario, streams))
                 .collect(),
             network: Network::new(&scenario, streams),
+            wan: wan_faults::WanFaults::new(&scenario, streams),
             clients: new_clients(&scenario, streams),
             txn_clients: new_txn_clients(&scenario, streams),
             records: Vec::new(),
@@ -305,6 +310,7 @@ impl World {
                 _ => self.stats.info += 1,
             }
         }
+        self.stats.read_leases = self.observer.read_leases_checked();
         self.stats.transactions = count_by_status(&self.records);
         self.stats.alters = self.observer.lineage().counts();
         let backups = self.backups.as_ref();

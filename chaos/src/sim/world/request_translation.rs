@@ -191,6 +191,7 @@ fn needs_home_zone(request: &Request) -> bool {
         | Request::Nodes(_)
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
+        | Request::SetWan(_)
         | Request::Internal(_)
         | Request::Mirrors { .. } => false,
     }
@@ -223,6 +224,7 @@ fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
         | Request::Nodes(_)
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
+        | Request::SetWan(_)
         | Request::Groups
         | Request::Backup(
             BackupRequest::RestoreBegin(_)

@@ -40,6 +40,7 @@ impl World {
                 | Observation::WriteChecked { .. }
                 | Observation::Effect { .. }
                 | Observation::Durable { .. }
+                | Observation::SyncRead { .. }
                 | Observation::Stored { .. }
                 | Observation::Pinned { .. }
                 | Observation::BecameLeader { .. } => None,

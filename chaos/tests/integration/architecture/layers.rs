@@ -31,6 +31,7 @@ const LAYERS: &[&str] = &[
     "transactions",
     "leases",
     "mirror",
+    "local_reads",
     "cancel_waiters",
     "core",
     "turn",

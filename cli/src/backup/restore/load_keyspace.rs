@@ -72,7 +72,7 @@ pub(in crate::backup) async fn load<'a>(
     let mut loaded = Vec::new();
     for plan in plans {
         bar.set_message(plan.name.clone());
-        let created = target_cluster.begin_restore(plan).await?;
+        let created = Box::pin(target_cluster.begin_restore(plan)).await?;
         started.push(created.keyspace);
         let keyspace = created.keyspace;
         let conflicts =

@@ -147,6 +147,8 @@ fn apply_overrides(original: Policy, overrides: Policy) -> Policy {
         max_lag_ms: number(overrides.max_lag_ms, original.max_lag_ms),
         on_breach: text(overrides.on_breach, original.on_breach),
         epoch: 0,
+        // Leases depend on the clocks of the target cluster, so a backup does not record them.
+        read_leases: overrides.read_leases,
         keep_losers_ms: match overrides.conflicts.as_str() {
             "siblings" => overrides.keep_losers_ms,
             _ => overrides.keep_losers_ms.or(original.keep_losers_ms),

@@ -13,3 +13,4 @@ pub(super) mod network_faults;
 pub(super) mod node;
 pub(super) mod retire_zone;
 pub(super) mod upgrade;
+mod zone_settings;

@@ -11,7 +11,7 @@ use meridian_client::{Admin, Effect, Error, ErrorKind, NodeAdmin};
 use crate::app::App;
 use crate::args::{FaultArgs, FaultCommand, ZonePairArgs};
 use crate::exit::{CommandResult, CommandStatus, Failure};
-use crate::{human_format, json};
+use crate::{bandwidth, human_format, json};
 
 type FaultUpdateResults = Vec<(NodeAdmin, Result<(), Error>)>;
 
@@ -71,9 +71,38 @@ pub(crate) async fn run(app: &mut App<'_>, command: FaultCommand) -> CommandResu
             })
             .await
         }
+        FaultCommand::Bandwidth {
+            pair,
+            rate,
+            options,
+        } => limit_bandwidth(&admin, pair, rate, options).await?,
         FaultCommand::List => return list(app, &admin).await,
     };
     report(app, &results)
+}
+
+async fn limit_bandwidth(
+    admin: &Admin,
+    pair: ZonePairArgs,
+    bits_per_s: u64,
+    options: FaultArgs,
+) -> Result<FaultUpdateResults, Failure> {
+    validate_zones(admin, &pair)?;
+    let request = wire::FaultBandwidthRequest {
+        from: pair.a,
+        to: pair.b,
+        bits_per_s,
+        one_way: options.one_way,
+    };
+    let results = broadcast(admin, |node| {
+        let request = request.clone();
+        async move {
+            node.with_faults_for(ttl_ms(options))
+                .fault_bandwidth(request)
+                .await
+        }
+    });
+    Ok(results.await)
 }
 
 /// Removes the faults between zones `a` and `b`, or all faults if no zone is given.
@@ -200,6 +229,7 @@ fn merge_fault(faults: &mut Vec<wire::Fault>, fault: wire::Fault) {
         block_for_ms: 0,
         delay_for_ms: 0,
         loss_for_ms: 0,
+        bandwidth_for_ms: 0,
         ..one.clone()
     };
     let same = settings(&fault);
@@ -207,7 +237,8 @@ fn merge_fault(faults: &mut Vec<wire::Fault>, fault: wire::Fault) {
         known.block_for_ms = known.block_for_ms.max(fault.block_for_ms);
         known.delay_for_ms = known.delay_for_ms.max(fault.delay_for_ms);
         known.loss_for_ms = known.loss_for_ms.max(fault.loss_for_ms);
-    } else if fault.blocked || fault.delay_ms > 0 || fault.loss > 0.0 {
+        known.bandwidth_for_ms = known.bandwidth_for_ms.max(fault.bandwidth_for_ms);
+    } else if fault.blocked || fault.delay_ms > 0 || fault.loss > 0.0 || fault.bits_per_s > 0 {
         faults.push(fault);
     }
 }
@@ -238,10 +269,11 @@ fn show(app: &mut App<'_>, faults: &[wire::Fault]) -> std::io::Result<()> {
                 with_expiry(blocked.to_owned(), fault.block_for_ms),
                 with_expiry(format!("{} ms", fault.delay_ms), fault.delay_for_ms),
                 with_expiry(format!("{}", fault.loss), fault.loss_for_ms),
+                with_expiry(bandwidth::format(fault.bits_per_s), fault.bandwidth_for_ms),
             ]
         })
         .collect();
-    let header = ["from", "to", "link", "delay", "loss"];
+    let header = ["from", "to", "link", "delay", "loss", "bandwidth limit"];
     app.out.line(&human_format::table(header, &rows))
 }
 

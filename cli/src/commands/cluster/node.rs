@@ -135,6 +135,13 @@ async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> CommandResult
 pub(crate) async fn run_zone(app: &mut App<'_>, command: ZoneCommand) -> CommandResult {
     let admin = app.client().await?.admin();
     let (name, line) = match command {
+        ZoneCommand::List => return Box::pin(super::zone_settings::list(app, &admin)).await,
+        ZoneCommand::Region { region, zones } => {
+            return Box::pin(super::zone_settings::set_region(app, &admin, region, zones)).await;
+        }
+        ZoneCommand::Bandwidth { pair, rate } => {
+            return Box::pin(super::zone_settings::set_cap(app, &admin, pair, rate)).await;
+        }
         ZoneCommand::Retire(args) => return Box::pin(retire_zone::run(app, &admin, args)).await,
         ZoneCommand::Add { name, witness } => {
             let request = wire::ZoneAddRequest { name: name.clone() };

@@ -228,6 +228,7 @@ fn format_options(keyspace: &wire::Keyspace) -> String {
         ("ack", policy.ack),
         ("on-zone-loss", policy.on_zone_loss),
         ("home", policy.home),
+        ("read-leases", policy.read_leases),
         ("interval", duration(policy.interval_ms)),
         ("max-lag", duration(policy.max_lag_ms)),
         ("on-breach", policy.on_breach),

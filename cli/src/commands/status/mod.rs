@@ -27,8 +27,8 @@ use crate::{human_format, json};
 use network_partitions::NodeConnectivity;
 use node_problems::{
     breaches_json, clock_skew_json, clock_skew_lines, degraded_json, disk_loss_json,
-    keyspace_warnings, lock_waits_json, rejection_lines, rejections_json, stale_mirror_lines,
-    stale_mirrors_json, unconnected_peers,
+    keyspace_warnings, lock_waits_json, rejection_lines, rejections_json, saturated_link_lines,
+    saturated_links_json, stale_mirror_lines, stale_mirrors_json, unconnected_peers,
 };
 use replica_health::ReplicaHealth;
 
@@ -138,6 +138,7 @@ fn node_json((node, response): &NodeStatusResult, replicas: &ReplicaHealth) -> V
             "refused": rejections_json(status),
             "disk": status.disk,
             "stale_mirrors": stale_mirrors_json(status),
+            "saturated_links": saturated_links_json(status),
             "damaged_records": status.damaged_records,
             "clocks_apart": clock_skew_json(status),
             "only_here": loopback_warnings::to_json(status),
@@ -213,6 +214,7 @@ fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) ->
         if let Ok(status) = response {
             text.extend(rejection_lines(&node.node, status));
             text.extend(stale_mirror_lines(&node.node, status));
+            text.extend(saturated_link_lines(&node.node, status));
             text.extend(loopback_warnings::warnings(&node.node, status));
         }
         text.extend(
@@ -343,6 +345,7 @@ pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
                 "unheard": status.map(network_partitions::unreachable_json),
                 "only_here": status.map(loopback_warnings::to_json),
                 "stale_mirrors": status.map(stale_mirrors_json),
+                "saturated_links": status.map(saturated_links_json),
             }))?;
         } else {
             let (zone, name, addr) = (&node.zone, &node.node, &node.addr);
@@ -386,6 +389,7 @@ fn health_warnings(node: &str, status: &wire::StatusResponse) -> Vec<String> {
     [
         loopback_warnings::warnings(node, status),
         stale_mirror_lines(node, status),
+        saturated_link_lines(node, status),
     ]
     .concat()
 }

@@ -61,6 +61,23 @@ pub(super) fn stale_mirrors_json(status: &wire::StatusResponse) -> Vec<Value> {
     mirrors.collect()
 }
 
+/// Returns the zones to which a node's link is saturated.
+pub(super) fn saturated_links_json(status: &wire::StatusResponse) -> Vec<Value> {
+    let links = status.saturated_links.iter();
+    links
+        .map(|link| json!({"zone": link.zone, "queue_delay_ms": link.queue_delay_ms}))
+        .collect()
+}
+
+/// Returns one line for each zone to which a node's link is saturated.
+pub(super) fn saturated_link_lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
+    let lines = status.saturated_links.iter().map(|link| {
+        let (zone, ms) = (&link.zone, link.queue_delay_ms);
+        format!("\n{node}: the link to zone {zone} is saturated: messages queue for {ms} ms")
+    });
+    lines.collect()
+}
+
 /// Returns a line for each mirror from which the node serves stale data.
 pub(super) fn stale_mirror_lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
     let lines = status.stale_mirrors.iter().map(|mirror| {

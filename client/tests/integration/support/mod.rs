@@ -386,6 +386,7 @@ impl Admin for MockNode {
         fault_heal: admin::FaultHealRequest => admin::FaultHealResponse;
         fault_delay: admin::FaultDelayRequest => admin::FaultDelayResponse;
         fault_loss: admin::FaultLossRequest => admin::FaultLossResponse;
+        fault_bandwidth: admin::FaultBandwidthRequest => admin::FaultBandwidthResponse;
         fault_list: admin::FaultListRequest => admin::FaultListResponse;
     }
 }

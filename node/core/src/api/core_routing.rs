@@ -29,6 +29,7 @@ pub fn outgoing(message: PeerMessage, index: u64) -> PeerMessage {
         | PeerMessage::ForwardResponse { .. }
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
+        | PeerMessage::FastPath { .. }
         | PeerMessage::Admission(_)
         | PeerMessage::Relayed(_) => message,
     }
@@ -46,9 +47,9 @@ fn target_core(message: &PeerMessage, catalog: &Catalog, cores: usize) -> usize 
         PeerMessage::ForwardResponse { id, .. } => {
             usize::try_from(id.0 >> CORE_SHIFT).unwrap_or(0) % cores
         }
-        PeerMessage::Raft { group, .. } | PeerMessage::RaftSnapshot { group, .. } => {
-            core_for_shard(group.shard, cores)
-        }
+        PeerMessage::Raft { group, .. }
+        | PeerMessage::RaftSnapshot { group, .. }
+        | PeerMessage::FastPath { group, .. } => core_for_shard(group.shard, cores),
         PeerMessage::Replication { shard, .. } => core_for_shard(*shard, cores),
         PeerMessage::Forward { request, .. } => core_for_shard(request.shard(catalog), cores),
         PeerMessage::Admission(_) => 0,
@@ -61,16 +62,22 @@ fn target_core(message: &PeerMessage, catalog: &Catalog, cores: usize) -> usize 
 pub(crate) fn strip_core_index(message: PeerMessage) -> PeerMessage {
     match message {
         PeerMessage::ForwardResponse { id, result } => {
-            let id = RequestId(id.0 & ((1 << CORE_SHIFT) - 1));
+            let id = without_core_index(id);
             PeerMessage::ForwardResponse { id, result }
         }
         PeerMessage::Raft { .. }
         | PeerMessage::Forward { .. }
         | PeerMessage::Replication { .. }
         | PeerMessage::RaftSnapshot { .. }
+        | PeerMessage::FastPath { .. }
         | PeerMessage::Admission(_)
         | PeerMessage::Relayed(_) => message,
     }
+}
+
+/// Returns the id under which the sending core tracks the forwarded request `id`.
+pub(crate) const fn without_core_index(id: RequestId) -> RequestId {
+    RequestId(id.0 & ((1 << CORE_SHIFT) - 1))
 }
 
 fn core_for_shard(shard: ShardId, cores: usize) -> usize {

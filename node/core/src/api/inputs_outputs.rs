@@ -271,12 +271,43 @@ pub enum Observation {
         /// The group's applied index.
         index: u64,
     },
+    /// A linearizable read of a group that spans zones has made progress.
+    SyncRead {
+        /// The group.
+        group: GroupId,
+        /// The step that the read has reached.
+        step: SyncReadStep,
+    },
     /// This replica became leader.
     BecameLeader {
         /// The group.
         group: GroupId,
         /// The term.
         term: u64,
+    },
+}
+
+/// A step of a linearizable read in a group that spans zones, for the simulator's checkers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SyncReadStep {
+    /// The replica has accepted a read.
+    Started {
+        /// The core's id for the read.
+        ticket: RequestId,
+        /// The key, if the read covers only one.
+        key: Option<Bytes>,
+    },
+    /// The replica considers its read lease valid.
+    LeaseHeld {
+        /// The index of the replica's last log entry.
+        last_index: u64,
+    },
+    /// The replica considers its state recent enough for a read.
+    Released {
+        /// The core's id for the read.
+        ticket: RequestId,
+        /// The replica's applied index.
+        applied: u64,
     },
 }
 

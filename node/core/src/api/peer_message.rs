@@ -6,6 +6,7 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector};
 use raft::eraftpb;
 
+use crate::api::fast_path::FastPathMessage;
 use crate::api::message_relay::RelayedMessage;
 use crate::api::request::{Request, Response};
 use crate::api::write::Effect;
@@ -70,6 +71,14 @@ pub enum PeerMessage {
     /// reach (see `membership::message_relay`). Requires
     /// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME).
     Relayed(RelayedMessage),
+    /// A message for follower commit, quorum reads or read leases. Requires
+    /// [`FeatureLevel::WAN`](crate::catalog::feature_level::FeatureLevel::WAN).
+    FastPath {
+        /// The group.
+        group: GroupId,
+        /// The message.
+        message: Box<FastPathMessage>,
+    },
 }
 
 /// The messages of replication between zones, which the receiver drives. See
@@ -89,6 +98,9 @@ pub enum ReplicationMessage {
         /// The other writers, identified by their groups' incarnations, whose writes the sender
         /// must relay in addition to its own.
         relay: Vec<Incarnation>,
+        /// Whether the sender must omit its own writes, because another zone of the receiver's
+        /// region relays them.
+        omit_own: bool,
         /// Whether the sender must resume from `received`, because the writes that it sent beyond
         /// that did not arrive.
         rewind: bool,

@@ -102,6 +102,10 @@ impl FeatureLevel {
     /// A mirror zone with several nodes stores each shard on two of them. Same level as `HANDOVER`.
     pub const MIRROR_STANDBYS: Self = Self::HANDOVER;
 
+    /// Bulk traffic between zones has its own connections, followers of `sync` keyspaces commit and
+    /// serve reads, and the catalog stores `WanSettings`. Same level as `HANDOVER`.
+    pub const WAN: Self = Self::HANDOVER;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::HANDOVER;
 

@@ -14,6 +14,7 @@ pub mod mirror_placement;
 pub(crate) mod replication_peers;
 pub mod replication_policy;
 pub mod users;
+pub mod wan_settings;
 pub mod zones;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
+use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zones::ZoneStates;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId, StoreGeneration};
 
@@ -85,6 +87,10 @@ pub struct Catalog {
     /// `FeatureLevel::AGREED_TIME`.
     #[serde(skip)]
     pub zone_states: ZoneStates,
+    /// Read leases, regions and bandwidth caps. Not part of the stored formats below
+    /// [`FeatureLevel::WAN`].
+    #[serde(skip)]
+    pub wan: WanSettings,
 }
 
 /// The catalog's record of a node.

@@ -102,7 +102,13 @@ impl Group {
         // Reads stay queued until the leader has committed an entry of its own term.
         if !self.reads.waiting.is_empty() && self.has_committed_in_term() {
             let is_only_voter = self.is_only_voter();
-            self.reads.request_read_index(&mut self.raft, is_only_voter);
+            let announced = if self.fast_path.bugs.read_index_at_commit.is_on() {
+                0
+            } else {
+                self.announced_index()
+            };
+            self.reads
+                .request_read_index(&mut self.raft, is_only_voter, announced);
         }
         let mut needs_save = false;
         if self.raft.has_ready() {
@@ -129,12 +135,12 @@ impl Group {
         Ok(turn)
     }
 
-    /// Whether this replica is the leader and can apply committed entries without writing to its
+    /// Whether this replica serves clients and can apply committed entries without writing to its
     /// log, so that it can respond without an fsync.
     pub(crate) fn can_respond_without_sync(&self) -> bool {
         let log = &self.raft.raft.raft_log;
         let next = self.machine.applied().saturating_add(1);
-        self.is_leader()
+        (self.is_leader() || self.has_waiting_clients())
             && !self.is_only_voter()
             && self.can_apply()
             && log.unstable_entries().is_empty()
@@ -227,6 +233,7 @@ impl Group {
         let bytes = entry.len();
         match self.raft.propose(Vec::new(), entry) {
             Ok(()) => {
+                self.record_proposed_writes(&command.ops);
                 self.proposal_cache.add(
                     self.raft.raft.raft_log.last_index(),
                     self.term(),
@@ -242,8 +249,11 @@ impl Group {
     /// Processes Raft's `Ready`. Returns true if the Raft state must be saved.
     fn process_ready(&mut self, context: &mut TurnContext<'_, '_>, turn: &mut PendingTurn) -> bool {
         let mut ready = self.raft.ready();
+        // A replica that has just become leader may still have acknowledgments to send.
+        let mut messages = ready.take_messages();
+        self.attach_lease_holders(&mut messages);
         self.notified_commits
-            .send_messages(self.id, ready.take_messages(), context.out);
+            .send_messages(self.id, messages, context.out);
         self.reads.record_read_states(ready.take_read_states());
         turn.needs_sync |= ready.must_sync();
         let mut needs_save = false;
@@ -337,8 +347,10 @@ impl Group {
     /// that had to wait for the write batch. Must be called once the batch is written.
     pub(crate) fn finish_turn(&mut self, out: &mut Outputs) -> FinishedTurn {
         if let Some(mut ready) = self.ready.take() {
-            self.notified_commits
-                .send_messages(self.id, ready.take_persisted_messages(), out);
+            let mut messages = ready.take_persisted_messages();
+            self.attach_lease_holders(&mut messages);
+            self.notified_commits.send_messages(self.id, messages, out);
+            self.commit_as_follower(self.log().last_entry_index());
             let mut light = self.raft.advance_append(ready);
             self.notified_commits
                 .send_messages(self.id, light.take_messages(), out);

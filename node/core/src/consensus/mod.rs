@@ -33,6 +33,7 @@
 //! * `conf_change`: membership changes, and recovery when one of two voters is lost.
 //! * `raft_snapshot`: sends and installs Raft snapshots.
 //! * `multi_zone`: groups that span zones.
+//! * `fast_path`: follower commit, quorum reads and read leases in those groups.
 //! * `recovery`: damaged, lost and rolled-back stores.
 //! * `single_replica` and `quiescence`: optimizations for groups with one replica.
 //! * `catalog_settings`: copies settings from the catalog into the log.
@@ -44,6 +45,7 @@ mod apply;
 mod catalog_settings;
 pub(crate) mod commit_notify;
 pub(crate) mod conf_change;
+mod fast_path;
 pub(crate) mod group_events;
 mod group_turn;
 mod leadership;
@@ -64,6 +66,7 @@ use std::sync::Arc;
 use applied_index_history::AppliedIndexHistory;
 use commit_notify::NotifiedCommits;
 use conf_change::barrier::ConfChangeBarrier;
+use fast_path::state::FastPathState;
 use leadership::peer_activity::PeerActivity;
 use leadership::transfer::LeaderTransfer;
 use log::GroupLog;
@@ -87,7 +90,7 @@ use crate::api::request::{GroupStatus, RejectReasons, ShardKeyStats};
 use crate::config::{BugSwitch, CoreConfig};
 use crate::control::{ControlCommand, ControlState};
 use crate::error::Error;
-use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::ids::{GroupId, NodeId, ReplicaId, RequestId};
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::log::command::{Command, Op, WriteOp};
 use crate::shard::{ResolvedTxnPart, Shard};
@@ -97,6 +100,7 @@ use crate::tracker::RequestTracker;
 
 pub(crate) use group_events::AppliedOpOutcome;
 pub(crate) use group_turn::{PendingTurn, TurnContext};
+pub(crate) use multi_zone::latency_model::RequestPath;
 pub(crate) use proposals::proposer::Proposer;
 
 /// Maximum bytes of uncommitted proposals at a leader, which rejects further proposals. This bounds
@@ -183,6 +187,7 @@ pub(crate) struct Group {
     resolved: Vec<ResolvedTxnPart>,
     /// The state of a group that spans zones. `None` in a zone-local group.
     multi_zone: Option<MultiZoneState>,
+    fast_path: FastPathState,
     /// The ticks since the last message from each replica. Meaningful only while this replica
     /// leads.
     activity: PeerActivity,
@@ -259,6 +264,8 @@ impl Group {
             .max(log.truncated().index);
         let raft_config = raft_config(id, replica, applied, config);
         let rollback_detector = RollbackDetector::new(log.last_entry_index(), &machine);
+        // A replica grants leases only after it has stored a leader's term, which is at least 2.
+        let may_have_granted = id.spans_zones() && log.hard_state().term > 1;
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raft = RawNode::new(&raft_config, log, &logger).map_err(|error| Error::Corruption {
             detail: format!("group {id}: {error}"),
@@ -287,6 +294,7 @@ impl Group {
             download: SnapshotDownload::default(),
             resolved: Vec::new(),
             multi_zone: None,
+            fast_path: FastPathState::new(config.injected_bugs.fast_path, may_have_granted),
             activity: PeerActivity::default(),
             ineligible_nodes: Arc::default(),
             bug_counts_learners: config.injected_bugs.count_learners,
@@ -398,8 +406,9 @@ impl Group {
         self.override_election_timeout(rng);
     }
 
-    /// Advances Raft and the group's tick counters by one tick.
-    pub(crate) fn tick(&mut self, now: Now, rng: &mut StdRng) {
+    /// Advances Raft and the group's tick counters by one tick. Returns whether the group needs a
+    /// turn even if Raft has no work.
+    pub(crate) fn tick(&mut self, now: Now, rng: &mut StdRng) -> bool {
         let applied = self.machine.applied();
         self.min_retention.record(now, applied);
         self.max_retention.record(now, applied);
@@ -409,6 +418,7 @@ impl Group {
         }
         self.raft.tick();
         self.override_election_timeout(rng);
+        self.tick_fast_paths(now)
     }
 
     /// Passes a Raft message from another replica to raft-rs.
@@ -419,9 +429,12 @@ impl Group {
             // The leader expects entries that this log no longer has, so the store is an old copy.
             // raft-rs would panic on this commit index. The replica must not commit anything
             // because of it.
+            self.fast_path.lost_through = self.fast_path.lost_through.max(message.commit);
             message.commit = 0;
         }
+        self.limit_ack(&mut message);
         ignore_raft_error(&self.raft.step(message));
+        self.release_limited_acks();
         self.override_election_timeout(rng);
     }
 
@@ -493,6 +506,13 @@ impl Group {
         self.observed_role.is_leader = is_leader;
         self.observed_role.leader = leader;
         change
+    }
+
+    /// Removes and returns the reads that waited for this replica as the leader, after it has lost
+    /// leadership.
+    pub(crate) fn fail_leader_reads(&mut self) -> Vec<RequestId> {
+        let applied = self.id.spans_zones().then(|| self.machine.applied());
+        self.reads.fail_reads(applied.unwrap_or(u64::MAX))
     }
 
     /// Queues an operation to be proposed to Raft in the next event loop iteration.

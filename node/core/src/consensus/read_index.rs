@@ -22,7 +22,8 @@ pub(crate) struct ReadIndexQueue {
     /// Reads for which no read index has been requested yet.
     pub(super) waiting: Vec<RequestId>,
     /// Reads that wait for the leadership confirmation, by the id of their read index request.
-    in_flight: BTreeMap<u64, Vec<RequestId>>,
+    /// Each batch has a lower bound for its read index.
+    in_flight: BTreeMap<u64, (u64, Vec<RequestId>)>,
     last_request_id: u64,
     /// Reads for which Raft has confirmed the leadership, with their read index. They may be served
     /// once that index is applied and written.
@@ -31,15 +32,21 @@ pub(crate) struct ReadIndexQueue {
 
 impl ReadIndexQueue {
     /// Requests one read index for all pending reads. A sole voter (`is_only_voter`) needs no
-    /// confirmation.
-    pub(super) fn request_read_index(&mut self, raft: &mut RawNode<GroupLog>, is_only_voter: bool) {
+    /// confirmation. The index is at least `announced`, up to which followers may have committed.
+    pub(super) fn request_read_index(
+        &mut self,
+        raft: &mut RawNode<GroupLog>,
+        is_only_voter: bool,
+        announced: u64,
+    ) {
         let tickets = std::mem::take(&mut self.waiting);
         if is_only_voter {
             self.confirmed.push((raft.raft.raft_log.committed, tickets));
             return;
         }
         self.last_request_id = self.last_request_id.saturating_add(1);
-        self.in_flight.insert(self.last_request_id, tickets);
+        self.in_flight
+            .insert(self.last_request_id, (announced, tickets));
         raft.read_index(self.last_request_id.to_be_bytes().to_vec());
     }
 
@@ -51,8 +58,8 @@ impl ReadIndexQueue {
             else {
                 continue;
             };
-            if let Some(tickets) = self.in_flight.remove(&request_id) {
-                self.confirmed.push((state.index, tickets));
+            if let Some((announced, tickets)) = self.in_flight.remove(&request_id) {
+                self.confirmed.push((state.index.max(announced), tickets));
             }
         }
     }
@@ -75,10 +82,16 @@ impl ReadIndexQueue {
     }
 
     /// Removes and returns the reads that will never be confirmed, after this replica has lost
-    /// leadership.
-    pub(crate) fn fail_reads(&mut self) -> Vec<RequestId> {
+    /// leadership, and those with a read index above `index_max`, which may never be committed.
+    pub(super) fn fail_reads(&mut self, index_max: u64) -> Vec<RequestId> {
         let mut tickets = std::mem::take(&mut self.waiting);
-        for batch in std::mem::take(&mut self.in_flight).into_values() {
+        let uncommitted = self
+            .confirmed
+            .extract_if(.., |(index, _)| *index > index_max);
+        for (_, batch) in std::mem::take(&mut self.in_flight)
+            .into_values()
+            .chain(uncommitted)
+        {
             tickets.extend(batch);
         }
         tickets

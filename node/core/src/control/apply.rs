@@ -3,9 +3,11 @@
 use super::replica_balancing::GroupMovePlan;
 use super::{
     ControlOp, keyspace_alter, keyspace_restore, lease_grace, lost_stores, mirror_moves, nodes,
-    replica_placement, zone_retirement,
+    replica_placement, wan_settings, zone_retirement,
 };
-use crate::api::request::{ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Response};
+use crate::api::request::{
+    ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Response, WanChange,
+};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::{Catalog, GroupReport};
 use crate::error::Error;
@@ -76,6 +78,7 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             lost: (zone, since),
             reporter,
         } => zone_retirement::record_stage_done(catalog, zone, since, reporter),
+        ControlOp::SetWan { change, nonce } => return change_wan_settings(catalog, *change, nonce),
         // Unreachable: users are stored outside the catalog, and the caller handles this command.
         ControlOp::Users(_) => {}
     }
@@ -189,6 +192,51 @@ fn set_conflict_policy(
     }))
 }
 
+fn change_wan_settings(
+    catalog: &mut Catalog,
+    change: WanChange,
+    nonce: u64,
+) -> Result<Response, Error> {
+    match change {
+        WanChange::ReadLeases {
+            name,
+            leases,
+            combined_with,
+            conflicts,
+        } => {
+            let current = catalog
+                .keyspace_named(&name)
+                .map(|keyspace| catalog.conflict_policy(keyspace));
+            let request = ConflictPolicyRequest {
+                name,
+                conflicts: conflicts.or(current).unwrap_or_default(),
+                combined_with,
+            };
+            let mut changed = catalog.clone();
+            let response = set_conflict_policy(&mut changed, request, nonce)?;
+            let (Response::KeyspaceCreated(id) | Response::KeyspaceAltered { keyspace: id, .. }) =
+                response
+            else {
+                let message =
+                    "--read-leases can be combined only with a change of the keyspace's settings"
+                        .to_owned();
+                return Err(Error::InvalidArgument { message });
+            };
+            wan_settings::set_read_leases(&mut changed, id, leases)?;
+            *catalog = changed;
+            return Ok(response);
+        }
+        WanChange::Region { zones, region } => {
+            wan_settings::set_region(catalog, &zones, region.as_deref())?;
+        }
+        WanChange::BandwidthCap { zones, bits_per_s } => {
+            wan_settings::set_bandwidth_cap(catalog, &zones, bits_per_s)?;
+        }
+    }
+    wan_settings::drop_removed_zones(catalog);
+    Ok(ACK)
+}
+
 /// Deletes a keyspace, together with the keyspaces that it replaced and any that an alter has
 /// created to replace it.
 fn delete_keyspace(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
@@ -199,6 +247,7 @@ fn delete_keyspace(catalog: &mut Catalog, name: &str) -> Result<Response, Error>
     catalog
         .keyspaces
         .retain(|_, keyspace| keyspace.lineage != lineage);
+    catalog.wan.read_leases.remove(&lineage);
     catalog.conflict_policies.remove(&lineage);
     Ok(Response::KeyspaceDeleted(id))
 }

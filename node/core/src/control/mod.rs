@@ -20,6 +20,7 @@ mod promote;
 mod replica_balancing;
 mod replica_placement;
 mod users;
+mod wan_settings;
 mod zone_retirement;
 mod zones;
 
@@ -31,7 +32,9 @@ use meridian_storage::Read;
 use serde::{Deserialize, Serialize};
 
 use crate::api::node_requests::NodeRequest;
-use crate::api::request::{ConflictPolicyRequest, KeyspaceAlter, KeyspaceCreate, Response};
+use crate::api::request::{
+    ConflictPolicyRequest, KeyspaceAlter, KeyspaceCreate, Response, WanChange,
+};
 use crate::api::users::UsersRequest;
 use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
@@ -156,6 +159,11 @@ pub(crate) enum ControlOp {
         /// of its retirement started.
         lost: (ZoneId, u64),
         reporter: ZoneId,
+    },
+    /// Changes read leases, regions or a bandwidth cap.
+    SetWan {
+        change: Box<WanChange>,
+        nonce: u64,
     },
 }
 

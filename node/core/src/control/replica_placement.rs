@@ -11,6 +11,7 @@ use crate::api::node_requests::NodeRequest;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
+use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zones::ZoneStates;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode, NodeRecord, Policy};
 use crate::config::ClusterSeed;
@@ -31,6 +32,7 @@ pub(crate) fn initial_catalog(
     nonce: u64,
 ) -> Result<Catalog, Error> {
     let mut catalog = Catalog {
+        wan: WanSettings::default(),
         revision: 0,
         cluster_id,
         cluster: seed.cluster.clone(),

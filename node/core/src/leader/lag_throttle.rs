@@ -213,6 +213,7 @@ pub(crate) const fn is_new_write(request: &Request) -> bool {
         | Request::Nodes(_)
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
+        | Request::SetWan(_)
         | Request::KeyspaceDelete { .. }
         | Request::Lag { .. }
         | Request::Groups

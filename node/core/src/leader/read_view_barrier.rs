@@ -26,10 +26,19 @@ use crate::time::Now;
 #[derive(Debug, Default)]
 pub(crate) struct ReadViewBarrier {
     /// One hold for each read snapshot (view) that is delaying responses, numbered in the order in
-    /// which they began. Each value is the view id and the time at which the hold expires.
-    holds: BTreeMap<u64, (u64, u64)>,
+    /// which they began.
+    holds: BTreeMap<u64, ViewHold>,
     newest_hold: u64,
     delayed: VecDeque<HeldResponses>,
+}
+
+/// One view's request to delay a group's responses.
+#[derive(Debug)]
+struct ViewHold {
+    view: u64,
+    /// The log index at which the view has pinned the group.
+    index: u64,
+    until_ns: u64,
 }
 
 /// Responses that are delayed because they became ready while a read snapshot of several shards was
@@ -51,10 +60,25 @@ pub(crate) struct ReadyResponses {
 
 impl ReadViewBarrier {
     /// Starts to hold back responses while the read snapshot `view` is being opened, at most until
-    /// `until_ns`.
-    pub(crate) fn begin_hold(&mut self, view: u64, until_ns: u64) {
+    /// `until_ns`. The snapshot includes the log up to `index`.
+    pub(crate) fn begin_hold(&mut self, view: u64, index: u64, until_ns: u64) {
         self.newest_hold = self.newest_hold.saturating_add(1);
-        self.holds.insert(self.newest_hold, (view, until_ns));
+        self.holds.insert(
+            self.newest_hold,
+            ViewHold {
+                view,
+                index,
+                until_ns,
+            },
+        );
+    }
+
+    /// Returns the last log index that followers may expose to clients.
+    pub(crate) fn fence(&self) -> u64 {
+        self.holds
+            .values()
+            .next()
+            .map_or(u64::MAX, |oldest| oldest.index)
     }
 
     /// Returns the read snapshots (views) that began to hold back responses before `view` did.
@@ -67,7 +91,7 @@ impl ReadViewBarrier {
         if !self.delayed.iter().any(is_in_view) {
             return Vec::new();
         }
-        self.holds.range(..own).map(|(_, (id, _))| *id).collect()
+        self.holds.range(..own).map(|(_, hold)| hold.view).collect()
     }
 
     /// Delays the response to the request `ticket`, which added this shard to the read snapshot
@@ -88,13 +112,13 @@ impl ReadViewBarrier {
     }
 
     fn hold_number(&self, view: u64) -> u64 {
-        let open = self.holds.iter().find(|(_, (id, _))| *id == view);
+        let open = self.holds.iter().find(|(_, hold)| hold.view == view);
         open.map_or(0, |(number, _)| *number)
     }
 
     /// Stops holding back responses for the read snapshot `view`.
     pub(crate) fn end_hold(&mut self, view: u64) {
-        self.holds.retain(|_, (id, _)| *id != view);
+        self.holds.retain(|_, hold| hold.view != view);
     }
 
     /// Stops holding back responses for the read snapshots (views) that have taken too long to
@@ -103,8 +127,8 @@ impl ReadViewBarrier {
         let expired = self
             .holds
             .values()
-            .filter(|(_, until)| *until <= now.mono_ns);
-        let expired: Vec<u64> = expired.map(|(view, _)| *view).collect();
+            .filter(|hold| hold.until_ns <= now.mono_ns);
+        let expired: Vec<u64> = expired.map(|hold| hold.view).collect();
         for view in &expired {
             self.end_hold(*view);
         }

@@ -142,7 +142,7 @@ fn response_deadline_ns(now: Now, group: GroupId, origin: RequestOrigin, deadlin
 
 /// Adds to a write's response the zones that hold the write, and whether `ack = all` was relaxed
 /// because zones were unreachable.
-fn with_holders(mut response: Response, holders: (Vec<ZoneId>, bool)) -> Response {
+pub(crate) fn with_holders(mut response: Response, holders: (Vec<ZoneId>, bool)) -> Response {
     if let Response::Written(receipt) = &mut response {
         (receipt.zones, receipt.degraded) = holders;
     } else if let Response::Transacted(transacted) = &mut response {

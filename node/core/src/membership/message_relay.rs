@@ -198,6 +198,7 @@ impl Membership {
             | PeerMessage::Forward { .. }
             | PeerMessage::ForwardResponse { .. }
             | PeerMessage::Replication { .. }
+            | PeerMessage::FastPath { .. }
             | PeerMessage::RaftSnapshot { .. } => RelayedMessage {
                 from: node.config.node,
                 to,

@@ -109,6 +109,7 @@ pub(crate) fn is_stored_by_receiver(message: &PeerMessage) -> bool {
         PeerMessage::Replication { .. }
         | PeerMessage::Forward { .. }
         | PeerMessage::ForwardResponse { .. }
+        | PeerMessage::FastPath { .. }
         | PeerMessage::Admission(_)
         | PeerMessage::Relayed(_) => false,
     }

@@ -205,6 +205,7 @@ impl Mirrors {
             | Request::Nodes(_)
             | Request::Users(_)
             | Request::SetConflictPolicy(_)
+            | Request::SetWan(_)
             | Request::Lag { .. }
             | Request::Groups
             | Request::Backup(_)

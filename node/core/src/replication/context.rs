@@ -1,10 +1,12 @@
 //! The core's state that replication borrows for one call, and the messages that it receives and
 //! sends.
 
+use meridian_causal::ZoneId;
 use meridian_storage::Engine;
 use rand::rngs::StdRng;
 
 use crate::api::inputs_outputs::Outputs;
+use crate::api::link_delays::LinkDelays;
 use crate::api::message_relay::PeerRoutes;
 use crate::api::peer_message::{PeerMessage, ReplicationMessage};
 use crate::catalog::Catalog;
@@ -22,6 +24,7 @@ pub(crate) struct ReplicationContext<'a> {
     pub(crate) config: &'a CoreConfig,
     pub(crate) catalog: &'a Catalog,
     pub(crate) routes: &'a PeerRoutes,
+    pub(crate) link_delays: &'a LinkDelays,
     pub(crate) engine: &'a dyn Engine,
     pub(crate) rng: &'a mut StdRng,
     /// The log index that every mirror of the shard has passed. Tombstones that were written later
@@ -44,6 +47,23 @@ pub(crate) struct InboundMessage {
 }
 
 impl ReplicationContext<'_> {
+    /// Returns how long the bulk messages from a peer are currently queued.
+    pub(super) fn inbound_delay_ms(&self, from: ZoneId) -> u64 {
+        if from == ZoneId::GLOBAL {
+            self.link_delays.longest_ms()
+        } else {
+            self.link_delays.inbound_ms(from)
+        }
+    }
+
+    /// Returns how long the bulk messages to `node` are currently queued.
+    pub(super) fn outbound_delay_ms(&self, node: NodeId) -> u64 {
+        self.catalog
+            .nodes
+            .get(&node)
+            .map_or(0, |record| self.link_delays.outbound_ms(record.zone))
+    }
+
     /// Sends `body` from the group `from` to `node`, a node of the peer `to`.
     pub(super) fn send(
         &mut self,

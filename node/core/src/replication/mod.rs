@@ -11,7 +11,7 @@
 //! If a receiver makes no progress with an incarnation, any zone that holds that incarnation's
 //! effects relays them (protocol rule 10). If the missing effects are no longer in the bounded
 //! outbox (the backlog kept for other zones), the receiver compares key ranges instead
-//! (`anti_entropy`, rule 11).
+//! (`anti_entropy`, rule 11). `region_gateway` uses relaying to receive each write only once per region.
 //!
 //! A *peer* in this module is another group of the same shard: one in another zone or, during a
 //! mode change, one of the predecessor or successor keyspace.
@@ -41,6 +41,7 @@ mod premature_ttl_repair;
 mod quarantine;
 mod receiver;
 mod recent_writes_cache;
+mod region_gateway;
 pub(crate) mod send_batching;
 mod sender;
 mod successor_seeding;
@@ -157,6 +158,7 @@ impl Replicator {
                 received,
                 known,
                 relay,
+                omit_own,
                 rewind,
                 incarnation,
                 no_expiry_by_ms: nothing_ends_by_ms,
@@ -171,6 +173,7 @@ impl Replicator {
                 let subscription = sender::Subscription {
                     received,
                     relay,
+                    omit_own,
                     rewind,
                     incarnation,
                 };
@@ -294,7 +297,7 @@ impl Replicator {
             }
         }
         self.receiver
-            .receive_effects(proposer, from, delivery, context.now);
+            .receive_effects(proposer, from, delivery, context);
     }
 
     /// Sends newly applied writes and due acknowledgements to other zones, and advances
@@ -354,7 +357,8 @@ impl Replicator {
             .retry_or_resume(proposer, &mut self.receiver, context);
         self.anti_entropy
             .start_expiry_repair(proposer.group(), &mut self.receiver, context);
-        self.sender.close_idle_views(context.now);
+        self.sender
+            .close_idle_views(context.now.earlier_by_ms(context.link_delays.longest_ms()));
         self.gc
             .collect_garbage(proposer, &mut self.known, &self.sender, context);
     }

@@ -7,6 +7,7 @@ use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
 use super::ReplicationContext;
 use super::peer_vectors::PeerVectors;
+use super::region_gateway::gateway_for;
 use crate::api::peer_message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::replication_peers::{find_peer, source_groups};
@@ -18,6 +19,13 @@ use crate::time::Now;
 /// If no writes of an incarnation (writer id) arrive for this long although another zone holds more
 /// of them, that zone is asked to relay them.
 const RELAY_AFTER_MS: u64 = 700;
+
+/// Replaces `RELAY_AFTER_MS` for writes that arrive through a region's gateway. It leaves the gateway
+/// time to request a relay itself.
+const GATEWAY_STALL_MS: u64 = 2_500;
+
+/// Time for which a peer's writes are fetched directly after the gateway has failed to deliver them.
+const GATEWAY_BYPASS_MS: u64 = 10_000;
 
 /// If a node of another zone does not respond for this long, the next replica is tried.
 const NODE_TIMEOUT_MS: u64 = 1_000;
@@ -83,6 +91,8 @@ struct SourcePeerState {
     rewind: bool,
     /// When to next send the peer the time up to which no live version expires here.
     expiry_report_due_ns: u64,
+    /// The time until which the peer's writes are fetched directly instead of through a gateway.
+    direct_until_ns: u64,
 }
 
 /// The result of processing a batch of effects (writes replicated from another zone).
@@ -101,7 +111,24 @@ pub(super) struct ReceivedEffects {
     pub(super) effects: Vec<Effect>,
 }
 
+/// A peer whose writes arrive through another zone of this region.
+struct GatewayRoute {
+    source: ReplicationEndpoint,
+    incarnation: Incarnation,
+    gateway: ReplicationEndpoint,
+}
+
 impl SourcePeerState {
+    /// Returns whether the next subscription must rewind. The first always does, because a store that
+    /// has just been opened may be an older copy.
+    fn take_rewind(&mut self, now: Now) -> bool {
+        let rewind = std::mem::take(&mut self.rewind) || self.sent_at.is_none();
+        if rewind {
+            self.rewound_at = Some(now);
+        }
+        rewind
+    }
+
     fn record_report(&mut self, fingerprint: u64) {
         let repeats = if self.last_report.0 == fingerprint {
             self.last_report.1
@@ -162,7 +189,7 @@ impl EffectReceiver {
         proposer: &mut Proposer<'_>,
         side: ReplicationEndpoint,
         delivery: ReceivedEffects,
-        now: Now,
+        context: &ReplicationContext<'_>,
     ) {
         let count = delivery.effects.len();
         let Some(outcome) = self.merge_new_effects(proposer, delivery) else {
@@ -171,9 +198,9 @@ impl EffectReceiver {
         let source = self.sources.entry(side).or_default();
         source.unacknowledged = source.unacknowledged.saturating_add(count);
         if outcome == EffectBatchOutcome::Gap {
-            let waited = source
-                .rewound_at
-                .is_none_or(|at| now.mono_ns >= at.after_ms(REWIND_MS));
+            let waited = source.rewound_at.is_none_or(|at| {
+                context.now.mono_ns >= at.after_ms(REWIND_MS + context.inbound_delay_ms(side.zone))
+            });
             source.rewind |= waited;
         }
     }
@@ -329,20 +356,17 @@ impl EffectReceiver {
             !proposer.group().merges.is_empty(),
         );
         let fingerprint = vectors_fingerprint(proposer.group(), known);
+        let gateways = self.select_gateways(proposer.id(), context);
         for side in sides {
             let Some(node) = self.target_node(proposer.id(), *side, context) else {
                 continue;
             };
-            let relay = self.incarnations_to_relay(proposer.group(), known, *side, context);
+            let mut relay = self.incarnations_to_relay(proposer.group(), known, *side, context);
+            relay.retain(|stalled| gateways.iter().all(|route| route.incarnation != *stalled));
+            let through_side = gateways.iter().filter(|route| route.gateway == *side);
+            relay.extend(through_side.map(|route| route.incarnation));
             let source = self.sources.entry(*side).or_default();
-            // The first subscription always rewinds, because a store that has just been opened may
-            // be an older copy.
-            let rewind = std::mem::take(&mut source.rewind) || source.sent_at.is_none();
-            source.rewound_at = if rewind {
-                Some(context.now)
-            } else {
-                source.rewound_at
-            };
+            let rewind = source.take_rewind(context.now);
             source.sent_at = Some(context.now);
             source.reported_count = count;
             source.record_report(fingerprint);
@@ -368,12 +392,48 @@ impl EffectReceiver {
                 received,
                 known,
                 relay,
+                omit_own: gateways.iter().any(|route| route.source == *side),
                 rewind,
                 incarnation,
                 no_expiry_by_ms: nothing_ends_by_ms,
             };
             context.send(proposer.id(), *side, node, body);
         }
+    }
+
+    /// Returns the peers whose writes should arrive through a gateway. A gateway is bypassed while it
+    /// is unreachable, and for a while after it has failed to deliver writes.
+    fn select_gateways(
+        &mut self,
+        id: GroupId,
+        context: &ReplicationContext<'_>,
+    ) -> Vec<GatewayRoute> {
+        let (now, mut routes) = (context.now, Vec::new());
+        for group in source_groups(context.catalog, id) {
+            let (source, incarnation) = (group.id.into(), group.incarnation);
+            let Some(gateway) = gateway_for(context.catalog, id, source)
+                .filter(|gateway| self.is_reachable(*gateway, now))
+            else {
+                continue;
+            };
+            let stall_ms = GATEWAY_STALL_MS + context.link_delays.longest_ms();
+            let state = self.sources.entry(source).or_default();
+            if self
+                .stalled
+                .get(&incarnation)
+                .is_some_and(|(_, since)| now.mono_ns >= since.after_ms(stall_ms))
+            {
+                state.direct_until_ns = now.after_ms(GATEWAY_BYPASS_MS);
+            }
+            if now.mono_ns >= state.direct_until_ns {
+                routes.push(GatewayRoute {
+                    source,
+                    incarnation,
+                    gateway,
+                });
+            }
+        }
+        routes
     }
 
     /// Returns the node of a peer group to send to: the node that responded last if it did so
@@ -446,8 +506,10 @@ impl EffectReceiver {
         };
         let own = group.shard().map(|shard| shard.meta().incarnation);
         let stalled = self.stalled.iter();
-        let overdue =
-            stalled.filter(|(_, (_, since))| context.now.mono_ns >= since.after_ms(RELAY_AFTER_MS));
+        let overdue = stalled.filter(|(incarnation, (_, since))| {
+            context.now.mono_ns
+                >= since.after_ms(RELAY_AFTER_MS + context.inbound_delay_ms(incarnation.zone()))
+        });
         overdue
             .filter(|(incarnation, (position, _))| {
                 theirs.get(**incarnation) > *position && Some(**incarnation) != own

@@ -22,8 +22,8 @@ use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::{
-    BACKLOG_AGE_MS, BACKLOG_CHUNKS_PER_ACK, REPLICATION_BACKLOG_BYTES, REPLICATION_CHUNK_BYTES,
-    REPLICATION_WINDOW_BYTES,
+    BACKLOG_AGE_MS, BACKLOG_CHUNKS_PER_ACK, LINK_CONGESTED_MS, REPLICATION_BACKLOG_BYTES,
+    REPLICATION_CHUNK_BYTES, REPLICATION_WINDOW_BYTES,
 };
 use crate::shard::Shard;
 use crate::shard::replication::outbox;
@@ -73,6 +73,7 @@ struct Subscriber {
     in_flight: VecDeque<InFlightBatch>,
     in_flight_bytes: usize,
     relay: Vec<Incarnation>,
+    omit_own: bool,
     subscribed_at: Now,
     progress_at: Now,
     needs_anti_entropy_sent_at: Option<Now>,
@@ -89,6 +90,7 @@ struct InFlightBatch {
 pub(super) struct Subscription {
     pub(super) received: VersionVector,
     pub(super) relay: Vec<Incarnation>,
+    pub(super) omit_own: bool,
     pub(super) rewind: bool,
     pub(super) incarnation: Incarnation,
 }
@@ -103,6 +105,7 @@ impl Subscriber {
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             relay: Vec::new(),
+            omit_own: false,
             subscribed_at: now,
             progress_at: now,
             needs_anti_entropy_sent_at: None,
@@ -143,6 +146,15 @@ impl Subscriber {
             .max(self.acked.get(incarnation))
     }
 
+    /// Returns how many bytes may be in flight. More would only wait in a congested link's queue.
+    fn window_bytes(&self, context: &ReplicationContext<'_>) -> usize {
+        if context.outbound_delay_ms(self.node) > LINK_CONGESTED_MS {
+            REPLICATION_CHUNK_BYTES
+        } else {
+            REPLICATION_WINDOW_BYTES
+        }
+    }
+
     fn is_live(&self, now: Now) -> bool {
         now < Now {
             mono_ns: self.subscribed_at.after_ms(SUBSCRIBER_IDLE_MS),
@@ -177,6 +189,7 @@ impl EffectSender {
         }
         subscriber.subscribed_at = now;
         subscriber.relay = subscription.relay;
+        subscriber.omit_own = subscription.omit_own;
         subscriber.acknowledge(&subscription.received, now);
     }
 
@@ -231,7 +244,12 @@ impl EffectSender {
             self.subscribers.remove(&side);
             return;
         }
+        let own_zone = proposer.id().zone;
+        let is_in_region = context.catalog.wan.is_same_region(own_zone, side.zone);
         for incarnation in incarnations_to_send(proposer.group(), subscriber, context) {
+            // Relayed writes are read from the outbox, but a gateway must pass them on without delay.
+            let is_gateway = is_in_region && incarnation.zone() != own_zone;
+            let backlog_chunks = backlog_chunks.max(usize::from(is_gateway));
             self.send_incarnation(
                 proposer,
                 receiver,
@@ -261,7 +279,7 @@ impl EffectSender {
             };
             let (meta, after) = (shard.meta(), subscriber.cursor(incarnation));
             if after >= meta.received.get(incarnation)
-                || subscriber.in_flight_bytes >= REPLICATION_WINDOW_BYTES
+                || subscriber.in_flight_bytes >= subscriber.window_bytes(context)
             {
                 return;
             }
@@ -403,7 +421,10 @@ impl EffectSender {
         let mut due = Vec::new();
         for (side, subscriber) in &mut self.subscribers {
             if !subscriber.in_flight.is_empty()
-                && now.mono_ns >= subscriber.progress_at.after_ms(RESEND_MS)
+                && now.mono_ns
+                    >= subscriber
+                        .progress_at
+                        .after_ms(RESEND_MS + context.outbound_delay_ms(subscriber.node))
             {
                 subscriber.rewind();
                 subscriber.progress_at = now;
@@ -437,7 +458,7 @@ fn incarnations_to_send(
         subscriber.relay.clone()
     };
     incarnations.retain(|incarnation| *incarnation != meta.incarnation);
-    if can_send_own_writes(group, context) {
+    if !subscriber.omit_own && can_send_own_writes(group, context) {
         incarnations.insert(0, meta.incarnation);
     }
     incarnations

@@ -57,6 +57,7 @@ impl Core {
                 group,
                 target: node,
                 retry: None,
+                via_zone_replica: false,
             });
         }
         if !self.node.is_for_this_core(node, &request) {
@@ -233,7 +234,7 @@ impl Core {
             InternalRequest::QueryOutcome { id, .. } => WaitReason::TxnInquiry(group_id, id),
             InternalRequest::MeasureStaleness { .. } => WaitReason::StalenessProbe(group_id),
             InternalRequest::ViewPin { id, .. } => {
-                return self.views.handle_pin(
+                return self.views.pin_or_wait(
                     &self.node,
                     &mut self.tracker,
                     &mut self.groups,

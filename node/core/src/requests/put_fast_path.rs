@@ -8,6 +8,7 @@ use meridian_causal::Content;
 
 use crate::api::request::Request;
 use crate::api::request_origin::RequestOrigin;
+use crate::consensus::RequestPath;
 use crate::core::Core;
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
@@ -53,7 +54,7 @@ impl Core {
             deadline_capped,
             group: group.id,
         };
-        group.count_write(node, origin);
+        group.count_write(node, origin, RequestPath::FollowerCommit);
         if validate_write::propose_write(
             &mut group.proposer(),
             node,

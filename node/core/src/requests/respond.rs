@@ -117,34 +117,47 @@ impl Core {
     /// Executes a read that has nothing left to wait for. A read from the local driver (the server
     /// code that runs this core) is handed back to the driver, which serves it. A read from another
     /// node or from the core itself is served here.
-    pub(crate) fn execute_read(&mut self, (origin, read, (pinned, applied)): ReadyRead) {
-        let metadata = self.read_metadata(&read);
-        // A view reflects one point in time, so later expiries do not apply to it.
-        let is_view = pinned.is_some() && applied == 0;
-        let expire_at_ms = self.node.agreed_time_ms().filter(|_| !is_view);
-        let released = |id| ReleasedRead {
-            id,
-            keyspace: read.keyspace,
-            query: read.query,
-            pinned,
-            applied,
-            expired_by_ms: expire_at_ms,
-            metadata,
-            mirror: None,
-            request: Some((read.level, read.session)),
-        };
+    pub(crate) fn execute_read(&mut self, ready: ReadyRead) {
+        let (origin, released) = self.prepare_read(ready);
         match origin {
-            RequestOrigin::Driver(id) => self.tracker.out.reads.push(released(id)),
+            RequestOrigin::Driver(_) => self.tracker.out.reads.push(released),
             RequestOrigin::Core => {}
-            RequestOrigin::Peer(_, id) | RequestOrigin::Internal(id) => {
-                let shards = self.node.shard_count(read.keyspace);
-                let released = released(id);
+            RequestOrigin::Peer(..) | RequestOrigin::Internal(_) => {
+                let shards = self.node.shard_count(released.keyspace);
                 match self.serve_released_read(&released, shards) {
                     Ok(result) => self.tracker.respond(origin, Ok(Response::Read(result))),
                     Err(error) => self.handle_failed_read(origin, released, error),
                 }
             }
         }
+    }
+
+    /// Returns the sender of a read, and the read in the form in which it is executed.
+    pub(crate) fn prepare_read(
+        &self,
+        (origin, read, (pinned, applied)): ReadyRead,
+    ) -> (RequestOrigin, ReleasedRead) {
+        let metadata = self.read_metadata(&read);
+        // A view reflects one point in time, so later expiries do not apply to it.
+        let is_view = pinned.is_some() && applied == 0;
+        let id = match origin {
+            RequestOrigin::Driver(id)
+            | RequestOrigin::Peer(_, id)
+            | RequestOrigin::Internal(id) => id,
+            RequestOrigin::Core => RequestId(0),
+        };
+        let released = ReleasedRead {
+            id,
+            keyspace: read.keyspace,
+            query: read.query,
+            pinned,
+            applied,
+            expired_by_ms: self.node.agreed_time_ms().filter(|_| !is_view),
+            metadata,
+            mirror: None,
+            request: Some((read.level, read.session)),
+        };
+        (origin, released)
     }
 
     /// Returns the leader of the group that serves a shard, if this core has a replica of the group

@@ -5,15 +5,16 @@
 use meridian_causal::Incarnation;
 use rand::Rng;
 
+use crate::api::inputs_outputs::SyncReadStep;
 use crate::api::lease::LeaseRef;
 use crate::api::request::{
-    ConflictPolicyRequest, GroupStatus, KeyspaceAlter, KeyspaceRequest, Query, Read, ReadLevel,
-    Request, Response,
+    ConflictPolicyRequest, GroupStatus, KeyspaceAlter, KeyspaceCreate, KeyspaceRequest, Query,
+    Read, ReadLevel, Request, Response, WanChange,
 };
 use crate::api::request_origin::Requester;
 use crate::catalog::shard_of;
 use crate::consensus::access_preconditions::AccessKind;
-use crate::consensus::{Group, Proposer};
+use crate::consensus::{Group, Proposer, RequestPath};
 use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
 use crate::error::Error;
@@ -156,6 +157,14 @@ impl Core {
                 self.read_local_replica(&routed, read.clone());
                 return;
             }
+            let can_serve = |group: &Group| {
+                group.can_read_locally()
+                    && (group.is_leader() || self.node.is_from_own_zone(routed.origin))
+            };
+            if local.is_some_and(can_serve) && read.has_fast_path() {
+                self.start_local_read(&routed, read.clone());
+                return;
+            }
         }
         if !local.is_some_and(Group::is_leader) {
             self.tracker.forward(&self.node, &routed, request);
@@ -163,7 +172,9 @@ impl Core {
         }
         let admitted = self.with_group(routed.group, |replica, node, tracker| {
             if is_new_write(&request) {
-                replica.group.count_write(node, routed.origin);
+                replica
+                    .group
+                    .count_write(node, routed.origin, RequestPath::FollowerCommit);
             }
             let backpressure = &mut replica.leader_state.backpressure;
             backpressure.admit(tracker, routed, request)
@@ -237,11 +248,7 @@ impl Core {
                     .handle_mirror_request(&self.node, &mut self.tracker, &routed, want);
             }
             Request::Backup(change) => self.handle_backup_request(&routed, change),
-            Request::KeyspaceCreate(mut create) => {
-                create.shards.get_or_insert(self.node.config.default_shards);
-                let nonce = self.rng.random();
-                self.propose_control_op(&routed, ControlOp::KeyspaceCreate { create, nonce });
-            }
+            Request::KeyspaceCreate(create) => self.create_keyspace(&routed, create),
             Request::KeyspaceAlter(alter) => self.alter_keyspace(&routed, alter),
             Request::KeyspaceDelete { name } => {
                 self.propose_control_op(&routed, ControlOp::KeyspaceDelete { name });
@@ -250,6 +257,7 @@ impl Core {
             Request::Nodes(change) => self.handle_node_request(&routed, change),
             Request::Users(change) => self.propose_control_op(&routed, ControlOp::Users(change)),
             Request::SetConflictPolicy(change) => self.change_conflict_policy(&routed, change),
+            Request::SetWan(change) => self.change_wan_settings(&routed, change),
             Request::GroupReport { group, report, .. } => {
                 self.handle_group_report(&routed, group, report);
             }
@@ -264,8 +272,32 @@ impl Core {
         }
     }
 
+    /// Starts a linearizable read that the local replica serves after a poll or under a read lease.
+    fn start_local_read(&mut self, routed: &RoutedRequest, read: Read) {
+        let id = routed.group;
+        // A session may depend on writes to other keys.
+        let key = read
+            .query
+            .single_key()
+            .filter(|_| read.session.is_none())
+            .cloned();
+        if let Some(group) = self.groups.group_mut(id)
+            && let Some(ticket) = self
+                .tracker
+                .register_request(routed, WaitReason::Read(id, Box::new(read)))
+        {
+            self.tracker
+                .observe_sync_read(&self.node, id, || SyncReadStep::Started {
+                    ticket,
+                    key: key.clone(),
+                });
+            group.queue_local_read(self.node.now, ticket, key);
+            self.groups.active.insert(id);
+        }
+    }
+
     /// Starts a linearizable read at the leader.
-    pub(super) fn read_at_leader(&mut self, routed: &RoutedRequest, read: Read) {
+    pub(crate) fn read_at_leader(&mut self, routed: &RoutedRequest, read: Read) {
         let Some(read) = self.enforce_session(routed, read) else {
             return;
         };
@@ -276,7 +308,12 @@ impl Core {
             {
                 Ok(()) => {
                     let reason = WaitReason::Read(routed.group, Box::new(read));
-                    proposer.await_read_index(tracker, routed, reason);
+                    if let Some(ticket) = proposer.await_read_index(tracker, routed, reason) {
+                        tracker.observe_sync_read(node, routed.group, || SyncReadStep::Started {
+                            ticket,
+                            key: None,
+                        });
+                    }
                 }
                 Err(error) => tracker.respond(routed.origin, Err(error)),
             }
@@ -305,6 +342,34 @@ impl Core {
         self.propose_control_op(routed, ControlOp::Reincarnate { group, old, nonce });
     }
 
+    fn create_keyspace(&mut self, routed: &RoutedRequest, mut create: Box<KeyspaceCreate>) {
+        create.shards.get_or_insert(self.node.config.default_shards);
+        let nonce = self.rng.random();
+        self.propose_control_op(routed, ControlOp::KeyspaceCreate { create, nonce });
+    }
+
+    /// Validates and completes a keyspace request that accompanies another change.
+    fn prepare_combined(&self, request: Option<&mut KeyspaceRequest>) -> Result<(), Error> {
+        match request {
+            Some(KeyspaceRequest::Alter(alter)) => self.members.check_alter(&self.node, alter)?,
+            Some(KeyspaceRequest::Create(create) | KeyspaceRequest::Restore(create)) => {
+                create.shards.get_or_insert(self.node.config.default_shards);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn change_wan_settings(&mut self, routed: &RoutedRequest, mut change: Box<WanChange>) {
+        if let WanChange::ReadLeases { combined_with, .. } = &mut *change
+            && let Err(error) = self.prepare_combined(combined_with.as_mut())
+        {
+            return self.tracker.respond(routed.origin, Err(error));
+        }
+        let nonce = self.rng.random();
+        self.propose_control_op(routed, ControlOp::SetWan { change, nonce });
+    }
+
     fn alter_keyspace(&mut self, routed: &RoutedRequest, alter: Box<KeyspaceAlter>) {
         if let Err(error) = self.members.check_alter(&self.node, &alter) {
             return self.tracker.respond(routed.origin, Err(error));
@@ -318,12 +383,9 @@ impl Core {
         routed: &RoutedRequest,
         mut change: Box<ConflictPolicyRequest>,
     ) {
-        if let Some(KeyspaceRequest::Alter(alter)) = &change.combined_with
-            && let Err(error) = self.members.check_alter(&self.node, alter)
-        {
+        if let Err(error) = self.prepare_combined(change.combined_with.as_mut()) {
             return self.tracker.respond(routed.origin, Err(error));
         }
-        change.set_default_shards(self.node.config.default_shards);
         let nonce = self.rng.random();
         self.propose_control_op(
             routed,
@@ -385,6 +447,7 @@ impl NodeContext {
             | Request::Nodes(_)
             | Request::Users(_)
             | Request::SetConflictPolicy(_)
+            | Request::SetWan(_)
             | Request::Reincarnate { .. } => Ok(GroupId::CONTROL),
             // A node serves these itself, and no request is forwarded more than once.
             Request::ForwardToHome(_)

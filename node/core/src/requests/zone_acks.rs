@@ -35,7 +35,9 @@ use crate::consensus::{AppliedOpOutcome, Group, Proposer};
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::GroupId;
+use crate::leader::zone_acks::with_holders;
 use crate::leader::zone_progress::ZoneReplicationProgress;
+use crate::log::command::WriteOutcome;
 use crate::node_context::NodeContext;
 use crate::requests::{respond, validate_write};
 use crate::tracker::wait_reason::WaitReason;
@@ -49,6 +51,19 @@ impl Core {
     pub(crate) fn deliver_outcome(&mut self, id: GroupId, applied: AppliedOpOutcome) {
         let (proposal, result) = match applied {
             AppliedOpOutcome::Control(proposal, result) => (proposal, result),
+            // The leader proposes a write to a locked key again, so this outcome is final only there.
+            AppliedOpOutcome::Write(proposal, _, WriteOutcome::Locked)
+                if proposal.node != self.node.config.node
+                    && !self
+                        .node
+                        .config
+                        .injected_bugs
+                        .fast_path
+                        .follower_answers_locked
+                        .is_on() =>
+            {
+                return;
+            }
             AppliedOpOutcome::Write(proposal, op_id, outcome) => {
                 (proposal, respond::write_response(op_id, outcome))
             }
@@ -63,7 +78,7 @@ impl Core {
             }
         };
         let Some(waiter) = self.take_proposal_waiter(proposal) else {
-            return;
+            return self.respond_as_follower(id, proposal, result);
         };
         match result {
             // Internal waiters, such as a transaction's coordinator, continue without waiting for
@@ -86,6 +101,26 @@ impl Core {
                 });
             }
             result => self.complete_waiter(waiter, result),
+        }
+    }
+
+    /// Responds to a write that this follower has forwarded and has now applied. The leader's own
+    /// response arrives later, and is ignored.
+    fn respond_as_follower(
+        &mut self,
+        id: GroupId,
+        proposal: ProposalWaiter,
+        result: Result<Response, Error>,
+    ) {
+        if id.spans_zones()
+            && let Some(group) = self.groups.group_mut(id)
+            && let Some((ticket, zones)) = group.take_forwarded_write(proposal)
+            && let Some(waiter) = self.tracker.waiters.take(ticket)
+        {
+            self.complete_waiter(
+                waiter,
+                result.map(|response| with_holders(response, (zones.into(), false))),
+            );
         }
     }
 

@@ -21,6 +21,14 @@ pub struct Now {
 pub const MS: u64 = 1_000_000;
 
 impl Now {
+    /// Returns this time with the monotonic clock set back by `ms`.
+    pub(crate) const fn earlier_by_ms(self, ms: u64) -> Self {
+        Self {
+            mono_ns: self.mono_ns.saturating_sub(ms.saturating_mul(MS)),
+            ..self
+        }
+    }
+
     /// Returns the monotonic time, in nanoseconds, that is `ms` milliseconds from now.
     pub const fn after_ms(self, ms: u64) -> u64 {
         self.mono_ns.saturating_add(ms.saturating_mul(MS))

@@ -4,7 +4,7 @@
 //! A node forwards a request once, to the presumed leader. If the group spans zones and the
 //! response names another leader, the request is sent once more, to that leader. A request
 //! therefore crosses zones at most twice, and only the node that received it from the client
-//! resends it.
+//! resends it. `zone_replica` adds one hop within the client's zone.
 //!
 //! No request waits longer than [`MULTI_ZONE_WAIT_MS_MAX`] for other zones. It then fails with
 //! `NO_QUORUM` if it was certainly not proposed, and otherwise with `OUTCOME_UNKNOWN` (protocol
@@ -24,6 +24,7 @@ use crate::ids::{GroupId, NodeId, RequestId};
 use crate::limits::{MULTI_ZONE_WAIT_MS_MAX, RESPONSE_MARGIN_MS};
 use crate::node_context::NodeContext;
 use crate::time::{MS, Now};
+use crate::tracker::leader_cache::implies_not_leader;
 use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::waiters::Waiter;
 use crate::tracker::{RequestTracker, RoutedRequest};
@@ -35,6 +36,8 @@ pub(crate) struct ForwardedRequest {
     pub(crate) target: NodeId,
     /// A copy of the request, to send once more if the response names another leader.
     pub(crate) retry: Option<Box<Request>>,
+    /// Whether the target is in this zone and may complete the request without being the leader.
+    pub(crate) via_zone_replica: bool,
 }
 
 impl RequestTracker {
@@ -62,7 +65,15 @@ impl RequestTracker {
         mut request: Request,
     ) {
         let leader = self.remote_leader(node, routed.group);
-        let Some(target) = leader.filter(|_| claim_forward_hop(routed.origin, &mut request)) else {
+        let has_fast_path = node.has_fast_path(routed.group, &request);
+        let target = if claim_forward_hop(routed.origin, &mut request) {
+            let replica = has_fast_path.then(|| self.zone_replica(node, routed.group));
+            replica.flatten().or(leader)
+        } else {
+            let may_relay = has_fast_path && node.is_from_own_zone(routed.origin);
+            leader.filter(|leader| may_relay && !node.is_in_own_zone(*leader))
+        };
+        let Some(target) = target else {
             self.respond(routed.origin, Err(cannot_forward_error(routed, leader)));
             return;
         };
@@ -70,7 +81,9 @@ impl RequestTracker {
         let forwarded = ForwardedRequest {
             group: routed.group,
             target,
-            retry: is_multi_zone.then(|| Box::new(request.clone())),
+            retry: (is_multi_zone && !matches!(routed.origin, RequestOrigin::Peer(..)))
+                .then(|| Box::new(request.clone())),
+            via_zone_replica: has_fast_path && node.is_in_own_zone(target),
         };
         let waiter = Waiter {
             forwarded: Some(forwarded),
@@ -141,7 +154,12 @@ impl RequestTracker {
             waiter = self.on_replica_response(node, waiter, &result)?;
         }
         if let Some(forwarded) = waiter.forwarded.take() {
-            self.learn_leader(node, forwarded.group, forwarded.target, &result);
+            if !forwarded.via_zone_replica || result.is_err() {
+                self.learn_leader(node, forwarded.group, forwarded.target, &result);
+            }
+            if forwarded.via_zone_replica && result.as_ref().is_err_and(implies_not_leader) {
+                self.bypass_zone_replica(node, forwarded.target);
+            }
             if let Err(Error::NotLeader { leader }) = result {
                 let next = leader.filter(|next| {
                     *next != forwarded.target && !node.is_this_core(*next, forwarded.group)
@@ -151,6 +169,7 @@ impl RequestTracker {
                         group: forwarded.group,
                         target: next,
                         retry: None,
+                        via_zone_replica: false,
                     });
                     self.send_request(node, next, *request, waiter);
                     return None;
@@ -180,6 +199,9 @@ impl RequestTracker {
     pub(crate) fn on_timeout(&mut self, node: &NodeContext, waiter: &Waiter) -> Error {
         if let Some(forwarded) = &waiter.forwarded {
             self.try_next_voter(node, forwarded.group, forwarded.target);
+            if forwarded.via_zone_replica {
+                self.bypass_zone_replica(node, forwarded.target);
+            }
         }
         map_capped_timeout(waiter.reason.timeout_error(), waiter.deadline_capped)
     }
@@ -295,6 +317,7 @@ fn no_response_error(request: &Request) -> Error {
         | Request::Nodes(_)
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
+        | Request::SetWan(_)
         | Request::Reincarnate { .. }
         | Request::LeaseEnd { .. }
         | Request::Backup(_)

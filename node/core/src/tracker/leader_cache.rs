@@ -33,6 +33,10 @@ impl RequestTracker {
         self.leaders.local.remove(&group);
     }
 
+    pub(super) fn has_local_replica(&self, group: GroupId) -> bool {
+        self.leaders.local.contains_key(&group)
+    }
+
     /// Returns the presumed leader of a group. For a group on this core, that is the leader that
     /// the replica knows. Otherwise it is the last reported leader, or else the nearest voter
     /// that is up.
@@ -121,7 +125,7 @@ impl NodeContext {
 
 /// Returns whether `error` shows that the responding node does not lead the requested group,
 /// without naming another leader.
-const fn implies_not_leader(error: &Error) -> bool {
+pub(super) const fn implies_not_leader(error: &Error) -> bool {
     matches!(
         error,
         Error::NotLeader { leader: None }

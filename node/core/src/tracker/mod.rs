@@ -6,13 +6,15 @@
 //!
 //! `wait_reason` defines the events that a request can wait for, `waiters` stores the waiting
 //! requests, `leader_cache` tracks leaders, `forward` sends requests to other nodes, and
-//! `replica_fallback` resends a read to another replica.
+//! `replica_fallback` resends a read to another replica. `zone_replica` routes the requests of a
+//! `sync` shard through its replica in this zone.
 
 pub(crate) mod forward;
 pub(crate) mod leader_cache;
 pub(crate) mod replica_fallback;
 pub(crate) mod wait_reason;
 pub(crate) mod waiters;
+mod zone_replica;
 
 use std::collections::BTreeMap;
 
@@ -20,7 +22,7 @@ use leader_cache::LeaderCache;
 use wait_reason::{InternalWait, WaitReason};
 use waiters::{ForwardDedup, Waiter, WaiterTable};
 
-use crate::api::inputs_outputs::{CrashPoint, Observation, Outputs, PinnedSnapshot};
+use crate::api::inputs_outputs::{CrashPoint, Observation, Outputs, PinnedSnapshot, SyncReadStep};
 use crate::api::internal_requests::InternalRequest;
 use crate::api::peer_message::PeerMessage;
 use crate::api::request::{Read, Request, Response};
@@ -34,6 +36,8 @@ use crate::node_context::NodeContext;
 pub(crate) struct RequestTracker {
     pub(crate) waiters: WaiterTable,
     leaders: LeaderCache,
+    /// The time until which requests bypass each node of this zone that has failed to serve one.
+    bypassed_until_ns: BTreeMap<NodeId, u64>,
     /// The requests that each peer has recently forwarded to this core, to detect duplicates.
     forward_dedup: BTreeMap<NodeId, ForwardDedup>,
     /// The undelivered responses to requests that the core sent to itself.
@@ -105,6 +109,7 @@ impl RequestTracker {
         Self {
             waiters: WaiterTable::new(boot_id),
             leaders: LeaderCache::default(),
+            bypassed_until_ns: BTreeMap::new(),
             forward_dedup: BTreeMap::new(),
             internal_responses: Vec::new(),
             out: Outputs::default(),
@@ -177,6 +182,21 @@ impl RequestTracker {
             self.out
                 .observations
                 .push(Observation::CrashPointReached { id, stage });
+        }
+    }
+
+    /// Reports a step of a linearizable read to the simulator's checkers, if the group spans zones.
+    pub(crate) fn observe_sync_read(
+        &mut self,
+        node: &NodeContext,
+        group: GroupId,
+        step: impl FnOnce() -> SyncReadStep,
+    ) {
+        if node.config.observe && group.spans_zones() {
+            self.out.observations.push(Observation::SyncRead {
+                group,
+                step: step(),
+            });
         }
     }
 

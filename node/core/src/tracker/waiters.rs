@@ -15,7 +15,7 @@ use crate::time::Now;
 use crate::tracker::RoutedRequest;
 use crate::tracker::forward::ForwardedRequest;
 use crate::tracker::replica_fallback::ReplicaFallback;
-use crate::tracker::wait_reason::{InternalWait, WaitReason};
+use crate::tracker::wait_reason::{InternalWait, MirrorCall, WaitReason};
 
 /// The number of bits in the first ticket (the id of a waiting request) after a start. The server
 /// reserves the top 8 of the 64 bits, and the remaining bit leaves space for tickets to increase.
@@ -46,6 +46,16 @@ impl Waiter {
             reason,
             forwarded: None,
             fallback: None,
+        }
+    }
+
+    /// Returns the waiter's sender and deadline, for routing its request to `group` again.
+    pub(crate) const fn routed_to(&self, group: GroupId) -> RoutedRequest {
+        RoutedRequest {
+            origin: self.origin,
+            deadline_ns: self.deadline_ns,
+            deadline_capped: self.deadline_capped,
+            group,
         }
     }
 
@@ -143,9 +153,24 @@ impl WaiterTable {
         self.by_ticket.remove(&ticket)
     }
 
-    /// Removes and returns the waiters whose deadline has passed.
-    pub(crate) fn take_expired(&mut self, now: Now) -> Vec<Waiter> {
-        self.extract(|waiter| waiter.deadline_ns <= now.mono_ns)
+    /// Removes and returns the waiters whose deadline has passed. The deadlines of requests for
+    /// mirror pages are compared with `transfer_time`, which excludes the time spent in link queues.
+    pub(crate) fn take_expired(&mut self, now: Now, transfer_time: Now) -> Vec<Waiter> {
+        self.extract(|waiter| {
+            let is_page = matches!(
+                waiter.reason,
+                WaitReason::Internal(InternalWait::Mirror {
+                    call: MirrorCall::Page { .. },
+                    ..
+                })
+            );
+            waiter.deadline_ns
+                <= if is_page {
+                    transfer_time.mono_ns
+                } else {
+                    now.mono_ns
+                }
+        })
     }
 
     /// Ends the deadline of the waiters whose request was forwarded to `target`, as the presumed

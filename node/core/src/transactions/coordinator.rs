@@ -34,7 +34,7 @@ use crate::api::transaction::{
     ActionResult, Transaction, TransactionId, TransactionPart, TransactionResult, TxnDecision,
 };
 use crate::catalog::shard_of;
-use crate::consensus::Group;
+use crate::consensus::{Group, RequestPath};
 use crate::core::Core;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, ShardId};
@@ -76,6 +76,9 @@ impl Core {
             }
         };
         if parts.len() > 1 && !self.is_repeated_transaction(routed.group, transaction.op_id) {
+            if let Some(group) = self.groups.group_mut(routed.group) {
+                group.count_write(&self.node, routed.origin, RequestPath::LeaderCommit);
+            }
             self.start_coordination(routed, transaction, parts);
             return;
         }

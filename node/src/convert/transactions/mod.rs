@@ -207,31 +207,3 @@ fn action_keys(transaction: &Transaction) -> ActionKeys {
         otherwise: keys(&transaction.otherwise),
     }
 }
-
-/// Returns the size of a transaction's keys and values in bytes. The estimate is accurate enough
-/// for bounding queues.
-pub(crate) fn size_bytes(transaction: &Transaction) -> usize {
-    let actions = transaction.then.iter().chain(&transaction.otherwise);
-    compare_bytes(&transaction.compare) + actions.map(action_bytes).sum::<usize>()
-}
-
-/// Returns the size of the keys and values in comparisons, in bytes. The estimate is accurate
-/// enough for bounding queues.
-pub(crate) fn compare_bytes(compare: &[TransactionComparison]) -> usize {
-    let size = |comparison: &TransactionComparison| match comparison {
-        TransactionComparison::Unchanged { key, .. }
-        | TransactionComparison::Absent { key }
-        | TransactionComparison::Exists { key }
-        | TransactionComparison::Context { key, .. } => key.len(),
-        TransactionComparison::RangeUnchanged { from, to, .. } => from.len() + to.len(),
-        TransactionComparison::Value { key, value } => key.len() + value.len(),
-    };
-    compare.iter().map(size).sum()
-}
-
-fn action_bytes(action: &TransactionAction) -> usize {
-    match action {
-        TransactionAction::Get { key } => key.len(),
-        TransactionAction::Write { key, content, .. } => key.len() + content.size_bytes(),
-    }
-}

@@ -22,6 +22,7 @@ use crate::access::Authorized;
 use crate::convert::ApiError;
 use crate::convert::backups as convert;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire};
+use crate::convert::read_leases;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::view_tokens;
 use crate::core_client::CoreCall;
@@ -141,6 +142,7 @@ impl AdminService {
             ConflictPolicy::default(),
             request.policy.as_ref(),
         )?;
+        let leases = read_leases::from_wire(request.policy.as_ref())?;
         let shards = Some(request.shards).filter(|shards| *shards > 0);
         let create = KeyspaceCreate {
             name: request.name,
@@ -148,7 +150,15 @@ impl AdminService {
             policy: keyspace_policy::from_wire(&catalog, "", request.policy)?,
             local_zone: self.calls.shared.zone,
         };
-        let begin = restore_begin_request(catalog.level, create, conflicts.unwrap_or_default());
+        let begin = match leases {
+            Some(leases) => read_leases::request(
+                create.name.clone(),
+                leases,
+                conflicts,
+                Some(KeyspaceRequest::Restore(create)),
+            ),
+            None => restore_begin_request(catalog.level, create, conflicts.unwrap_or_default()),
+        };
         let result = self.calls.call(control_call(begin, authorized), timeout);
         let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {
             return Err(ApiError::unexpected_response());

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use meridian_causal::ZoneId;
+use meridian_core::limits::BANDWIDTH_BITS_PER_S_MIN;
 use meridian_proto::admin::v1 as pb;
 
 use crate::convert::ApiError;
@@ -102,6 +103,35 @@ impl AdminService {
         Ok(())
     }
 
+    pub(super) fn inject_bandwidth(
+        &self,
+        request: &pb::FaultBandwidthRequest,
+        for_ms: u64,
+    ) -> Result<(), ApiError> {
+        let bits_per_s = request.bits_per_s;
+        if (1..BANDWIDTH_BITS_PER_S_MIN).contains(&bits_per_s) {
+            let message = format!(
+                "a bandwidth of {bits_per_s} bit/s is too low: the minimum is {BANDWIDTH_BITS_PER_S_MIN} bit/s"
+            );
+            return Err(ApiError::invalid("INVALID_ARGUMENT", message));
+        }
+        let zones = self.zone_pair(&request.from, &request.to, request.one_way)?;
+        tracing::warn!(
+            from = request.from,
+            to = request.to,
+            bits_per_s,
+            request.one_way,
+            for_ms,
+            "fault injection: limiting the bandwidth between zones"
+        );
+        self.fault_injector()?.set_bandwidth(
+            zones,
+            (bits_per_s > 0).then_some(bits_per_s),
+            fault_expiry(for_ms),
+        );
+        Ok(())
+    }
+
     pub(super) fn list_faults(&self) -> Result<Vec<pb::Fault>, ApiError> {
         let seed_of = |zone: ZoneId| self.seed_zones.iter().find(|seed| seed.id == zone);
         let name =
@@ -121,6 +151,8 @@ impl AdminService {
                     blocked: rule.blocked,
                     delay_ms: millis(rule.delay),
                     loss: rule.loss,
+                    bits_per_s: rule.bits_per_s.unwrap_or(0),
+                    bandwidth_for_ms: remaining_ms(remaining.bandwidth),
                     block_for_ms: remaining_ms(remaining.block),
                     delay_for_ms: remaining_ms(remaining.delay),
                     loss_for_ms: remaining_ms(remaining.loss),

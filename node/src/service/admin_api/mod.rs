@@ -17,6 +17,7 @@ mod recovered_writes;
 mod status;
 mod user_import;
 mod users;
+mod zone_settings;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,6 +30,7 @@ use meridian_core::api::request::{
 };
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::users::Permission;
+use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::catalog::{Catalog, PolicyChange};
 use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
 use meridian_proto::admin::v1 as pb;
@@ -43,6 +45,7 @@ use crate::access::{Authorized, Principal, ProtectedResource};
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire, keyspaces_to_wire};
+use crate::convert::read_leases;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
@@ -97,6 +100,7 @@ impl AdminService {
             ConflictPolicy::default(),
             request.policy.as_ref(),
         )?;
+        let leases = read_leases::from_wire(request.policy.as_ref())?;
         let policy = keyspace_policy::from_wire(
             &self.calls.shared.catalog(),
             &request.mode,
@@ -115,13 +119,22 @@ impl AdminService {
         };
         // Use `KeyspaceCreate` whenever possible, because nodes of earlier releases do not support
         // `Conflicts` requests.
-        let create = match conflicts.filter(|conflicts| *conflicts != ConflictPolicy::default()) {
-            Some(conflicts) => CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
+        let conflicts = conflicts.filter(|conflicts| *conflicts != ConflictPolicy::default());
+        let create = match (leases, conflicts) {
+            (Some(leases), _) => read_leases::request(
                 name,
+                leases,
                 conflicts,
-                combined_with: Some(KeyspaceRequest::Create(create)),
-            })),
-            None => CoreRequest::KeyspaceCreate(Box::new(create)),
+                Some(KeyspaceRequest::Create(create)),
+            ),
+            (None, Some(conflicts)) => {
+                CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
+                    name,
+                    conflicts,
+                    combined_with: Some(KeyspaceRequest::Create(create)),
+                }))
+            }
+            (None, None) => CoreRequest::KeyspaceCreate(Box::new(create)),
         };
         match self
             .calls
@@ -170,7 +183,8 @@ impl AdminService {
         let current = keyspace.map(|keyspace| catalog.conflict_policy(keyspace));
         let current = current.unwrap_or_default();
         let conflicts = keyspace_policy::conflicts_from_wire(current, policy.as_ref())?;
-        let result = self.send_alter(&alter, conflicts, (authorized, timeout));
+        let leases = read_leases::from_wire(policy.as_ref())?;
+        let result = self.send_alter(&alter, conflicts, leases, (authorized, timeout));
         match result.await? {
             CoreResponse::KeyspaceAltered {
                 keyspace,
@@ -181,8 +195,19 @@ impl AdminService {
                 let is_applied = |catalog: &Catalog| {
                     let named = catalog.keyspace_named(&alter.name);
                     let actual = named.map(|named| catalog.conflict_policy(named));
+                    let stored = named.map(|named| {
+                        catalog
+                            .wan
+                            .read_leases
+                            .get(&named.lineage)
+                            .copied()
+                            .unwrap_or_default()
+                    });
                     conflicts
                         .is_none_or(|requested| actual.is_none_or(|actual| actual == requested))
+                        && leases
+                            .zip(stored)
+                            .is_none_or(|(requested, stored)| requested == stored)
                 };
                 let catalog = self.await_catalog(timeout, is_applied).await?;
                 let named = catalog.keyspace_named(&alter.name);
@@ -221,6 +246,7 @@ impl AdminService {
         &self,
         alter: &KeyspaceAlter,
         conflicts: Option<ConflictPolicy>,
+        leases: Option<ReadLeases>,
         (authorized, timeout): AdminCtx,
     ) -> Result<CoreResponse, ApiError> {
         let deadline = Instant::now() + timeout;
@@ -228,15 +254,19 @@ impl AdminService {
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let has_changes = alter.request != AlterAction::Change(PolicyChange::default());
-            let request = match conflicts {
-                Some(conflicts) => {
+            let combined_with = has_changes.then(|| KeyspaceRequest::Alter(alter.clone()));
+            let request = match (leases, conflicts) {
+                (Some(leases), _) => {
+                    read_leases::request(alter.name.clone(), leases, conflicts, combined_with)
+                }
+                (None, Some(conflicts)) => {
                     CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
                         name: alter.name.clone(),
                         conflicts,
-                        combined_with: has_changes.then(|| KeyspaceRequest::Alter(alter.clone())),
+                        combined_with,
                     }))
                 }
-                None => CoreRequest::KeyspaceAlter(Box::new(alter.clone())),
+                (None, None) => CoreRequest::KeyspaceAlter(Box::new(alter.clone())),
             };
             let call = control_call(request, authorized);
             let result = self.calls.call(call, remaining.min(ALTER_TIMEOUT)).await;
@@ -377,6 +407,8 @@ fn zones_to_wire(catalog: &Catalog) -> Vec<pb::Zone> {
         name: name.clone(),
         witness: states.witnesses.contains(zone),
         retiring: retiring(zone),
+        region: catalog.wan.regions.get(zone).cloned().unwrap_or_default(),
+        bandwidth_caps: zone_settings::caps_to_wire(catalog, *zone),
     });
     zones.collect()
 }
@@ -606,6 +638,16 @@ impl Admin for AdminService {
         self.inject_delay(&request.into_inner(), for_ms)
             .map_err(to_status)?;
         Ok(Response::new(pb::FaultDelayResponse {}))
+    }
+
+    async fn fault_bandwidth(
+        &self,
+        request: Request<pb::FaultBandwidthRequest>,
+    ) -> Result<Response<pb::FaultBandwidthResponse>, Status> {
+        let for_ms = fault_duration_ms(request.metadata());
+        self.inject_bandwidth(&request.into_inner(), for_ms)
+            .map_err(to_status)?;
+        Ok(Response::new(pb::FaultBandwidthResponse {}))
     }
 
     async fn fault_loss(

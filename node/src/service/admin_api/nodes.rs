@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use meridian_core::Error;
 use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
-use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse};
+use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse, WanChange};
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Catalog;
 use meridian_core::error::EffectStatus;
@@ -15,7 +15,7 @@ use meridian_proto::admin::v1::nodes_server::Nodes;
 use tonic::{Code, Request, Response, Status};
 
 use super::failed_attempts::FailedAttempts;
-use super::{AdminCtx, authorize_operator, control_call};
+use super::{AdminCtx, authorize_operator, control_call, zone_settings};
 use crate::config::check_address;
 use crate::convert::ApiError;
 use crate::convert::keyspace_policy::zone_id_by_name;
@@ -168,6 +168,24 @@ fn zone_add_response(
     Ok(Response::new(pb::ZoneAddResponse { id }))
 }
 
+/// Changes a region or a bandwidth cap, and waits until this node's catalog reflects that.
+async fn change_zone_setting(
+    service: &AdminService,
+    change: WanChange,
+    (authorized, timeout): AdminCtx,
+) -> Result<Response<pb::ZoneSettingResponse>, Status> {
+    let call = control_call(CoreRequest::SetWan(Box::new(change.clone())), authorized);
+    let result = service.calls.call(call, timeout).await;
+    result
+        .map_err(ApiError::from_core)
+        .map_err(super::to_status)?;
+    let applied = service.await_catalog(timeout, |catalog: &Catalog| {
+        zone_settings::is_applied(catalog, &change)
+    });
+    applied.await.map_err(super::to_status)?;
+    Ok(Response::new(pb::ZoneSettingResponse {}))
+}
+
 #[tonic::async_trait]
 impl Nodes for AdminService {
     async fn add(
@@ -232,6 +250,29 @@ impl Nodes for AdminService {
         let ctx = authorize_operator(&request)?;
         let name = request.into_inner().name;
         zone_add_response(self.change_nodes(NodeRequest::ZoneAdd { name }, ctx).await)
+    }
+
+    async fn set_region(
+        &self,
+        request: Request<pb::ZoneRegionRequest>,
+    ) -> Result<Response<pb::ZoneSettingResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let pb::ZoneRegionRequest { zones, region } = request.into_inner();
+        let region = Some(region).filter(|name| !name.is_empty());
+        change_zone_setting(self, WanChange::Region { zones, region }, ctx).await
+    }
+
+    async fn set_bandwidth_cap(
+        &self,
+        request: Request<pb::ZoneBandwidthRequest>,
+    ) -> Result<Response<pb::ZoneSettingResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let request = request.into_inner();
+        let change = WanChange::BandwidthCap {
+            zones: [request.zone, request.other_zone],
+            bits_per_s: Some(request.bits_per_s).filter(|cap| *cap > 0),
+        };
+        change_zone_setting(self, change, ctx).await
     }
 
     async fn add_witness(

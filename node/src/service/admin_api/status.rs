@@ -18,6 +18,19 @@ use crate::mirror_ages::{self, MirrorAge};
 use crate::node_state::NodeState;
 use crate::service::AdminService;
 
+fn saturated_links(links: &crate::links::Links) -> Vec<pb::SaturatedLink> {
+    let saturated = links
+        .load_by_zone()
+        .into_iter()
+        .filter(|(_, load)| load.is_saturated);
+    saturated
+        .map(|(zone, load)| pb::SaturatedLink {
+            zone,
+            queue_delay_ms: load.queue_delay_ms,
+        })
+        .collect()
+}
+
 impl AdminService {
     pub(super) async fn current_status(&self, timeout: Duration) -> pb::StatusResponse {
         let shared = &self.calls.shared;
@@ -83,6 +96,7 @@ impl AdminService {
                 .collect(),
             cores_silent: cores_unresponsive,
             damaged_records: u32::try_from(shared.damaged_records()).unwrap_or(u32::MAX),
+            saturated_links: saturated_links(&self.calls.links),
             stale_mirrors: mirrors.iter().filter_map(stale_mirror_to_wire).collect(),
         }
     }

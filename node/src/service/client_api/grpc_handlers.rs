@@ -2,6 +2,7 @@
 //! `Watch` streams.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use meridian_core::error::EffectStatus;
 use meridian_proto::kv::v1 as kv;
@@ -11,6 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::dispatch::{ReplyDestination, ResponseMode, ShardOp, WireResponse};
 use super::operate_stream::OperateStream;
 use super::scan::PageOptions;
+use super::write_order::split_into_rounds;
 use crate::access::Principal;
 use crate::convert::ApiError;
 use crate::convert::request_scope::RequestScope;
@@ -90,9 +92,7 @@ impl KvService {
                 Err(error) => on_result(position, Err(error)),
             }
         }
-        let submitted = batch.len();
-        self.calls.cores.submit(batch);
-        let encode = |done: Vec<CompletedRequest>| {
+        let mut encode = |done: Vec<CompletedRequest>| {
             let catalog = self.calls.shared.catalog();
             for done in done {
                 let position = usize::try_from(done.ticket.slot).unwrap_or(usize::MAX);
@@ -104,10 +104,18 @@ impl KvService {
                 }
             }
         };
-        let gathered = self
-            .calls
-            .for_each_response_batch(&replies, submitted, timeout, encode);
-        gathered.await;
+        let (started, mut remaining) = (Instant::now(), timeout);
+        for round in split_into_rounds(batch) {
+            let submitted = round.len();
+            self.calls.cores.submit(round);
+            self.calls
+                .for_each_response_batch(&replies, submitted, remaining, &mut encode)
+                .await;
+            remaining = timeout.saturating_sub(started.elapsed());
+            if remaining.is_zero() {
+                break;
+            }
+        }
         for (position, op_id) in pending {
             on_result(position, Err(ApiError::no_response(op_id)));
         }

@@ -18,3 +18,4 @@ mod page_token;
 mod redis_support;
 pub(super) mod scan;
 mod transact;
+mod write_order;

@@ -310,12 +310,12 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 11] = [
     ),
     (
         "admin.v1.Admin",
-        "KeyspaceCreate UpgradeFinish FaultBlock FaultHeal FaultDelay FaultLoss FaultList",
+        "KeyspaceCreate UpgradeFinish FaultBlock FaultHeal FaultDelay FaultLoss FaultBandwidth FaultList",
         RequiredPermission::Admin,
     ),
     (
         "admin.v1.Nodes",
-        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone",
+        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone SetRegion SetBandwidthCap",
         RequiredPermission::Admin,
     ),
     (
@@ -331,7 +331,7 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 11] = [
     ),
     (
         "peer.v1.Peer",
-        "Link Join Users Look Subscribed History Scripts",
+        "Link DataLink Join Users Look Subscribed History Scripts",
         RequiredPermission::Node,
     ),
     (

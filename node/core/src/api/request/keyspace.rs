@@ -55,15 +55,6 @@ pub enum KeyspaceRequest {
 }
 
 impl ConflictPolicyRequest {
-    /// Sets the number of shards of the keyspace to be created, unless the request specifies it.
-    pub(crate) fn set_default_shards(&mut self, shards: u16) {
-        if let Some(KeyspaceRequest::Create(create) | KeyspaceRequest::Restore(create)) =
-            &mut self.combined_with
-        {
-            create.shards.get_or_insert(shards);
-        }
-    }
-
     pub(super) fn required_level(&self) -> FeatureLevel {
         match self.combined_with {
             Some(KeyspaceRequest::Restore(_)) => FeatureLevel::AGREED_TIME,

@@ -8,6 +8,7 @@ mod keyspace;
 mod read;
 mod read_result;
 mod response;
+mod wan_change;
 
 use bytes::Bytes;
 use meridian_causal::{Content, Incarnation, OpId};
@@ -33,6 +34,7 @@ pub use keyspace::{
 pub use read::{Query, Read, ReadLevel, ScanFilter};
 pub use read_result::{ReadResult, RecoveredKey, ShardDigest};
 pub use response::{Receipt, Response};
+pub use wan_change::WanChange;
 
 /// A request to a core. Any node accepts any request. A core that is not the leader forwards the
 /// request, at most once.
@@ -156,6 +158,8 @@ pub enum Request {
     Users(Box<UsersRequest>),
     /// Changes the conflict policy of a keyspace. Handled by the control group.
     SetConflictPolicy(Box<ConflictPolicyRequest>),
+    /// Changes read leases, regions or a bandwidth cap.
+    SetWan(Box<WanChange>),
 }
 
 impl Request {
@@ -167,6 +171,9 @@ impl Request {
         }
         if matches!(self, Self::Users(_)) {
             return FeatureLevel::USERS;
+        }
+        if matches!(self, Self::SetWan(_)) {
+            return FeatureLevel::WAN;
         }
         let frees_leases =
             |request: &AlterAction| matches!(request, AlterAction::FreeLeases { .. });
@@ -240,7 +247,8 @@ impl Request {
             | Self::ReplicaHealth
             | Self::Backup(_)
             | Self::Users(_)
-            | Self::SetConflictPolicy(_) => false,
+            | Self::SetConflictPolicy(_)
+            | Self::SetWan(_) => false,
         }
     }
 
@@ -277,6 +285,7 @@ impl Request {
             | Self::Nodes(_)
             | Self::Users(_)
             | Self::SetConflictPolicy(_)
+            | Self::SetWan(_)
             | Self::Groups
             | Self::ReplicaHealth => ShardId(0),
             Self::LeaseAcquire(acquire) => shard_of_key(acquire.keyspace, &acquire.name),

@@ -27,6 +27,19 @@ pub struct Read {
     pub session: Option<Box<ShardSession>>,
 }
 
+impl Read {
+    /// Returns whether this is a linearizable read of keys, which any replica of a `sync` shard can
+    /// serve. Locks and administrative queries always use the leader's read index.
+    pub(crate) fn has_fast_path(&self) -> bool {
+        let reads_keys = self.query.single_key().is_some()
+            || matches!(
+                self.query,
+                Query::Scan { .. } | Query::Range { .. } | Query::Validate { .. }
+            );
+        self.level == ReadLevel::Linearizable && reads_keys
+    }
+}
+
 /// Specifies how fresh the result of a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadLevel {
@@ -196,6 +209,15 @@ impl Query {
             | Self::Validate { .. }
             | Self::Leases { .. }
             | Self::RecoveredWrites { .. } => FeatureLevel::FIRST,
+        }
+    }
+
+    /// Returns the key, if the query reads exactly one.
+    pub(crate) const fn single_key(&self) -> Option<&Bytes> {
+        if let Self::Get { key } | Self::StampedGet { key } | Self::Metadata { key } = self {
+            Some(key)
+        } else {
+            None
         }
     }
 

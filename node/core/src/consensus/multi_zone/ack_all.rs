@@ -83,11 +83,14 @@ impl Group {
     /// Whether responses currently wait for all zones: the keyspace's policy is `ack = all`, and it
     /// is not suspended because a zone was unreachable.
     pub(crate) fn is_ack_all_enforced(&self) -> bool {
-        let is_ack_all = self
-            .multi_zone
+        self.is_ack_all() && self.degraded_zones().is_empty()
+    }
+
+    /// Whether the keyspace's policy is `ack = all`.
+    pub(in crate::consensus) fn is_ack_all(&self) -> bool {
+        self.multi_zone
             .as_ref()
-            .is_some_and(|multi_zone| multi_zone.ack == AckRequirement::All);
-        is_ack_all && self.degraded_zones().is_empty()
+            .is_some_and(|multi_zone| multi_zone.ack == AckRequirement::All)
     }
 
     /// Whether every zone of the keyspace has durably stored the log up to `index`. Valid only at

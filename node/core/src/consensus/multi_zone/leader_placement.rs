@@ -1,21 +1,21 @@
 //! Chooses the leader's zone in a group that spans zones: the home zone if there is one, and
-//! otherwise the zone that sends the most writes.
+//! otherwise the zone that gives the recent requests the lowest latency.
 //!
-//! A write costs one round trip from the client to the leader, and one from the leader to another
-//! zone. The first is negligible if the leader is in the client's zone. The leader therefore counts
-//! writes by the zone of the node that received them from the client, and halves the counts every
-//! ten election timeouts. It transfers leadership when another zone's count is twice that of its
-//! own zone. A leader ignores the counts for its first twenty election timeouts, so that leadership
-//! does not oscillate between two zones that write alternately.
+//! The leader counts requests by the zone of the node that received them from the client, and halves
+//! the counts every ten election timeouts. `latency_model` weighs them by the measured round trips.
+//! If those are unknown or negligible, leadership moves to a zone that sends twice as many writes as
+//! the leader's, which saves forwarding them. A leader ignores the counts for its first twenty
+//! election timeouts, so that leadership does not oscillate.
 //!
-//! The counts are volatile, and a new leader starts from zero. The decision depends only on ticks
-//! and counts, not on a clock or on randomness.
+//! The counts are volatile, and a new leader starts from zero.
 
 use std::collections::BTreeMap;
 
 use meridian_causal::ZoneId;
 
+use super::latency_model::{LatencyModel, RequestCounts, RequestPath};
 use crate::api::request_origin::RequestOrigin;
+use crate::catalog::wan_settings::ReadLeases;
 use crate::consensus::Group;
 use crate::ids::ReplicaId;
 use crate::node_context::NodeContext;
@@ -41,6 +41,8 @@ const WRITE_RATIO_MIN: u64 = 2;
 #[derive(Debug, Default)]
 pub(crate) struct WriteLoadByZone {
     writes: BTreeMap<ZoneId, u64>,
+    /// The writes, and the reads that a leader's lease would speed up, by their path.
+    requests: RequestCounts,
     /// Ticks since this replica became leader, or since it last tried to move leadership to another
     /// zone.
     tenure_ticks: usize,
@@ -54,7 +56,8 @@ impl WriteLoadByZone {
         self.ticks_since_decay = self.ticks_since_decay.saturating_add(1);
     }
 
-    fn record_write(&mut self, zone: ZoneId) {
+    fn record_write(&mut self, zone: ZoneId, path: RequestPath) {
+        *self.requests.entry((zone, path)).or_default() += 1;
         let writes = self.writes.entry(zone).or_default();
         *writes = writes.saturating_add(1);
     }
@@ -64,7 +67,7 @@ impl WriteLoadByZone {
             return;
         }
         self.ticks_since_decay = 0;
-        for writes in self.writes.values_mut() {
+        for writes in self.writes.values_mut().chain(self.requests.values_mut()) {
             *writes /= 2;
         }
     }
@@ -76,6 +79,7 @@ impl WriteLoadByZone {
         own: ZoneId,
         home: Option<ZoneId>,
         election_ticks: usize,
+        model: impl FnOnce() -> Option<LatencyModel>,
     ) -> Option<ZoneId> {
         let has_led_for =
             |timeouts: usize| self.tenure_ticks >= election_ticks.saturating_mul(timeouts);
@@ -84,6 +88,10 @@ impl WriteLoadByZone {
         }
         if !has_led_for(MIN_TENURE_TIMEOUTS) {
             return None;
+        }
+        let has_requests = self.requests.values().any(|count| *count > 0);
+        if has_requests && let Some(model) = model().filter(LatencyModel::has_distant_zones) {
+            return model.better_leader(own, &self.requests);
         }
         let own_writes = self.writes.get(&own).copied().unwrap_or(0);
         let threshold = WRITES_MIN.max(own_writes.saturating_mul(WRITE_RATIO_MIN));
@@ -101,7 +109,17 @@ impl WriteLoadByZone {
 
 impl Group {
     /// Counts a write or transaction for the zone of the node that received it from the client.
-    pub(crate) fn count_write(&mut self, node: &NodeContext, origin: RequestOrigin) {
+    pub(crate) fn count_write(
+        &mut self,
+        node: &NodeContext,
+        origin: RequestOrigin,
+        path: RequestPath,
+    ) {
+        let path = if self.is_ack_all() {
+            RequestPath::LeaderCommit
+        } else {
+            path
+        };
         let Some(multi_zone) = &mut self.multi_zone else {
             return;
         };
@@ -111,8 +129,42 @@ impl Group {
             RequestOrigin::Core | RequestOrigin::Internal(_) => return,
         };
         if let Some(zone) = multi_zone.zone_of(ReplicaId::new(entry_node, 0)) {
-            multi_zone.write_load.record_write(zone);
+            multi_zone.write_load.record_write(zone, path);
         }
+    }
+
+    /// Counts linearizable reads at `replica`, if they would be faster in the leader's zone.
+    pub(in crate::consensus) fn count_reads(&mut self, replica: ReplicaId, count: u64) {
+        if self.fast_path.read_leases == ReadLeases::Leader
+            && self.is_leader()
+            && let Some(multi_zone) = &mut self.multi_zone
+            && let Some(zone) = multi_zone.zone_of(replica)
+        {
+            *multi_zone
+                .write_load
+                .requests
+                .entry((zone, RequestPath::LeaderLease))
+                .or_default() += count;
+        }
+    }
+
+    /// Returns the round trips between the responsive voters, if all of them are known.
+    fn latency_model(&self) -> Option<LatencyModel> {
+        let voters = || self.voters().filter(|voter| self.is_responsive(*voter));
+        let mut round_trips_us = BTreeMap::new();
+        for (one, other) in voters().flat_map(|one| voters().map(move |other| (one, other))) {
+            let us = self
+                .fast_path
+                .round_trips
+                .between_us(self.replica, one, other)?;
+            round_trips_us.insert((self.zone_of(one)?, self.zone_of(other)?), us);
+        }
+        let zones = voters().filter_map(|voter| self.zone_of(voter)).collect();
+        Some(LatencyModel {
+            zones,
+            round_trips_us,
+            majority: self.majority(),
+        })
     }
 
     /// Transfers leadership if another zone is preferred and has a voter that is ready to lead.
@@ -126,10 +178,12 @@ impl Group {
             return;
         };
         multi_zone.write_load.decay(ticks);
-        let Some(zone) = multi_zone
-            .write_load
-            .preferred_zone(own, multi_zone.home, ticks)
-        else {
+        let preferred = self.multi_zone.as_ref().and_then(|multi_zone| {
+            multi_zone
+                .write_load
+                .preferred_zone(own, multi_zone.home, ticks, || self.latency_model())
+        });
+        let Some(zone) = preferred else {
             return;
         };
         let candidate = self
@@ -157,14 +211,14 @@ mod tests {
         WriteLoadByZone {
             writes: writes.iter().copied().collect(),
             tenure_ticks: tenure * TICKS,
-            ticks_since_decay: 0,
+            ..WriteLoadByZone::default()
         }
     }
 
     #[test]
     fn zone_with_twice_as_many_writes_is_preferred() {
         let preferred = |writes: &[(ZoneId, u64)]| {
-            write_load(MIN_TENURE_TIMEOUTS, writes).preferred_zone(A, None, TICKS)
+            write_load(MIN_TENURE_TIMEOUTS, writes).preferred_zone(A, None, TICKS, || None)
         };
         assert_eq!(preferred(&[(A, 50), (B, 100)]), Some(B));
         assert_eq!(preferred(&[(A, 50), (B, 99)]), None);
@@ -175,15 +229,18 @@ mod tests {
     #[test]
     fn write_load_is_ignored_until_the_minimum_tenure_has_passed() {
         let early = write_load(MIN_TENURE_TIMEOUTS - 1, &[(B, 1_000)]);
-        assert_eq!(early.preferred_zone(A, None, TICKS), None);
+        assert_eq!(early.preferred_zone(A, None, TICKS, || None), None);
     }
 
     #[test]
     fn home_zone_is_preferred_regardless_of_write_load() {
         let busy = write_load(MIN_TENURE_TIMEOUTS, &[(C, 1_000)]);
-        assert_eq!(busy.preferred_zone(A, Some(B), TICKS), Some(B));
-        assert_eq!(busy.preferred_zone(B, Some(B), TICKS), None);
-        assert_eq!(write_load(1, &[]).preferred_zone(A, Some(B), TICKS), None);
+        assert_eq!(busy.preferred_zone(A, Some(B), TICKS, || None), Some(B));
+        assert_eq!(busy.preferred_zone(B, Some(B), TICKS, || None), None);
+        assert_eq!(
+            write_load(1, &[]).preferred_zone(A, Some(B), TICKS, || None),
+            None
+        );
     }
 
     #[test]

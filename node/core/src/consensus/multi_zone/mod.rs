@@ -11,7 +11,7 @@
 //! acknowledgments which entries are durable in other zones.
 //!
 //! Submodules: `ack_all` decides when a response waits for all zones, `leader_placement` chooses
-//! the leader's zone, and `zone_lag` reports how far each zone trails.
+//! the leader's zone with `latency_model`, and `zone_lag` reports how far each zone trails.
 //!
 //! Invariants:
 //! * a zone-local group has none of this state;
@@ -19,6 +19,7 @@
 //!   commits then wait for the slowest replica.
 
 mod ack_all;
+pub(super) mod latency_model;
 mod leader_placement;
 mod zone_lag;
 
@@ -95,6 +96,7 @@ impl Group {
         multi_zone.ack = policy.ack;
         multi_zone.on_zone_loss = policy.on_zone_loss;
         multi_zone.home = policy.home;
+        self.fast_path.read_leases = catalog.wan.read_leases(keyspace.lineage, policy);
         multi_zone.commit_in_one_zone = commit_in_one_zone;
         self.assign_commit_groups();
     }

@@ -8,7 +8,7 @@ use crate::consensus::conf_change::TargetMembers;
 use crate::consensus::recovery::rollback_detection::RollbackDetector;
 use crate::consensus::{Group, StateMachine};
 use crate::control::ControlCommand;
-use crate::ids::GroupId;
+use crate::ids::{GroupId, RequestId};
 use crate::log::command::Op;
 use crate::shard::Shard;
 use crate::time::op_id_clock::OpIdClockReading;
@@ -94,16 +94,17 @@ impl Proposer<'_> {
         self.group.merges.push(incarnation, first, effects);
     }
 
-    /// Registers a request and queues it for the group's next read index.
+    /// Registers a request and queues it for the group's next read index. Returns its ticket,
+    /// unless the request was rejected.
     pub(crate) fn await_read_index(
         &mut self,
         tracker: &mut RequestTracker,
         routed: &RoutedRequest,
         reason: WaitReason,
-    ) {
-        if let Some(ticket) = tracker.register_request(routed, reason) {
-            self.group.reads.waiting.push(ticket);
-        }
+    ) -> Option<RequestId> {
+        let ticket = tracker.register_request(routed, reason)?;
+        self.group.reads.waiting.push(ticket);
+        Some(ticket)
     }
 
     /// Queues a log entry which records that the group may have forgotten the op ids (idempotency

@@ -56,6 +56,13 @@ pub(crate) struct SnapshotDownload {
 }
 
 impl SnapshotDownload {
+    /// Whether the last page request has timed out by `now`.
+    pub(crate) fn is_request_due(&self, now: Now) -> bool {
+        self.receiver
+            .as_ref()
+            .is_some_and(|receiver| now.mono_ns >= receiver.retry_at_ns)
+    }
+
     /// Returns the request for the next page, or a retry of the last request if it has timed out.
     /// Abandons the download after too many attempts.
     pub(crate) fn request_page(
@@ -308,6 +315,7 @@ impl Group {
         // this log by itself.
         ignore_raft_error(&self.raft.step(receiver.message));
         self.assign_commit_groups();
+        self.reset_fast_reads();
         self.machine.applied()
     }
 

@@ -157,13 +157,7 @@ impl Core {
             self.execute_read((waiter.origin, read, (None, 0)));
             return;
         }
-        let routed = RoutedRequest {
-            origin: waiter.origin,
-            deadline_ns: waiter.deadline_ns,
-            deadline_capped: waiter.deadline_capped,
-            group,
-        };
-        self.dispatch(routed, Request::Read(read));
+        self.dispatch(waiter.routed_to(group), Request::Read(read));
     }
 
     /// Runs the periodic work of the read levels: measures the replicas' staleness, times out

@@ -46,7 +46,13 @@ impl Core {
             tracker.respond(routed.origin, Err(Error::SessionLost));
             return None;
         }
-        let node_ahead = match session.on_behind {
+        // A follower may have acknowledged the session's write, which this leader is about to apply.
+        let on_behind = if replica.group.may_trail_followers() {
+            OnReplicaBehind::Wait
+        } else {
+            session.on_behind
+        };
+        let node_ahead = match on_behind {
             OnReplicaBehind::Wait => {
                 replica
                     .waiting_reads
@@ -103,7 +109,7 @@ fn find_node_ahead(
 impl NodeContext {
     /// Returns whether `shard` has received every write that `session` has seen. For a retired
     /// zone, all writes count as received, including those that no zone had.
-    pub(super) fn has_session_writes(&self, shard: &Shard, session: Option<&ShardSession>) -> bool {
+    pub(crate) fn has_session_writes(&self, shard: &Shard, session: Option<&ShardSession>) -> bool {
         let injected_bug =
             self.config.injected_bugs.session_ignores_a_shard.is_on() && shard.group().shard.0 == 0;
         let meta = shard.meta();

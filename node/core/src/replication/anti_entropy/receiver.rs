@@ -552,7 +552,11 @@ impl AntiEntropyReceiver {
             }
             return;
         };
-        if context.now.mono_ns < round.requested_at.after_ms(RETRY_MS) {
+        if context.now.mono_ns
+            < round
+                .requested_at
+                .after_ms(RETRY_MS + context.inbound_delay_ms(round.side.zone))
+        {
             return;
         }
         let side = round.side;

@@ -11,17 +11,21 @@ use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
+use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zones::ZoneStates;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
 use crate::store::record::{self, RecordHeader};
 
-/// The catalog's record format from feature level 10 on. It contains the catalog, the feature
+/// The catalog's record format from feature level 11 on. It adds the WAN settings.
+const FORMAT: u8 = 9;
+
+/// The catalog's record format at feature level 10. It contains the catalog, the feature
 /// level, the membership changes, the conflict policies, the grace periods for lost leases, and the
 /// zone states.
-const FORMAT: u8 = 8;
+const FORMAT_WITH_ZONE_STATES: u8 = 8;
 
-/// The catalog's record format at feature level 9. Unlike the latest format, it lacks the grace
+/// The catalog's record format at feature level 9. Unlike the next format, it lacks the grace
 /// periods for lost leases and the zone states.
 const FORMAT_WITH_CONFLICTS: u8 = 7;
 
@@ -63,7 +67,10 @@ impl CatalogKey {
             return record::encode(FORMAT_WITH_CONFLICTS, header, &with_conflicts, 1024);
         }
         let body = (with_conflicts, &catalog.lease_grace, &catalog.zone_states);
-        record::encode(FORMAT, header, &body, 1024)
+        if catalog.level < FeatureLevel::WAN {
+            return record::encode(FORMAT_WITH_ZONE_STATES, header, &body, 1024);
+        }
+        record::encode(FORMAT, header, &(body, &catalog.wan), 1024)
     }
 
     /// Decodes a catalog record in any supported format.
@@ -81,8 +88,9 @@ impl CatalogKey {
         }
         type BodyWithMembers = (Catalog, FeatureLevel, MembershipChanges);
         type BodyWithConflicts = (BodyWithMembers, BTreeMap<KeyspaceId, ConflictPolicy>);
-        type LatestBody = (BodyWithConflicts, LeaseGraceState, ZoneStates);
-        let (header, body): (_, LatestBody) = match record.first() {
+        type BodyWithZoneStates = (BodyWithConflicts, LeaseGraceState, ZoneStates);
+        let mut wan = WanSettings::default();
+        let (header, body): (_, BodyWithZoneStates) = match record.first() {
             Some(&FORMAT_WITH_MEMBERS) => {
                 let (header, members) = record::decode(record, FORMAT_WITH_MEMBERS)
                     .map_err(corruption_at(store_key))?;
@@ -108,7 +116,15 @@ impl CatalogKey {
                     ),
                 )
             }
-            Some(_) | None => record::decode(record, FORMAT).map_err(corruption_at(store_key))?,
+            Some(&FORMAT_WITH_ZONE_STATES) => {
+                record::decode(record, FORMAT_WITH_ZONE_STATES).map_err(corruption_at(store_key))?
+            }
+            Some(_) | None => {
+                let (header, (body, settings)) =
+                    record::decode(record, FORMAT).map_err(corruption_at(store_key))?;
+                wan = settings;
+                (header, body)
+            }
         };
         let (((catalog, level, members), conflicts), leases, zone_states) = body;
         let catalog = Catalog {
@@ -116,6 +132,7 @@ impl CatalogKey {
             members,
             conflict_policies: conflicts,
             lease_grace: leases,
+            wan,
             zone_states,
             ..catalog
         };

@@ -12,6 +12,7 @@ use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
 use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::api::transaction::{TransactionId, ViewHandle};
+use crate::catalog::Mode;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::limits::READ_VIEWS_MAX;
@@ -33,6 +34,9 @@ const ATTEMPT_BITS: u32 = 4;
 /// milliseconds.
 const OPEN_STEP_MS: u64 = 500;
 
+/// Replaces `OPEN_STEP_MS` in a `sync` keyspace, where a pin may wait for a commit between zones.
+const MULTI_ZONE_STEP_MS: u64 = 700;
+
 /// The state of a view (a read snapshot of an entire keyspace) that this core is opening.
 #[derive(Debug)]
 pub(crate) struct ViewCoordinator {
@@ -45,6 +49,7 @@ pub(crate) struct ViewCoordinator {
     pins: BTreeMap<ShardId, (NodeId, u64)>,
     confirmed: BTreeSet<ShardId>,
     shards: u16,
+    step_ms: u64,
 }
 
 impl ViewCoordinator {
@@ -77,7 +82,13 @@ impl ViewTable {
             tracker.respond(origin, Err(Error::Overloaded { what }));
             return Vec::new();
         }
+        let is_sync = found.is_some_and(|found| found.policy.mode == Mode::Sync);
         let opening = ViewCoordinator {
+            step_ms: if is_sync {
+                MULTI_ZONE_STEP_MS
+            } else {
+                OPEN_STEP_MS
+            },
             keyspace,
             origin,
             deadline_ns,
@@ -245,7 +256,7 @@ impl ViewCoordinator {
     /// Returns the deadline for the shards' responses to the current requests to take or confirm
     /// their snapshots.
     fn step_deadline_ns(&self, now: Now) -> u64 {
-        self.deadline_ns.min(now.after_ms(OPEN_STEP_MS))
+        self.deadline_ns.min(now.after_ms(self.step_ms))
     }
 
     fn confirm_all(&self, now: Now, view: u64) -> Vec<InternalCall> {

@@ -31,6 +31,7 @@
 
 mod coordinator;
 mod participant;
+mod pending_pins;
 mod reads;
 
 use std::collections::BTreeMap;
@@ -39,9 +40,10 @@ use coordinator::ViewCoordinator;
 use reads::BlockedRead;
 
 use crate::api::request_origin::RequestOrigin;
-use crate::ids::{GroupId, RequestId};
+use crate::ids::{GroupId, KeyspaceId, RequestId};
 
 pub(crate) use participant::PinnedView;
+pub(crate) use reads::blocking_transactions;
 
 /// A core's state for views (read snapshots of an entire keyspace): those that it is opening as
 /// coordinator, and those for which it holds shard snapshots.
@@ -52,6 +54,8 @@ pub(crate) struct ViewTable {
     /// The store snapshots that this core holds for views (keyspace-wide read snapshots), by view
     /// id.
     pinned: BTreeMap<u64, PinnedView>,
+    /// The `ViewPin` requests that wait for the keyspace's leaders to apply entries.
+    pending_pins: BTreeMap<KeyspaceId, Vec<RequestId>>,
     /// The reads that wait for prepared transactions to commit or abort. They include both
     /// linearizable reads and reads from a snapshot view.
     blocked: BTreeMap<RequestId, BlockedRead>,

@@ -128,7 +128,7 @@ impl ViewTable {
     /// Handles `ViewPin`, the request to take a shard's snapshot for a view (a keyspace-wide read
     /// snapshot). The first request for a view takes one snapshot for all groups of the keyspace
     /// that this core leads.
-    pub(crate) fn handle_pin(
+    pub(super) fn handle_pin(
         &mut self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
@@ -245,7 +245,7 @@ impl ViewTable {
             replica
                 .leader_state
                 .view_barrier
-                .begin_hold(id, now.after_ms(hold_ms));
+                .begin_hold(id, index, now.after_ms(hold_ms));
             replica.group.wake();
         }
         self.pinned.insert(id, view);

@@ -9,7 +9,7 @@ use meridian_storage::Engine;
 
 use super::{PinnedView, ViewTable};
 use crate::api::backup::BackupSelection;
-use crate::api::inputs_outputs::PinnedSnapshot;
+use crate::api::inputs_outputs::{PinnedSnapshot, SyncReadStep};
 use crate::api::request::{Query, Read};
 use crate::api::transaction::{TransactionComparison, TransactionId, TxnDecision};
 use crate::consensus::Group;
@@ -73,7 +73,7 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
 }
 
 /// Returns the prepared transactions that must be resolved before `query` can be served.
-fn blocking_transactions(locks: &ShardLocks, query: &Query) -> BTreeSet<TransactionId> {
+pub(crate) fn blocking_transactions(locks: &ShardLocks, query: &Query) -> BTreeSet<TransactionId> {
     if locks.is_empty() {
         return BTreeSet::new();
     }
@@ -172,12 +172,18 @@ impl ViewTable {
         };
         // The read passed this check on arrival, but a new leader may have applied a committed
         // `Seal` only since then.
-        if let Err(error) = group.check_preconditions(node, AccessKind::LinearizableRead) {
+        if let Err(error) = group.check_preconditions(node, AccessKind::LinearizableRead)
+            && !node.config.injected_bugs.fast_path.read_past_seal.is_on()
+        {
             tracker.respond(waiter.origin, Err(error));
             return None;
         }
         let shard = group.shard();
         let applied = shard.map_or(0, |shard| shard.meta().applied);
+        tracker.observe_sync_read(node, group.id, || SyncReadStep::Released {
+            ticket,
+            applied,
+        });
         let shard = shard.filter(|_| !node.config.injected_bugs.read_through_prepared.is_on());
         let blocked_by = shard.map(|shard| blocking_transactions(shard.locks(), &read.query));
         let blocked_by = blocked_by.unwrap_or_default();

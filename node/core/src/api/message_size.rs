@@ -1,18 +1,19 @@
 //! Estimates the size of a peer message on the wire. The byte limits of queues and frames are
 //! measured with this estimate.
 
+use crate::api::backup::{BackupQuery, BackupRequest};
+use crate::api::fast_path::FastPathBody;
+use crate::api::internal_requests::{InternalRequest, InternalResponse};
+use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage, ReplicationMessage};
+use crate::api::request::{Query, ReadResult, Request, Response};
+use crate::api::transaction::{
+    ActionResult, Transaction, TransactionAction, TransactionComparison,
+};
+use crate::api::watch::WatchResult;
+use crate::api::write::Effect;
+use crate::limits::KEY_SIZE_BYTES_MAX;
 use bytes::Bytes;
 use meridian_causal::Content;
-use meridian_core::api::backup::{BackupQuery, BackupRequest};
-use meridian_core::api::internal_requests::{InternalRequest, InternalResponse};
-use meridian_core::api::peer_message::{PeerMessage, RaftSnapshotMessage, ReplicationMessage};
-use meridian_core::api::request::{Query, ReadResult, Request, Response};
-use meridian_core::api::transaction::ActionResult;
-use meridian_core::api::watch::WatchResult;
-use meridian_core::api::write::Effect;
-use meridian_core::limits::KEY_SIZE_BYTES_MAX;
-
-use crate::convert::transactions;
 
 /// Estimated size of a message, excluding its keys and values.
 const OVERHEAD: usize = 64;
@@ -21,7 +22,8 @@ const OVERHEAD: usize = 64;
 /// its key and value.
 const EFFECT_OVERHEAD: usize = 96;
 
-pub(crate) fn estimate_size(message: &PeerMessage) -> usize {
+/// Returns the approximate size of `message` in bytes.
+pub fn estimate_size(message: &PeerMessage) -> usize {
     let body = match message {
         PeerMessage::Raft { group: _, message } => {
             let entries = message
@@ -45,6 +47,10 @@ pub(crate) fn estimate_size(message: &PeerMessage) -> usize {
             RaftSnapshotMessage::Page { records, .. } => pairs_size(records),
             RaftSnapshotMessage::Fetch { after, .. } => after.len(),
             RaftSnapshotMessage::Lost { .. } => 0,
+        },
+        PeerMessage::FastPath { message, .. } => match &message.body {
+            FastPathBody::Stored(report) => report.proposals.len() * OVERHEAD / 2,
+            FastPathBody::Poll(_) | FastPathBody::PollResponse(_) => 0,
         },
         PeerMessage::Admission(_) => OVERHEAD,
         PeerMessage::Relayed(relayed) => estimate_size(&relayed.message),
@@ -77,16 +83,16 @@ fn effect_size(effect: &Effect) -> usize {
     effect.key.len() + content_size(&effect.content) + EFFECT_OVERHEAD
 }
 
-fn request_size(request: &Request) -> usize {
+pub(super) fn request_size(request: &Request) -> usize {
     match request {
         Request::Write(write)
         | Request::LeasedWrite { write, .. }
         | Request::WriteAt { write, .. } => {
             write.key.len() + content_size(&write.content) + OVERHEAD
         }
-        Request::Transact(transaction) => transactions::size_bytes(transaction) + OVERHEAD,
+        Request::Transact(transaction) => transaction_size(transaction) + OVERHEAD,
         Request::Read(read) => match &read.query {
-            Query::Validate { compare, .. } => transactions::compare_bytes(compare) + OVERHEAD,
+            Query::Validate { compare, .. } => compare_bytes(compare) + OVERHEAD,
             Query::Get { .. }
             | Query::Scan { .. }
             | Query::Digest { .. }
@@ -108,6 +114,7 @@ fn request_size(request: &Request) -> usize {
         | Request::Nodes(_)
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
+        | Request::SetWan(_)
         | Request::Reincarnate { .. }
         | Request::Lag { .. }
         | Request::ViewOpen { .. }
@@ -279,4 +286,32 @@ fn pairs_size(pairs: &[(Bytes, Bytes)]) -> usize {
         .iter()
         .map(|(key, value)| key.len() + value.len() + OVERHEAD)
         .sum()
+}
+
+/// Returns the size of a transaction's keys and values in bytes. The estimate is accurate enough
+/// for bounding queues.
+pub fn transaction_size(transaction: &Transaction) -> usize {
+    let actions = transaction.then.iter().chain(&transaction.otherwise);
+    compare_bytes(&transaction.compare) + actions.map(action_bytes).sum::<usize>()
+}
+
+/// Returns the size of the keys and values in comparisons, in bytes. The estimate is accurate
+/// enough for bounding queues.
+fn compare_bytes(compare: &[TransactionComparison]) -> usize {
+    let size = |comparison: &TransactionComparison| match comparison {
+        TransactionComparison::Unchanged { key, .. }
+        | TransactionComparison::Absent { key }
+        | TransactionComparison::Exists { key }
+        | TransactionComparison::Context { key, .. } => key.len(),
+        TransactionComparison::RangeUnchanged { from, to, .. } => from.len() + to.len(),
+        TransactionComparison::Value { key, value } => key.len() + value.len(),
+    };
+    compare.iter().map(size).sum()
+}
+
+fn action_bytes(action: &TransactionAction) -> usize {
+    match action {
+        TransactionAction::Get { key } => key.len(),
+        TransactionAction::Write { key, content, .. } => key.len() + content.size_bytes(),
+    }
 }

@@ -1,0 +1,9 @@
+//! Tests on simulated wide-area links: latency, saturated links, regions, and the exact schedules
+//! that break each rule of the `sync` fast paths.
+
+mod follower_commit;
+mod links;
+mod quorum_reads;
+mod read_leases;
+mod schedule;
+mod settings;

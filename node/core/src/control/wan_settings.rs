@@ -1,0 +1,113 @@
+//! Validates and applies changes to read leases, regions and bandwidth caps.
+
+use meridian_causal::ZoneId;
+
+use super::nodes::{check_name, invalid_argument};
+use crate::catalog::Catalog;
+use crate::catalog::wan_settings::{ALL_LEASES_ZONES, ReadLeases};
+use crate::error::Error;
+use crate::ids::KeyspaceId;
+use crate::limits::BANDWIDTH_BITS_PER_S_MIN;
+
+/// Sets the read leases of a keyspace. During an alter, they must suit the policy that the keyspace
+/// is changing to.
+pub(super) fn set_read_leases(
+    catalog: &mut Catalog,
+    id: KeyspaceId,
+    leases: ReadLeases,
+) -> Result<(), Error> {
+    let keyspace = catalog.keyspaces.get(&id).ok_or(Error::KeyspaceNotFound)?;
+    let successor = keyspace
+        .alter
+        .as_ref()
+        .and_then(|alter| catalog.keyspaces.get(&alter.successor));
+    let (lineage, policy) = (keyspace.lineage, &successor.unwrap_or(keyspace).policy);
+    match leases.supported_by(policy) {
+        supported if supported == leases => {}
+        ReadLeases::Off => {
+            let mode = policy.mode.name();
+            return Err(invalid_argument(format!(
+                "--read-leases applies only to sync keyspaces, but the mode is {mode}"
+            )));
+        }
+        ReadLeases::Leader | ReadLeases::All => {
+            let zones = policy.zones.len();
+            return Err(invalid_argument(format!(
+                "--read-leases all needs exactly {ALL_LEASES_ZONES} zones, but the keyspace has {zones}; use --read-leases leader"
+            )));
+        }
+    }
+    if leases == ReadLeases::Off {
+        catalog.wan.read_leases.remove(&lineage);
+    } else {
+        catalog.wan.read_leases.insert(lineage, leases);
+    }
+    Ok(())
+}
+
+/// Assigns zones to a region, or removes them from their regions.
+pub(super) fn set_region(
+    catalog: &mut Catalog,
+    zones: &[String],
+    region: Option<&str>,
+) -> Result<(), Error> {
+    if zones.is_empty() {
+        return Err(invalid_argument("name at least one zone"));
+    }
+    region.map_or(Ok(()), |region| check_name("region", region))?;
+    let ids: Result<Vec<ZoneId>, Error> =
+        zones.iter().map(|name| zone_named(catalog, name)).collect();
+    for zone in ids? {
+        match region {
+            Some(region) => catalog.wan.regions.insert(zone, region.to_owned()),
+            None => catalog.wan.regions.remove(&zone),
+        };
+    }
+    Ok(())
+}
+
+/// Sets or removes the cap on bulk traffic between two zones.
+pub(super) fn set_bandwidth_cap(
+    catalog: &mut Catalog,
+    [one, other]: &[String; 2],
+    bits_per_s: Option<u64>,
+) -> Result<(), Error> {
+    if one == other {
+        return Err(invalid_argument(format!(
+            "a bandwidth cap needs two different zones, but both are {one:?}"
+        )));
+    }
+    let (one, other) = (zone_named(catalog, one)?, zone_named(catalog, other)?);
+    let pair = (one.min(other), one.max(other));
+    match bits_per_s {
+        Some(cap) if cap < BANDWIDTH_BITS_PER_S_MIN => {
+            return Err(invalid_argument(format!(
+                "a bandwidth cap of {cap} bit/s is too low: the minimum is {BANDWIDTH_BITS_PER_S_MIN} bit/s"
+            )));
+        }
+        Some(cap) => catalog.wan.bandwidth_caps.insert(pair, cap),
+        None => catalog.wan.bandwidth_caps.remove(&pair),
+    };
+    Ok(())
+}
+
+/// Removes the settings of zones that no longer exist.
+pub(super) fn drop_removed_zones(catalog: &mut Catalog) {
+    let exists = |zone: &ZoneId| catalog.zones.contains_key(zone);
+    catalog.wan.regions.retain(|zone, _| exists(zone));
+    catalog
+        .wan
+        .bandwidth_caps
+        .retain(|(one, other), _| exists(one) && exists(other));
+}
+
+fn zone_named(catalog: &Catalog, name: &str) -> Result<ZoneId, Error> {
+    let found = catalog.zones.iter().find(|(_, other)| *other == name);
+    found.map(|(zone, _)| *zone).ok_or_else(|| {
+        let known: Vec<&str> = catalog.zones.values().map(String::as_str).collect();
+        invalid_argument(format!(
+            "no zone is named {name:?}; use one of {}",
+            known.join(", ")
+        ))
+    })
+}
