@@ -8,7 +8,7 @@
 # 60 ms (z1 to z2), 100 ms (z2 to z3) and 140 ms (z1 to z3). The exit code is 1 if any operation failed.
 #
 # LEADER: the zone of both stores' leaders (1). LOSS: the percentage of packets to drop (0). MBIT: the bandwidth of each zone's uplink
-# in `busy`, in Mbit/s (20).
+# in `busy`, in Mbit/s (20). SYNC_FLAGS: the options of `kv keyspace create` instead of `--home`; empty for automatic placement.
 set -euo pipefail
 usage="usage: wan.sh BIN_DIR latency|busy"
 scenario=${2:-}
@@ -60,7 +60,9 @@ start_stores() {
         await "n$i" grep -q ^READY "$work/n$i.log"
         await "e$i" in_zone "$i" curl --fail --max-time 5 --noproxy '*' "http://${hosts[i - 1]}:2379/health"
     done
-    kv keyspace create orders --mode sync --home "z$leader" >/dev/null
+    local flags
+    read -r -a flags <<<"${SYNC_FLAGS---home z$leader}"
+    kv keyspace create orders --mode sync "${flags[@]}" >/dev/null
 }
 
 # measure ZONE STORE LABEL FLAG...: measures one client of `meridian` or `etcd` in the background. The table goes to a file.
