@@ -110,6 +110,12 @@ impl ClockSample {
         self.report.wall_ms.saturating_sub(self.report.since_ms)
     }
 
+    /// Returns whether this clock's reported period includes the time at which the latest report of
+    /// `other` was received.
+    pub(super) const fn covers_report_of(&self, other: &Self) -> bool {
+        other.received_ns <= self.received_ns && other.age_ms(self.received_ns) <= self.stable_ms()
+    }
+
     /// Returns the time since the latest report was received.
     pub(super) const fn age_ms(&self, now_ns: u64) -> u64 {
         now_ns.saturating_sub(self.received_ns) / MS

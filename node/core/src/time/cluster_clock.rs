@@ -166,17 +166,22 @@ impl ClusterClock {
                 && (is_first || clock.stable_ms() >= STABLE_MS_MIN)
         };
         let eligible = self.samples().map(|(_, clock)| clock).filter(is_eligible);
-        let offsets: Vec<ClockOffset> = eligible.map(|clock| clock.estimated_offset()).collect();
+        let mut clocks: Vec<ClockSample> = eligible.collect();
         let median_offset = median(
-            offsets.clone(),
+            clocks.iter().map(ClockSample::estimated_offset).collect(),
             self.agreed_offset.unwrap_or_else(|| self.local_offset()),
         )?;
-        let near = offsets
-            .iter()
-            .filter(|value| value.abs_diff(median_offset) <= CLOCK_SKEW_MS_MAX);
+        let is_near = |value: ClockOffset| value.abs_diff(median_offset) <= CLOCK_SKEW_MS_MAX;
+        clocks.retain(|clock| is_near(clock.estimated_offset()));
+        // Peers that start with a wrong clock one after the other must not overrule the local clock.
+        let agreeing = if self.agreed_offset.is_none() && !is_near(self.local_offset()) {
+            count_simultaneous(&clocks)
+        } else {
+            clocks.len()
+        };
         let non_reporting = self.peers.values().filter(|clock| clock.is_none());
         let reporting = self.nodes.saturating_sub(non_reporting.count());
-        (near.count().saturating_mul(2) > reporting).then_some(median_offset)
+        (agreeing.saturating_mul(2) > reporting).then_some(median_offset)
     }
 
     fn local_offset(&self) -> ClockOffset {
@@ -219,6 +224,17 @@ impl ClusterClock {
         self.samples()
             .map(move |(node, clock)| (node, clock.estimated_offset().saturating_sub(agreed)))
     }
+}
+
+/// Returns the largest number of `clocks` whose reported periods have an instant in common.
+fn count_simultaneous(clocks: &[ClockSample]) -> usize {
+    let covering = |other| {
+        clocks
+            .iter()
+            .filter(|clock| clock.covers_report_of(other))
+            .count()
+    };
+    clocks.iter().map(covering).max().unwrap_or(0)
 }
 
 /// Returns the median. For an even number of offsets, returns the middle one that is closer to

@@ -213,3 +213,26 @@ fn node_that_is_certain_has_the_correct_time_with_one_faulty_clock_at_a_time() {
         }
     }
 }
+
+#[test]
+fn newly_started_peers_overrule_the_local_clock_only_if_they_agree_at_the_same_time() {
+    let (true_ms, wrong_ms) = (EPOCH_MS, EPOCH_MS + 3_600_000);
+    let mut clock = ClusterClock::new(NodeId(1), 3);
+    let mut is_certain_after_report = |peer, started_ms: u64, at_ms: u64| {
+        let report = ClockReport {
+            wall_ms: wrong_ms + at_ms,
+            since_ms: wrong_ms + started_ms,
+            ..ClockReport::default()
+        };
+        clock.record_report(at_ms * 1_000_000, NodeId(peer), report);
+        clock
+            .update(Now {
+                mono_ns: at_ms * 1_000_000,
+                wall_ms: true_ms + at_ms,
+            })
+            .is_certain
+    };
+    assert!(!is_certain_after_report(2, 100, 140));
+    assert!(!is_certain_after_report(3, 300, 330));
+    assert!(is_certain_after_report(2, 100, 1_140));
+}
