@@ -112,14 +112,12 @@ mod tests {
     #[test]
     fn busy_loop_increases_the_cpu_time_of_this_process() {
         let before = CpuSample::now(&[std::process::id()]);
-        let mut sum = 0_u64;
-        while CpuSample::now(&[std::process::id()]).nodes <= before.nodes {
-            sum = sum.wrapping_add(1);
-        }
-        let used = CpuSample::now(&[std::process::id()]).since(&before, 1, 1.0);
-        assert!(
-            used.nodes_us_per_op > 0.0 && used.client_us_per_op > 0.0,
-            "{sum}"
-        );
+        // The kernel counts CPU time in ticks, and a tick can fall between the two readings of a
+        // sample. They then increase one tick apart.
+        let mut samples = (0..1_000_000).map(|_| CpuSample::now(&[std::process::id()]));
+        assert!(samples.any(|sample| {
+            let used = sample.since(&before, 1, 1.0);
+            used.nodes_us_per_op > 0.0 && used.client_us_per_op > 0.0
+        }));
     }
 }
