@@ -55,8 +55,21 @@ pub(crate) enum TxnForm {
     Interactive,
 }
 
-/// Number of shards of the keyspace `default`, unless the cluster is configured differently.
-const SHARDS: u32 = 8;
+impl ShardSpan {
+    /// Whether a transaction on these keys has this span in a keyspace of `shards` shards.
+    fn matches(self, [first, second]: &[Bytes; 2], shards: u32) -> bool {
+        let is_same_shard = shard_of(first, shards) == shard_of(second, shards);
+        first != second && is_same_shard == (self == Self::OneShard)
+    }
+}
+
+/// Whether `next_key` produces pairs of both spans. With the most shards that a keyspace can have,
+/// one pair in 256 is in the same shard.
+fn has_both_spans(shards: u32, mut next_key: impl FnMut() -> Bytes) -> bool {
+    [ShardSpan::OneShard, ShardSpan::TwoShards]
+        .into_iter()
+        .all(|span| (0..10_000).any(|_| span.matches(&[next_key(), next_key()], shards)))
+}
 
 /// The parameters of the load in one benchmark phase: which operations to send, through which
 /// clients, how fast and for how long.
@@ -70,6 +83,8 @@ pub(crate) struct LoadSpec {
     /// Total number of keys. Each client uses its own subset, unless `shared_keys` is set.
     pub(crate) keys: u64,
     pub(crate) shared_keys: bool,
+    /// The number of shards of the keyspace.
+    pub(crate) shards: u32,
     pub(crate) values: ValueGenerator,
     /// Operations per second for an open loop, or `None` for a closed loop.
     pub(crate) rate: Option<f64>,
@@ -271,21 +286,33 @@ impl LoadSpec {
     }
 
     /// Picks two distinct random keys that are in the same shard or in different shards, as `span`
-    /// specifies.
+    /// specifies. `check_key_pairs` must have succeeded.
     fn random_key_pair(
         &self,
         span: ShardSpan,
         client_index: usize,
         rng: &mut SmallRng,
     ) -> [Bytes; 2] {
-        let first = self.random_key(client_index, rng);
         loop {
-            let second = self.random_key(client_index, rng);
-            let same_shard = shard_of(&first, SHARDS) == shard_of(&second, SHARDS);
-            if first != second && same_shard == (span == ShardSpan::OneShard) {
-                return [first, second];
+            let pair = [(); 2].map(|()| self.random_key(client_index, rng));
+            if span.matches(&pair, self.shards) {
+                return pair;
             }
         }
+    }
+
+    /// Fails unless every client has keys for transactions on one shard and on two.
+    pub(crate) fn check_key_pairs(&self) -> Result<(), String> {
+        let mut rng = SmallRng::seed_from_u64(0);
+        let has_pairs = (0..self.clients.len()).all(|client_index| {
+            has_both_spans(self.shards, || self.random_key(client_index, &mut rng))
+        });
+        has_pairs.then_some(()).ok_or_else(|| {
+            format!(
+                "--transactions needs pairs of keys in the same shard and in different shards, but there are {} keys in {} shards; raise --keys, or use a keyspace with several shards",
+                self.keys, self.shards
+            )
+        })
     }
 
     fn transaction(&self, keys: &[Bytes; 2]) -> Transaction {
@@ -311,5 +338,25 @@ impl LoadSpec {
                 ..wire::Get::default()
             }),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn has_pairs(keys: u64, shards: u32) -> bool {
+        let mut rng = SmallRng::seed_from_u64(1);
+        has_both_spans(shards, || rng.random_range(0..keys).to_string().into())
+    }
+
+    #[test]
+    fn many_keys_in_several_shards_form_pairs_of_both_spans() {
+        assert!([2, 5, 256].iter().all(|shards| has_pairs(100_000, *shards)));
+    }
+
+    #[test]
+    fn one_key_or_one_shard_cannot_form_pairs_of_both_spans() {
+        assert!(!has_pairs(1, 5) && !has_pairs(100_000, 1));
     }
 }

@@ -32,7 +32,8 @@ use clap::{Parser, Subcommand, ValueEnum};
 use meridian_chaos::processes::cluster::{Cluster, ClusterConfig};
 use meridian_chaos::processes::shutdown_signals::ShutdownSignals;
 use meridian_chaos::processes::topology::ClusterShape;
-use meridian_client::Client;
+use meridian_client::proto::admin::v1::KeyspaceShowRequest;
+use meridian_client::{Client, NodeAdmin};
 use tempfile::TempDir;
 use tokio::task::LocalSet;
 
@@ -231,7 +232,11 @@ async fn run(args: &Args) -> Result<BenchReport, String> {
     let bench = PhaseRunner {
         args,
         target: &target,
+        shards: count_shards(&target, &args.keyspace).await?,
     };
+    if args.transactions {
+        bench.load(OpKind::Put).check_key_pairs()?;
+    }
     let fdatasync = target
         .dir
         .as_ref()
@@ -242,7 +247,9 @@ async fn run(args: &Args) -> Result<BenchReport, String> {
     eprintln!("measuring puts …");
     let (puts, samples) = bench.phase("puts", bench.load(OpKind::Put)).await;
     let drained_after_s = match &target.admin {
-        Some(client) => replication_backlog::wait_for_drain(client, DRAIN_TIME_MAX).await,
+        Some(client) => {
+            replication_backlog::wait_for_drain(client, &args.keyspace, DRAIN_TIME_MAX).await
+        }
         None => None,
     };
     let backlog = BacklogHistory {
@@ -279,9 +286,21 @@ async fn run(args: &Args) -> Result<BenchReport, String> {
     Ok(report)
 }
 
+async fn count_shards(target: &BenchCluster, keyspace: &str) -> Result<u32, String> {
+    let client = target.admin.as_ref().ok_or("the cluster has no zones")?;
+    let show = async |node: NodeAdmin| {
+        let name = keyspace.to_owned();
+        node.keyspace_show(KeyspaceShowRequest { name }).await
+    };
+    let shown = client.admin().any_node(show).await;
+    let shown = shown.map_err(|error| error.to_string())?.keyspace;
+    Ok(shown.ok_or("the node returned no keyspace")?.shards)
+}
+
 struct PhaseRunner<'a> {
     args: &'a Args,
     target: &'a BenchCluster,
+    shards: u32,
 }
 
 impl PhaseRunner<'_> {
@@ -297,6 +316,7 @@ impl PhaseRunner<'_> {
             duration: Duration::from_secs(self.args.seconds),
             keys: self.args.keys,
             shared_keys: self.args.shared_keys,
+            shards: self.shards,
             values: ValueGenerator::new(self.args.value_bytes),
             rate: self.args.rate,
         }
@@ -321,10 +341,12 @@ impl PhaseRunner<'_> {
         let before = CpuSample::now(&self.target.pids);
         let started = Instant::now();
         let deadline = started + load.duration;
-        let sampler = self.target.admin.clone();
+        let (sampler, keyspace) = (self.target.admin.clone(), self.args.keyspace.clone());
         let sampler = tokio::task::spawn_local(async move {
             match sampler {
-                Some(client) => replication_backlog::sample_until(&client, started, deadline).await,
+                Some(client) => {
+                    replication_backlog::sample_until(&client, &keyspace, started, deadline).await
+                }
                 None => Vec::new(),
             }
         });

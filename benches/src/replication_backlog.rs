@@ -34,9 +34,9 @@ pub(crate) struct BacklogHistory {
     pub(crate) grows: bool,
 }
 
-async fn take_sample(client: &Client, started: Instant) -> Option<BacklogSample> {
+async fn take_sample(client: &Client, keyspace: &str, started: Instant) -> Option<BacklogSample> {
     let request = wire::LagRequest {
-        keyspace: meridian_client::DEFAULT_KEYSPACE.to_owned(),
+        keyspace: keyspace.to_owned(),
     };
     let responses = client
         .admin()
@@ -64,12 +64,13 @@ async fn take_sample(client: &Client, started: Instant) -> Option<BacklogSample>
 /// Samples the backlog once per second until `deadline`. Failed samples are omitted.
 pub(crate) async fn sample_until(
     client: &Client,
+    keyspace: &str,
     started: Instant,
     deadline: Instant,
 ) -> Vec<BacklogSample> {
     let mut samples = Vec::new();
     while Instant::now() < deadline {
-        samples.extend(take_sample(client, started).await);
+        samples.extend(take_sample(client, keyspace, started).await);
         tokio::time::sleep(SAMPLE_INTERVAL).await;
     }
     samples
@@ -77,10 +78,14 @@ pub(crate) async fn sample_until(
 
 /// Waits until the backlog is empty, and returns the seconds that this took. Returns `None` after
 /// `timeout`.
-pub(crate) async fn wait_for_drain(client: &Client, timeout: Duration) -> Option<f64> {
+pub(crate) async fn wait_for_drain(
+    client: &Client,
+    keyspace: &str,
+    timeout: Duration,
+) -> Option<f64> {
     let started = Instant::now();
     while started.elapsed() < timeout {
-        if take_sample(client, started)
+        if take_sample(client, keyspace, started)
             .await
             .is_some_and(|sample| sample.entries == 0)
         {
