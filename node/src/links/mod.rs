@@ -32,6 +32,7 @@ mod peer_address;
 mod peer_rpc;
 mod peer_status;
 mod peer_versions;
+mod reconnect_policy;
 mod send_queue;
 
 use std::collections::BTreeMap;

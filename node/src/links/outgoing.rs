@@ -32,15 +32,13 @@ use super::handshake::PROTOCOL;
 use super::log_limiter::LogLimiter;
 use super::pacing::Pacer;
 use super::peer_address::PeerAddress;
+use super::reconnect_policy::ReconnectPolicy;
 use super::send_queue::SendQueue;
 use crate::clock::PeerClockReport;
 use crate::convert::{clocks, peer};
 use crate::limits::{FRAME_BYTES_MAX, LINK_MESSAGE_BYTES_DEFAULT, LINK_MESSAGE_BYTES_MAX};
 use crate::node_state::NodeState;
 use crate::pubsub::PubSubMailbox;
-
-const BACKOFF_MS_MIN: u64 = 50;
-const BACKOFF_MS_MAX: u64 = 2_000;
 
 /// Interval at which a link that is blocked by fault injection checks whether the block was lifted,
 /// before it connects.
@@ -183,14 +181,12 @@ impl OutgoingLink {
     /// Keeps the link connected for as long as the peer is a member of the cluster.
     pub(super) async fn run(self: Arc<Self>) {
         let mut rng = new_rng();
-        let mut backoff_ms = BACKOFF_MS_MIN;
-        let mut attempt = 0_u64;
+        let mut policy = ReconnectPolicy::new();
         while !self.closed.load(Ordering::Relaxed) {
-            let address = self.address().for_attempt(attempt);
-            attempt += 1;
+            let address = policy.select_address(self.address());
             let started = Instant::now();
             let Err(status) = self.connect_and_send(&address, &mut rng).await;
-            self.connected.store(false, Ordering::Relaxed);
+            let was_connected = self.connected.swap(false, Ordering::Relaxed);
             self.record_rejection(&status);
             if let Some(suppressed) = self.log_limiter.allow() {
                 let (node, addr) = (&address.name, &address.peer_addr);
@@ -207,17 +203,12 @@ impl OutgoingLink {
             // The messages that were queued meanwhile are too old for their protocols to still be
             // waiting for them.
             self.drop_queued();
-            if started.elapsed() > CONNECT_TIMEOUT {
-                // An attempt that lasted this long is assumed to have connected, so reset the
-                // backoff and the address rotation.
-                (backoff_ms, attempt) = (BACKOFF_MS_MIN, 0);
-            }
+            let backoff_ms = policy.end_attempt(started.elapsed(), was_connected);
             let jittered = rng.random_range(backoff_ms / 2..=backoff_ms);
             let waited = timeout(Duration::from_millis(jittered), self.peer_seen.notified());
-            backoff_ms = match waited.await {
-                Ok(()) => BACKOFF_MS_MIN,
-                Err(_) => (backoff_ms * 2).min(BACKOFF_MS_MAX),
-            };
+            if waited.await.is_ok() {
+                policy.reset_backoff();
+            }
         }
     }
 
