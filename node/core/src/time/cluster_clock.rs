@@ -128,7 +128,8 @@ impl ClusterClock {
     /// Call this several times per second, so that a jump of the local clock is detected.
     pub fn update(&mut self, now: Now) -> AgreedClock {
         self.sample_local(now);
-        if let Some(majority) = self.majority_offset(now.mono_ns) {
+        let majority = self.majority_offset(now.mono_ns);
+        if let Some(majority) = majority.or_else(|| self.corrected_offset(now.mono_ns)) {
             (self.agreed_offset, self.is_adopted) = (Some(majority), false);
         }
         AgreedClock {
@@ -179,9 +180,36 @@ impl ClusterClock {
         } else {
             clocks.len()
         };
+        self.is_majority(agreeing).then_some(median_offset)
+    }
+
+    /// Returns a small correction of the agreed offset by clocks that have not yet run for
+    /// [`STABLE_MS_MIN`], if a majority of them, including the local one, match at the same time.
+    ///
+    /// Without it, the agreed clock falls behind while nodes keep restarting, because every start
+    /// loses the delay of the report from which the node adopts it.
+    fn corrected_offset(&self, now_ns: u64) -> Option<ClockOffset> {
+        let (agreed, local) = (self.agreed_offset?, self.local?);
+        let is_matching = |clock: &ClockSample| {
+            let offset = clock.estimated_offset();
+            !clock.last_report().was_set
+                && clock.age_ms(now_ns) <= SAMPLE_MAX_AGE_MS
+                && offset.abs_diff(local.estimated_offset()) <= CLOCK_TOLERANCE_MS
+                && offset.abs_diff(agreed) <= CLOCK_SKEW_MS_MAX
+        };
+        let matching = self.samples().map(|(_, clock)| clock).filter(is_matching);
+        let clocks: Vec<ClockSample> = matching.collect();
+        if !is_matching(&local) || !self.is_majority(count_simultaneous(&clocks)) {
+            return None;
+        }
+        let offsets = clocks.iter().map(ClockSample::estimated_offset);
+        median(offsets.collect(), agreed)
+    }
+
+    /// Returns whether `clocks` is more than half of the nodes whose release reports its clock.
+    fn is_majority(&self, clocks: usize) -> bool {
         let non_reporting = self.peers.values().filter(|clock| clock.is_none());
-        let reporting = self.nodes.saturating_sub(non_reporting.count());
-        (agreeing.saturating_mul(2) > reporting).then_some(median_offset)
+        clocks.saturating_mul(2) > self.nodes.saturating_sub(non_reporting.count())
     }
 
     fn local_offset(&self) -> ClockOffset {

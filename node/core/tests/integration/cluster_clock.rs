@@ -236,3 +236,33 @@ fn newly_started_peers_overrule_the_local_clock_only_if_they_agree_at_the_same_t
     assert!(!is_certain_after_report(3, 300, 330));
     assert!(is_certain_after_report(2, 100, 1_140));
 }
+
+/// Starts a node of three, which adopts a cluster time that is `behind_ms` too low from a new peer.
+/// Returns the error of its cluster time, given the errors of its own and the peer's wall clock.
+fn error_after_restart(behind_ms: u64, own_error_ms: u64, peer_error_ms: u64) -> i64 {
+    let mut clock = ClusterClock::new(NodeId(1), 3);
+    let now = Now {
+        mono_ns: 0,
+        wall_ms: EPOCH_MS + own_error_ms,
+    };
+    let report = ClockReport {
+        wall_ms: EPOCH_MS + peer_error_ms,
+        agreed_ms: EPOCH_MS - behind_ms,
+        ..ClockReport::default()
+    };
+    clock.record_report(0, NodeId(2), report);
+    clock.update(now).wall_ms(0).cast_signed() - EPOCH_MS.cast_signed()
+}
+
+#[test]
+fn newly_started_majority_corrects_the_delays_that_restarts_added_to_cluster_time() {
+    assert_eq!(error_after_restart(2_000, 0, 0), 0);
+}
+
+#[test]
+fn newly_started_clocks_that_differ_or_are_far_from_cluster_time_do_not_change_it() {
+    for (own, peer) in [(3_000, 0), (3_600_000, 3_600_000)] {
+        assert_eq!(error_after_restart(0, own, peer), 0, "{own} {peer}");
+    }
+    assert_eq!(error_after_restart(2_000, 0, 2_500), -2_000);
+}
