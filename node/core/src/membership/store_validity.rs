@@ -194,10 +194,9 @@ impl Membership {
         from: NodeId,
         message: AdmissionMessage,
     ) -> Option<(StoreRegistration, u64)> {
-        // A node that responds is directly reachable, so any earlier relay route to it is obsolete.
-        if matches!(message, AdmissionMessage::HelloResponse { .. }) {
-            self.unknown_node_relays.remove(&from);
-        }
+        // The relay may have failed since `from` last used it. If `from` still needs one, its next
+        // relayed message restores the route.
+        self.unknown_node_relays.remove(&from);
         self.record_contact(node, from, &message);
         let report = self.with_bootstrap(node, tracker, |bootstrap, ctx| {
             bootstrap.receive(from, message, ctx)
