@@ -108,6 +108,7 @@ mod tests {
     use meridian_causal::{CausalContext, Content, Dot, Hlc, Incarnation, Sibling, VersionVector};
     use meridian_core::api::backup::LogPosition;
     use meridian_core::api::inputs_outputs::Observation;
+    use meridian_core::api::live_versions::LiveVersions;
     use meridian_core::ids::GroupId;
 
     /// Returns a sibling set with one write from each of `zones`.
@@ -146,7 +147,7 @@ mod tests {
                 group: GroupId::default(),
                 index,
                 key: key(name),
-                live: siblings.and_then(|siblings| siblings.digest(name.as_bytes())),
+                live: siblings.and_then(|siblings| LiveVersions::new(name.as_bytes(), &siblings)),
             });
         }
         cuts.observe(&Observation::Pinned {

@@ -2,8 +2,8 @@
 //! shard took each snapshot. Mirrors and backups are checked against this record.
 //!
 //! A snapshot is identified by a *view* id, and a shard *pins* the view when it takes its part of
-//! the snapshot. The pinned states of all shards form a *cut*. The data for an entry comes from the
-//! first replica that reports it.
+//! the snapshot. The pinned states of all shards form a *cut*. The data for an entry comes from a
+//! replica that could read its values, if there is one.
 //!
 //! Keys written by transactions are not checked here, because a view also returns writes that were
 //! prepared when it was pinned and committed later.
@@ -13,20 +13,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 use meridian_core::api::inputs_outputs::Observation;
+use meridian_core::api::live_versions::LiveVersions;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 
 use super::final_state::CutIndexes;
 use crate::sim::key_prefixes::{TTL_COUNTER_PREFIX, TTL_PREFIX};
 use crate::sim::transact::program::is_transactional;
 
-/// The digest of a key's live versions, by the index of the log entry that produced them.
-type DigestHistory = BTreeMap<u64, Option<[u8; 16]>>;
+/// A key's live versions, by the index of the log entry that produced them.
+type KeyHistory = BTreeMap<u64, Option<LiveVersions>>;
 
 /// The past states of all Raft groups, and the log indexes at which they took snapshots for mirrors
 /// and backups.
 #[derive(Debug, Default)]
 pub(super) struct CutHistory {
-    stored: BTreeMap<GroupId, BTreeMap<Bytes, DigestHistory>>,
+    stored: BTreeMap<GroupId, BTreeMap<Bytes, KeyHistory>>,
     /// For each snapshot (view id) and shard, the log indexes at which the shard took the snapshot.
     /// There are several if the shard took the same snapshot again.
     pins: BTreeMap<(u64, ShardId), BTreeSet<(GroupId, u64)>>,
@@ -42,7 +43,13 @@ impl CutHistory {
                 live,
             } => {
                 let keys = self.stored.entry(*group).or_default();
-                keys.entry(key.clone()).or_default().insert(*index, *live);
+                let history = keys.entry(key.clone()).or_default();
+                let recorded = history.entry(*index).or_default();
+                if live.as_ref().is_some_and(LiveVersions::has_values)
+                    || !LiveVersions::are_equal(recorded.as_ref(), live.as_ref())
+                {
+                    recorded.clone_from(live);
+                }
             }
             Observation::Pinned { view, group, index } => {
                 let pins = self.pins.entry((*view, group.shard)).or_default();
@@ -78,16 +85,16 @@ impl CutHistory {
         cut
     }
 
-    /// Returns the digest of every key that is currently live in the groups of a shard.
-    pub(super) fn live_digests(
+    /// Returns the versions of every key that is currently live in the groups of a shard.
+    pub(super) fn live_keys(
         &self,
         keyspace: KeyspaceId,
         shard: ShardId,
-    ) -> BTreeMap<&Bytes, [u8; 16]> {
+    ) -> BTreeMap<&Bytes, &LiveVersions> {
         let groups = self.stored.iter();
         let shard_groups = groups.filter(|(id, _)| id.keyspace == keyspace && id.shard == shard);
         let keys = shard_groups.flat_map(|(_, keys)| keys);
-        keys.filter_map(|(key, history)| Some((key, (*history.last_key_value()?.1)?)))
+        keys.filter_map(|(key, history)| Some((key, history.last_key_value()?.1.as_ref()?)))
             .collect()
     }
 
@@ -125,21 +132,21 @@ impl CutHistory {
     }
 }
 
-/// The keys that a Raft group stored at one log index, as digests of their live versions.
+/// The keys that a Raft group stored at one log index.
 pub(super) struct GroupStateAtIndex<'p> {
-    keys: &'p BTreeMap<Bytes, DigestHistory>,
+    keys: &'p BTreeMap<Bytes, KeyHistory>,
     pub(super) index: u64,
 }
 
 impl GroupStateAtIndex<'_> {
-    fn live_digest(&self, key: &Bytes) -> Option<[u8; 16]> {
+    fn live_versions(&self, key: &Bytes) -> Option<&LiveVersions> {
         let (_, live) = self.keys.get(key)?.range(..=self.index).next_back()?;
-        *live
+        live.as_ref()
     }
 
     /// Describes a key that differs between this state and `other`, including a key that exists in
     /// only one of them.
-    pub(super) fn state_mismatch(&self, other: &BTreeMap<&Bytes, [u8; 16]>) -> Option<String> {
+    pub(super) fn state_mismatch(&self, other: &BTreeMap<&Bytes, &LiveVersions>) -> Option<String> {
         let is_checked = |key: &&Bytes| {
             !is_transactional(key)
                 && !key.starts_with(TTL_PREFIX)
@@ -150,9 +157,11 @@ impl GroupStateAtIndex<'_> {
             .keys()
             .chain(other.keys().copied())
             .filter(is_checked);
-        let differing = keys.find(|key| self.live_digest(key) != other.get(key).copied())?;
+        let differing = keys.find(|key| {
+            !LiveVersions::are_equal(self.live_versions(key), other.get(key).copied())
+        })?;
         let (in_source, in_copy) = (
-            self.live_digest(differing).is_some(),
+            self.live_versions(differing).is_some(),
             other.contains_key(differing),
         );
         Some(format!(
@@ -163,7 +172,9 @@ impl GroupStateAtIndex<'_> {
     }
 
     pub(super) fn key_mismatch(&self, key: &Bytes, set: &SiblingSet) -> Option<String> {
-        let same = is_transactional(key) || self.live_digest(key) == set.digest(key);
+        let returned = LiveVersions::new(key, set);
+        let same = is_transactional(key)
+            || LiveVersions::are_equal(self.live_versions(key), returned.as_ref());
         (!same).then(|| {
             let actual = crate::sim::history::format_set(set);
             format!(
@@ -191,7 +202,7 @@ impl GroupStateAtIndex<'_> {
             *key >= from && last.is_none_or(|last| *key <= last) && !is_transactional(key)
         });
         in_range
-            .find(|key| self.live_digest(key).is_some() && !returned.contains(key))
+            .find(|key| self.live_versions(key).is_some() && !returned.contains(key))
             .map(|key| {
                 format!(
                     "key {key:?} is missing from the snapshot, although it existed at the snapshot's log index {}",

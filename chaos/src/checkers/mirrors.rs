@@ -51,7 +51,7 @@ pub(super) fn check_promoted(
     let view = promoted.point.view;
     for shard in (0..shards).map(ShardId) {
         let mismatch = cuts.mismatch_at_view(promoted.predecessor, shard, view, |source| {
-            source.state_mismatch(&cuts.live_digests(promoted.keyspace, shard))
+            source.state_mismatch(&cuts.live_keys(promoted.keyspace, shard))
         });
         if let Some(mismatch) = mismatch {
             let message = format!(
@@ -158,6 +158,7 @@ mod tests {
         CausalContext, Content, Dot, Hlc, Incarnation, Sibling, SiblingSet, VersionVector,
     };
     use meridian_core::api::inputs_outputs::Observation;
+    use meridian_core::api::live_versions::LiveVersions;
     use meridian_core::api::request::ReadLevel;
     use meridian_core::ids::GroupId;
 
@@ -182,7 +183,7 @@ mod tests {
             cuts.observe(&Observation::Stored {
                 group: GroupId::default(),
                 index,
-                live: set(index).digest(&key),
+                live: LiveVersions::new(&key, &set(index)),
                 key: key.clone(),
             });
         }
@@ -247,6 +248,24 @@ mod tests {
             )
             .is_err()
         );
+    }
+
+    #[test]
+    fn write_that_only_a_damaged_replica_applied_is_compared_by_its_dots() {
+        let (mut cuts, key, group) = (recorded_cuts(), Bytes::from("k"), GroupId::default());
+        cuts.observe(&Observation::Stored {
+            group,
+            index: 4,
+            key: key.clone(),
+            live: LiveVersions::without_values(&set(4)),
+        });
+        let matches = |counter| {
+            cuts.mismatch_at_view(group.keyspace, group.shard, 9, |source| {
+                source.key_mismatch(&key, &set(counter))
+            })
+            .is_none()
+        };
+        assert_eq!([3, 4, 5].map(matches), [false, true, false]);
     }
 
     #[test]

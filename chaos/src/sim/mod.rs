@@ -18,6 +18,7 @@ pub mod cluster_clock;
 pub mod disk;
 pub mod event_queue;
 pub mod fault_script;
+pub mod forward_deliveries;
 pub mod hardware_clock;
 pub mod history;
 pub mod injected_bugs;

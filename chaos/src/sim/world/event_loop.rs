@@ -157,7 +157,7 @@ impl World {
     }
 
     fn on_message(&mut self, from: usize, to: usize, message: PeerMessage) -> CheckerResult {
-        if self.is_peer_rejected(from, to) {
+        if self.is_peer_rejected(from, to) || self.is_repeated_after_restart(from, to, &message) {
             return Ok(());
         }
         self.stats.messages += 1;
@@ -168,6 +168,15 @@ impl World {
         let (core, message) = core_routing::incoming(message, catalog, cores);
         let from = self.node_id_of(from);
         self.push_input(to, core, Input::Peer { from, message })
+    }
+
+    fn is_repeated_after_restart(&mut self, from: usize, to: usize, message: &PeerMessage) -> bool {
+        let Some(machine) = self.nodes.get(to).filter(|machine| machine.is_up()) else {
+            return false;
+        };
+        let (sender, receiver) = (self.node_id_of(from), (self.node_id_of(to), machine.boot));
+        self.forwards
+            .is_repeated_after_restart(sender, receiver, message)
     }
 
     fn on_tick(&mut self, node: usize, boot: u64) -> CheckerResult {

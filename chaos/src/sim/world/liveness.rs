@@ -683,11 +683,15 @@ impl World {
     /// Returns the node from which to read the copy of `shard` in the zone of `node`.
     ///
     /// This is normally `node` itself. If a zone has one replica of each shard, the shards are
-    /// assigned round-robin to the zone's nodes. In runs with membership changes or more than three
-    /// nodes per zone, the cluster metadata determines the node.
+    /// assigned round-robin to the zone's nodes. The cluster metadata determines the node in runs
+    /// with membership changes, with more than three nodes per zone, or with WAN faults, in which a
+    /// node that announces a restart hands over its `ack = all` replicas.
     pub(super) fn replica_node(&self, node: usize, shard: ShardId) -> usize {
         let topology = self.scenario.topology;
-        if self.scenario.changes_members || topology.nodes_per_zone > 3 {
+        if self.scenario.changes_members
+            || self.scenario.has_wan_faults
+            || topology.nodes_per_zone > 3
+        {
             return self.replica_node_in_catalog(node, shard).unwrap_or(node);
         }
         if self.observer.lineage().serving_policy().mode != Mode::Sync {

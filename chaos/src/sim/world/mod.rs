@@ -62,6 +62,7 @@ use crate::checkers::RunObserver;
 use crate::sim::backup::BackupCounts;
 use crate::sim::client::{KeyValueClient, WorkloadKeys};
 use crate::sim::event_queue::EventQueue;
+use crate::sim::forward_deliveries::ForwardDeliveries;
 use crate::sim::history::{ClientAction, OperationHistory, level_name};
 use crate::sim::keyspace_history::PolicyChangeCounts;
 use crate::sim::nemesis::{FaultKind, Nemesis};
@@ -146,6 +147,7 @@ pub struct World {
     queue: EventQueue<Event>,
     nodes: Vec<SimNode>,
     network: Network,
+    forwards: ForwardDeliveries,
     wan: wan_faults::WanFaults,
     clients: Vec<KeyValueClient>,
     txn_clients: Vec<TxnClient>,
@@ -249,6 +251,7 @@ impl World {
                 .map(|node| SimNode::new(node, &scenario, streams))
                 .collect(),
             network: Network::new(&scenario, streams),
+            forwards: ForwardDeliveries::default(),
             wan: wan_faults::WanFaults::new(&scenario, streams),
             clients: new_clients(&scenario, streams),
             txn_clients: new_txn_clients(&scenario, streams),

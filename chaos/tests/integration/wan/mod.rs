@@ -6,4 +6,5 @@ mod links;
 mod quorum_reads;
 mod read_leases;
 mod schedule;
+mod seeds;
 mod settings;

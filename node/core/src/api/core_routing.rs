@@ -76,7 +76,7 @@ pub(crate) fn strip_core_index(message: PeerMessage) -> PeerMessage {
 }
 
 /// Returns the id under which the sending core tracks the forwarded request `id`.
-pub(crate) const fn without_core_index(id: RequestId) -> RequestId {
+pub const fn without_core_index(id: RequestId) -> RequestId {
     RequestId(id.0 & ((1 << CORE_SHIFT) - 1))
 }
 

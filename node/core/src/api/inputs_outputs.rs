@@ -7,6 +7,7 @@ use bytes::Bytes;
 use meridian_causal::{Dot, OpId};
 use meridian_storage::{Batch, Durability, View};
 
+use crate::api::live_versions::LiveVersions;
 use crate::api::message_relay::PeerRoutes;
 use crate::api::mirror::MirrorReadInfo;
 use crate::api::node_condition::NodeCondition;
@@ -258,8 +259,8 @@ pub enum Observation {
         index: u64,
         /// The key.
         key: Bytes,
-        /// The digest of the key's live versions, or `None` if it has none.
-        live: Option<[u8; 16]>,
+        /// The key's live versions, or `None` if it has none.
+        live: Option<LiveVersions>,
     },
     /// This core retained a group's state as its part of a view (a consistent snapshot of all
     /// shards).

@@ -13,6 +13,7 @@ pub mod internal_requests;
 pub mod key_count;
 pub mod lease;
 pub mod link_delays;
+pub mod live_versions;
 pub mod map_validation;
 pub mod message_relay;
 pub mod message_size;

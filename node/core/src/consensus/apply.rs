@@ -14,6 +14,7 @@ use super::group_turn::{PendingTurn, TurnContext};
 use super::recovery::rollback_detection::RollbackDetector;
 use super::{AppliedOpOutcome, Group, StateMachine, conf_change};
 use crate::api::inputs_outputs::{CrashPoint, Observation, Outputs};
+use crate::api::live_versions::LiveVersions;
 use crate::api::request::Response;
 use crate::api::transaction::ActionResult;
 use crate::api::write::Effect;
@@ -257,8 +258,8 @@ fn observe_effects(group: GroupId, index: u64, effects: &[(Dot, Effect)], out: &
         }));
 }
 
-/// Reports to the simulator's checkers a digest of each key whose version record the log entry
-/// wrote.
+/// Reports to the simulator's checkers the live versions of each key whose version record the log
+/// entry wrote.
 fn observe_stored(
     group: GroupId,
     index: u64,
@@ -273,16 +274,19 @@ fn observe_stored(
         if parent_key(key) != key {
             continue;
         }
-        let set = match LogicalKeyReader::as_logged(work, group.into()).load(key) {
-            // The digest needs the values. The intact replicas report it.
-            Err(Error::Corruption { .. }) if work.has_read_damage() => continue,
-            set => set?,
+        let reader = LogicalKeyReader::as_logged(work, group.into());
+        let live = match reader.load(key) {
+            // No intact replica may ever apply this entry, because it can install a snapshot instead.
+            Err(Error::Corruption { .. }) if work.has_read_damage() => {
+                LiveVersions::without_values(&reader.load_stamped_without_values(key)?.1)
+            }
+            set => LiveVersions::new(key, &set?),
         };
         out.observations.push(Observation::Stored {
             group,
             index,
             key: Bytes::copy_from_slice(key),
-            live: set.digest(key),
+            live,
         });
     }
     Ok(())
