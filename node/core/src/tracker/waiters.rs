@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::api::core_routing::without_core_index;
 use crate::api::lease::LeaseAcquire;
 use crate::api::request_origin::RequestOrigin;
 use crate::error::{EffectStatus, Error};
@@ -87,10 +88,10 @@ pub(crate) struct ForwardDedup {
 }
 
 impl ForwardDedup {
-    /// Records `id` and returns whether it is new. One-way requests have id 0, and always count as
-    /// new.
+    /// Records `id` and returns whether it is new. One-way requests have id 0 apart from the index
+    /// of the sending core, and always count as new.
     pub(crate) fn insert_if_new(&mut self, id: RequestId) -> bool {
-        if id == RequestId(0) {
+        if without_core_index(id) == RequestId(0) {
             return true;
         }
         if !self.ids.insert(id) {
@@ -276,5 +277,34 @@ impl WaitReason {
                 op_id: acquire.op_id,
             },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The id of request `ticket` as a peer's second core sends it.
+    const fn from_second_core(ticket: u64) -> RequestId {
+        RequestId(1 << (FIRST_TICKET_BITS + 1) | ticket)
+    }
+
+    #[test]
+    fn one_way_requests_of_every_core_are_never_duplicates() {
+        let mut dedup = ForwardDedup::default();
+        for id in [RequestId(0), from_second_core(0)] {
+            assert_eq!(without_core_index(id), RequestId(0));
+            assert!(dedup.insert_if_new(id));
+            assert!(dedup.insert_if_new(id));
+        }
+    }
+
+    #[test]
+    fn a_request_is_a_duplicate_only_if_the_same_core_sent_it_before() {
+        let mut dedup = ForwardDedup::default();
+        assert!(dedup.insert_if_new(RequestId(7)));
+        assert!(dedup.insert_if_new(from_second_core(7)));
+        assert!(!dedup.insert_if_new(RequestId(7)));
+        assert!(!dedup.insert_if_new(from_second_core(7)));
     }
 }
