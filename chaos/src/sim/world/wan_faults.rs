@@ -2,8 +2,11 @@
 //! follower commit are sensitive to: pauses, quick restarts, leadership transfers, brief partitions,
 //! late duplicates and narrow links.
 
+use std::sync::Arc;
+
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{Request, WanChange};
+use meridian_core::catalog::Catalog;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use rand::rngs::SmallRng;
 
@@ -124,8 +127,9 @@ impl World {
             7 => self.wan.read_leases = rng.pick(&ReadLeases::ALL).copied().unwrap_or_default(),
             _ => {
                 let region = Some(format!("region-{}", rng.index(2)));
-                let names = [zone, other_zone]
-                    .map(|zone| self.latest_catalog.zones.values().nth(zone).cloned());
+                let catalog = self.newest_running_catalog();
+                let names =
+                    [zone, other_zone].map(|zone| catalog.zones.values().nth(zone).cloned());
                 self.request_wan_change(WanChange::Region {
                     zones: names.into_iter().flatten().collect(),
                     region,
@@ -135,18 +139,22 @@ impl World {
         Ok(())
     }
 
+    /// Returns the newest catalog on a running node. Unlike `latest_catalog`, it is also available
+    /// in runs without membership changes.
+    fn newest_running_catalog(&self) -> Arc<Catalog> {
+        let catalogs = (0..self.nodes.len()).filter_map(|node| self.catalog_of(node));
+        let newest = catalogs.max_by_key(|catalog| catalog.revision);
+        newest.unwrap_or_default()
+    }
+
     /// Requests the wanted read leases, if the keyspace supports them and does not have them yet.
     fn request_read_leases(&mut self) {
-        let Some(keyspace) = self.latest_catalog.keyspace_named(KEYSPACE_NAME) else {
+        let catalog = self.newest_running_catalog();
+        let Some(keyspace) = catalog.keyspace_named(KEYSPACE_NAME) else {
             return;
         };
         let leases = self.wan.read_leases.supported_by(&keyspace.policy);
-        if leases
-            != self
-                .latest_catalog
-                .wan
-                .read_leases(keyspace.lineage, &keyspace.policy)
-        {
+        if leases != catalog.wan.read_leases(keyspace.lineage, &keyspace.policy) {
             let name = KEYSPACE_NAME.to_owned();
             self.request_wan_change(WanChange::ReadLeases {
                 name,

@@ -6,9 +6,9 @@ use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
 
-/// Runs a seed as `kv-chaos swarm --mode sync --wan always` does, and asserts that it passes.
-fn check_seed(seed: u64) {
-    let options = RunOptions {
+/// Returns the options with which `kv-chaos swarm --mode sync --wan always` runs a seed.
+fn swarm_options(seed: u64) -> RunOptions {
+    RunOptions {
         seed,
         seconds: 60,
         topology: None,
@@ -21,10 +21,27 @@ fn check_seed(seed: u64) {
         corruption: ScenarioToggle::BySeed,
         wan: ScenarioToggle::Always,
         injected_bugs: InjectedBugs::default(),
-    };
-    let report = run(options, TraceWriter::default());
+    }
+}
+
+/// Runs a seed of the swarm, and asserts that it passes.
+fn check_seed(seed: u64) {
+    let report = run(swarm_options(seed), TraceWriter::default());
     let message = report.violation.as_ref().map(|found| &found.message);
     assert_eq!(message, None, "{:?}", report.failure_line());
+}
+
+#[test]
+fn read_leases_are_granted_in_runs_without_membership_changes() {
+    let has_leases = |seed| {
+        let options = RunOptions {
+            seconds: 20,
+            members: ScenarioToggle::Never,
+            ..swarm_options(seed)
+        };
+        run(options, TraceWriter::default()).stats.read_leases > 0
+    };
+    assert!((1..=10).any(has_leases));
 }
 
 #[test]
