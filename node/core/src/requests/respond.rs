@@ -11,6 +11,7 @@ use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{ReadResult, Receipt, Response};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::write::ProposalWaiter;
+use crate::consensus::Group;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
@@ -23,10 +24,14 @@ use crate::tracker::wait_reason::WaitReason;
 
 impl Core {
     /// Fails the request whose proposal Raft did not append to the log.
-    pub(crate) fn fail_rejected_proposal(&mut self, proposal: ProposalWaiter) {
+    pub(crate) fn fail_rejected_proposal(&mut self, id: GroupId, proposal: ProposalWaiter) {
         if let Some(waiter) = self.tracker.waiters.take(proposal.ticket) {
-            let what = "the buffer of uncommitted Raft entries".to_owned();
-            self.complete_waiter(waiter, Err(Error::Overloaded { what }));
+            let group = self.groups.group(id);
+            let error = group.map_or(
+                Error::NotLeader { leader: None },
+                Group::dropped_proposal_error,
+            );
+            self.complete_waiter(waiter, Err(error));
         }
     }
 

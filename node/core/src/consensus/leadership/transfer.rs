@@ -13,6 +13,7 @@
 
 use crate::api::node_condition::NodeCondition;
 use crate::consensus::Group;
+use crate::error::Error;
 use crate::ids::{NodeId, ReplicaId};
 
 /// Maximum number of log entries by which the target of a leadership transfer may trail. Nothing
@@ -63,6 +64,21 @@ impl Group {
     /// Whether Raft has a leadership transfer in progress.
     pub(crate) fn is_transferring_leadership(&self) -> bool {
         self.raft.raft.lead_transferee.is_some()
+    }
+
+    /// Returns the error for a queued operation that Raft did not append. Besides a full buffer, the
+    /// cause can be a leadership transfer or an election that began after the operation was queued.
+    pub(crate) fn dropped_proposal_error(&self) -> Error {
+        if self.is_leader() && !self.is_transferring_leadership() {
+            let what = "the buffer of uncommitted Raft entries".to_owned();
+            return Error::Overloaded { what };
+        }
+        let next = self
+            .raft
+            .raft
+            .lead_transferee
+            .map(|id| ReplicaId(id).node());
+        Error::NotLeader { leader: next }
     }
 
     /// Returns the voter that will take over, if this replica is the leader and should not be.

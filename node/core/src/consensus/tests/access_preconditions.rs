@@ -171,3 +171,19 @@ fn invalid_argument_is_reported_before_the_group_preconditions() {
     );
     assert_eq!(write_error(&TestReplica::only_voter().group, "k"), None);
 }
+
+#[test]
+fn proposal_dropped_during_a_leadership_transfer_is_not_reported_as_overload() {
+    let mut replica = TestReplica::new(1, voters(&[1, 2, 3]), &[]);
+    let error = |replica: &TestReplica| replica.group.dropped_proposal_error().reason();
+    assert_eq!(error(&replica), "NOT_LEADER");
+    replica.group.campaign(&mut replica.rng);
+    replica.turn();
+    replica.receive_and_turn(2, MessageType::MsgRequestPreVoteResponse);
+    replica.receive_and_turn(2, MessageType::MsgRequestVoteResponse);
+    assert_eq!(error(&replica), "OVERLOADED");
+    let own = replica.group.replica;
+    let other = replica.group.voters().find(|voter| *voter != own).unwrap();
+    replica.group.raft.transfer_leader(other.0);
+    assert_eq!(error(&replica), "NOT_LEADER");
+}
