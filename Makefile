@@ -39,7 +39,7 @@ BUILD = $(CARGO_BUILD) --workspace
 BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meridian-cli -p meridian-node) --bin kv --bin kv-node
 
 .PHONY: help setup build build-tests binaries all-binaries bench-binaries test demo tour image package release containers-check grpc-check redis-check \
-	console-check conformance python python-check analytics-check members-check sites-check up down swarm swarm-long experiments clippy lint audit fmt fmt-check
+	console-check conformance python python-check analytics-check members-check repair-check sites-check up down swarm swarm-long experiments clippy lint audit fmt fmt-check
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -124,6 +124,10 @@ analytics-check: ## Run python-check with Spark and Dask as well
 members-check: binaries ## Grow a zone from one node to six, move the nodes and shrink it again, under load
 	@$(BUILD) --bin kv-chaos
 	@deploy/members-check.sh "$(BIN_DIR)"
+
+repair-check: binaries ## Check that a zone replaces a dead node and rebuilds damaged ones by itself, under load
+	@$(BUILD) --bin kv-chaos
+	@deploy/repair-check.sh "$(BIN_DIR)"
 
 sites-check: binaries ## Destroy, retire and rebuild sites: one of three, and each of two that have a witness
 	@deploy/retire-check.sh "$(BIN_DIR)"

@@ -17,6 +17,7 @@ pub mod experiments;
 pub mod histories;
 #[cfg(feature = "local")]
 pub mod processes;
+pub mod scale;
 pub mod serializability;
 pub mod sim;
 pub mod wan;

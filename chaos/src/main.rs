@@ -45,6 +45,8 @@ enum Command {
     Swarm(SwarmArgs),
     /// Measure sync latency, a saturated link and regions on simulated wide-area links.
     Wan,
+    /// Measure messages per node and bytes per write in simulated clusters of 9, 27 and 81 nodes.
+    Scale,
     /// Kill local node processes under load, and check that no acknowledged write is lost.
     #[cfg(feature = "local")]
     Local(meridian_chaos::processes::KillExperimentArgs),
@@ -134,6 +136,9 @@ struct CommonArgs {
     /// Whether the files that store large values are corrupted during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     corruption: ScenarioToggle,
+    /// Whether nodes stay down for so long that the cluster replaces them: by-seed, always or never.
+    #[arg(long, default_value = "by-seed")]
+    deaths: ScenarioToggle,
     /// Whether to use read leases and regions, and to inject pauses, quick restarts, leadership
     /// transfers, late duplicates and narrow links: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
@@ -207,20 +212,22 @@ impl CommonArgs {
             retires: self.retires,
             caches: self.caches,
             corruption: self.corruption,
+            deaths: self.deaths,
             wan: self.wan,
             injected_bugs,
         }
     }
 }
 
+fn print_report(lines: Result<Vec<String>, String>) -> std::io::Result<bool> {
+    println!("{}", lines.map_err(std::io::Error::other)?.join("\n"));
+    Ok(true)
+}
+
 fn main() -> ExitCode {
     let result = match Cli::parse().command {
-        Command::Wan => meridian_chaos::wan::report()
-            .map_err(std::io::Error::other)
-            .map(|lines| {
-                println!("{}", lines.join("\n"));
-                true
-            }),
+        Command::Wan => print_report(meridian_chaos::wan::report()),
+        Command::Scale => print_report(meridian_chaos::scale::report()),
         Command::Sim(sim) => run_sim(&sim),
         Command::Swarm(swarm) => Ok(run_swarm(&swarm)),
         #[cfg(feature = "local")]

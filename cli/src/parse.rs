@@ -60,6 +60,14 @@ pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Parses a duration that must be greater than zero, or `never`, which is returned as zero.
+pub(crate) fn timeout_or_never(text: &str) -> Result<Duration, String> {
+    match text {
+        "never" => Ok(Duration::ZERO),
+        _ => timeout(text).map_err(|error| format!("{error}, or `never`")),
+    }
+}
+
 /// Parses a read level: `linearizable`, `session`, `bounded:500ms`, `eventual` or `zones:N`.
 pub(crate) fn read_level(text: &str) -> Result<ReadLevel, String> {
     match text.split_once(':') {

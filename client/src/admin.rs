@@ -162,6 +162,14 @@ impl NodeAdmin {
         invoke node_move = r#move: NodeMoveRequest => NodeResponse;
         /// Starts or cancels the draining of a node, which moves its replicas to other nodes.
         invoke node_drain = drain: NodeDrainRequest => NodeResponse;
+        /// Starts or ends a maintenance hold, during which a node that is down is not replaced.
+        invoke node_hold = hold: NodeHoldRequest => NodeResponse;
+        /// Sets the downtime after which a node is marked as dead and its replicas are replaced.
+        invoke node_dead_after = set_dead_after: DeadAfterRequest => DeadAfterResponse;
+        /// Returns the state of this node's scrub, and optionally starts a pass first.
+        invoke node_scrub = scrub: ScrubRequest => ScrubStatus;
+        /// Makes this node discard its store and refill it from the other nodes, if that is safe.
+        invoke node_rebuild = rebuild: NodeRebuildRequest => NodeRebuildResponse;
         /// Removes a drained node from the cluster.
         invoke node_remove = remove: NodeRemoveRequest => NodeResponse;
         /// Adds a zone that has no nodes yet.

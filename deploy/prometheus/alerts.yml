@@ -35,6 +35,22 @@ groups:
           summary: "{{ $value }} shard replicas are missing or incomplete"
           todo: "Do not stop another node until `kv node settle` has finished, because one more lost disk could destroy the last replica of a shard. `kv node list` shows which nodes are missing replicas."
 
+      - alert: MeridianNodeDead
+        expr: max(meridian_dead_nodes) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} nodes are marked as dead"
+          todo: "`kv status` names the nodes and shows the progress of their replacement. Start each node again, or drain and remove it."
+
+      - alert: MeridianReplacementBlocked
+        expr: max(meridian_unreplaceable_replicas) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $value }} replicas on dead nodes cannot be replaced"
+          todo: "Run `kv status` to see the reason. Start the dead node, or add a node to its zone."
+
       - alert: MeridianLag
         expr: max by (zone, to, keyspace) (meridian_lag_seconds) > 30
         for: 1m
@@ -97,6 +113,28 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} has found corrupt values in its store"
           todo: "The node's log lists the affected keys. Overwrite or delete them, or replace the node's disk."
+
+      - alert: MeridianStoreDamaged
+        expr: meridian_store_damaged > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "The store of node {{ $labels.node }} is damaged, and has not been rebuilt"
+          todo: "`kv status` shows what keeps the node from being rebuilt from its peers."
+
+      - alert: MeridianReplicasDiffer
+        expr: meridian_scrub_mismatched_shards > 0
+        labels: { severity: page }
+        annotations:
+          summary: "A replica on node {{ $labels.node }} differs from another replica"
+          todo: "Run `kv scrub` to find the node that differs from both others. Keep a copy of its data directory, then run `kv node rebuild`."
+
+      - alert: MeridianScrubOverdue
+        expr: meridian_scrub_overdue > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "The data of node {{ $labels.node }} has not been verified for two scrub intervals"
+          todo: "`kv scrub --status` shows the progress. If passes take too long, raise scrub.bytes_per_s."
 
       - alert: MeridianOldConflicts
         expr: increase(meridian_reads_in_conflict_total[10m]) > 0

@@ -209,6 +209,16 @@ impl DataDir {
     }
 }
 
+/// Replaces a file atomically and durably, so that a power loss cannot leave a partial file.
+pub(crate) fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let temp_path = path.with_extension("next");
+    let mut file = File::create(&temp_path)?;
+    file.write_all(contents)?;
+    file.sync_all()?;
+    fs::rename(&temp_path, path)?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
 fn lock_dir(dir: &Path, timeout: Duration) -> Result<File, DataDirError> {
     let path = dir.join("LOCK");
     let file = OpenOptions::new()

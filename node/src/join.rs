@@ -16,11 +16,10 @@
 //! receives.
 
 use std::fmt::Write as _;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{JoinRequest, JoinResponse};
@@ -30,6 +29,7 @@ use thiserror::Error;
 use tonic::{Code, Status};
 
 use crate::config::{Args, ConfigError, JoinConfig, ValidatedClusterFile};
+use crate::datadir::write_atomically;
 use crate::links::connect_to;
 
 /// The timeout for one join attempt.
@@ -157,7 +157,7 @@ async fn send_request(
 }
 
 /// Formats a join response as a cluster file.
-fn format_cluster_file(cluster: &JoinResponse) -> String {
+pub(crate) fn format_cluster_file(cluster: &JoinResponse) -> String {
     let mut text = format!("cluster = {:?}\n", cluster.cluster);
     for (position, zone) in (1..).zip(&cluster.zones) {
         // Writing to a string cannot fail.
@@ -191,12 +191,7 @@ fn save(path: &Path, text: &str) -> Result<(), JoinError> {
     let dir = path.parent().unwrap_or(path);
     let write = || {
         create_dir_durably(dir)?;
-        let temp_path = path.with_extension("next");
-        let mut file = File::create(&temp_path)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temp_path, path)?;
-        File::open(dir)?.sync_all()
+        write_atomically(path, text.as_bytes())
     };
     write().map_err(|source| JoinError::Write {
         path: path.to_owned(),

@@ -24,7 +24,9 @@ use crate::history::ConsoleHistory;
 use crate::metrics::Metrics;
 use crate::pubsub::PubSub;
 use crate::reachability::Reachability;
+use crate::rebuild::RebuildState;
 use crate::script_files::ScriptFiles;
+use crate::scrub::ScrubTracker;
 use crate::tls::NodeTls;
 
 /// The last known leader of a Raft group, and its term.
@@ -92,6 +94,8 @@ pub(crate) struct NodeState {
     pub(crate) pubsub: PubSub,
     pub(crate) history: ConsoleHistory,
     pub(crate) script_files: Arc<ScriptFiles>,
+    pub(crate) scrub: ScrubTracker,
+    pub(crate) rebuild: RebuildState,
 }
 
 impl NodeState {
@@ -111,6 +115,8 @@ impl NodeState {
                 .map(|zone| (zone.name.clone(), zone.id))
                 .collect(),
             joins: config.joins,
+            scrub: ScrubTracker::load(&config.data, config.scrub.interval_ms, clock.now().wall_ms),
+            rebuild: RebuildState::load(&config.data),
             clock,
             reachability: Reachability::default(),
             tls: Arc::clone(tls),
@@ -167,7 +173,19 @@ impl NodeState {
     pub(crate) fn set_catalog(&self, catalog: Arc<Catalog>) {
         self.clock.set_members(catalog.nodes.keys().copied());
         self.reachability.set_members(catalog.nodes.keys().copied());
-        self.catalog.send_replace(catalog);
+        let previous = self.catalog.send_replace(Arc::clone(&catalog));
+        for (id, record) in &catalog.nodes {
+            match (previous.is_dead(*id), catalog.is_dead(*id)) {
+                (false, true) => tracing::warn!(
+                    node = record.name,
+                    "a node is marked as dead; its replicas move to spare nodes of its zone"
+                ),
+                (true, false) => {
+                    tracing::info!(node = record.name, "a node is no longer marked as dead");
+                }
+                (true, true) | (false, false) => {}
+            }
+        }
     }
 
     /// Subscribes to changes of the users and roles against which requests are authorized.
@@ -310,11 +328,34 @@ impl NodeState {
         // Low disk space takes precedence over damage, because the cores reject writes based on it.
         // It also makes the node ineligible to lead.
         let disk = self.disk_condition();
-        if disk == NodeCondition::Healthy && self.damaged_records() > 0 {
+        if disk == NodeCondition::Healthy && (self.is_damaged() || self.rebuild.is_requested()) {
             NodeCondition::Damaged
         } else {
             disk
         }
+    }
+
+    /// Returns whether this node has found damaged data in its store, or a replica that differs from both others.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.damaged_records() > 0
+            || self.rebuild.has_damage()
+            || self.scrub.is_outvoted(&self.catalog(), self.node)
+    }
+
+    /// Returns the state of this node's scrub and rebuild.
+    pub(crate) fn scrub_status(&self) -> meridian_proto::admin::v1::ScrubStatus {
+        let catalog = self.catalog();
+        let mut status = self
+            .scrub
+            .status(&catalog, self.node, self.clock.now().wall_ms);
+        status.rebuilt_ms = catalog
+            .rebuilds
+            .last_ms
+            .get(&self.node)
+            .copied()
+            .unwrap_or(0);
+        status.rebuilding = catalog.rebuilding_node() == Some(self.node);
+        self.rebuild.complete_status(status)
     }
 
     pub(crate) fn set_damaged_records(&self, count: usize) {
@@ -364,6 +405,9 @@ impl NodeState {
             StoreValidity::Rejected(StoreRejection::Replaced) => Some(format!(
                 "{dir} is an outdated data directory of node {node}: the cluster has seen this node run with a newer one. Stop \
                  {node}, then restore the newer directory or start with an empty one"
+            )),
+            StoreValidity::Rejected(StoreRejection::Rebuilding) => Some(format!(
+                "node {node} is sending its last writes to another zone, and will then be rebuilt"
             )),
             StoreValidity::Rejected(StoreRejection::Removed) => Some(format!(
                 "node {node} was removed from the cluster. To add it again, run kv node add {node} --in ZONE --addr HOST:PORT \

@@ -5,6 +5,7 @@
 //! * `apply_determinism`, `dots`, `expiry`, `op_ids` and `sync_durability` observe every log entry
 //!   that a replica applies.
 //! * `sync_reads` observes the linearizable reads and read leases of `sync` keyspaces.
+//! * `node_replacement` compares successive catalogs in runs in which nodes die.
 //! * `locks` observes the lease grants that clients receive.
 //! * `mirrors` and `backups` compare each mirror response and each backup, as it arrives, with the
 //!   past states of the Raft groups that `cut_history` records.
@@ -41,6 +42,7 @@ mod maps;
 mod mirrors;
 mod mode_changes;
 mod no_lost_updates;
+mod node_replacement;
 mod op_ids;
 mod placement;
 mod promotions;
@@ -77,6 +79,9 @@ pub use counters::CounterUpdate;
 pub use final_state::{CutIndexes, FinalClusterState, RecoveredWrites, ReplicaState};
 pub use locks::{LockHolder, LockId};
 pub use mirrors::MirrorRead;
+pub use node_replacement::{
+    find_lowered_replica_count, find_mark_under_hold, find_unreplaced_replica,
+};
 pub use placement::find_misplacement;
 pub use sync_durability::WriteAck;
 pub use sync_reads::SyncReadChecker;

@@ -1,7 +1,8 @@
 //! Checks replica placement after rebalancing has finished. An operator who adds or drains a node
 //! can rely on these guarantees:
 //!
-//! * A shard has one or three replicas in a zone. It has two only if it had two from the start.
+//! * A shard has one or three replicas in a zone. It has two only if it had two from the start, or
+//!   if a node was drained while it was down.
 //! * With three or more zones, no zone has half of the voters of the control group (the Raft group
 //!   that stores the cluster metadata).
 //! * A draining node has no replicas, unless no other node in its zone can take them.

@@ -57,6 +57,16 @@ pub enum InjectedBug {
     /// A replica of a mirrored shard that has missed several snapshots is sent only the changes of
     /// the last one.
     MirrorSkipsChanges,
+    /// A dead node is drained instead of replaced, which can lower the number of replicas.
+    DeadAsDraining,
+    /// A node's downtime accumulates while its whole zone is unreachable.
+    DeadDuringPartition,
+    /// The replicas of a dead node are also replaced in groups that have no quorum.
+    RepairWithoutQuorum,
+    /// A rebuild is granted without being recorded, so that a second one is granted too.
+    RebuildTwoAtOnce,
+    /// A scrub compares replicas without waiting for the one that is behind.
+    CheckAtWrongIndex,
     /// A Raft group is bootstrapped again as soon as one of its replicas is empty.
     FoundAnewEarly,
     /// Replicas are reported as complete as soon as they are assigned to a node.
@@ -185,6 +195,11 @@ impl InjectedBug {
             Self::CountLearners => &mut bugs.count_learners,
             Self::MirrorMovesEmpty => &mut bugs.mirror_moves_empty,
             Self::MirrorSkipsChanges => &mut bugs.mirror_skips_changes,
+            Self::DeadAsDraining => &mut bugs.dead_as_draining,
+            Self::DeadDuringPartition => &mut bugs.dead_during_partition,
+            Self::RepairWithoutQuorum => &mut bugs.repair_without_quorum,
+            Self::RebuildTwoAtOnce => &mut bugs.rebuild_two_at_once,
+            Self::CheckAtWrongIndex => &mut bugs.check_at_wrong_index,
             Self::FoundAnewEarly => &mut bugs.recreate_group_early,
             Self::CopiesByPlan => &mut bugs.report_planned_replicas,
             Self::NoDetours => &mut bugs.no_relays,

@@ -575,6 +575,7 @@ mod tests {
             retires: crate::sim::scenario::ScenarioToggle::Never,
             caches: crate::sim::scenario::ScenarioToggle::Never,
             corruption: crate::sim::scenario::ScenarioToggle::Never,
+            deaths: crate::sim::scenario::ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         };
         Nemesis::new(

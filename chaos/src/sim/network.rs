@@ -191,6 +191,7 @@ mod tests {
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            deaths: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         });

@@ -85,7 +85,10 @@ fn plan_promotions(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, Operat
 const MEMBER_CHANGES_PER_MINUTE: u64 = 20;
 
 fn plan_member_changes(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, OperatorAction)> {
-    if !scenario.changes_members || scenario.retirement.is_some() {
+    let has_only_deaths = scenario
+        .deaths
+        .is_some_and(|plan| !plan.with_member_changes);
+    if !scenario.changes_members || scenario.retirement.is_some() || has_only_deaths {
         return Vec::new();
     }
     let mut rng = streams.stream("operator.members", 0);

@@ -149,6 +149,11 @@ impl RunStats {
         self.snapshots += other.snapshots;
         self.values_damaged += other.values_damaged;
         self.damage_found += other.damage_found;
+        self.nodes_marked_dead += other.nodes_marked_dead;
+        self.permanent_deaths += other.permanent_deaths;
+        self.pages_compared += other.pages_compared;
+        self.rebuilds += other.rebuilds;
+        self.values_repaired += other.values_repaired;
         self.mirror_reads += other.mirror_reads;
         self.generations += other.generations;
         self.leaders += other.leaders;
@@ -251,6 +256,14 @@ impl RunStats {
             self.stages_line(),
             self.alters_line(),
             self.backups_line(),
+            format!(
+                "self-healing: marked-dead={} permanent-deaths={} pages-compared={} rebuilds={} values-repaired={}",
+                self.nodes_marked_dead,
+                self.permanent_deaths,
+                self.pages_compared,
+                self.rebuilds,
+                self.values_repaired
+            ),
             format!(
                 "events={} messages={} leaders-elected={} read-leases-checked={} anti-entropy-rounds={} raft-snapshots-installed={} values-corrupted={} \
                  corruption-detections={} mirror-reads-checked={} mirror-snapshots-checked={} write-batches-lost-in-crashes={} \

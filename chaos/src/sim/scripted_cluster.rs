@@ -46,6 +46,8 @@ pub struct Envelope {
 /// The estimated bytes that one zone has sent to another, before compression.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ZoneTraffic {
+    /// The number of messages.
+    pub messages: usize,
     /// The bytes of all messages.
     pub total_bytes: usize,
     /// The bytes of replicated writes.
@@ -55,7 +57,8 @@ pub struct ZoneTraffic {
 /// One node of a [`ScriptedCluster`].
 pub struct ScriptedNode {
     core: Option<Core>,
-    engine: Arc<MemoryEngine>,
+    /// The node's store.
+    pub engine: Arc<MemoryEngine>,
     mono_ns: u64,
     tick_due_ns: u64,
     /// The rate of the monotonic clock, in percent of the true rate.
@@ -171,6 +174,21 @@ impl ScriptedCluster {
                 },
             );
         }
+    }
+
+    /// Stops a node until [`Self::restart`] is called for it.
+    pub fn stop(&mut self, node: usize) {
+        if let Some(machine) = self.nodes.get_mut(node) {
+            machine.core = None;
+        }
+    }
+
+    /// Restarts a node with an empty store.
+    pub fn wipe(&mut self, node: usize) {
+        if let Some(machine) = self.nodes.get_mut(node) {
+            machine.engine = Arc::new(MemoryEngine::new());
+        }
+        self.restart(node);
     }
 
     /// Returns a node's clock readings.
@@ -391,6 +409,7 @@ impl ScriptedCluster {
             self.traffic.entry(zones).or_default(),
             estimate_size(&message),
         );
+        traffic.messages += 1;
         traffic.total_bytes += bytes;
         if let PeerMessage::Replication {
             body: ReplicationMessage::Effects { .. },

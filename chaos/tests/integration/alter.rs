@@ -27,6 +27,7 @@ fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBu
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };
@@ -67,6 +68,7 @@ fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
@@ -90,6 +92,7 @@ fn read_from_the_old_keyspace_does_not_validate_against_the_successor_log() {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
@@ -146,6 +149,7 @@ fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            deaths: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         };
@@ -170,6 +174,7 @@ fn sync_failure_line(seed: u64, topology: Topology) -> Option<String> {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
@@ -230,6 +235,7 @@ fn detecting_check(bug: InjectedBug) -> &'static str {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: bug.switches(),
     };

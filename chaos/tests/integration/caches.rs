@@ -38,6 +38,7 @@ fn run_seed_on(
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Always,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };

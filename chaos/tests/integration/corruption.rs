@@ -28,6 +28,7 @@ fn run_seed(
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption,
+        deaths: ScenarioToggle::Never,
         injected_bugs,
     };
     run(options, TraceWriter::default())

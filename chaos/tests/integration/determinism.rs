@@ -43,6 +43,7 @@ fn record_trace(seed: u64, alters: ScenarioToggle, topology: Topology) -> Vec<u8
         retires: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
         caches: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
         corruption: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
+        deaths: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
         injected_bugs: InjectedBugs::default(),
     };
     let report = run(

@@ -21,6 +21,7 @@ fn run_seed(seed: u64, topology: Topology, mode: Mode) -> RunResult {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     });

@@ -23,6 +23,7 @@ fn options(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunOptions {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     }

@@ -28,6 +28,7 @@ fn run_seed(seed: u64, seconds: u64, topology: Topology, injected_bugs: Injected
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            deaths: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs,
         },

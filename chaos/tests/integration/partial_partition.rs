@@ -25,6 +25,7 @@ fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };

@@ -28,6 +28,7 @@ fn run_seed(seed: u64, injected_bugs: InjectedBugs) -> RunReport {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };
@@ -68,6 +69,7 @@ fn assert_guarantees_hold(seed: u64, topology: Topology) {
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };

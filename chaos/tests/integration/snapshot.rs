@@ -24,6 +24,7 @@ fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunRe
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };
@@ -77,6 +78,7 @@ fn generation_number_that_a_shard_used_for_another_cut_does_not_stall_the_mirror
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };

@@ -27,6 +27,7 @@ fn run_seed(seed: u64, topology: Topology, mode: Mode, injected_bugs: InjectedBu
         retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     });

@@ -39,6 +39,7 @@ fn run_seed_for(
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            deaths: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs,
         },

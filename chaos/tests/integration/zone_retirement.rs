@@ -27,6 +27,7 @@ fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunRe
         retires: ScenarioToggle::Always,
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };

@@ -37,7 +37,8 @@ const SECTIONS: [(&str, &[&str]); 7] = [
     (
         "Zones and nodes",
         &[
-            "status", "console", "health", "lag", "digest", "node", "zone", "upgrade", "fault",
+            "status", "console", "health", "lag", "digest", "scrub", "node", "zone", "upgrade",
+            "fault",
         ],
     ),
     (

@@ -54,7 +54,7 @@ pub(crate) use lease_watch::{LeaseAcquireArgs, LeaseCommand, LockArgs, WatchArgs
 pub(crate) use local_tools::{CompletionsArgs, DemoArgs, ProfileCommand, ShellArgs};
 pub(crate) use map::{MapCommand, MapWriteArgs};
 pub(crate) use mirror::MirrorCommand;
-pub(crate) use node::{DrainArgs, NodeCommand, RetireArgs, ZoneCommand};
+pub(crate) use node::{DrainArgs, NodeCommand, RebuildArgs, RetireArgs, ScrubArgs, ZoneCommand};
 pub(crate) use promote::{DivergenceArgs, PromoteArgs};
 pub(crate) use replication_policy::{AlterArgs, PolicyArgs};
 #[cfg(test)]
@@ -246,6 +246,8 @@ pub(crate) enum ClusterCommand {
     Console,
     /// Show the replication lag and backlog between zones
     Lag(ReplicationWaitArgs),
+    /// Verify stored checksums and compare replicas. Fails if anything is damaged or was not checked
+    Scrub(ScrubArgs),
     /// Check whether all zones hold the same data, by comparing hashes
     Digest(ReplicationWaitArgs),
     /// Inject network faults between zones, for testing. The nodes must run with `allow_fault_injection = true`

@@ -41,12 +41,32 @@ pub(crate) enum NodeCommand {
     },
     /// Move all replicas of a node to other nodes, and wait until it holds none
     Drain(DrainArgs),
-    /// Cancel a drain, so that the node can hold and lead replicas again
+    /// Keep a node from being replaced while it is down for maintenance
+    Hold {
+        /// Node name
+        #[arg(value_parser = parse::name)]
+        name: String,
+        /// How long the hold lasts, at most 30d
+        #[arg(long = "for", value_name = "DURATION", value_parser = parse::timeout, required_unless_present = "end")]
+        duration: Option<Duration>,
+        /// End the node's hold
+        #[arg(long, conflicts_with = "duration")]
+        end: bool,
+    },
+    /// Show or set how long a node may be down before its replicas are replaced within its zone
+    DeadAfter {
+        /// The new timeout, such as 10m, or `never`
+        #[arg(value_name = "DURATION", value_parser = parse::timeout_or_never)]
+        downtime: Option<Duration>,
+    },
+    /// Cancel a drain or clear a mark as dead, so that the node can hold and lead replicas again
     Resume {
         /// Node name
         #[arg(value_parser = parse::name)]
         name: String,
     },
+    /// Discard a node's data and copy it again from the other nodes. Rejected unless they have all of it
+    Rebuild(RebuildArgs),
     /// Remove a drained node from the cluster
     Remove {
         /// Node name
@@ -61,6 +81,33 @@ pub(crate) enum NodeCommand {
         #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse::duration)]
         wait: Duration,
     },
+}
+
+/// Arguments of `kv node rebuild`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RebuildArgs {
+    /// Node name
+    #[arg(value_parser = parse::name)]
+    pub(crate) name: String,
+    /// Maximum time to wait for the rebuild. After a timeout, it continues in the background
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse::duration)]
+    pub(crate) wait: Duration,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
+}
+
+/// Arguments of `kv scrub`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ScrubArgs {
+    /// Nodes to scrub. By default, all of them
+    #[arg(value_parser = parse::name)]
+    pub(crate) node: Vec<String>,
+    /// Show the progress and the findings of the current or last scrub, without starting one
+    #[arg(long)]
+    pub(crate) status: bool,
+    /// Start the scrub and return immediately
+    #[arg(long, conflicts_with = "status")]
+    pub(crate) no_wait: bool,
 }
 
 /// Arguments of `kv node drain`.

@@ -87,6 +87,7 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
         ClusterCommand::Health { local: true } => status::liveness(app).await,
         ClusterCommand::Health { local: false } => status::health(app).await,
         ClusterCommand::Lag(args) => lag::run(app, args).await,
+        ClusterCommand::Scrub(args) => Box::pin(cluster::scrub::run(app, args)).await,
         ClusterCommand::Digest(args) => digest::run(app, args).await,
         ClusterCommand::Fault(command) => cluster::network_faults::run(app, command).await,
         ClusterCommand::Node(command) => Box::pin(cluster::node::run(app, command)).await,

@@ -279,6 +279,16 @@ pub struct InjectedBugs {
     /// Senders treat a message as lost although it is still queued on a slow link. The simulator's
     /// network implements this bug.
     pub ignore_link_delays: BugSwitch,
+    /// A dead node is drained instead of replaced, which can lower the number of replicas.
+    pub dead_as_draining: BugSwitch,
+    /// A node's downtime accumulates while its whole zone is unreachable.
+    pub dead_during_partition: BugSwitch,
+    /// The replicas of a dead node are also replaced in groups that have no quorum.
+    pub repair_without_quorum: BugSwitch,
+    /// A rebuild is granted without being recorded, so that a second one is granted too.
+    pub rebuild_two_at_once: BugSwitch,
+    /// A scrub compares replicas without waiting for the one that is behind.
+    pub check_at_wrong_index: BugSwitch,
     /// The bugs in follower commit, quorum reads and read leases.
     pub fast_path: FastPathBugs,
 }

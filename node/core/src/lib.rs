@@ -47,6 +47,7 @@ pub mod reads;
 mod replica;
 mod replication;
 mod requests;
+pub mod scrub;
 pub mod shard;
 pub mod store;
 pub mod time;

@@ -433,6 +433,36 @@ pub const INVALIDATION_KEY_BYTES_MAX: usize = 256 << 10;
 /// or removed. Each sends its entire state to a new replica, in addition to serving clients.
 pub const GROUPS_MOVING_MAX: usize = 4;
 
+/// Default downtime after which a node is marked as dead. It exceeds the time of a reboot, so that a
+/// reboot copies no data.
+pub const DEAD_AFTER_MS_DEFAULT: u64 = 600_000;
+
+/// Minimum downtime after which a node may be marked as dead. Reachability is checked once a second,
+/// and a recovered link counts as down for five checks.
+pub const DEAD_AFTER_MS_MIN: u64 = 5_000;
+
+/// At most one in this many nodes of a zone, rounded up, is marked as dead. This bounds the growth of
+/// the data on the remaining nodes.
+pub const DEAD_SHARE_DIVISOR: usize = 3;
+
+/// The bytes that a scrub reads with one view. It bounds the time for which a view is open, and the
+/// list of hashes that one replica sends to another.
+pub const SCRUB_SLICE_BYTES: u64 = 1 << 20;
+
+/// The cost of each record in addition to its size, so that a scrub of small records is limited by the
+/// CPU time that it takes.
+pub const SCRUB_RECORD_BYTES: u64 = 64;
+
+/// Minimum time between two automatic rebuilds of a node. Damage that recurs sooner suggests a failing
+/// disk.
+pub const REBUILD_INTERVAL_MS_MIN: u64 = 7 * 86_400_000;
+
+/// Maximum duration of a maintenance hold, so that a forgotten hold does not disable repair for good.
+pub const HOLD_MS_MAX: u64 = 30 * 86_400_000;
+
+/// Duration of the maintenance hold that a node gets when it is prepared for a restart.
+pub const RESTART_HOLD_MS: u64 = 3_600_000;
+
 /// Maximum number of mirrors that relocate to other nodes concurrently. Each delays its next
 /// snapshot until the new nodes have the current one.
 pub const MIRRORS_MOVING_MAX: usize = 4;

@@ -178,6 +178,7 @@ impl Core {
         }
         let overdue = self.members.overdue_sealing_rounds(&self.node).into_iter();
         ops.extend(overdue.map(|(keyspace, round)| ControlOp::AbandonSealing { keyspace, round }));
+        ops.extend(self.members.failure_verdicts(&self.node));
         ops.extend(self.members.plan_moves(&self.node));
         for op in ops {
             let waiter = self.node.proposal_waiter(NO_TICKET);

@@ -118,7 +118,7 @@ impl Core {
                 self.report_stored(id);
             }
             for waiter in pending.rejected {
-                self.fail_rejected_proposal(waiter);
+                self.fail_rejected_proposal(id, waiter);
             }
         }
         if catalog_changed {

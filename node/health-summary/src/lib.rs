@@ -4,7 +4,9 @@
 //! ```text
 //! cluster_view       which nodes responded, and which peers each of them reaches
 //! unreachable        findings about unreachable zones and nodes
+//! dead_nodes         findings about the replacement of a node that is down
 //! node_problems      findings about other problems: disks, clocks, replicas
+//! store_damage       findings of scrubs, and rebuilds
 //! client_impact      which requests are rejected where, and how many writes await replication
 //! recovery_commands  the arguments and preconditions of suggested commands
 //! ```
@@ -19,10 +21,12 @@
 
 mod client_impact;
 mod cluster_view;
+mod dead_nodes;
 mod finding;
 mod format;
 mod node_problems;
 mod recovery_commands;
+mod store_damage;
 #[cfg(test)]
 mod tests;
 mod unreachable;
@@ -57,6 +61,7 @@ impl HealthSummary {
         let view = ClusterView::new(topology, statuses, now_ms);
         let mut findings = unreachable::findings(&view);
         findings.extend(node_problems::findings(&view));
+        findings.extend(dead_nodes::returned_node_findings(&view));
         if findings
             .iter()
             .all(|finding| finding.severity < Severity::Bad)

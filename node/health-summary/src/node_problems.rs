@@ -25,14 +25,11 @@ pub(crate) fn findings(view: &ClusterView<'_>) -> Vec<Finding> {
         .collect();
     for status in view.statuses() {
         found.extend(
-            [
-                check_disk(status),
-                check_damage(status),
-                check_certificate(status, view.now_ms),
-            ]
-            .into_iter()
-            .flatten(),
+            [check_disk(status), check_certificate(status, view.now_ms)]
+                .into_iter()
+                .flatten(),
         );
+        found.extend(crate::store_damage::findings(status));
         found.extend(status.clocks_apart.iter().map(clock_skew_finding));
         found.extend(
             status
@@ -108,12 +105,6 @@ fn check_disk(status: &pb::StatusResponse) -> Option<Finding> {
         )
         .with_location(&status.node),
     )
-}
-
-fn check_damage(status: &pb::StatusResponse) -> Option<Finding> {
-    let problem = format!("Node {} has damaged values on disk", status.node);
-    let advice = "The node's log lists the affected keys. Overwrite or delete those keys, or replace the node's disk.";
-    (status.damaged_records > 0).then(|| Finding::warn(problem, advice).with_location(&status.node))
 }
 
 fn check_certificate(status: &pb::StatusResponse, now_ms: u64) -> Option<Finding> {

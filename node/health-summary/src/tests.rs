@@ -87,6 +87,13 @@ impl ClusterStatuses {
 
     #[track_caller]
     fn expect_text(&self, text: &str) -> HealthSummary {
+        let summary = self.summary(|_| {});
+        assert_eq!(summary.text, text);
+        summary
+    }
+
+    /// Returns the summary after `change` has been applied to the topology's record of node `a1`.
+    fn summary(&self, change: impl Fn(&mut pb::Node)) -> HealthSummary {
         let keyspace = |(name, mode): (&str, &str)| pb::Keyspace {
             name: name.into(),
             mode: mode.into(),
@@ -96,7 +103,7 @@ impl ClusterStatuses {
             }),
             ..Default::default()
         };
-        let topology = pb::TopologyResponse {
+        let mut topology = pb::TopologyResponse {
             zones: ["a", "b", "c"]
                 .map(|name| pb::Zone {
                     name: name.into(),
@@ -119,9 +126,8 @@ impl ClusterStatuses {
             .into(),
             ..Default::default()
         };
-        let summary = HealthSummary::new(&topology, &self.0, (14 * 60 + 3) * 60_000);
-        assert_eq!(summary.text, text);
-        summary
+        topology.nodes.iter_mut().take(1).for_each(change);
+        HealthSummary::new(&topology, &self.0, (14 * 60 + 3) * 60_000)
     }
 }
 
@@ -297,4 +303,91 @@ fn stale_mirror_is_reported_once_per_zone_and_not_as_normal_service() {
          Other requests are served normally.",
     );
     assert_eq!(summary.findings.len(), 1);
+}
+
+fn first_node_down() -> ClusterStatuses {
+    let others = ["a2", "b", "c"];
+    ClusterStatuses::healthy()
+        .partition("a1", &others)
+        .without("a1")
+}
+
+fn mark_dead(pending: u32, without_spare: u32, without_quorum: u32) -> impl Fn(&mut pb::Node) {
+    move |node| {
+        node.replacement = Some(pb::NodeReplacement {
+            pending,
+            without_spare,
+            without_quorum,
+        });
+    }
+}
+
+#[test]
+fn dead_node_is_reported_with_the_progress_of_its_replacement() {
+    for (counts, severity, text) in [
+        ((3, 0, 0), Severity::Bad, "with 3 replicas left to move"),
+        (
+            (0, 1, 0),
+            Severity::Bad,
+            "Zone a has no spare node for 1 replica.",
+        ),
+        ((0, 0, 2), Severity::Bad, "2 replicas cannot be replaced"),
+        (
+            (0, 0, 0),
+            Severity::Warn,
+            "All its replicas have been replaced",
+        ),
+    ] {
+        let summary = first_node_down().summary(mark_dead(counts.0, counts.1, counts.2));
+        assert_eq!(summary.severity, severity, "{}", summary.text);
+        assert!(summary.text.contains(text), "{}", summary.text);
+    }
+}
+
+#[test]
+fn hold_is_reported_with_its_end_and_a_returned_node_is_not_called_healthy() {
+    let held = first_node_down().summary(|node| node.held_until_ms = 15 * 3_600_000);
+    assert!(
+        held.findings[0]
+            .advice
+            .contains("not replaced before 15:00 UTC")
+    );
+    let returned = ClusterStatuses::healthy().summary(mark_dead(0, 0, 0));
+    assert_eq!(returned.severity, Severity::Warn);
+    assert_eq!(
+        returned.findings[0].command.as_deref(),
+        Some("kv node resume a1")
+    );
+}
+
+#[test]
+fn scrub_findings_and_blocked_rebuilds_are_reported() {
+    let first_finding = |scrub: pb::ScrubStatus| {
+        let cluster =
+            ClusterStatuses::healthy().with("b2", |status| status.scrub = Some(scrub.clone()));
+        cluster.summary(|_| {}).findings.into_iter().next()
+    };
+    assert_eq!(first_finding(pb::ScrubStatus::default()), None);
+    let blocked = first_finding(pb::ScrubStatus {
+        store_damage: "bad block".into(),
+        rebuild_obstacle: "node b1 is being rebuilt".into(),
+        ..Default::default()
+    });
+    assert!(blocked.unwrap().advice.contains("node b1 is being rebuilt"));
+    let outvoted = first_finding(pb::ScrubStatus {
+        mismatches: vec![pb::ShardMismatch {
+            outvoted: true,
+            ..Default::default()
+        }],
+        ..Default::default()
+    });
+    assert_eq!(
+        outvoted.unwrap().command.as_deref(),
+        Some("kv node rebuild b2")
+    );
+    let overdue = first_finding(pb::ScrubStatus {
+        overdue: true,
+        ..Default::default()
+    });
+    assert_eq!(overdue.unwrap().what, "The scrub of node b2 is overdue");
 }

@@ -2,6 +2,7 @@
 //! for each of its nodes.
 
 use crate::cluster_view::{ClusterView, NodeWithStatus};
+use crate::dead_nodes::down_node_finding;
 use crate::finding::Finding;
 use crate::format::join_names;
 use crate::recovery_commands::RETIRE_NEEDS_QUORUM;
@@ -79,12 +80,8 @@ fn check_node<'a>(view: &ClusterView<'a>, node: &NodeWithStatus<'a>) -> Option<F
             NETWORK_ADVICE,
         )
     } else {
-        let advice = "Start the node. If its disk is lost, use an empty data directory. Then wait until its replicas have caught up:";
-        Finding::bad(
-            format!("Node {name} in zone {zone} has been down or partitioned {since}"),
-            advice,
-        )
-        .with_command("kv node settle")
+        let problem = format!("Node {name} in zone {zone} has been down or partitioned {since}");
+        down_node_finding(view, name, problem)
     };
     Some(finding.with_location(name))
 }

@@ -64,6 +64,9 @@ audit_targets! {
     ZoneRemoveRequest: request => request.name;
     ZoneRetireRequest: request => request.name;
     NodeRestRequest: _request => "this node".to_owned();
+    NodeHoldRequest: request => request.name;
+    DeadAfterRequest: request => format!("{} ms", request.ms);
+    NodeRebuildRequest: _request => "this node".to_owned();
     RestoreBeginRequest: request => request.name;
     RestoreEndRequest: request => format!("keyspace {}", request.keyspace);
     RoleCreateRequest: request => format!("role {}", request.role);
@@ -120,7 +123,7 @@ const fn audited_method<T: AuditTarget>(
     }
 }
 
-const AUDITED_METHODS: [AuditedMethod; 34] = [
+const AUDITED_METHODS: [AuditedMethod; 37] = [
     admin_method::<pb::KeyspaceCreateRequest>("KeyspaceCreate"),
     admin_method::<pb::KeyspaceAlterRequest>("KeyspaceAlter"),
     admin_method::<pb::KeyspaceDeleteRequest>("KeyspaceDelete"),
@@ -134,6 +137,9 @@ const AUDITED_METHODS: [AuditedMethod; 34] = [
     audited_method::<pb::NodeAddRequest>(NODES, "Add"),
     audited_method::<pb::NodeMoveRequest>(NODES, "Move"),
     audited_method::<pb::NodeDrainRequest>(NODES, "Drain"),
+    audited_method::<pb::NodeHoldRequest>(NODES, "Hold"),
+    audited_method::<pb::DeadAfterRequest>(NODES, "SetDeadAfter"),
+    audited_method::<pb::NodeRebuildRequest>(NODES, "Rebuild"),
     audited_method::<pb::NodeRemoveRequest>(NODES, "Remove"),
     audited_method::<pb::ZoneAddRequest>(NODES, "AddZone"),
     audited_method::<pb::ZoneAddRequest>(NODES, "AddWitness"),

@@ -20,6 +20,7 @@ mod loopback_names;
 mod node_file;
 #[cfg(test)]
 pub(crate) mod reference_tests;
+mod scrub;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -43,6 +44,7 @@ pub use join::JoinConfig;
 use listen::{AddressResolver, ListenAddrs};
 pub use loopback_names::LoopbackName;
 pub use node_file::{ConfigFile, LogFormat};
+pub use scrub::ScrubConfig;
 pub use tls::{TlsConfig, TlsMode};
 
 /// Maximum number of core threads, which run the shards' Raft groups. It exceeds the number of CPUs
@@ -125,6 +127,8 @@ pub struct NodeConfig {
     pub store: meridian_storage::RocksOptions,
     /// How long open requests may take to finish during shutdown.
     pub drain_timeout: Duration,
+    /// The settings of the background scrub and of automatic rebuilds.
+    pub scrub: ScrubConfig,
     /// The permissions of a client that has a certificate but no user account.
     pub grants: GrantPolicy,
 }
@@ -228,6 +232,7 @@ impl NodeConfig {
                 DRAIN_MS_MAX,
             )?),
             grants: file.grants,
+            scrub: validated_scrub(file.scrub)?,
             metrics_addrs: cluster.metrics_addrs,
             cluster: cluster.seed,
             joins: args.join.is_some(),
@@ -330,4 +335,15 @@ fn in_range(field: &'static str, found: u64, min: u64, max: u64) -> Result<u64, 
             max,
         })
     }
+}
+
+fn validated_scrub(config: ScrubConfig) -> Result<ScrubConfig, ConfigError> {
+    in_range(
+        "scrub.interval_ms",
+        config.interval_ms,
+        0,
+        scrub::INTERVAL_MS_MAX,
+    )?;
+    in_range("scrub.bytes_per_s", config.bytes_per_s, 64 << 10, 1 << 40)?;
+    Ok(config)
 }

@@ -99,6 +99,8 @@ pub struct ConfigFile {
     pub upgrade: UpgradeSection,
     /// Options of the RocksDB store.
     pub store: StoreSection,
+    /// Settings of the background scrub and of automatic rebuilds.
+    pub scrub: super::ScrubConfig,
 }
 
 impl Default for ConfigFile {
@@ -133,6 +135,7 @@ impl Default for ConfigFile {
             bounds: SizeLimitsSection::default(),
             upgrade: UpgradeSection::default(),
             store: StoreSection::default(),
+            scrub: super::ScrubConfig::default(),
         }
     }
 }

@@ -221,6 +221,7 @@ fn out_of_range_numbers_and_unknown_fields_are_rejected() {
         ),
         ("default_shards = 0", "default_shards is 0"),
         ("drain_ms = 999999999", "drain_ms"),
+        ("[scrub]\nbytes_per_s = 0", "scrub.bytes_per_s is 0"),
         (
             "redis_answer_ms = 5",
             "redis_answer_ms is 5, but must be between 100",

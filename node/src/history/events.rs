@@ -92,6 +92,8 @@ fn membership_changes<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Itera
                 (_, None) => "is removed",
                 (Some(false), Some(true)) => "begins to drain",
                 (Some(true), Some(false)) => "takes part again",
+                _ if after.is_dead(*id) && !before.is_dead(*id) => "was marked as dead",
+                _ if before.is_dead(*id) && !after.is_dead(*id) => "takes part again",
                 _ => return None,
             };
             Some(format!("{} {change}", node.name))

@@ -9,9 +9,12 @@ use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_server::Peer;
 use meridian_proto::peer::v1::{
     Batch, Delivered, Frame, HistoryRequest, HistoryResponse, JoinRequest, JoinResponse,
-    LookRequest, LookResponse, ScriptsRequest, ScriptsResponse, SubscribedRequest,
-    SubscribedResponse, UsersRequest, UsersResponse, Welcome,
+    LookRequest, LookResponse, PageHashesRequest, PageHashesResponse, RebuildRequest,
+    ReplicasRequest, ReplicasResponse, ScriptsRequest, ScriptsResponse, StoredValueRequest,
+    StoredValueResponse, SubscribedRequest, SubscribedResponse, UsersRequest, UsersResponse,
+    Welcome,
 };
+use meridian_storage::Engine;
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -35,9 +38,11 @@ use crate::clock::PeerClockReport;
 use crate::connections::RemoteInfo;
 use crate::convert::wire_helpers::WireError;
 use crate::convert::{clocks, peer};
+use crate::core_client::CoreClient;
 use crate::cores::Cores;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 use crate::node_state::NodeState;
+use crate::scrub::PageReader;
 
 /// How long a new stream may take to send its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,6 +58,7 @@ pub(crate) struct PeerService {
     pub(crate) links: Arc<Links>,
     rejection_log: Arc<LogLimiter>,
     status_provider: StatusProvider,
+    page_reader: PageReader,
 }
 
 /// The peer that opened a link, with the version information from its handshake.
@@ -69,13 +75,24 @@ impl PeerService {
         cores: Arc<Cores>,
         links: Arc<Links>,
         status_provider: StatusProvider,
+        engine: Arc<dyn Engine>,
     ) -> Self {
         Self {
             shared,
             cores,
             links,
             status_provider,
+            page_reader: PageReader(engine),
             rejection_log: Arc::default(),
+        }
+    }
+
+    pub(super) fn core_client(&self) -> CoreClient {
+        CoreClient {
+            shared: Arc::clone(&self.shared),
+            cores: Arc::clone(&self.cores),
+            links: Arc::clone(&self.links),
+            round_robin: std::sync::atomic::AtomicUsize::new(0),
         }
     }
 
@@ -296,6 +313,43 @@ impl Peer for PeerService {
         let result = self.handle_join(&caller, request.into_inner()).await;
         let result = result.map_err(|status| self.record_rejection(status, remote.as_ref()));
         result.map(Response::new)
+    }
+
+    async fn rebuild(
+        &self,
+        request: Request<RebuildRequest>,
+    ) -> Result<Response<JoinResponse>, Status> {
+        let remote = request.extensions().get::<RemoteInfo>();
+        let caller = remote.map_or(Caller::NoCertificate, |info| info.caller.clone());
+        let members = self.handle_rebuild(&caller, request.into_inner()).await;
+        members.map(Response::new)
+    }
+
+    async fn replicas(
+        &self,
+        _: Request<ReplicasRequest>,
+    ) -> Result<Response<ReplicasResponse>, Status> {
+        let report = crate::rebuild::own_report(&self.core_client()).await;
+        let report = report.ok_or_else(|| Status::unavailable("a core thread did not respond"));
+        report.map(Response::new)
+    }
+
+    async fn page_hashes(
+        &self,
+        request: Request<PageHashesRequest>,
+    ) -> Result<Response<PageHashesResponse>, Status> {
+        self.page_reader
+            .serve(request.get_ref())
+            .await
+            .map(Response::new)
+    }
+
+    async fn stored_value(
+        &self,
+        request: Request<StoredValueRequest>,
+    ) -> Result<Response<StoredValueResponse>, Status> {
+        let response = crate::rebuild::serve_value(&self.page_reader.0, request.get_ref()).await;
+        response.map(Response::new)
     }
 
     async fn users(

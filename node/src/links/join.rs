@@ -16,7 +16,7 @@ use tonic::Status;
 
 use super::PeerService;
 use crate::access::Caller;
-use crate::core_client::{CoreCall, CoreClient};
+use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 
 /// How long to wait for a joining node to be added to the cluster, and for it to appear in this
@@ -24,7 +24,7 @@ use crate::cores::RequestKind;
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Builds the description of the cluster that a joining node needs.
-fn join_response(name: &str, catalog: &Catalog) -> JoinResponse {
+pub(crate) fn join_response(name: &str, catalog: &Catalog) -> JoinResponse {
     let zone = |id| catalog.zones.get(&id).cloned().unwrap_or_default();
     let nodes = catalog.nodes.iter().map(|(id, record)| Member {
         id: id.0,
@@ -103,12 +103,7 @@ impl PeerService {
                  happen automatically, or run: kv upgrade finish",
             ));
         }
-        let calls = CoreClient {
-            shared: std::sync::Arc::clone(&self.shared),
-            cores: std::sync::Arc::clone(&self.cores),
-            links: std::sync::Arc::clone(&self.links),
-            round_robin: std::sync::atomic::AtomicUsize::new(0),
-        };
+        let calls = self.core_client();
         let call = CoreCall {
             kind: RequestKind::Admin,
             keyspace: KeyspaceId::CONTROL,

@@ -32,6 +32,7 @@ mod peer_address;
 mod peer_rpc;
 mod peer_status;
 mod peer_versions;
+mod rebuild;
 mod reconnect_policy;
 mod send_queue;
 
@@ -58,6 +59,7 @@ use peer_versions::PeerVersions;
 
 pub(crate) use connect::connect_to;
 pub(crate) use incoming::PeerService;
+pub(crate) use join::join_response;
 pub(crate) use peer_status::{PeerStatusSample, StatusProvider};
 
 /// The load on this node's busiest data link to one zone.

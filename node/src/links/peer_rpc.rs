@@ -50,7 +50,7 @@ impl Links {
 
     /// Calls one peer. Returns `None` if the peer is unreachable or runs a release that lacks the
     /// RPC. The caller must apply its own deadline.
-    pub(super) async fn call_peer<T, F>(
+    pub(crate) async fn call_peer<T, F>(
         &self,
         node: NodeId,
         rpc: impl FnOnce(PeerRpcClient) -> F,

@@ -8,6 +8,7 @@ mod http;
 mod links;
 mod rejections;
 mod scrape;
+mod scrub;
 #[cfg(test)]
 mod tests;
 
@@ -118,6 +119,9 @@ pub(crate) struct Metrics {
     degraded: Gauge,
     disk_lost: Gauge,
     replicas_missing: Gauge,
+    dead_nodes: Gauge,
+    scrub: scrub::ScrubMetrics,
+    unreplaceable_replicas: Gauge,
     unwritable_shards: Gauge,
     disk_state: Gauge,
     disk_free_bytes: Gauge,
@@ -170,6 +174,9 @@ impl Metrics {
             degraded: Gauge::default(),
             disk_lost: Gauge::default(),
             replicas_missing: Gauge::default(),
+            dead_nodes: Gauge::default(),
+            scrub: scrub::ScrubMetrics::default(),
+            unreplaceable_replicas: Gauge::default(),
             unwritable_shards: Gauge::default(),
             disk_state: Gauge::default(),
             disk_free_bytes: Gauge::default(),
@@ -187,6 +194,7 @@ impl Metrics {
         metrics.register_store();
         metrics.register_groups();
         metrics.register_zones();
+        metrics.register_self_healing();
         metrics.register_access(rejections);
         metrics
     }
@@ -359,6 +367,18 @@ impl Metrics {
             "Replicas that are missing or incomplete in the Raft groups that this node leads. Also counts mirrors (read-only copies) \
              that are missing on this node",
             self.replicas_missing.clone(),
+        );
+    }
+
+    fn register_self_healing(&mut self) {
+        let all = &mut self.registry;
+        self.scrub.register(all);
+        let dead = "Nodes of the cluster that are marked as dead";
+        all.register("dead_nodes", dead, self.dead_nodes.clone());
+        all.register(
+            "unreplaceable_replicas",
+            "Replicas on dead nodes that cannot be replaced, because their zone has no spare node or their Raft group has no quorum",
+            self.unreplaceable_replicas.clone(),
         );
     }
 

@@ -45,6 +45,12 @@ impl Scraper {
         };
         self.calls.shared.metrics.core_staleness.set(staleness);
         self.update_node();
+        self.update_dead_nodes();
+        self.calls
+            .shared
+            .metrics
+            .scrub
+            .update(&self.calls.shared.scrub_status());
         self.update_queues();
         self.update_clocks();
         self.update_reachability();
@@ -54,6 +60,19 @@ impl Scraper {
         let mut text = String::new();
         encode(&mut text, &self.calls.shared.metrics.registry)?;
         Ok(text)
+    }
+
+    fn update_dead_nodes(&self) {
+        let shared = &self.calls.shared;
+        let catalog = shared.catalog();
+        let dead = &catalog.failures.dead;
+        let progress = dead.iter().map(|node| catalog.replacement_progress(*node));
+        let blocked = progress.map(|node| node.without_spare + node.without_quorum);
+        let metrics = &shared.metrics;
+        metrics.dead_nodes.set(usize_to_i64(dead.len()));
+        metrics
+            .unreplaceable_replicas
+            .set(usize_to_i64(blocked.sum()));
     }
 
     /// Updates the metrics that only the cores can provide. If a core does not respond in time,

@@ -73,7 +73,7 @@ fn log_damage(catalog: &Catalog, record: &DamagedRecord) {
         key = client_key(&record.key),
         error = %record.error,
         "a stored value is damaged. This node will transfer Raft leadership to other replicas if it can. To repair the damage, \
-         overwrite or delete the key, restore the damaged value file, or replace the node's disk"
+         overwrite or delete the key, or restore the damaged value file. Otherwise the node is rebuilt from its peers if possible"
     );
 }
 

@@ -7,11 +7,13 @@
 //!    READY is printed once the cluster has admitted the node.
 //! 3. On SIGTERM or SIGINT: reject new requests, finish pending ones, exit with code 0.
 //!    If a store write fails or a core stops: respond to all requests, exit with code 1.
+//!    If the cause is damaged data, restart the process instead (`damage_recovery`).
 //! ```
 
 mod bootstrap;
 mod clock_monitor;
 mod corruption_monitor;
+mod damage_recovery;
 mod disk_space_monitor;
 mod grpc_reflection;
 mod history_sampler;
@@ -47,7 +49,9 @@ use crate::datadir::{DataDir, DataDirError};
 use crate::limits::{CONSOLE_CONNECTIONS_MAX, EXCESS_CONNECTIONS_MAX, SCRAPERS_MAX};
 use crate::links::Links;
 use crate::node_state::NodeState;
+use crate::rebuild::RebuildState;
 use crate::tls::NodeTls;
+use damage_recovery::AfterStop;
 use shutdown::ShutdownSignals;
 
 /// How long to wait for an exiting process to release the data directory. A killed process first
@@ -117,7 +121,7 @@ const fn advice(error: &StorageError) -> &'static str {
              directory aside and start the node with an empty one, as you would after a disk failure"
         }
         StorageError::Corruption { .. } => {
-            ". The node cannot repair this damage. Move the data directory aside, and follow \"Lost disk or machine\" in \
+            ". To recover, move the data directory aside, and follow \"Lost disk or machine\" in \
              docs/operations/disaster-recovery.md"
         }
         StorageError::Io { .. }
@@ -162,7 +166,10 @@ pub fn run(config: NodeConfig) -> Result<(), RunError> {
         })?;
     let outcome = runtime.block_on(serve(config));
     runtime.shutdown_timeout(Duration::from_secs(2));
-    outcome
+    match outcome? {
+        AfterStop::Exit => Ok(()),
+        AfterStop::Restart => Err(damage_recovery::restart_process()),
+    }
 }
 
 /// Returns the number of threads that handle connections, which is half the number of CPUs. They do
@@ -172,7 +179,7 @@ fn io_thread_count() -> usize {
     std::thread::available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2))
 }
 
-async fn serve(config: NodeConfig) -> Result<(), RunError> {
+async fn serve(config: NodeConfig) -> Result<AfterStop, RunError> {
     if config.exposed {
         tracing::warn!(
             "listening on non-loopback addresses without TLS: traffic is unencrypted, and any client that can connect may have full \
@@ -192,27 +199,56 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
         &config.node.name,
         LOCK_TIMEOUT,
     )?;
-    let max_connections = fd_budget::allocate(config.cluster.nodes.len());
-    let engine = DiskEngine::open(dir.store_dir(), &config.store, value_locator::locate)?;
-    let engine: Arc<dyn Engine> = Arc::new(engine);
+    let config = damage_recovery::prepare(config)?;
+    let engine: Arc<dyn Engine> =
+        match DiskEngine::open(dir.store_dir(), &config.store, value_locator::locate) {
+            Ok(engine) => Arc::new(engine),
+            Err(error) => return damage_recovery::after_open_failure(&config, &tls, error).await,
+        };
     let config = stored_catalog::apply_stored_zone(config, &*engine);
-    let listeners = BoundListeners::bind(&config, max_connections, &tls).await?;
-    let node = RunningNode::start(&config, engine, &tls).await?;
+    let error = match Box::pin(serve_store(&config, &dir, &engine, &tls)).await {
+        Err(error @ (RunError::Poisoned(_) | RunError::Core(_))) => error,
+        outcome => return outcome,
+    };
+    let Some(damage) = damage_recovery::find_damage(&*engine) else {
+        return Err(error);
+    };
+    // Without compactions the node may be able to serve, and to send its last writes to other zones.
+    let is_first_stop = matches!(error, RunError::Poisoned(_)) && config.store.compactions;
+    if is_first_stop && RebuildState::load(&config.data).record_damage(&damage, true) {
+        tracing::error!(%error, "restarting without compactions");
+        return Ok(AfterStop::Restart);
+    }
+    damage_recovery::rebuild_offline(&config, &tls, error).await
+}
+
+/// Runs the node on its open store until it shuts down.
+async fn serve_store(
+    config: &NodeConfig,
+    dir: &DataDir,
+    engine: &Arc<dyn Engine>,
+    tls: &Arc<NodeTls>,
+) -> Result<AfterStop, RunError> {
+    let max_connections = fd_budget::allocate(config.cluster.nodes.len());
+    let listeners = BoundListeners::bind(config, max_connections, tls).await?;
+    let node = RunningNode::start(config, Arc::clone(engine), tls).await?;
     let _certificates = tls.spawn_reloader();
     let shutdown_signals = ShutdownSignals::register(&node.calls.shared)?;
-    let servers = servers::start(&config, &node, listeners).await?;
+    let servers = servers::start(config, &node, listeners).await?;
     let _clocks = clock_monitor::spawn(&node.calls.shared);
     let _disk = disk_space_monitor::spawn(&dir.store_dir(), &config.store, &node.calls);
     let _damage = corruption_monitor::spawn(&node.calls, &node.engine);
     let _removed = removal_monitor::spawn(&node.calls);
     let history = history_sampler::spawn(&node.calls, &node.engine);
-    let health_task = readiness::announce(&config, &node.calls, &servers);
-    let reason = shutdown_signals.wait().await;
+    let health_task = readiness::announce(config, &node.calls, &servers);
+    let scrub = crate::scrub::spawn(config.scrub, &node.calls, &node.engine);
+    let rebuild = crate::rebuild::spawn(config.scrub.rebuild, &node.calls, &node.engine);
+    let reason = shutdown_signals.wait(&node.calls.shared).await;
     // From here on, only the shutdown sequence may update the health status.
-    drop(history);
+    drop((history, scrub, rebuild));
     health_task.abort();
     drop(health_task.await);
-    shutdown::shut_down(&config, node, servers, reason).await
+    shutdown::shut_down(config, node, servers, reason).await
 }
 
 impl BoundListeners {

@@ -261,7 +261,13 @@ fn peer_server(
 ) -> JoinHandle<()> {
     let calls = &node.calls;
     let (shared, cores) = (Arc::clone(&calls.shared), Arc::clone(&calls.cores));
-    let links = PeerService::new(shared, cores, Arc::clone(&calls.links), status);
+    let links = PeerService::new(
+        shared,
+        cores,
+        Arc::clone(&calls.links),
+        status,
+        Arc::clone(&node.engine),
+    );
     let peer = PeerServer::new(links).max_decoding_message_size(LINK_MESSAGE_BYTES_MAX);
     tokio::spawn(serve(
         listener,

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic_health::ServingStatus;
 
+use super::damage_recovery::AfterStop;
 use super::servers::{LIVE, READY_SERVICES, ServerHandles, set_health};
 use super::{RunError, RunningNode};
 use crate::config::NodeConfig;
@@ -25,10 +26,12 @@ const THREADS_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ShutdownReason {
     Signal,
+    /// The process must restart to continue a rebuild.
+    Rebuild,
     Poisoned(String),
 }
 
-/// The events that trigger a shutdown: `SIGTERM`, `SIGINT` and a failure of the store.
+/// The events that trigger a shutdown: `SIGTERM`, `SIGINT`, a rebuild and a failure of the store.
 pub(super) struct ShutdownSignals {
     terminate: Signal,
     interrupt: Signal,
@@ -50,10 +53,11 @@ impl ShutdownSignals {
         })
     }
 
-    pub(super) async fn wait(mut self) -> ShutdownReason {
+    pub(super) async fn wait(mut self, shared: &NodeState) -> ShutdownReason {
         tokio::select! {
             _ = self.terminate.recv() => ShutdownReason::Signal,
             _ = self.interrupt.recv() => ShutdownReason::Signal,
+            () = shared.rebuild.restart.notified() => ShutdownReason::Rebuild,
             reason = self.poison.wait_for(Option::is_some) => {
                 let reason = reason.ok().and_then(|reason| reason.clone());
                 ShutdownReason::Poisoned(reason.unwrap_or_default())
@@ -69,7 +73,7 @@ pub(super) async fn shut_down(
     node: RunningNode,
     servers: ServerHandles,
     ended: ShutdownReason,
-) -> Result<(), RunError> {
+) -> Result<AfterStop, RunError> {
     let shared = &node.calls.shared;
     tracing::info!(?ended, open = shared.in_flight(), "shutting down");
     set_health(&servers.health, &READY_SERVICES, ServingStatus::NotServing).await;
@@ -80,7 +84,7 @@ pub(super) async fn shut_down(
     node.calls.publish_condition();
     let started = Instant::now();
     let drain_timeout = match &ended {
-        ShutdownReason::Signal => config.drain_timeout,
+        ShutdownReason::Signal | ShutdownReason::Rebuild => config.drain_timeout,
         ShutdownReason::Poisoned(_) => LINGER,
     };
     while shared.in_flight() > 0 && started.elapsed() < drain_timeout {
@@ -102,7 +106,8 @@ pub(super) async fn shut_down(
     join_core_threads(node).await;
     tracing::info!("stopped");
     match ended {
-        ShutdownReason::Signal => Ok(()),
+        ShutdownReason::Signal => Ok(AfterStop::Exit),
+        ShutdownReason::Rebuild => Ok(AfterStop::Restart),
         ShutdownReason::Poisoned(reason) => Err(RunError::Poisoned(reason)),
     }
 }

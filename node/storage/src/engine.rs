@@ -88,6 +88,21 @@ pub trait Engine: Read + Send + Sync + 'static {
     /// old data on disk and keeps the engine's directory locked.
     fn view(&self) -> Result<Box<dyn View>, StorageError>;
 
+    /// Like [`Engine::view`], but scans of the view add nothing to the engine's cache, so that a scan
+    /// of the whole store does not evict the data that clients read.
+    fn uncached_view(&self) -> Result<Box<dyn View>, StorageError> {
+        self.view()
+    }
+
+    /// Empties the engine's cache, so that later reads verify the checksums of the files again.
+    fn clear_cache(&self) {}
+
+    /// Describes the first checksum error that any read or write has found outside the value log.
+    /// Unlike a damaged value, such damage cannot be repaired by overwriting a record.
+    fn table_damage(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the engine's durable position: a number that grows with the writes that would
     /// survive a crash.
     ///

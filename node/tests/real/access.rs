@@ -52,7 +52,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "admin.v1.Nodes",
-        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone SetRegion SetBandwidthCap Rest",
+        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone SetRegion SetBandwidthCap Hold SetDeadAfter Scrub Rebuild Rest",
         OPERATORS,
     ),
     (
@@ -68,7 +68,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "peer.v1.Peer",
-        "Link DataLink Join Users Look Subscribed History Scripts",
+        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue",
         NODES,
     ),
     ("grpc.health.v1.Health", "Check List Watch", ALL),

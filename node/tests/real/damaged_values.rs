@@ -19,9 +19,9 @@ fn values_directory(cluster: &Cluster, node: usize) -> PathBuf {
     cluster.nodes[node].data.join("store/values")
 }
 
-/// Starts a cluster, writes the key `doc` and waits until every node stores it.
+/// Starts a cluster without automatic rebuilds, writes the key `doc` and waits until every node stores it.
 async fn start_with_document(zones: &[usize]) -> Cluster {
-    let cluster = Cluster::start(zones, &[]);
+    let cluster = Cluster::with_config(zones, "[scrub]\nrebuild = false");
     cluster.put_until_acknowledged(0, "doc", &document()).await;
     for node in 0..cluster.nodes.len() {
         cluster.expect_local(node, "doc", &[&document()]).await;

@@ -56,6 +56,8 @@ mod promotion;
 #[cfg(test)]
 mod readers;
 #[cfg(test)]
+mod rebuilds;
+#[cfg(test)]
 mod redis;
 #[cfg(test)]
 mod redis_guarantees;

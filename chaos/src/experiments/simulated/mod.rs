@@ -65,6 +65,7 @@ impl SimulatedTrial<'_> {
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            deaths: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs: self.injected_bugs,
         };

@@ -8,6 +8,7 @@
 
 mod cluster_changes;
 mod environment;
+mod node_deaths;
 mod options;
 mod profiles;
 mod topology;
@@ -19,6 +20,7 @@ use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::config::{ConfigurableLimits, InjectedBugs};
 
+pub use node_deaths::NodeDeaths;
 pub use options::{RunOptions, ScenarioToggle};
 pub use profiles::{DiskProfile, FaultProfile, NetworkProfile, OperationMix, WorkloadProfile};
 pub use topology::Topology;
@@ -35,7 +37,13 @@ use environment::{
     draw_bounds, draw_cores, draw_disk, draw_faults, draw_network, draw_time_faults, draw_topology,
     draw_workload, zone_delays_ns,
 };
+use node_deaths::draw_deaths;
 
+/// The additional time to converge in a run in which nodes die, for marking, replacing and removing
+/// a node.
+const DEATHS_SETTLE_NS: u64 = 30 * SEC;
+/// Of the runs in which nodes die, the fraction in which nodes are also damaged and rebuilt.
+const REBUILDS_SHARE: f64 = 0.5;
 /// The fraction of seeds in which nodes are upgraded from the previous release.
 const MIXED_VERSIONS_SHARE: f64 = 0.3;
 /// The index of the random stream that decides whether single disks are lost in a run with
@@ -116,6 +124,8 @@ pub struct Scenario {
     /// If set, a zone is permanently lost, and an operator then retires it (removes it from the
     /// cluster).
     pub retirement: Option<ZoneRetirement>,
+    /// If set, nodes stay down for so long that the cluster replaces them.
+    pub deaths: Option<NodeDeaths>,
     /// The zero-based indexes of the machines that are not initially members of the cluster.
     pub absent: BTreeSet<usize>,
     /// If set, a client takes backups, and the newest one is restored at the end. The value is the
@@ -158,8 +168,23 @@ impl Scenario {
         let mut rng = streams.stream("scenario", 0);
         let seed_topology = draw_topology(&mut rng).for_mode(options.mode);
         let mut members_rng = streams.stream("scenario.members", 0);
-        let topology = options.topology.unwrap_or(seed_topology);
-        let (changes_members, topology) = draw_members(options, topology, &mut members_rng);
+        let deaths = draw_deaths(
+            options,
+            seed_topology,
+            &mut streams.stream("scenario.deaths", 0),
+        );
+        let topology = deaths.map_or(seed_topology, |(_, larger)| larger);
+        let topology = options.topology.unwrap_or(topology);
+        let (with_member_changes, topology) = draw_members(options, topology, &mut members_rng);
+        let deaths = deaths.map(|(dead_after_ms, _)| NodeDeaths {
+            dead_after_ms,
+            with_member_changes,
+            with_rebuilds: !with_member_changes
+                && streams
+                    .stream("scenario.rebuilds", 0)
+                    .chance(REBUILDS_SHARE),
+        });
+        let changes_members = with_member_changes || deaths.is_some();
         let mut bounds = draw_bounds(&mut streams.stream("scenario.bounds", 0));
         let by_seed = streams.stream("scenario.caches", 0).chance(CACHES_SHARE);
         let has_caches = options.caches.resolve(by_seed);
@@ -180,6 +205,7 @@ impl Scenario {
             faults.set_weight(FaultKind::PartialPartition, 3);
         }
         let disk_poll_ns = draw_disk_poll_ns(&mut streams.stream("scenario.disks", 0), topology);
+        let disk_poll_ns = disk_poll_ns.filter(|_| deaths.is_none_or(|plan| !plan.with_rebuilds));
         let keeps_disks = !changes_members && disk_poll_ns.is_none();
         draw_stale_disks(streams, keeps_disks, &mut faults);
         let skips_hours_at_end =
@@ -231,7 +257,8 @@ impl Scenario {
             cores: draw_cores(&mut streams.stream("scenario.cores", 0)),
             shards: u16::try_from(rng.between(2, 5)).unwrap_or(2),
             duration_ns: options.seconds.saturating_mul(SEC),
-            settle_ns,
+            settle_ns: settle_ns + deaths.map_or(0, |_| DEATHS_SETTLE_NS),
+            deaths,
             network: draw_network(&mut streams.stream("scenario.network", 0)),
             disk: draw_disk(&mut streams.stream("scenario.disk", 0)),
             workload,
@@ -252,7 +279,7 @@ impl Scenario {
                 .chance(MIXED_VERSIONS_SHARE)
                 && retirement.is_none(),
             changes_members: changes_members || retirement.is_some(),
-            absent: if changes_members {
+            absent: if with_member_changes {
                 draw_absent(topology, &mut members_rng)
             } else {
                 BTreeSet::new()
@@ -294,6 +321,7 @@ mod tests {
             retires: ScenarioToggle::Never,
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
+            deaths: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         }

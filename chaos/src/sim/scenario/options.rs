@@ -30,6 +30,8 @@ pub struct RunOptions {
     pub caches: ScenarioToggle,
     /// Whether bytes in value log files (which store large values) are flipped during the run.
     pub corruption: ScenarioToggle,
+    /// Whether nodes stay down for so long that the cluster replaces them.
+    pub deaths: ScenarioToggle,
     /// Whether the run has read leases, regions, fast clocks and the faults that they are sensitive to.
     pub wan: ScenarioToggle,
     /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.
@@ -39,7 +41,7 @@ pub struct RunOptions {
 /// Whether an optional part of a scenario occurs in a run: always, never, or as the seed decides.
 ///
 /// The optional parts are changes of the replication policy (including promotions, if the keyspace
-/// has mirrors), membership changes, backups, the permanent loss of a zone, client caches, and the
+/// has mirrors), membership changes, backups, the loss of a node or a zone, client caches, and the
 /// corruption of value log files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ScenarioToggle {

@@ -32,6 +32,11 @@ impl Topology {
         zones: 1,
         nodes_per_zone: 3,
     };
+    /// Three zones with four nodes each.
+    pub const THREE_BY_FOUR: Self = Self {
+        zones: 3,
+        nodes_per_zone: 4,
+    };
     /// One zone with five nodes.
     pub const ONE_BY_FIVE: Self = Self {
         zones: 1,
@@ -78,11 +83,12 @@ impl std::str::FromStr for Topology {
         match text {
             "3x1" => Ok(Self::THREE_BY_ONE),
             "3x3" => Ok(Self::THREE_BY_THREE),
+            "3x4" => Ok(Self::THREE_BY_FOUR),
             "3x5" => Ok(Self::THREE_BY_FIVE),
             "1x3" => Ok(Self::ONE_BY_THREE),
             "1x5" => Ok(Self::ONE_BY_FIVE),
             other => Err(format!(
-                "unknown topology {other:?}, expected 3x1, 3x3, 3x5, 1x3 or 1x5"
+                "unknown topology {other:?}, expected 3x1, 3x3, 3x4, 3x5, 1x3 or 1x5"
             )),
         }
     }

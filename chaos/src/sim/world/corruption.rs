@@ -68,11 +68,11 @@ impl World {
     /// Injects or undoes the corruption of stored values if that is due, and polls a node's storage
     /// engine for damage as `kv-node` does.
     pub(super) fn tick_corruption(&mut self, node: usize) -> CheckerResult {
-        if !self.scenario.has_corruption {
+        if !self.scenario.has_corruption && !self.has_rebuilds() {
             return Ok(());
         }
         let now = self.queue.now();
-        if now >= self.corruption.due_ns && !self.is_healing {
+        if now >= self.corruption.due_ns && !self.is_healing && !self.has_rebuilds() {
             if self.restore_value_files() {
                 self.corruption.due_ns = now + self.corruption.rng.between(100 * MS, 3 * SEC);
             } else {
@@ -113,18 +113,30 @@ impl World {
 
     /// Returns whether corruption is currently injected into the value log files of `node`.
     pub(super) fn has_damaged_files(&self, node: usize) -> bool {
-        self.corruption.current == Some(node)
+        self.corruption.current == Some(node) || self.scrub.has_damaged(node)
     }
 
     fn corrupt_value_files(&mut self) -> Result<(), StorageError> {
-        let (now, rng) = (self.queue.now(), &mut self.corruption.rng);
+        let now = self.queue.now();
         self.corruption.due_ns = now + 100 * MS;
-        let node = rng.index(self.nodes.len());
+        let node = self.corruption.rng.index(self.nodes.len());
+        if self.flip_values(node)? {
+            self.corruption.due_ns = now + self.corruption.rng.between(SEC, 8 * SEC);
+            self.corruption.current = Some(node);
+        }
+        Ok(())
+    }
+
+    /// Flips bytes in some of the values on `node`, and returns whether it found any to damage.
+    pub(super) fn flip_values(&mut self, node: usize) -> Result<bool, StorageError> {
         let machine = self.nodes.get(node).filter(|machine| !machine.has_failed());
         let Some((machine, catalog)) = machine.zip(machine.and_then(SimNode::catalog)) else {
-            return Ok(());
+            return Ok(false);
         };
-        let targets = CorruptionTargets::find(machine, &catalog)?;
+        let (targets, rng) = (
+            CorruptionTargets::find(machine, &catalog)?,
+            &mut self.corruption.rng,
+        );
         let mut damaged = 0;
         for _ in 0..rng.between(1, RECORDS_MAX) {
             if let Some(key) = rng.pick(&targets.records) {
@@ -132,14 +144,14 @@ impl World {
             }
         }
         if damaged > 0 {
-            self.corruption.due_ns = now + rng.between(SEC, 8 * SEC);
-            self.corruption.current = Some(node);
             self.corruption.affected.insert(node);
             self.stats.values_damaged += damaged;
-            self.trace
-                .record(now, format_args!("corrupt {damaged} values n{}", node + 1));
+            self.trace.record(
+                self.queue.now(),
+                format_args!("corrupt {damaged} values n{}", node + 1),
+            );
         }
-        Ok(())
+        Ok(damaged > 0)
     }
 }
 

@@ -10,7 +10,7 @@ use meridian_core::ids::RequestId;
 
 use super::World;
 use super::event::Event;
-use super::request_ids::WAN_SETTINGS;
+use super::request_ids::{REBUILDS, SETTINGS};
 use crate::sim::node::NextCoreStep;
 use crate::sim::operator_plan;
 use crate::sim::rng::{MS, RandomDraws, RngStreams};
@@ -46,6 +46,8 @@ impl World {
         self.schedule_cache_clients();
         self.schedule_watchers();
         self.schedule_wan_step();
+        self.schedule_death_step();
+        self.schedule_scrub_step();
         self.schedule_zone_disk_loss();
         self.schedule_zone_loss();
         self.queue.at(self.nemesis.first_fault_at(), Event::Nemesis);
@@ -80,7 +82,10 @@ impl World {
                 let (core, read) = *read;
                 return self.serve_read(node, boot, core, read);
             }
-            Event::Response { id, .. } if id >> 32 == WAN_SETTINGS => {}
+            Event::Response { id, .. } if id >> 32 == SETTINGS => {}
+            Event::Response { id, result } if id >> 32 == REBUILDS => {
+                self.on_rebuild_response(id, result.is_ok());
+            }
             Event::Response { id, result } => self.on_response(id, *result),
             Event::WakeClient { client } => self.wake_client(client),
             Event::WakeTxn { client } => self.wake_txn_client(client),
@@ -110,7 +115,7 @@ impl World {
         Ok(())
     }
 
-    /// Starts a machine, unless it is already up, is not a member or has lost power permanently.
+    /// Starts a machine, unless it is already up, is not a member or has no power.
     pub(super) fn start_node(&mut self, node: usize) -> CheckerResult {
         let now = self.queue.now();
         if !self.is_member(node) || self.powered_off.contains(&node) {

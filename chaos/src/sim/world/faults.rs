@@ -59,6 +59,17 @@ pub(super) enum FaultStep {
     ShiftClock(usize, i64),
     /// Runs the next step of `wan_faults`.
     Wan,
+    /// Runs the next step of `node_deaths`.
+    Death,
+    /// Runs the next step of `rebuilds`.
+    Scrub,
+    /// Makes a node that was granted a rebuild discard its store.
+    DiscardStore {
+        /// The index of the node.
+        node: usize,
+        /// How many times the node had started when it requested the rebuild.
+        boot: u64,
+    },
 }
 
 impl World {
@@ -81,7 +92,9 @@ impl World {
             fault,
             FaultAction::Wipe { .. } | FaultAction::WipeZone { .. } | FaultAction::StaleDisk { .. }
         );
-        if loses_disk && !self.wiped.is_empty() {
+        if loses_disk
+            && (!self.wiped.is_empty() || self.deaths.has_permanent_death() || self.has_rebuilds())
+        {
             return;
         }
         if let FaultAction::WipeZone { nodes } = &fault
@@ -294,6 +307,9 @@ impl World {
             FaultStep::Reconnect(links) => self.for_links(&links, Network::unblock),
             FaultStep::Stabilize(links) => self.for_links(&links, Network::end_burst),
             FaultStep::Wan => return self.run_wan_step(),
+            FaultStep::Death => return self.run_death_step(),
+            FaultStep::Scrub => return self.run_scrub_step(),
+            FaultStep::DiscardStore { node, boot } => self.discard_store(node, boot),
             FaultStep::EndDelay(links) => {
                 self.for_links(&links, |network, from, to| network.slow_down(from, to, 0));
             }

@@ -221,12 +221,13 @@ impl World {
     /// Describes why the cluster has not converged, based on the responses to the last round of
     /// status and test requests. Returns `None` if it has converged.
     fn check_convergence(&mut self) -> Option<String> {
-        if let Some(reason) = self.pending_client() {
+        if let Some(reason) = self.pending_replacement().or_else(|| self.pending_client()) {
             return Some(reason);
         }
         let changes = self.pending_alter().or_else(|| self.pending_upgrade());
         let changes = changes.or_else(|| self.pending_retirement());
         let changes = changes.or_else(|| self.pending_user_sync());
+        let changes = changes.or_else(|| self.pending_rebuild());
         let unfinished = changes.or_else(|| self.pending_rebalance());
         if let Some(reason) = unfinished.or_else(|| self.pending_backup()) {
             return Some(reason);
@@ -351,6 +352,8 @@ impl World {
         let fatal_wipes = if is_promotion { 1 } else { per_zone };
         let lost = per_zone > 1 && self.wiped.len() >= fatal_wipes;
         let waited_ns = self.queue.now() - self.liveness.started_at;
+        // Damaged data can keep an alter from finishing, and no node is rebuilt during an alter.
+        let lost = lost || self.has_rebuilds();
         if lost && waited_ns > ALTER_TIMEOUT_NS && self.operator.is_idle() {
             self.run_operator_action(OperatorAction::Cancel, 0);
         }

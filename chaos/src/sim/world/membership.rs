@@ -66,6 +66,7 @@ impl World {
         }
         if self.latest_catalog.revision < catalog.revision {
             self.check_moved_mirrors(catalog)?;
+            self.check_replacements(catalog)?;
             self.latest_catalog = Arc::clone(catalog);
         }
         Ok(())

@@ -33,13 +33,14 @@ impl World {
         before: &MirrorPlacement,
         after: &MirrorPlacement,
     ) -> CheckerResult {
-        let holder = before.nodes.first().copied().unwrap_or_default();
-        let pointer = self.read_record(holder, &MirrorPointerKey::encode(keyspace));
-        let pointer = pointer.and_then(|(key, found)| {
+        // The zone serves the highest generation that any of its pointers names. The pointer of a
+        // node that is down stays behind while a standby coordinates.
+        let pointers = before.nodes.iter().filter_map(|node| {
+            let (key, found) = self.read_record(*node, &MirrorPointerKey::encode(keyspace))?;
             let pointer = MirrorPointerKey::decode_record(&key, &found);
             Some(pointer.ok()?.generation)
         });
-        let Some(current) = pointer else {
+        let Some(current) = pointers.max() else {
             return Ok(());
         };
         for (shard, node) in (0..).map(ShardId).zip(&after.nodes) {

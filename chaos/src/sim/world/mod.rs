@@ -35,8 +35,10 @@ mod lock_clients;
 mod membership;
 mod mirror_move_check;
 mod mixed_versions;
+mod node_deaths;
 mod operators;
 mod partial_partition;
+mod rebuilds;
 mod request_ids;
 mod request_translation;
 mod restore;
@@ -131,6 +133,16 @@ pub struct RunStats {
     pub damage_found: u64,
     /// Number of times that a replica became the leader of its Raft group.
     pub leaders: u64,
+    /// Number of times that the cluster marked a node as dead.
+    pub nodes_marked_dead: u64,
+    /// Number of pages that scrubs compared between two replicas.
+    pub pages_compared: u64,
+    /// Number of damaged nodes that discarded their store.
+    pub rebuilds: u64,
+    /// Number of damaged values that were repaired in place.
+    pub values_repaired: u64,
+    /// Number of nodes that died and never returned.
+    pub permanent_deaths: u64,
     /// The number of times that a valid read lease was checked.
     pub read_leases: u64,
     /// The simulated duration of the run in nanoseconds, including the time to converge after the
@@ -149,6 +161,8 @@ pub struct World {
     network: Network,
     forwards: ForwardDeliveries,
     wan: wan_faults::WanFaults,
+    deaths: node_deaths::DeathFaults,
+    scrub: rebuilds::ScrubState,
     clients: Vec<KeyValueClient>,
     txn_clients: Vec<TxnClient>,
     records: Vec<TxnRecord>,
@@ -167,7 +181,7 @@ pub struct World {
     is_healing: bool,
     /// Machines that are not currently members of the cluster.
     absent: BTreeSet<usize>,
-    /// Machines that have lost power permanently. `pending_removal` lists the machines that will
+    /// Machines that have no power, and so do not restart. `pending_removal` lists the machines that will
     /// soon learn that they were removed from the cluster.
     powered_off: BTreeSet<usize>,
     pending_removal: BTreeSet<usize>,
@@ -253,6 +267,8 @@ impl World {
             network: Network::new(&scenario, streams),
             forwards: ForwardDeliveries::default(),
             wan: wan_faults::WanFaults::new(&scenario, streams),
+            deaths: node_deaths::DeathFaults::new(streams),
+            scrub: rebuilds::ScrubState::new(streams),
             clients: new_clients(&scenario, streams),
             txn_clients: new_txn_clients(&scenario, streams),
             records: Vec::new(),

@@ -17,8 +17,10 @@ pub(super) const LOCKS: u64 = 0xfffa;
 pub(super) const CACHES: u64 = 0xfff9;
 /// Sender id of the watchers.
 pub(super) const WATCHERS: u64 = 0xfff8;
-/// The sender of the requests that change read leases and regions.
-pub(super) const WAN_SETTINGS: u64 = 0xfff7;
+/// The sender of the requests that change read leases, regions and the handling of dead nodes.
+pub(super) const SETTINGS: u64 = 0xfff7;
+/// The sender of the nodes' requests for a rebuild.
+pub(super) const REBUILDS: u64 = 0xfff6;
 /// Sender id of the first transaction client.
 const FIRST_TXN_CLIENT: u64 = 0x4000;
 
@@ -47,6 +49,6 @@ pub(super) fn split_txn_id(id: u64) -> Option<(usize, u32)> {
     let sent = u32::try_from(id & 0xffff_ffff).unwrap_or(0);
     usize::try_from(index)
         .ok()
-        .filter(|_| id >> 32 < WAN_SETTINGS)
+        .filter(|_| id >> 32 < REBUILDS)
         .map(|index| (index, sent))
 }

@@ -13,7 +13,7 @@ use rand::rngs::SmallRng;
 use super::World;
 use super::event::Event;
 use super::faults::FaultStep;
-use super::request_ids::WAN_SETTINGS;
+use super::request_ids::SETTINGS;
 use super::request_translation::KEYSPACE_NAME;
 use crate::sim::bandwidth::BandwidthLimits;
 use crate::sim::nemesis::FaultAction;
@@ -165,14 +165,18 @@ impl World {
         }
     }
 
-    /// Sends a request whose result is read from the catalog instead of from its response.
     fn request_wan_change(&mut self, change: WanChange) {
+        self.request_setting(Request::SetWan(Box::new(change)));
+    }
+
+    /// Sends a request whose result is read from the catalog instead of from its response.
+    pub(super) fn request_setting(&mut self, request: Request) {
         self.wan.sent += 1;
         let event = Event::Request {
             node: self.wan.rng.index(self.nodes.len()),
-            id: (WAN_SETTINGS << 32) | self.wan.sent,
+            id: (SETTINGS << 32) | self.wan.sent,
             timeout_ns: SEC,
-            request: Box::new(Request::SetWan(Box::new(change))),
+            request: Box::new(request),
         };
         self.queue.after(MS, event);
     }

@@ -31,6 +31,7 @@ const LAYERS: &[&str] = &[
     "transactions",
     "leases",
     "mirror",
+    "scrub",
     "local_reads",
     "cancel_waiters",
     "core",

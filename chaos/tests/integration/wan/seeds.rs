@@ -19,6 +19,7 @@ fn swarm_options(seed: u64) -> RunOptions {
         retires: ScenarioToggle::BySeed,
         caches: ScenarioToggle::BySeed,
         corruption: ScenarioToggle::BySeed,
+        deaths: ScenarioToggle::Never,
         wan: ScenarioToggle::Always,
         injected_bugs: InjectedBugs::default(),
     }

@@ -65,7 +65,9 @@ pub(in crate::commands) async fn run(
     if args.for_restart {
         return Box::pin(prepare_restart(app, admin, &name, args.wait)).await;
     }
-    let warning = replica_loss_warning(&fetch_topology(admin).await?, &name);
+    let topology = fetch_topology(admin).await?;
+    let is_down = replica_health::fetch(admin).await?.is_unresponsive(&name);
+    let warning = replica_loss_warning(&topology, &name, is_down);
     request_drain(app, admin, &name, false).await?;
     if let Some(warning) = warning {
         app.out.note(&warning);
@@ -86,8 +88,12 @@ pub(in crate::commands) async fn run(
 }
 
 /// Returns a warning if draining the node `name` reduces its zone from three replicas per shard to
-/// one.
-fn replica_loss_warning(topology: &wire::TopologyResponse, name: &str) -> Option<String> {
+/// one, or to two if the node is down.
+fn replica_loss_warning(
+    topology: &wire::TopologyResponse,
+    name: &str,
+    is_down: bool,
+) -> Option<String> {
     let node = topology.nodes.iter().find(|node| node.name == name)?;
     let can_host =
         |other: &&wire::Node| other.zone == node.zone && !other.draining && !other.awaited;
@@ -95,6 +101,13 @@ fn replica_loss_warning(topology: &wire::TopologyResponse, name: &str) -> Option
     let loses_replicas = can_host(&node) && before == NODES_FOR_THREE_REPLICAS;
     let zone = &node.zone;
     loses_replicas.then(|| {
+        if is_down || node.replacement.is_some() {
+            return format!(
+                "node {name} is down and zone {zone} has no spare node, so its shards keep two replicas instead of three, and become \
+                 unavailable if either of those fails. Add a node to the zone to restore the third. To cancel the drain: kv node \
+                 resume {name}"
+            );
+        }
         format!(
             "after node {name} is drained, zone {zone} has only {} nodes left, so it will keep one replica of each shard instead \
              of three. To keep three, add a node first. To cancel the drain: kv node resume {name}",
@@ -156,6 +169,12 @@ async fn prepare_restart(
         tokio::time::sleep(POLL_INTERVAL).await;
         progress = node.node_rest(wire::NodeRestRequest {}).await?;
     }
+    if !progress.hold_error.is_empty() {
+        app.out.note(&format!(
+            "node {name} got no maintenance hold, so its replicas may be replaced if it stays down for long (see kv node dead-after): {}",
+            progress.hold_error
+        ));
+    }
     if progress.required_staying > 0 {
         app.out.note(&format!(
             "keyspaces with --ack all will reject writes while node {name} is down, because zone {} has no other node for its \
@@ -201,7 +220,9 @@ async fn wait_for(
     let mut previous: (RemainingWork, Instant, bool) = ((0, Vec::new()), Instant::now(), false);
     loop {
         let copies = replica_health::fetch(admin).await?;
-        let current = check(&fetch_topology(admin).await?, &copies);
+        let topology = fetch_topology(admin).await?;
+        let copies = copies.without_replaced_nodes(&topology);
+        let current = check(&topology, &copies);
         let left = u64::from(current.0);
         total = left.max(total);
         bar.set_length(total);
@@ -274,7 +295,7 @@ mod tests {
 
     #[test]
     fn drain_from_three_replicas_to_one_prints_a_warning() {
-        let warning = replica_loss_warning(&zone_with_nodes(3), "n2").unwrap_or_default();
+        let warning = replica_loss_warning(&zone_with_nodes(3), "n2", false).unwrap_or_default();
         assert!(
             warning.contains("one replica of each shard instead of three"),
             "{warning}"
@@ -283,11 +304,21 @@ mod tests {
     }
 
     #[test]
+    fn drain_of_a_node_that_is_down_warns_of_two_replicas_unless_the_zone_has_a_spare() {
+        let warning = replica_loss_warning(&zone_with_nodes(3), "n2", true).unwrap_or_default();
+        assert!(
+            warning.contains("two replicas instead of three"),
+            "{warning}"
+        );
+        assert_eq!(replica_loss_warning(&zone_with_nodes(4), "n2", true), None);
+    }
+
+    #[test]
     fn drain_that_keeps_the_replica_count_prints_no_warning() {
-        assert_eq!(replica_loss_warning(&zone_with_nodes(4), "n2"), None);
-        assert_eq!(replica_loss_warning(&zone_with_nodes(2), "n2"), None);
+        assert_eq!(replica_loss_warning(&zone_with_nodes(4), "n2", false), None);
+        assert_eq!(replica_loss_warning(&zone_with_nodes(2), "n2", false), None);
         let mut drained = zone_with_nodes(3);
         drained.nodes[1].draining = true;
-        assert_eq!(replica_loss_warning(&drained, "n2"), None);
+        assert_eq!(replica_loss_warning(&drained, "n2", false), None);
     }
 }

@@ -11,6 +11,8 @@ pub(super) mod console;
 mod drain;
 pub(super) mod network_faults;
 pub(super) mod node;
+mod node_failures;
 pub(super) mod retire_zone;
+pub(super) mod scrub;
 pub(super) mod upgrade;
 mod zone_settings;

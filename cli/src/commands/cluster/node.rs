@@ -2,9 +2,9 @@
 
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{await_replication, drain, retire_zone};
+use super::{await_replication, drain, node_failures, retire_zone};
 use crate::app::App;
 use crate::args::{NodeCommand, ZoneCommand};
 use crate::commands::confirm;
@@ -46,12 +46,21 @@ pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> CommandResul
             change_address(app, &admin, request).await
         }
         NodeCommand::Drain(args) => Box::pin(drain::run(app, &admin, args)).await,
+        NodeCommand::Hold { name, duration, .. } => {
+            Box::pin(node_failures::hold(app, &admin, name, duration)).await
+        }
+        NodeCommand::DeadAfter { downtime } => {
+            Box::pin(node_failures::dead_after(app, &admin, downtime)).await
+        }
+        NodeCommand::Rebuild(args) => Box::pin(super::scrub::rebuild(app, &admin, args)).await,
         NodeCommand::Resume { name } => {
             drain::request_drain(app, &admin, &name, true).await?;
             print_node_result(
                 app,
                 &name,
-                &format!("node {name} is no longer draining and can hold replicas again"),
+                &format!(
+                    "node {name} is no longer draining or marked as dead, and can hold replicas again"
+                ),
             )
         }
         NodeCommand::Remove {
@@ -203,15 +212,28 @@ fn membership_state(node: &wire::Node) -> &'static str {
     }
 }
 
+/// Returns the state of a node for the table. In JSON, `standing` keeps its three released values.
+fn describe_state(node: &wire::Node) -> String {
+    let dead = node.replacement.as_ref().map_or("", |_| ", dead");
+    let held = if node.held_until_ms > 0 { ", held" } else { "" };
+    format!("{}{dead}{held}", membership_state(node))
+}
+
+fn replacement_json(progress: &wire::NodeReplacement) -> Value {
+    json!({"pending": progress.pending, "without_spare": progress.without_spare, "without_quorum": progress.without_quorum})
+}
+
 async fn list(app: &mut App<'_>, admin: &Admin) -> CommandResult {
     let topology = fetch_topology(admin).await?;
     let health = replica_health::fetch(admin).await?;
+    let health = health.without_replaced_nodes(&topology);
     if app.out.json {
         for node in &topology.nodes {
             app.out.object(&json!({
                 "node": node.name, "id": node.id, "zone": node.zone, "addr": node.addr,
                 "peer_addr": node.peer_addr, "replicas": node.replicas, "missing": health.missing_on(&node.name),
-                "standing": membership_state(node),
+                "standing": membership_state(node), "replacement": node.replacement.as_ref().map(replacement_json),
+                "held_until_ms": Some(node.held_until_ms).filter(|ms| *ms > 0),
             }))?;
         }
         return Ok(CommandStatus::Success);
@@ -224,7 +246,7 @@ async fn list(app: &mut App<'_>, admin: &Admin) -> CommandResult {
                 node.zone.clone(),
                 node.name.clone(),
                 node.addr.clone(),
-                membership_state(node).to_owned(),
+                describe_state(node),
                 format_replicas(node.replicas, health.missing_on(&node.name)),
             ]
         })

@@ -426,6 +426,14 @@ fn classify_health(
         let is_damaged = status
             .as_ref()
             .is_some_and(|status| status.damaged_records > 0);
+        let scrub = status.as_ref().and_then(|status| status.scrub.as_ref());
+        if scrub.is_some_and(|scrub| !scrub.store_damage.is_empty() || !scrub.mismatches.is_empty())
+        {
+            return (
+                SERVING,
+                "the node's data is damaged or differs from another replica; see kv scrub --status",
+            );
+        }
         return (SERVING, if is_damaged { DAMAGED_STORE_REASON } else { "" });
     }
     let reason = status.as_ref().map_or("", |status| &status.reason);

@@ -20,6 +20,8 @@ pub(in crate::commands) struct ReplicaHealth {
     /// The nodes in `missing` that the shard leaders cannot reach. Their replicas may in fact be
     /// complete.
     unreachable: BTreeSet<String>,
+    /// Number of Raft groups that no responding node leads.
+    unreported_groups: u32,
     leaderless: u32,
     /// Number of shards that would not survive the loss of one more disk.
     fragile_shards: u32,
@@ -98,12 +100,36 @@ impl ReplicaHealth {
             *count.or_default() += missing.copies;
         }
         self.fragile_shards = reports.iter().map(|(_, copies)| copies.fragile).sum();
-        // The number of leaderless groups is known only if every node has reported how many groups
-        // it leads.
+        let led: u32 = reports.iter().map(|(_, copies)| copies.led).sum();
+        self.unreported_groups = newest.wanted.saturating_sub(led);
+        self.count_leaderless();
+    }
+
+    /// Sets the number of leaderless groups. It is known only if every node has reported how many
+    /// groups it leads.
+    fn count_leaderless(&mut self) {
         if self.nodes_without_report.is_empty() && self.unresponsive.is_empty() {
-            let led: u32 = reports.iter().map(|(_, copies)| copies.led).sum();
-            self.leaderless = newest.wanted.saturating_sub(led);
+            self.leaderless = self.unreported_groups;
         }
+    }
+
+    /// Drops the unresponsive nodes that are marked as dead and have no replicas left, because no
+    /// shard depends on them.
+    pub(in crate::commands) fn without_replaced_nodes(
+        mut self,
+        topology: &wire::TopologyResponse,
+    ) -> Self {
+        let nodes = topology.nodes.iter();
+        for node in nodes.filter(|node| node.replacement.is_some() && node.replicas == 0) {
+            self.unresponsive.retain(|name| *name != node.name);
+        }
+        self.count_leaderless();
+        self
+    }
+
+    /// Returns whether `node` did not respond.
+    pub(in crate::commands) fn is_unresponsive(&self, node: &str) -> bool {
+        self.unresponsive.iter().any(|name| name == node)
     }
 
     /// Returns whether every replica is complete, as far as the nodes' reports indicate.

@@ -4,6 +4,7 @@ use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::node_failures::MaintenanceHold;
 use crate::ids::{NodeId, StoreGeneration};
 
 /// A change to the cluster's nodes or zones. A caller that gets no response may safely retry.
@@ -25,7 +26,7 @@ pub enum NodeRequest {
         /// The node's name.
         name: String,
     },
-    /// Returns a draining node to normal operation.
+    /// Returns a draining or dead node to normal operation.
     Resume {
         /// The node's name.
         name: String,
@@ -74,6 +75,28 @@ pub enum NodeRequest {
         /// Whether to retire the zone even if one of its nodes is reachable.
         force: bool,
     },
+    /// Starts, replaces or ends a maintenance hold, during which a node is not marked as dead.
+    Hold {
+        /// The node's name.
+        name: String,
+        /// The new hold. `None` ends the current one.
+        hold: Option<MaintenanceHold>,
+    },
+    /// Sets the downtime after which a node is marked as dead and its replicas are replaced.
+    DeadAfter {
+        /// The downtime in milliseconds. 0 disables the marking.
+        ms: u64,
+    },
+    /// Allows a node to discard its store. Sent only by nodes, after `scrub::rebuild_policy` has
+    /// found no obstacle.
+    Rebuild {
+        /// The node.
+        node: NodeId,
+        /// The catalog revision for which the conditions were checked.
+        revision: u64,
+        /// The current cluster time.
+        at_ms: u64,
+    },
 }
 
 impl NodeRequest {
@@ -82,6 +105,8 @@ impl NodeRequest {
         match self {
             Self::ZoneRemove { .. } => FeatureLevel::ZONE_REMOVAL,
             Self::WitnessAdd { .. } | Self::ZoneRetire { .. } => FeatureLevel::AGREED_TIME,
+            Self::Hold { .. } | Self::DeadAfter { .. } => FeatureLevel::NODE_REPLACEMENT,
+            Self::Rebuild { .. } => FeatureLevel::REBUILDS,
             Self::Add(_)
             | Self::Address { .. }
             | Self::Drain { .. }

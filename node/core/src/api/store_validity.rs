@@ -25,4 +25,6 @@ pub enum StoreRejection {
     Replaced,
     /// The node has been removed from the cluster.
     Removed,
+    /// The node is about to discard the store, to be rebuilt from its peers.
+    Rebuilding,
 }

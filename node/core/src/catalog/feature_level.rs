@@ -106,6 +106,13 @@ impl FeatureLevel {
     /// serve reads, and the catalog stores `WanSettings`. Same level as `HANDOVER`.
     pub const WAN: Self = Self::HANDOVER;
 
+    /// The catalog records dead nodes and maintenance holds, and the replicas of dead nodes are
+    /// replaced. Same level as `HANDOVER`.
+    pub const NODE_REPLACEMENT: Self = Self::HANDOVER;
+
+    /// Nodes compare their replicas, and the catalog grants rebuilds. Same level as `HANDOVER`.
+    pub const REBUILDS: Self = Self::HANDOVER;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::HANDOVER;
 

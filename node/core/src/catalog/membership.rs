@@ -7,7 +7,7 @@
 //! member keeps its replica.
 //!
 //! Invariants:
-//! * a node id is never reused, and no replica id joins the same group twice;
+//! * a node id is never reused, and a replica id never returns to a group after it was erased;
 //! * a replica that is neither a target member nor leaving belongs to no group, and may be erased.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,6 +100,17 @@ impl Catalog {
         let zones = self.zones.keys().copied();
         let zones = zones.filter(|zone| !self.zone_states.witnesses.contains(zone));
         zones.filter(|zone| self.nodes.is_empty() || self.eligible_nodes(*zone).next().is_some())
+    }
+
+    /// Returns the mirrors that hold data, each with its keyspace and zone. A keyspace that has been
+    /// replaced keeps its placements, but the nodes have erased its mirrors.
+    pub fn stored_mirrors(
+        &self,
+    ) -> impl Iterator<Item = (&(KeyspaceId, ZoneId), &MirrorPlacement)> {
+        self.members.mirrors.iter().filter(|((keyspace, _), _)| {
+            let record = self.keyspaces.get(keyspace);
+            record.is_some_and(|record| !record.moved)
+        })
     }
 
     /// Returns the number of groups and mirrors that have not reached their target placement yet.

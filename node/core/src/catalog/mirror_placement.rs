@@ -86,7 +86,7 @@ pub fn mirror_node(
 ///
 /// The standby is the next node, by id, that has a primary of the same mirror. It therefore changes
 /// only when a move completes, at which time every primary has the current generation. If all
-/// primaries are on one node, it is the next node of the zone.
+/// primaries are on one node, it is the next node of the zone, if possible one that is not dead.
 pub fn standby_node(
     catalog: &Catalog,
     (keyspace, shard): (KeyspaceId, ShardId),
@@ -96,6 +96,7 @@ pub fn standby_node(
     let mirror = mirror.filter(|_| catalog.level >= FeatureLevel::MIRROR_STANDBYS)?;
     let primary = *mirror.nodes.get(usize::from(shard.0))?;
     next_after(primary, mirror.nodes.iter().copied())
+        .or_else(|| next_after(primary, catalog.live_nodes(zone)))
         .or_else(|| next_after(primary, catalog.eligible_nodes(zone).map(|(node, _)| node)))
 }
 

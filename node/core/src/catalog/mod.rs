@@ -11,6 +11,8 @@ pub mod lease_grace_period;
 pub mod lease_transfer;
 pub mod membership;
 pub mod mirror_placement;
+pub mod node_failures;
+pub mod rebuilds;
 pub(crate) mod replication_peers;
 pub mod replication_policy;
 pub mod users;
@@ -26,6 +28,8 @@ use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
+use crate::catalog::node_failures::NodeFailures;
+use crate::catalog::rebuilds::Rebuilds;
 use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zones::ZoneStates;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId, StoreGeneration};
@@ -91,6 +95,13 @@ pub struct Catalog {
     /// [`FeatureLevel::WAN`].
     #[serde(skip)]
     pub wan: WanSettings,
+    /// The dead nodes and the maintenance holds. Not part of the stored formats below
+    /// [`FeatureLevel::NODE_REPLACEMENT`].
+    #[serde(skip)]
+    pub failures: NodeFailures,
+    /// The rebuild in progress. Not part of the stored formats below [`FeatureLevel::REBUILDS`].
+    #[serde(skip)]
+    pub rebuilds: Rebuilds,
 }
 
 /// The catalog's record of a node.

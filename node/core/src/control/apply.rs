@@ -2,8 +2,8 @@
 
 use super::replica_balancing::GroupMovePlan;
 use super::{
-    ControlOp, keyspace_alter, keyspace_restore, lease_grace, lost_stores, mirror_moves, nodes,
-    replica_placement, wan_settings, zone_retirement,
+    ControlOp, keyspace_alter, keyspace_restore, lease_grace, lost_stores, mirror_moves,
+    node_failures, nodes, replica_placement, replica_replacement, wan_settings, zone_retirement,
 };
 use crate::api::request::{
     ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Response, WanChange,
@@ -17,7 +17,7 @@ use crate::limits::{KEYSPACE_NAME_BYTES_MAX, KEYSPACES_MAX, SHARDS_MAX};
 /// Placeholder response for internal commands such as progress reports, whose senders ignore the
 /// response. An existing variant is reused because nodes of earlier releases would not understand a
 /// dedicated one.
-const ACK: Response = Response::KeyspaceCreated(KeyspaceId::CONTROL);
+pub(super) const ACK: Response = Response::KeyspaceCreated(KeyspaceId::CONTROL);
 
 pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Error> {
     match op {
@@ -79,6 +79,8 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             reporter,
         } => zone_retirement::record_stage_done(catalog, zone, since, reporter),
         ControlOp::SetWan { change, nonce } => return change_wan_settings(catalog, *change, nonce),
+        ControlOp::Verdict(verdict) => node_failures::apply_verdict(catalog, verdict),
+        ControlOp::ReplaceReplica(plan) => replica_replacement::start_replacement(catalog, plan),
         // Unreachable: users are stored outside the catalog, and the caller handles this command.
         ControlOp::Users(_) => {}
     }

@@ -1,5 +1,5 @@
 //! Plans and records the moves of mirrors (read-only copies of `snapshot` keyspaces): off draining
-//! nodes, and onto nodes that mirror fewer shards than others.
+//! and dead nodes, and onto nodes that mirror fewer shards than others.
 //!
 //! A *cut* is a consistent snapshot that the home zone sends, and a *generation* is a mirror's
 //! numbered copy of one cut.
@@ -28,7 +28,9 @@ use std::collections::BTreeMap;
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
+use super::AbsentNodes;
 use crate::catalog::mirror_placement::{MirrorMove, MirrorPlacement, zones_to_mirror};
+use crate::catalog::node_failures::MIRROR_REPLICAS;
 use crate::catalog::{Catalog, Keyspace, MirrorMoveStep};
 use crate::ids::{KeyspaceId, NodeId};
 use crate::limits::MIRRORS_MOVING_MAX;
@@ -46,7 +48,7 @@ pub(crate) struct MirrorMovePlan {
 
 /// Returns plans for the mirrors that should start to move now, or whose move in progress should
 /// get a different target.
-pub(crate) fn next_mirrors(catalog: &Catalog) -> Vec<MirrorMovePlan> {
+pub(crate) fn next_mirrors(catalog: &Catalog, absent: &AbsentNodes) -> Vec<MirrorMovePlan> {
     let mut loads = shards_per_node(catalog);
     let mirrors = &catalog.members.mirrors;
     let moving = mirrors.values().filter(|mirror| mirror.next.is_some());
@@ -58,11 +60,11 @@ pub(crate) fn next_mirrors(catalog: &Catalog) -> Vec<MirrorMovePlan> {
         if is_sealed || !record.is_some_and(Keyspace::is_stable) {
             continue;
         }
-        let eligible: Vec<NodeId> = catalog
-            .eligible_nodes(*zone)
-            .map(|(node, _)| node)
-            .collect();
+        let eligible: Vec<NodeId> = catalog.live_nodes(*zone).collect();
         let current = mirror.target_nodes();
+        if waits_for_dead_node(catalog, absent, mirror, eligible.len()) {
+            continue;
+        }
         let mut new_loads = loads.clone();
         let nodes = spread_shards(current, &eligible, &mut new_loads);
         if nodes == current || (mirror.next.is_none() && moves_left == 0) {
@@ -78,6 +80,22 @@ pub(crate) fn next_mirrors(catalog: &Catalog) -> Vec<MirrorMovePlan> {
         });
     }
     plans
+}
+
+/// Returns whether a mirror keeps its shards on a dead node, because that node is back or under
+/// maintenance, or because the zone's `live` nodes are too few for both replicas of each shard. A
+/// drain overrides this, and a move in progress never waits.
+fn waits_for_dead_node(
+    catalog: &Catalog,
+    absent: &AbsentNodes,
+    mirror: &MirrorPlacement,
+    live: usize,
+) -> bool {
+    let nodes = || mirror.nodes.iter().copied();
+    let stays = |node: NodeId| live < MIRROR_REPLICAS || !absent.is_abandoned(catalog, node);
+    mirror.next.is_none()
+        && nodes().any(|node| catalog.is_dead(node) && stays(node))
+        && !nodes().any(|node| catalog.members.draining.contains(&node))
 }
 
 /// Returns the number of mirror shards that the catalog assigns to each node.
@@ -224,8 +242,10 @@ pub(super) fn reconcile(catalog: &mut Catalog) {
             if catalog.members.mirrors.contains_key(&(keyspace.id, zone)) {
                 continue;
             }
-            let eligible = catalog.eligible_nodes(zone).map(|(node, _)| node);
-            let eligible: Vec<NodeId> = eligible.collect();
+            let mut eligible: Vec<NodeId> = catalog.live_nodes(zone).collect();
+            if eligible.is_empty() {
+                eligible.extend(catalog.eligible_nodes(zone).map(|(node, _)| node));
+            }
             let round_robin = eligible.iter().cycle().take(usize::from(keyspace.shards));
             let nodes: Vec<NodeId> = round_robin.copied().collect();
             if !nodes.is_empty() {
@@ -288,7 +308,7 @@ mod tests {
     /// Starts the planned mirror moves, then applies a progress report for each of `steps`, as if
     /// the mirror's coordinating node had sent it.
     fn run_moves(catalog: &mut Catalog, steps: &[MirrorMoveStep]) {
-        for plan in next_mirrors(catalog) {
+        for plan in next_mirrors(catalog, &AbsentNodes::default()) {
             start_move(catalog, plan);
             catalog.revision += 1;
         }
@@ -315,7 +335,7 @@ mod tests {
         assert_eq!(shard_count(&catalog, 4), 3);
         let both = before.iter().zip(mirror_nodes(&catalog));
         assert_eq!(both.filter(|(old, new)| old != new).count(), 3);
-        assert_eq!(next_mirrors(&catalog), []);
+        assert_eq!(next_mirrors(&catalog, &AbsentNodes::default()), []);
     }
 
     #[test]

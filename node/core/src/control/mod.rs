@@ -15,10 +15,12 @@ mod keyspace_restore;
 mod lease_grace;
 mod lost_stores;
 mod mirror_moves;
+mod node_failures;
 mod nodes;
 mod promote;
 mod replica_balancing;
 mod replica_placement;
+mod replica_replacement;
 mod users;
 mod wan_settings;
 mod zone_retirement;
@@ -49,10 +51,12 @@ use crate::store::write_workspace::WriteWorkspace;
 
 pub(crate) use keyspace_restore::RestoreOp;
 pub(crate) use mirror_moves::{MirrorMovePlan, next_mirrors};
+pub(crate) use node_failures::FailureVerdict;
 pub(crate) use replica_balancing::{AbsentNodes, next_moves};
 pub(crate) use replica_placement::{
     control_learners, control_voters, initial_catalog, spread_control_voters,
 };
+pub(crate) use replica_replacement::{ReplacementPlan, next_replacements};
 
 /// Format version of the control group's encoded commands.
 const FORMAT: u8 = 4;
@@ -165,6 +169,10 @@ pub(crate) enum ControlOp {
         change: Box<WanChange>,
         nonce: u64,
     },
+    /// Marks a node as dead or alive, or ends its maintenance hold.
+    Verdict(FailureVerdict),
+    /// Replaces a replica on a dead node.
+    ReplaceReplica(ReplacementPlan),
 }
 
 impl ControlCommand {
@@ -271,6 +279,9 @@ impl ControlState {
         catalog.prune_lease_grace();
         if self.injected_bugs.reuse_replica_ids.is_on() {
             catalog.members.last_placed_generation.clear();
+        }
+        if self.injected_bugs.rebuild_two_at_once.is_on() {
+            catalog.rebuilds.grant = None;
         }
         if catalog != *self.catalog {
             catalog.revision = self.catalog.revision.saturating_add(1);

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 
-use super::replica_balancing::GroupMovePlan;
-use super::{mirror_moves, replica_placement, zone_retirement, zones};
+use super::apply::ACK;
+use super::replica_balancing::{GroupMovePlan, replica_count};
+use super::{mirror_moves, node_failures, replica_placement, zone_retirement, zones};
 use crate::api::node_requests::{NodeAdd, NodeRequest};
 use crate::api::request::Response;
 use crate::catalog::{Catalog, GroupRecord, NodeRecord};
@@ -55,6 +56,7 @@ pub(super) fn apply_request(
         NodeRequest::Resume { name } => {
             let node = node_by_name(catalog, &name)?;
             catalog.members.draining.remove(&node);
+            catalog.failures.dead.remove(&node);
             update_control_voters(catalog);
             Ok(Response::NodeChanged(node))
         }
@@ -63,6 +65,17 @@ pub(super) fn apply_request(
         NodeRequest::WitnessAdd { name } => zones::add(catalog, name, true),
         NodeRequest::ZoneRetire { name, .. } => zone_retirement::begin(catalog, &name),
         NodeRequest::ZoneRemove { name } => zones::remove(catalog, &name),
+        NodeRequest::Hold { name, hold } => {
+            let node = node_by_name(catalog, &name)?;
+            node_failures::set_hold(catalog, node, hold);
+            Ok(Response::NodeChanged(node))
+        }
+        NodeRequest::DeadAfter { ms } => node_failures::set_dead_after(catalog, ms).map(|()| ACK),
+        NodeRequest::Rebuild {
+            node,
+            revision,
+            at_ms,
+        } => catalog.grant_rebuild(node, revision, at_ms).map(|()| ACK),
         // Admission needs a random nonce, so it has its own command, `ControlOp::Admit`.
         NodeRequest::Admit { .. } => Err(invalid_argument(
             "clients cannot send this request: only a starting node sends it, to register its data directory",
@@ -178,9 +191,26 @@ fn drain(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
              zone is permanently lost: kv zone retire {zone}"
         )));
     }
+    if let Some(dead) = dead_successor(catalog, node).filter(|_| has_data) {
+        return Err(invalid_argument(format!(
+            "cannot drain node {name}: its replicas would have to move to node {dead}, which is marked as dead. Add a node to the \
+             zone first. If {dead} is running again: kv node resume {dead}. If it is permanently lost: kv node drain {dead}"
+        )));
+    }
     catalog.members.draining.insert(node);
     update_control_voters(catalog);
     Ok(Response::NodeChanged(node))
+}
+
+/// Returns the name of a dead node, if the zone has too few live nodes to take over the replicas of
+/// the live node `node`.
+fn dead_successor(catalog: &Catalog, node: NodeId) -> Option<&str> {
+    let zone = catalog.nodes.get(&node)?.zone;
+    let others = || catalog.eligible_nodes(zone).filter(|(id, _)| *id != node);
+    let live = others().filter(|(id, _)| !catalog.is_dead(*id)).count();
+    let is_short = !catalog.is_dead(node) && live < replica_count(others().count(), 0);
+    let (_, dead) = others().find(|(id, _)| is_short && catalog.is_dead(*id))?;
+    Some(&dead.name)
 }
 
 fn is_last_eligible_node(catalog: &Catalog, node: NodeId, zone: Option<ZoneId>) -> bool {
@@ -202,11 +232,7 @@ fn groups_on(catalog: &Catalog, node: NodeId) -> impl Iterator<Item = &GroupReco
 
 /// Returns the number of mirrors that have shards on `node` or are moving shards to it.
 fn mirror_count(catalog: &Catalog, node: NodeId) -> usize {
-    let mirrors = catalog.members.mirrors.iter();
-    let mirrors = mirrors.filter(|((keyspace, _), _)| {
-        let record = catalog.keyspaces.get(keyspace);
-        record.is_some_and(|record| !record.moved)
-    });
+    let mirrors = catalog.stored_mirrors();
     let on_node = mirrors.filter(|(_, mirror)| mirror.shards_on(node) > 0);
     on_node.count()
 }
@@ -331,7 +357,7 @@ pub(super) fn finish_move(
 }
 
 /// Reconciles the membership records after any catalog change: drops the moves of deleted groups,
-/// and updates the mirror records.
+/// and updates the records of mirrors, dead nodes and rebuilds.
 pub(super) fn reconcile(catalog: &mut Catalog) {
     if !catalog.members.reconfigurations.is_empty() {
         let groups = catalog
@@ -342,6 +368,8 @@ pub(super) fn reconcile(catalog: &mut Catalog) {
         let exists = |id: &GroupId| *id == GroupId::CONTROL || groups.contains(id);
         catalog.members.reconfigurations.retain(|id, _| exists(id));
     }
+    node_failures::reconcile(catalog);
+    catalog.reconcile_rebuilds();
     mirror_moves::reconcile(catalog);
 }
 

@@ -52,6 +52,28 @@ pub(crate) struct AbsentNodes {
     pub(crate) stopping: BTreeSet<NodeId>,
     /// The nodes that no message reaches.
     pub(crate) down: BTreeSet<NodeId>,
+    /// The nodes that are stopping, are low on disk space, or have damaged data.
+    pub(crate) unhealthy: BTreeSet<NodeId>,
+}
+
+impl AbsentNodes {
+    /// Returns whether the replicas of `node` are to be replaced: it is marked as dead, is still
+    /// down, and is not under maintenance.
+    pub(super) fn is_abandoned(&self, catalog: &Catalog, node: NodeId) -> bool {
+        self.down.contains(&node)
+            && catalog.is_dead(node)
+            && !catalog.failures.holds.contains_key(&node)
+    }
+
+    /// Returns whether an operator is draining `node` while it is down.
+    pub(super) fn is_drained_while_down(&self, catalog: &Catalog, node: NodeId) -> bool {
+        self.down.contains(&node) && catalog.members.draining.contains(&node)
+    }
+
+    /// Returns whether `node` can store a new replica now.
+    pub(super) fn can_receive(&self, node: NodeId) -> bool {
+        !self.down.contains(&node) && !self.unhealthy.contains(&node)
+    }
 }
 
 /// Returns plans for the groups whose replicas should start to move to other nodes now.
@@ -84,7 +106,7 @@ pub(crate) fn next_moves(catalog: &Catalog, absent: &AbsentNodes) -> Vec<GroupMo
 }
 
 /// Returns the number of replicas that the catalog assigns to each node.
-fn replicas_per_node(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
+pub(super) fn replicas_per_node(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
     let mut loads: BTreeMap<NodeId, usize> = catalog.nodes.keys().map(|node| (*node, 0)).collect();
     let groups = catalog
         .keyspaces
@@ -108,32 +130,53 @@ struct ReplicaMovePlanner<'a> {
 }
 
 impl<'a> ReplicaMovePlanner<'a> {
-    /// Returns the groups that may be moved. Excludes groups that are already moving, and those of
-    /// a keyspace that is being altered or promoted.
+    /// Returns the groups of the keyspaces that are not being altered or promoted.
+    fn stable_groups(&self) -> impl Iterator<Item = &'a GroupRecord> + use<'a> {
+        let keyspaces = self.catalog.keyspaces.values();
+        let stable = keyspaces.filter(|record| record.is_stable());
+        stable.flat_map(|keyspace| &keyspace.groups)
+    }
+
+    /// Returns the groups that may be moved: the stable groups that are not already moving.
     fn movable_groups(&self) -> impl Iterator<Item = &'a GroupRecord> + use<'a> {
-        let catalog = self.catalog;
-        let keyspaces = catalog
-            .keyspaces
-            .values()
-            .filter(|record| record.is_stable());
-        let groups = keyspaces.flat_map(|keyspace| &keyspace.groups);
-        groups.filter(|group| !catalog.members.reconfigurations.contains_key(&group.id))
+        let moving = &self.catalog.members.reconfigurations;
+        self.stable_groups()
+            .filter(|group| !moving.contains_key(&group.id))
     }
 
     /// Plans moves for groups that have the wrong number of replicas, or a replica on a node that
-    /// may not host any, such as a draining node.
+    /// may not host any, such as a draining node. A move in progress is changed only if it waits
+    /// for a draining node that is down.
     fn plan_repairs(&mut self) {
-        for group in self.movable_groups() {
+        let (catalog, absent) = (self.catalog, self.absent);
+        for group in self.stable_groups() {
             let nodes: BTreeSet<NodeId> = group.voters.iter().map(|voter| voter.node()).collect();
+            let is_stuck = |node: &NodeId| absent.is_drained_while_down(catalog, *node);
+            if self.is_moving(group) && !nodes.iter().any(is_stuck) {
+                continue;
+            }
             let spans_zones = group.id.spans_zones();
             let zones = self.zones_of(group);
             let changed = zones
                 .iter()
                 .find_map(|zone| self.repaired_nodes(&nodes, *zone, spans_zones));
-            if let Some(nodes) = changed {
+            // `start_move` ignores a plan that returns to a leaving replica. That is the job of
+            // `replica_replacement`.
+            let is_new = |nodes: &BTreeSet<NodeId>| {
+                let mut leaving = catalog.leaving_replicas(group.id);
+                !leaving.any(|replica| nodes.contains(&replica.node()))
+            };
+            if let Some(nodes) = changed.filter(is_new) {
                 self.add_plan(group, nodes);
             }
         }
+    }
+
+    fn is_moving(&self, group: &GroupRecord) -> bool {
+        self.catalog
+            .members
+            .reconfigurations
+            .contains_key(&group.id)
     }
 
     fn zones_of(&self, group: &GroupRecord) -> Vec<ZoneId> {
@@ -167,17 +210,28 @@ impl<'a> ReplicaMovePlanner<'a> {
         let target = if spans_zones {
             eligible.len().min(1)
         } else {
-            replica_count(eligible.len(), current.len())
+            // A zone that has lost a node keeps every copy that it still has.
+            let mut removed = current.difference(&eligible);
+            let has_lost_node =
+                removed.any(|node| self.absent.down.contains(node) || self.catalog.is_dead(*node));
+            let surviving = if has_lost_node { kept.len() } else { 0 };
+            replica_count(eligible.len(), current.len()).max(surviving)
         };
         if target == 0 {
             return None;
         }
         while kept.len() > target {
-            let busiest = kept.iter().copied().max_by_key(|node| self.load(*node))?;
+            let busiest = kept
+                .iter()
+                .copied()
+                .max_by_key(|node| (self.catalog.is_dead(*node), self.load(*node)))?;
             kept.remove(&busiest);
         }
         while kept.len() < target {
-            let free = eligible.difference(&kept).copied();
+            let free = self
+                .catalog
+                .live_nodes(zone)
+                .filter(|node| !kept.contains(node));
             kept.insert(free.min_by_key(|node| self.load(*node))?);
         }
         let others = nodes.difference(&current).copied();
@@ -195,7 +249,7 @@ impl<'a> ReplicaMovePlanner<'a> {
             };
             for group in catalog.groups_requiring(*stopping) {
                 let is_planned = self.plans.iter().any(|plan| plan.group == group.id);
-                let others = catalog.eligible_nodes(record.zone).map(|(node, _)| node);
+                let others = catalog.live_nodes(record.zone);
                 let present = others
                     .filter(|node| !absent.stopping.contains(node) && !absent.down.contains(node));
                 let target = present.min_by_key(|node| self.load(*node));
@@ -213,8 +267,8 @@ impl<'a> ReplicaMovePlanner<'a> {
     /// node is skipped, because replicas would move back onto that node.
     fn plan_balancing(&mut self) {
         for zone in self.catalog.zones.keys() {
-            let mut nodes = self.catalog.eligible_nodes(*zone);
-            if nodes.any(|(node, _)| self.absent.stopping.contains(&node)) {
+            let mut nodes = self.catalog.live_nodes(*zone);
+            if nodes.any(|node| self.absent.stopping.contains(&node)) {
                 continue;
             }
             while let Some((group, nodes)) = self.next_balancing_move(*zone) {
@@ -228,14 +282,17 @@ impl<'a> ReplicaMovePlanner<'a> {
     /// Finds a group that can move from the most loaded node of `zone` to the least loaded one, and
     /// returns the group with its new nodes.
     fn next_balancing_move(&self, zone: ZoneId) -> Option<(&'a GroupRecord, BTreeSet<NodeId>)> {
-        let nodes = || self.catalog.eligible_nodes(zone).map(|(node, _)| node);
+        let nodes = || self.catalog.live_nodes(zone);
         let idlest = nodes().min_by_key(|node| self.load(*node))?;
         let busiest = nodes().max_by_key(|node| self.load(*node))?;
         if self.load(busiest) < self.load(idlest).saturating_add(2) {
             return None;
         }
         let planned = |group: &GroupRecord| self.plans.iter().any(|plan| plan.group == group.id);
-        self.movable_groups().find_map(|group| {
+        // A group without a quorum could not finish its move, which would count toward the limit.
+        let is_up = |node: NodeId| !self.absent.down.contains(&node);
+        let has_quorum = |group: &&GroupRecord| self.catalog.has_quorum(group, is_up);
+        self.movable_groups().filter(has_quorum).find_map(|group| {
             let mut nodes: BTreeSet<NodeId> =
                 group.voters.iter().map(|voter| voter.node()).collect();
             let can_move = !planned(group) && nodes.remove(&busiest) && nodes.insert(idlest);
@@ -250,10 +307,12 @@ impl<'a> ReplicaMovePlanner<'a> {
     /// Adds a plan to move `group` to `nodes`. Returns `false` if the limit on concurrent moves is
     /// reached.
     fn add_plan(&mut self, group: &GroupRecord, nodes: BTreeSet<NodeId>) -> bool {
-        if self.moves_left == 0 {
-            return false;
+        if !self.is_moving(group) {
+            let Some(moves_left) = self.moves_left.checked_sub(1) else {
+                return false;
+            };
+            self.moves_left = moves_left;
         }
-        self.moves_left = self.moves_left.saturating_sub(1);
         for voter in &group.voters {
             let load = self.loads.entry(voter.node()).or_default();
             *load = load.saturating_sub(1);

@@ -11,6 +11,8 @@ use crate::api::node_requests::NodeRequest;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
+use crate::catalog::node_failures::NodeFailures;
+use crate::catalog::rebuilds::Rebuilds;
 use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zones::ZoneStates;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode, NodeRecord, Policy};
@@ -33,6 +35,8 @@ pub(crate) fn initial_catalog(
 ) -> Result<Catalog, Error> {
     let mut catalog = Catalog {
         wan: WanSettings::default(),
+        failures: NodeFailures::default(),
+        rebuilds: Rebuilds::default(),
         revision: 0,
         cluster_id,
         cluster: seed.cluster.clone(),
@@ -147,7 +151,7 @@ fn multi_zone_replicas(catalog: &Catalog, shard: ShardId, policy: &Policy) -> Ve
 }
 
 /// Chooses the replicas of a shard within a zone, with the intended initial leader first. Nodes are
-/// assigned round-robin over the shards.
+/// assigned round-robin over the shards. A dead node is used only if the zone has no other.
 fn zone_replicas(catalog: &Catalog, shard: ShardId, zone: ZoneId) -> Vec<ReplicaId> {
     let eligible = catalog.eligible_nodes(zone);
     let nodes: Vec<ReplicaId> = eligible
@@ -161,14 +165,11 @@ fn zone_replicas(catalog: &Catalog, shard: ShardId, zone: ZoneId) -> Vec<Replica
         nodes.len()
     };
     let count = replica_count(nodes.len(), current);
-    let start = usize::from(shard.0).checked_rem(nodes.len()).unwrap_or(0);
-    nodes
-        .iter()
-        .cycle()
-        .skip(start)
-        .take(count)
-        .copied()
-        .collect()
+    let (dead, live): (Vec<ReplicaId>, Vec<ReplicaId>) =
+        nodes.iter().partition(|id| catalog.is_dead(id.node()));
+    let start = usize::from(shard.0).checked_rem(live.len()).unwrap_or(0);
+    let rotated = live.iter().cycle().skip(start).take(live.len());
+    rotated.chain(&dead).take(count).copied().collect()
 }
 
 /// Derives a new incarnation (the id under which a group numbers its writes) by hashing the
@@ -221,13 +222,14 @@ pub(crate) fn control_voters(seed: &ClusterSeed) -> Vec<ReplicaId> {
 /// Returns the voters that the control group should have with the current nodes: an odd number of
 /// nodes that are not draining, taken round-robin from the zones.
 ///
-/// Current voters are kept unless replacing them improves the placement. With three or more zones,
+/// Current voters are kept unless they are dead or replacing them improves the placement. With three or more zones,
 /// no zone gets a majority, so the catalog survives the loss of any one zone.
 pub(super) fn target_control_voters(catalog: &Catalog) -> Vec<ReplicaId> {
     let is_voter = |node| catalog.control_voters.iter().any(|id| id.node() == node);
     let zones = catalog.zones.keys();
     let nodes = zones.flat_map(|zone| catalog.eligible_nodes(*zone));
-    let nodes = nodes.map(|(node, record)| (record.zone, node, !is_voter(node)));
+    let nodes =
+        nodes.map(|(node, record)| (record.zone, node, (catalog.is_dead(node), !is_voter(node))));
     let order = round_robin_by_zone(nodes);
     let keep_both = order.len() == 2 && order.iter().all(|node| is_voter(*node));
     let mut count = if keep_both {
@@ -253,7 +255,7 @@ pub(super) fn target_control_voters(catalog: &Catalog) -> Vec<ReplicaId> {
 /// Returns a command that recomputes the control group's voters, if one zone holds their majority
 /// and another placement avoids that.
 ///
-/// The command is a request to stop draining a node that is not draining. That has no other effect,
+/// The command is a request to stop draining a node that is neither draining nor dead. That has no other effect,
 /// and every release that can move voters applies it identically, so the correction does not wait
 /// for the end of an upgrade. The command must not be applied to a later catalog, where that node
 /// may be draining.
@@ -265,7 +267,7 @@ pub(crate) fn spread_control_voters(catalog: &Catalog) -> Option<ControlOp> {
         .zones
         .keys()
         .flat_map(|zone| catalog.eligible_nodes(*zone));
-    let (_, node) = is_due.then(|| eligible.next())??;
+    let (_, node) = is_due.then(|| eligible.find(|(node, _)| !catalog.is_dead(*node)))??;
     let name = node.name.clone();
     Some(ControlOp::Nodes(Box::new(NodeRequest::Resume { name })))
 }
@@ -288,12 +290,11 @@ fn has_majority_zone(catalog: &Catalog, voters: &[ReplicaId]) -> bool {
     zones().any(|zone| 2 * zones().filter(|other| *other == zone).count() > voters.len())
 }
 
-/// Orders nodes round-robin across their zones. The flag of each node is `true` if it would be a
-/// new voter; within a zone, current voters come first.
-fn round_robin_by_zone(nodes: impl Iterator<Item = (ZoneId, NodeId, bool)>) -> Vec<NodeId> {
-    let mut sorted: Vec<(ZoneId, bool, NodeId)> = nodes
-        .map(|(zone, node, is_new)| (zone, is_new, node))
-        .collect();
+/// Orders nodes round-robin across their zones. Within a zone, the nodes with the lowest cost, which
+/// is the third element of each item, come first.
+fn round_robin_by_zone<C: Ord>(nodes: impl Iterator<Item = (ZoneId, NodeId, C)>) -> Vec<NodeId> {
+    let mut sorted: Vec<(ZoneId, C, NodeId)> =
+        nodes.map(|(zone, node, cost)| (zone, cost, node)).collect();
     sorted.sort();
     let mut ranks: BTreeMap<ZoneId, usize> = BTreeMap::new();
     let mut order: Vec<(usize, ZoneId, NodeId)> = Vec::new();

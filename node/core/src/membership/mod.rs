@@ -9,6 +9,7 @@
 //! * `store_validity`: whether the node may serve from its store.
 //! * `rollback_detection`: whether the store is an outdated copy.
 //! * `reachability`: which nodes are reachable.
+//! * `failure_detector`: which nodes are dead.
 //! * `message_relay`: how messages get to unreachable nodes.
 //! * `node_condition`: which nodes should not lead groups.
 //! * `upgrade`: when the feature level is raised.
@@ -22,6 +23,7 @@
 //! * `zone_retirement` and `zone_fencing`: permanently lost zones.
 
 pub(crate) mod bootstrap;
+mod failure_detector;
 mod group_lifecycle;
 mod group_loss;
 mod handlers;
@@ -49,6 +51,7 @@ use crate::api::store_validity::StoreValidity;
 use crate::control::AbsentNodes;
 use crate::ids::{KeyspaceId, NodeId, ReplicaId};
 use crate::membership::bootstrap::StoreBootstrap;
+use crate::membership::failure_detector::FailureDetector;
 use crate::membership::last_contact::ContactTracker;
 use crate::membership::reachability::Reachability;
 use crate::membership::store_validity::StoreValidityPoll;
@@ -69,6 +72,7 @@ pub(crate) struct Membership {
     /// The reachability of other nodes. Tracked only on core 0.
     reachability: Reachability,
     contacts: ContactTracker,
+    failure_detector: FailureDetector,
     /// The nodes that announced a stop and have then closed their link. Tracked only on core 0.
     stopped: BTreeSet<NodeId>,
     /// Relay routes to nodes that are not in this node's catalog yet: for each, the node that

@@ -1,9 +1,11 @@
-//! Moves replicas when nodes are added or removed: the parts played by the control group's leader
+//! Moves replicas when nodes are added, are removed or die: the parts played by the control group's leader
 //! and by each group's leader.
 //!
 //! The control group's leader plans the placement of groups (`control::replica_balancing`). Each group's
 //! leader changes its Raft configuration to match (`consensus::conf_change`) and reports when it
 //! has. The catalog then drops the replicas that have left, and their nodes erase them.
+
+use std::collections::BTreeSet;
 
 use rand::Rng;
 
@@ -13,11 +15,15 @@ use crate::api::request::{Request, Response};
 use crate::catalog::{Catalog, GroupReport};
 use crate::consensus::conf_change::TargetMembers;
 use crate::consensus::{Group, Proposer};
-use crate::control::{AbsentNodes, ControlOp, next_mirrors, next_moves, spread_control_voters};
+use crate::control::{
+    AbsentNodes, ControlOp, FailureVerdict, next_mirrors, next_moves, next_replacements,
+    spread_control_voters,
+};
 use crate::core::Core;
 use crate::error::Error;
-use crate::ids::{GroupId, ReplicaId};
+use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::membership::Membership;
+use crate::membership::failure_detector::NodeAvailability;
 use crate::node_context::NodeContext;
 use crate::tracker::RoutedRequest;
 
@@ -62,6 +68,9 @@ impl Core {
             | NodeRequest::ZoneAdd { .. }
             | NodeRequest::ZoneRemove { .. }
             | NodeRequest::WitnessAdd { .. }
+            | NodeRequest::Hold { .. }
+            | NodeRequest::Rebuild { .. }
+            | NodeRequest::DeadAfter { .. }
             | NodeRequest::ZoneRetire { .. } => ControlOp::Nodes(request),
         };
         self.propose_control_op(routed, op);
@@ -129,14 +138,54 @@ impl Membership {
         requests.collect()
     }
 
-    /// Returns the catalog commands that should now start moving replicas and mirrors to other
-    /// nodes, to rebalance the cluster. Called on the control group's leader.
-    pub(crate) fn plan_moves(&mut self, node: &NodeContext) -> Vec<ControlOp> {
-        let catalog = &node.catalog;
+    fn stopping_nodes(&self) -> BTreeSet<NodeId> {
         let conditions = self.ineligible.iter();
         let stopping = conditions.filter(|(_, condition)| **condition == NodeCondition::Stopping);
+        stopping.map(|(stopping, _)| *stopping).collect()
+    }
+
+    /// Passes the result of a reachability check to the failure detector.
+    pub(super) fn observe_failures(&mut self, node: &NodeContext) {
+        let (catalog, reachability) = (&node.catalog, &self.reachability);
+        let is_reached = |other: NodeId| {
+            let mut peers = catalog.nodes.keys();
+            peers.any(|peer| reachability.can_peer_reach(*peer, other))
+        };
+        let silent = reachability.silent_nodes(node.now);
+        let nodes = NodeAvailability {
+            silent: silent.filter(|other| !is_reached(*other)).collect(),
+            stopping: self.stopping_nodes(),
+        };
+        let bug = node.config.injected_bugs.dead_during_partition;
+        self.failure_detector
+            .observe(node.now, catalog, &nodes, bug);
+    }
+
+    /// Returns the catalog commands that should now mark nodes as dead or alive, or end their holds.
+    /// Called on the control group's leader.
+    pub(crate) fn failure_verdicts(&self, node: &NodeContext) -> Vec<ControlOp> {
+        let command = |verdict: FailureVerdict| {
+            if let FailureVerdict::Dead { node: dead, .. } = verdict
+                && node.config.injected_bugs.dead_as_draining.is_on()
+                && !node.catalog.members.draining.contains(&dead)
+                && let Some(record) = node.catalog.nodes.get(&dead)
+            {
+                let name = record.name.clone();
+                return ControlOp::Nodes(Box::new(NodeRequest::Drain { name }));
+            }
+            ControlOp::Verdict(verdict)
+        };
+        let verdicts = self.failure_detector.verdicts(node.now, &node.catalog);
+        verdicts.into_iter().map(command).collect()
+    }
+
+    /// Returns the catalog commands that should now start moving replicas and mirrors to other
+    /// nodes, to repair or rebalance the cluster. Called on the control group's leader.
+    pub(crate) fn plan_moves(&mut self, node: &NodeContext) -> Vec<ControlOp> {
+        let catalog = &node.catalog;
         let absent = AbsentNodes {
-            stopping: stopping.map(|(stopping, _)| *stopping).collect(),
+            stopping: self.stopping_nodes(),
+            unhealthy: self.ineligible.keys().copied().collect(),
             down: node.routes.down.clone(),
         };
         let inputs = (catalog.revision, absent);
@@ -145,13 +194,20 @@ impl Membership {
         if self.balanced_for.as_ref() == Some(&inputs) {
             return Vec::new();
         }
+        let replacements = next_replacements(catalog, &inputs.1, node.config.injected_bugs);
+        if !replacements.is_empty() {
+            return replacements
+                .into_iter()
+                .map(ControlOp::ReplaceReplica)
+                .collect();
+        }
         let group_moves = next_moves(catalog, &inputs.1).into_iter();
         let group_moves = group_moves.map(|plan| ControlOp::MoveGroup {
             group: plan.group,
             expected: plan.expected,
             nodes: plan.nodes,
         });
-        let mirror_moves = next_mirrors(catalog).into_iter();
+        let mirror_moves = next_mirrors(catalog, &inputs.1).into_iter();
         let moves: Vec<ControlOp> = group_moves
             .chain(mirror_moves.map(ControlOp::MoveMirror))
             .collect();

@@ -170,8 +170,8 @@ impl Membership {
         Some(action(bootstrap, &mut ctx))
     }
 
-    /// Sends heartbeats (hellos) if they are due, and updates the peer routes after each
-    /// reachability check.
+    /// Sends heartbeats (hellos) if they are due, and updates the peer routes and the failure
+    /// detector after each reachability check.
     pub(crate) fn tick_bootstrap(&mut self, node: &mut NodeContext, tracker: &mut RequestTracker) {
         let has_checked = self.with_bootstrap(node, &mut *tracker, |bootstrap, ctx| {
             bootstrap.tick(node.now, ctx)
@@ -180,6 +180,7 @@ impl Membership {
             let nodes = &node.catalog.nodes;
             self.contacts.retain(|other| nodes.contains_key(other));
             self.update_peer_routes(node, tracker);
+            self.observe_failures(node);
         }
     }
 

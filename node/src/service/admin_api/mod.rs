@@ -11,6 +11,7 @@ mod failed_attempts;
 mod fault_injection;
 mod keyspace_unlock;
 mod mirrors;
+mod node_failures;
 mod nodes;
 pub(crate) mod peer_status;
 mod recovered_writes;
@@ -375,6 +376,8 @@ impl AdminService {
                     replicas: replica_count(&catalog, *id),
                     draining: catalog.members.draining.contains(id),
                     awaited: node.is_pending_join(),
+                    replacement: node_failures::replacement_to_wire(&catalog, *id),
+                    held_until_ms: node_failures::held_until_ms(&catalog, *id),
                 })
                 .collect(),
             keyspaces: keyspaces_to_wire(&catalog),
@@ -382,6 +385,7 @@ impl AdminService {
             zone: shared.zone_name.clone(),
             node: shared.node_name.clone(),
             moving: saturating_u32(catalog.pending_moves()),
+            dead_after_ms: node_failures::dead_after_ms(&catalog),
         };
         // Leaders are only hints, so those that do not fit are omitted. A client without a hint
         // sends its request to any node of the zone.
@@ -427,7 +431,7 @@ fn replica_count(catalog: &Catalog, node: NodeId) -> u32 {
     saturating_u32(assigned.count().saturating_add(mirrored.sum()))
 }
 
-pub(super) fn control_call(request: CoreRequest, authorized: Authorized) -> CoreCall {
+pub(crate) fn control_call(request: CoreRequest, authorized: Authorized) -> CoreCall {
     CoreCall {
         kind: RequestKind::Admin,
         keyspace: KeyspaceId::CONTROL,

@@ -10,6 +10,7 @@ use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Catalog;
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::NodeId;
+use meridian_core::scrub::rebuild_policy::RebuildCause;
 use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::nodes_server::Nodes;
 use tonic::{Code, Request, Response, Status};
@@ -223,6 +224,60 @@ impl Nodes for AdminService {
         self.change_node(change, ctx).await
     }
 
+    async fn hold(
+        &self,
+        request: Request<pb::NodeHoldRequest>,
+    ) -> Result<Response<pb::NodeResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let change = self.hold_request(request.into_inner()).map_err(to_status)?;
+        self.change_node(change, ctx).await
+    }
+
+    async fn set_dead_after(
+        &self,
+        request: Request<pb::DeadAfterRequest>,
+    ) -> Result<Response<pb::DeadAfterResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let change = NodeRequest::DeadAfter {
+            ms: request.into_inner().ms,
+        };
+        self.change_nodes(change, ctx).await.map_err(to_status)?;
+        Ok(Response::new(pb::DeadAfterResponse {}))
+    }
+
+    async fn scrub(
+        &self,
+        request: Request<pb::ScrubRequest>,
+    ) -> Result<Response<pb::ScrubStatus>, Status> {
+        authorize_operator(&request)?;
+        let shared = &self.calls.shared;
+        if request.get_ref().start {
+            shared.scrub.start(shared.clock.now().wall_ms);
+        }
+        Ok(Response::new(shared.scrub_status()))
+    }
+
+    async fn rebuild(
+        &self,
+        request: Request<pb::NodeRebuildRequest>,
+    ) -> Result<Response<pb::NodeRebuildResponse>, Status> {
+        authorize_operator(&request)?;
+        let shared = &self.calls.shared;
+        if !shared.scrub_status().rebuilding {
+            let checked =
+                crate::rebuild::check(&self.calls, shared.node, RebuildCause::Operator).await;
+            checked.map_err(|obstacle| {
+                let message = format!(
+                    "node {} cannot be rebuilt now: {obstacle}",
+                    shared.node_name
+                );
+                to_status(ApiError::invalid("INVALID_ARGUMENT", message))
+            })?;
+            shared.rebuild.request();
+        }
+        Ok(Response::new(pb::NodeRebuildResponse {}))
+    }
+
     async fn remove(
         &self,
         request: Request<pb::NodeRemoveRequest>,
@@ -334,21 +389,23 @@ impl Nodes for AdminService {
         &self,
         request: Request<pb::NodeRestRequest>,
     ) -> Result<Response<pb::NodeRestResponse>, Status> {
-        authorize_operator(&request)?;
+        let ctx = authorize_operator(&request)?;
         let shared = &self.calls.shared;
         shared.prepare_restart();
         self.calls.publish_condition();
+        let hold_error = self.hold_for_restart(ctx).await.err().map(to_status);
         let leaders = shared.leaders();
         let led_here = leaders.values().filter(|leader| leader.node == shared.node);
         let led = u32::try_from(led_here.count()).unwrap_or(u32::MAX);
         let catalog = shared.catalog();
         let required = catalog.groups_requiring(shared.node).count();
         let required = u32::try_from(required).unwrap_or(u32::MAX);
-        let mut others = catalog.eligible_nodes(shared.zone);
+        let mut others = catalog.live_nodes(shared.zone);
         let can_move =
-            catalog.supports_membership_changes() && others.any(|(node, _)| node != shared.node);
+            catalog.supports_membership_changes() && others.any(|node| node != shared.node);
         Ok(Response::new(pb::NodeRestResponse {
             led,
+            hold_error: hold_error.map_or_else(String::new, |error| error.message().to_owned()),
             required_moving: if can_move { required } else { 0 },
             required_staying: if can_move { 0 } else { required },
         }))

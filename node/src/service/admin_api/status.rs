@@ -96,6 +96,7 @@ impl AdminService {
                 .collect(),
             cores_silent: cores_unresponsive,
             damaged_records: u32::try_from(shared.damaged_records()).unwrap_or(u32::MAX),
+            scrub: Some(shared.scrub_status()),
             saturated_links: saturated_links(&self.calls.links),
             stale_mirrors: mirrors.iter().filter_map(stale_mirror_to_wire).collect(),
         }

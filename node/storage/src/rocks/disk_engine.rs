@@ -143,6 +143,18 @@ impl Engine for DiskEngine {
         self.engine.view()
     }
 
+    fn uncached_view(&self) -> Result<Box<dyn View>, StorageError> {
+        self.engine.uncached_view()
+    }
+
+    fn clear_cache(&self) {
+        self.engine.clear_cache();
+    }
+
+    fn table_damage(&self) -> Option<String> {
+        self.engine.table_damage()
+    }
+
     fn synced_to(&self) -> u64 {
         self.engine.synced_to()
     }

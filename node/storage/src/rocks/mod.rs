@@ -29,12 +29,12 @@ mod wal;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use rocksdb::{
-    ColumnFamily, DBWithThreadMode, ReadOptions, SingleThreaded, WriteBatch, WriteOptions,
+    Cache, ColumnFamily, DBWithThreadMode, ReadOptions, SingleThreaded, WriteBatch, WriteOptions,
 };
 
 use crate::{Batch, DamagedRecord, Durability, Engine, Op, Read, ScanCallback, StorageError, View};
@@ -58,7 +58,7 @@ type Db = DBWithThreadMode<SingleThreaded>;
 /// An [`Engine`] that stores all data in RocksDB.
 #[derive(Debug)]
 pub struct RocksEngine {
-    _reclaimer: SpaceReclaimer,
+    _reclaimer: Option<SpaceReclaimer>,
     inner: Arc<SharedDb>,
 }
 
@@ -68,6 +68,10 @@ struct SharedDb {
     db: Db,
     path: PathBuf,
     poisoned: AtomicBool,
+    /// The first checksum error that a read or a write has returned.
+    damage: OnceLock<String>,
+    cache: Cache,
+    cache_bytes: usize,
     /// The RocksDB sequence number up to which all writes are durable. Every batch records this
     /// number in the WAL (its sync mark), so that recovery can distinguish lost synced writes from
     /// a torn tail.
@@ -90,7 +94,9 @@ impl RocksEngine {
     /// * [`StorageError::Format`] if the directory has an unsupported format.
     pub fn open(path: impl AsRef<Path>, options: &RocksOptions) -> Result<Self, StorageError> {
         let path = path.as_ref();
-        let (db, lock) = recovery::open(path, options)?;
+        let cache_bytes = options::to_usize(options.block_cache_bytes);
+        let cache = Cache::new_lru_cache(cache_bytes);
+        let (db, lock) = recovery::open(path, options, &cache)?;
         free_space::remove_old_hard_links(path);
         let mut point_read = ReadOptions::default();
         point_read.set_verify_checksums(true);
@@ -102,6 +108,9 @@ impl RocksEngine {
             db,
             path: path.to_path_buf(),
             poisoned: AtomicBool::new(false),
+            damage: OnceLock::new(),
+            cache,
+            cache_bytes,
             space: SpaceBudget::new(path, options.reserve_bytes, free_space::AMPLIFICATION),
             point_read,
             synced_write: synced,
@@ -110,7 +119,10 @@ impl RocksEngine {
         };
         let inner = Arc::new(inner);
         Ok(Self {
-            _reclaimer: SpaceReclaimer::start(&inner)?,
+            _reclaimer: options
+                .compactions
+                .then(|| SpaceReclaimer::start(&inner))
+                .transpose()?,
             inner,
         })
     }
@@ -123,6 +135,15 @@ impl SharedDb {
         } else {
             Ok(())
         }
+    }
+
+    /// Converts a RocksDB error, and remembers it if it reports damage.
+    fn record_error(&self, error: &rocksdb::Error) -> StorageError {
+        let error = errors::from_rocksdb(error);
+        if let StorageError::Corruption { detail } = &error {
+            self.damage.get_or_init(|| detail.clone());
+        }
+        error
     }
 
     fn family_handle(&self, family: ColumnFamilyId) -> Result<&ColumnFamily, StorageError> {
@@ -208,8 +229,9 @@ impl SharedDb {
     /// engine: all later reads and writes fail.
     fn poison_on_error(&self, result: Result<(), rocksdb::Error>) -> Result<(), StorageError> {
         result.map_err(|error| {
+            let error = self.record_error(&error);
             self.poisoned.store(true, Ordering::Release);
-            errors::from_rocksdb(&error)
+            error
         })
     }
 
@@ -249,7 +271,7 @@ impl Read for RocksEngine {
             .db
             .get_cf_opt(family, key, &self.inner.point_read);
         Ok(value
-            .map_err(|error| errors::from_rocksdb(&error))?
+            .map_err(|error| self.inner.record_error(&error))?
             .map(Bytes::from))
     }
 
@@ -279,7 +301,28 @@ impl Engine for RocksEngine {
 
     fn view(&self) -> Result<Box<dyn View>, StorageError> {
         self.inner.check_poison()?;
-        Ok(Box::new(view::RocksView::new(Arc::clone(&self.inner))))
+        Ok(Box::new(view::RocksView::new(
+            Arc::clone(&self.inner),
+            true,
+        )))
+    }
+
+    fn uncached_view(&self) -> Result<Box<dyn View>, StorageError> {
+        self.inner.check_poison()?;
+        Ok(Box::new(view::RocksView::new(
+            Arc::clone(&self.inner),
+            false,
+        )))
+    }
+
+    fn clear_cache(&self) {
+        let mut cache = self.inner.cache.clone();
+        cache.set_capacity(0);
+        cache.set_capacity(self.inner.cache_bytes);
+    }
+
+    fn table_damage(&self) -> Option<String> {
+        self.inner.damage.get().cloned()
     }
 
     fn synced_to(&self) -> u64 {

@@ -55,6 +55,8 @@ pub struct RocksOptions {
     /// Opens the store even if the invalid end of the WAL may have held synced writes
     /// ([`crate::StorageError::Torn`]). Any such writes are lost.
     pub accept_torn_log: bool,
+    /// Whether tables are compacted. A compaction that reads a damaged table stops the engine.
+    pub compactions: bool,
 }
 
 impl Default for RocksOptions {
@@ -66,6 +68,7 @@ impl Default for RocksOptions {
             background_bytes_per_s: 640 * MIB,
             reserve_bytes: 256 * MIB,
             accept_torn_log: false,
+            compactions: true,
         }
     }
 }
@@ -162,15 +165,15 @@ pub(super) fn db_options(options: &RocksOptions, recovery: DBRecoveryMode) -> Op
 pub(super) fn family_descriptors(
     options: &RocksOptions,
     names: &[&str],
+    cache: &Cache,
 ) -> Vec<ColumnFamilyDescriptor> {
-    let cache = Cache::new_lru_cache(to_usize(options.block_cache_bytes));
     let describe = |name: &&str| {
         let family = ColumnFamilyId::ALL
             .into_iter()
             .find(|family| family_name(*family) == *name);
         let family_options = match family {
-            Some(ColumnFamilyId::State) => state_family_options(options, &cache),
-            Some(ColumnFamilyId::Log) => log_family_options(options, &cache),
+            Some(ColumnFamilyId::State) => state_family_options(options, cache),
+            Some(ColumnFamilyId::Log) => log_family_options(options, cache),
             None => Options::default(),
         };
         ColumnFamilyDescriptor::new(*name, family_options)
@@ -262,6 +265,7 @@ fn log_family_options(options: &RocksOptions, cache: &Cache) -> Options {
 /// level than one compaction may write, and the base level is limited to the same size.
 fn limit_compactions(family: &mut Options, options: &RocksOptions) {
     let compaction_bytes = options.compaction_bytes();
+    family.set_disable_auto_compactions(!options.compactions);
     family.set_max_compaction_bytes(compaction_bytes);
     family.set_max_bytes_for_level_base(compaction_bytes);
     family.set_target_file_size_base(compaction_bytes / TABLES_PER_COMPACTION);
@@ -277,7 +281,7 @@ fn table_options(cache: &Cache) -> BlockBasedOptions {
     table
 }
 
-fn to_usize(bytes: u64) -> usize {
+pub(super) fn to_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 

@@ -8,7 +8,7 @@
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
-use rocksdb::DBRecoveryMode;
+use rocksdb::{Cache, DBRecoveryMode};
 
 use super::free_space::FreeSpace;
 use super::{Db, errors, options, wal};
@@ -21,7 +21,11 @@ const LOCK_FILE: &str = "ENGINE_LOCK";
 const CURRENT_FILE: &str = "CURRENT";
 
 /// Opens the database, and returns it together with the locked file that guards its directory.
-pub(super) fn open(path: &Path, options: &RocksOptions) -> Result<(Db, File), StorageError> {
+pub(super) fn open(
+    path: &Path,
+    options: &RocksOptions,
+    cache: &Cache,
+) -> Result<(Db, File), StorageError> {
     crate::create_dir_durably(path).map_err(|error| errors::from_io("create", path, &error))?;
     let lock = lock_dir(path)?;
     let options = &options.scaled_to_disk(FreeSpace::measure(path)?.total_bytes);
@@ -32,7 +36,7 @@ pub(super) fn open(path: &Path, options: &RocksOptions) -> Result<(Db, File), St
         check_no_data(path)?;
     }
     let db_options = options::db_options(options, DBRecoveryMode::AbsoluteConsistency);
-    let families = options::family_descriptors(options, &options::known_families());
+    let families = options::family_descriptors(options, &options::known_families(), cache);
     let db = Db::open_cf_descriptors(&db_options, path, families)
         .map_err(|error| errors::from_open_error(path, &error))?;
     Ok((db, lock))

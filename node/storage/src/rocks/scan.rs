@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use rocksdb::{ColumnFamily, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 
 use super::column_family::ColumnFamilyId;
-use super::{Db, SharedDb, errors};
+use super::{Db, SharedDb};
 use crate::{ScanCallback, StorageError};
 
 type RawIterator<'a> = DBRawIteratorWithThreadMode<'a, Db>;
@@ -47,9 +47,9 @@ pub(super) fn scan_latest(
         .iter()
         .all(|family| family.clip(from, to).is_some())
     {
-        scan_source(inner, &inner.db.snapshot(), range, direction, visit)
+        scan_source(inner, &inner.db.snapshot(), range, direction, true, visit)
     } else {
-        scan_source(inner, &inner.db, range, direction, visit)
+        scan_source(inner, &inner.db, range, direction, true, visit)
     }
 }
 
@@ -59,6 +59,7 @@ pub(super) fn scan_source(
     source: &impl IteratorSource,
     (from, to): (&[u8], &[u8]),
     direction: ScanDirection,
+    fill_cache: bool,
     visit: &mut ScanCallback<'_>,
 ) -> Result<(), StorageError> {
     inner.check_poison()?;
@@ -72,10 +73,12 @@ pub(super) fn scan_source(
         };
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
+        options.fill_cache(fill_cache);
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(to);
         let entries = source.iterator(inner.family_handle(family)?, options);
-        if visit_entries(entries, direction, visit)?.is_break() {
+        let flow = visit_entries(entries, direction, visit);
+        if flow.map_err(|error| inner.record_error(&error))?.is_break() {
             break;
         }
     }
@@ -86,7 +89,7 @@ fn visit_entries(
     mut entries: RawIterator<'_>,
     direction: ScanDirection,
     visit: &mut ScanCallback<'_>,
-) -> Result<ControlFlow<()>, StorageError> {
+) -> Result<ControlFlow<()>, rocksdb::Error> {
     match direction {
         ScanDirection::Forward => entries.seek_to_first(),
         ScanDirection::Backward => entries.seek_to_last(),
@@ -102,8 +105,6 @@ fn visit_entries(
     }
     // A failed iterator becomes invalid, just like one that has reached its end. Only the status
     // distinguishes the two.
-    entries
-        .status()
-        .map_err(|error| errors::from_rocksdb(&error))?;
+    entries.status()?;
     Ok(ControlFlow::Continue(()))
 }

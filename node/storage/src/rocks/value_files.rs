@@ -176,6 +176,15 @@ impl ValueFileBackend for DiskValueFiles {
         written.map_err(|error| self.write_error("write", &self.path(number), &error))
     }
 
+    fn overwrite(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        // Linux reports a writeback error once for each open file. An fsync on the shared handle could
+        // therefore hide an error from a concurrent append.
+        let file = self.open_file(number)?;
+        let written = file.write_all_at(bytes, offset);
+        let synced = written.and_then(|()| file.sync_data());
+        synced.map_err(|error| errors::from_io("repair", &self.path(number), &error))
+    }
+
     fn sync(&self, number: u32) -> Result<(), StorageError> {
         let synced = self.file_handle(number)?.sync_data();
         synced.map_err(|error| errors::from_io("sync", &self.path(number), &error))

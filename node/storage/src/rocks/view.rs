@@ -9,7 +9,7 @@ use self_cell::self_cell;
 
 use super::column_family::ColumnFamilyId;
 use super::scan::{self, ScanDirection};
-use super::{Db, SharedDb, errors};
+use super::{Db, SharedDb};
 use crate::{Read, ScanCallback, StorageError, View};
 
 type Snapshot<'a> = SnapshotWithThreadMode<'a, Db>;
@@ -27,11 +27,14 @@ self_cell!(
 /// A snapshot of a [`super::RocksEngine`].
 pub(super) struct RocksView {
     pinned: Pinned,
+    /// Whether scans add the blocks that they read to the cache.
+    fills_cache: bool,
 }
 
 impl RocksView {
-    pub(super) fn new(inner: Arc<SharedDb>) -> Self {
+    pub(super) fn new(inner: Arc<SharedDb>, fills_cache: bool) -> Self {
         Self {
+            fills_cache,
             pinned: Pinned::new(inner, |inner| inner.db.snapshot()),
         }
     }
@@ -49,7 +52,7 @@ impl Read for RocksView {
             options,
         );
         Ok(value
-            .map_err(|error| errors::from_rocksdb(&error))?
+            .map_err(|error| inner.record_error(&error))?
             .map(Bytes::from))
     }
 
@@ -64,6 +67,7 @@ impl Read for RocksView {
             self.pinned.borrow_dependent(),
             (from, to),
             ScanDirection::Forward,
+            self.fills_cache,
             visit,
         )
     }
@@ -79,6 +83,7 @@ impl Read for RocksView {
             self.pinned.borrow_dependent(),
             (from, to),
             ScanDirection::Backward,
+            self.fills_cache,
             visit,
         )
     }

@@ -101,6 +101,17 @@ impl ValueFileBackend for MemoryFiles {
         })
     }
 
+    fn overwrite(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        let start = usize::try_from(offset).unwrap_or(usize::MAX);
+        let range = start..start.saturating_add(bytes.len());
+        self.with_file(number, |file| {
+            file.corrupted.retain(|offset| !range.contains(offset));
+            let target = file.bytes.get_mut(range);
+            target.map(|target| target.copy_from_slice(bytes))
+        })?
+        .ok_or_else(|| corruption_error(format!("value file {number} is too short")))
+    }
+
     fn sync(&self, number: u32) -> Result<(), StorageError> {
         self.with_file(number, |file| file.synced_len = file.bytes.len())
     }

@@ -179,8 +179,15 @@ impl ValueLogEngine {
     /// Takes a snapshot of the records. The value files that they point to are not deleted while
     /// the snapshot exists.
     fn take_view(&self) -> Result<ValueLogView, StorageError> {
+        self.wrap_view(|| self.records.view())
+    }
+
+    fn wrap_view(
+        &self,
+        open: impl FnOnce() -> Result<Box<dyn View>, StorageError>,
+    ) -> Result<ValueLogView, StorageError> {
         self.check_failed()?;
-        let (pinned, records) = self.files.pin_while(|| self.records.view());
+        let (pinned, records) = self.files.pin_while(open);
         let records = records?;
         let damage = Arc::clone(&self.damage);
         Ok(ValueLogView {
@@ -380,6 +387,18 @@ impl Engine for ValueLogEngine {
 
     fn view(&self) -> Result<Box<dyn View>, StorageError> {
         Ok(Box::new(self.take_view()?))
+    }
+
+    fn uncached_view(&self) -> Result<Box<dyn View>, StorageError> {
+        Ok(Box::new(self.wrap_view(|| self.records.uncached_view())?))
+    }
+
+    fn clear_cache(&self) {
+        self.records.clear_cache();
+    }
+
+    fn table_damage(&self) -> Option<String> {
+        self.records.table_damage()
     }
 
     fn synced_to(&self) -> u64 {

@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::pointer::{ExternalValue, ValuePointer};
 use super::value_files::ValueFile;
+use crate::StorageError;
 
 /// Computes the checksum (CRC-32C) that detects corruption of a value in a value file.
 pub fn checksum(bytes: &[u8]) -> u32 {
@@ -45,6 +46,19 @@ impl DamagedValue {
     /// Returns `true` if `value` has the length and the checksum of the damaged value.
     pub fn matches(&self, value: &[u8]) -> bool {
         value.len() == self.range().len() && checksum(value) == self.external.pointer.checksum
+    }
+
+    /// Writes `value` over the damaged bytes, which repairs every record that points to them. Returns
+    /// `false` and writes nothing if `value` does not match, or if the file is missing.
+    ///
+    /// # Errors
+    /// Returns disk errors. The value may then still be damaged.
+    pub fn repair(&self, value: &[u8]) -> Result<bool, StorageError> {
+        let Some(file) = self.file.as_ref().filter(|_| self.matches(value)) else {
+            return Ok(false);
+        };
+        file.overwrite(self.external.pointer, value)?;
+        Ok(true)
     }
 
     /// Returns the same damaged value, positioned at offset `start` of a new record with the same

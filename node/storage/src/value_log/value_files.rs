@@ -29,6 +29,9 @@ pub trait ValueFileBackend: Send + Sync + 'static {
     /// [`StorageError::DiskFull`] if the disk is full.
     fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError>;
 
+    /// Writes `bytes` over earlier bytes at `offset`, and makes them durable.
+    fn overwrite(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError>;
+
     /// Makes all bytes that were appended to the file so far durable.
     fn sync(&self, number: u32) -> Result<(), StorageError>;
 
@@ -63,6 +66,16 @@ impl std::fmt::Debug for ValueFile {
 }
 
 impl ValueFile {
+    /// Writes `value` over the bytes that `pointer` refers to.
+    pub(super) fn overwrite(
+        &self,
+        pointer: ValuePointer,
+        value: &[u8],
+    ) -> Result<(), StorageError> {
+        self.dir
+            .overwrite(self.number, u64::from(pointer.offset), value)
+    }
+
     /// Reads a value and verifies its checksum.
     pub(super) fn read(&self, pointer: ValuePointer, into: &mut [u8]) -> Result<(), StorageError> {
         self.dir

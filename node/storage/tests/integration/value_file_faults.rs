@@ -97,6 +97,24 @@ fn back_references_of_a_file_collected_before_a_crash_are_dropped() {
 }
 
 #[test]
+fn damaged_value_is_repaired_only_with_its_original_bytes() {
+    let disk = ValueLogDisk::default();
+    let engine = open(&disk);
+    put(&engine, 1, b"aaaaaabbbbbb");
+    disk.files.corrupt(0, 0);
+    let record = engine.get_partial(&[1]).unwrap().unwrap();
+    let damaged = &record.damaged[0];
+    assert_eq!(damaged.repair(b"cccccc"), Ok(false));
+    assert_eq!(damaged.repair(b"aaaaaaa"), Ok(false));
+    assert!(engine.get(&[1]).is_err());
+    assert_eq!(damaged.repair(b"aaaaaa"), Ok(true));
+    engine.collect_garbage(false, &mut || {}).unwrap();
+    assert!(damaged_keys(&engine).is_empty());
+    disk.crash(0);
+    assert_eq!(open(&disk).get(&[1]).unwrap().unwrap(), "aaaaaabbbbbb");
+}
+
+#[test]
 fn gc_skips_and_reports_a_damaged_file_until_the_record_is_replaced() {
     let disk = ValueLogDisk::default();
     let engine = open(&disk);
@@ -202,6 +220,10 @@ impl ValueFileBackend for HookedFiles {
 
     fn append(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
         run_hook(&self.on_append).and_then(|()| self.files.append(number, offset, bytes))
+    }
+
+    fn overwrite(&self, number: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        self.files.overwrite(number, offset, bytes)
     }
 
     fn sync(&self, number: u32) -> Result<(), StorageError> {

@@ -315,7 +315,7 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 11] = [
     ),
     (
         "admin.v1.Nodes",
-        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone SetRegion SetBandwidthCap",
+        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone SetRegion SetBandwidthCap Hold SetDeadAfter Scrub Rebuild",
         RequiredPermission::Admin,
     ),
     (
@@ -331,7 +331,7 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 11] = [
     ),
     (
         "peer.v1.Peer",
-        "Link DataLink Join Users Look Subscribed History Scripts",
+        "Link DataLink Join Users Look Subscribed History Scripts PageHashes Replicas Rebuild StoredValue",
         RequiredPermission::Node,
     ),
     (

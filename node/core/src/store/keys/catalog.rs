@@ -11,13 +11,16 @@ use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
+use crate::catalog::node_failures::NodeFailures;
+use crate::catalog::rebuilds::Rebuilds;
 use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zones::ZoneStates;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
 use crate::store::record::{self, RecordHeader};
 
-/// The catalog's record format from feature level 11 on. It adds the WAN settings.
+/// The catalog's record format from feature level 11 on. It adds the WAN settings, the dead nodes
+/// with the maintenance holds, and the rebuilds.
 const FORMAT: u8 = 9;
 
 /// The catalog's record format at feature level 10. It contains the catalog, the feature
@@ -70,7 +73,12 @@ impl CatalogKey {
         if catalog.level < FeatureLevel::WAN {
             return record::encode(FORMAT_WITH_ZONE_STATES, header, &body, 1024);
         }
-        record::encode(FORMAT, header, &(body, &catalog.wan), 1024)
+        record::encode(
+            FORMAT,
+            header,
+            &(body, &catalog.wan, &catalog.failures, &catalog.rebuilds),
+            1024,
+        )
     }
 
     /// Decodes a catalog record in any supported format.
@@ -89,7 +97,7 @@ impl CatalogKey {
         type BodyWithMembers = (Catalog, FeatureLevel, MembershipChanges);
         type BodyWithConflicts = (BodyWithMembers, BTreeMap<KeyspaceId, ConflictPolicy>);
         type BodyWithZoneStates = (BodyWithConflicts, LeaseGraceState, ZoneStates);
-        let mut wan = WanSettings::default();
+        let mut newest: (WanSettings, NodeFailures, Rebuilds) = Default::default();
         let (header, body): (_, BodyWithZoneStates) = match record.first() {
             Some(&FORMAT_WITH_MEMBERS) => {
                 let (header, members) = record::decode(record, FORMAT_WITH_MEMBERS)
@@ -120,19 +128,22 @@ impl CatalogKey {
                 record::decode(record, FORMAT_WITH_ZONE_STATES).map_err(corruption_at(store_key))?
             }
             Some(_) | None => {
-                let (header, (body, settings)) =
+                let (header, (body, wan, failures, rebuilds)) =
                     record::decode(record, FORMAT).map_err(corruption_at(store_key))?;
-                wan = settings;
+                newest = (wan, failures, rebuilds);
                 (header, body)
             }
         };
         let (((catalog, level, members), conflicts), leases, zone_states) = body;
+        let (wan, failures, rebuilds) = newest;
         let catalog = Catalog {
             level: level.check_supported()?,
             members,
             conflict_policies: conflicts,
             lease_grace: leases,
             wan,
+            failures,
+            rebuilds,
             zone_states,
             ..catalog
         };

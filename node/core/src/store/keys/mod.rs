@@ -253,6 +253,22 @@ fn kind_range(kind: RecordKind, shard_prefix: ShardPrefix) -> (Vec<u8>, Vec<u8>)
     (from, to)
 }
 
+/// Returns whether a shard has a prepared transaction, or a decision that a participant may still need.
+pub(crate) fn has_transaction_records(
+    read: &dyn meridian_storage::Read,
+    shard: ShardPrefix,
+) -> Result<bool, Error> {
+    let mut is_found = false;
+    for (from, to) in [RecordKind::Intent, RecordKind::Decision].map(|kind| kind_range(kind, shard))
+    {
+        read.scan(&from, &to, &mut |_, _| {
+            is_found = true;
+            std::ops::ControlFlow::Break(())
+        })?;
+    }
+    Ok(is_found)
+}
+
 /// Returns the smallest key that is greater than `key`.
 pub fn successor(key: &[u8]) -> Vec<u8> {
     let mut next = Vec::with_capacity(key.len() + 1);

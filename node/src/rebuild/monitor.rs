@@ -1,0 +1,149 @@
+//! The task that starts a rebuild when one is needed and permitted, and that ends it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meridian_core::catalog::Catalog;
+use meridian_core::scrub::rebuild_policy::{RebuildCause, check_complete, sole_groups};
+use meridian_storage::Engine;
+use tokio::time::sleep;
+
+use super::{handover, permit, value_repair};
+use crate::core_client::CoreClient;
+use crate::join::format_cluster_file;
+use crate::links::join_response;
+use crate::task::AbortOnDrop;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long damage must be known before it causes a rebuild. In that time an overwrite or a Raft
+/// snapshot may repair it, and other nodes may find that they are damaged too.
+const DAMAGE_DELAY: Duration = Duration::from_secs(10);
+
+/// How long a transient obstacle may block a rebuild before the node repairs its values in place. A
+/// restart or an election ends sooner.
+const VALUE_REPAIR_DELAY: Duration = Duration::from_mins(1);
+
+/// Starts the task. Without `is_automatic`, only an operator starts a rebuild.
+pub(crate) fn spawn(
+    is_automatic: bool,
+    calls: &Arc<CoreClient>,
+    engine: &Arc<dyn Engine>,
+) -> AbortOnDrop {
+    AbortOnDrop(tokio::spawn(poll(
+        is_automatic,
+        Arc::clone(calls),
+        Arc::clone(engine),
+    )))
+}
+
+async fn poll(is_automatic: bool, calls: Arc<CoreClient>, engine: Arc<dyn Engine>) {
+    let (shared, mut damaged_since) = (&calls.shared, None);
+    let state = &shared.rebuild;
+    loop {
+        sleep(POLL_INTERVAL).await;
+        if let Some(detail) = engine.table_damage() {
+            state.record_damage(&detail, false);
+        }
+        if state.has_damage() {
+            calls.publish_condition();
+        }
+        if state.is_refilling() {
+            finish_if_complete(&calls).await;
+            continue;
+        }
+        // A grant from before a restart blocks all other rebuilds until it is used.
+        let has_grant = shared.catalog().rebuilding_node() == Some(shared.node);
+        if has_grant {
+            state.request();
+        }
+        let cause = state.cause(shared.damaged_records() > 0);
+        damaged_since = cause.map(|_| damaged_since.unwrap_or_else(Instant::now));
+        let obstacle = match cause {
+            None => String::new(),
+            Some(cause) if cause != RebuildCause::Operator && !is_automatic => {
+                format!(
+                    "scrub.rebuild is off; to start a rebuild: kv node rebuild {}",
+                    shared.node_name
+                )
+            }
+            Some(RebuildCause::Damage)
+                if damaged_since.is_some_and(|since| since.elapsed() < DAMAGE_DELAY) =>
+            {
+                String::new()
+            }
+            Some(cause) => match permit::check(&calls, shared.node, cause).await {
+                Ok(catalog) => match start(&calls, &engine, cause, &catalog).await {
+                    Ok(()) => return state.restart.notify_one(),
+                    Err(obstacle) => obstacle,
+                },
+                Err(obstacle) => {
+                    let is_overdue =
+                        damaged_since.is_some_and(|since| since.elapsed() >= VALUE_REPAIR_DELAY);
+                    if obstacle.calls_for_value_repair(is_overdue)
+                        && let Err(error) = value_repair::repair_values(&calls, &engine).await
+                    {
+                        format!(
+                            "{obstacle}, and the damaged values cannot be repaired in place: {error}"
+                        )
+                    } else {
+                        obstacle.to_string()
+                    }
+                }
+            },
+        };
+        state.set_obstacle(obstacle);
+    }
+}
+
+/// Starts a rebuild whose conditions hold as of `catalog`. On success the process must restart.
+async fn start(
+    calls: &CoreClient,
+    engine: &Arc<dyn Engine>,
+    cause: RebuildCause,
+    catalog: &Catalog,
+) -> Result<(), String> {
+    let shared = &calls.shared;
+    let files = &shared.rebuild.files;
+    let sole = sole_groups(catalog, shared.node);
+    files.check_space()?;
+    handover::check_lag(calls, &sole).await?;
+    permit::request_grant(calls, shared.node, catalog).await?;
+    tracing::warn!(?cause, "rebuilding this node from its peers");
+    let is_handed_over = handover::run(calls, engine, &sole).await;
+    // A group that was created or moved during the handover has not been checked.
+    let latest = shared.catalog();
+    if !is_handed_over || sole_groups(&latest, shared.node) != sole {
+        tracing::error!(
+            "the rebuild is postponed, because other nodes may not have all of this node's writes"
+        );
+    } else if let Err(error) = files.schedule(&format_cluster_file(&join_response(
+        &shared.cluster,
+        &latest,
+    ))) {
+        tracing::error!(%error, "the rebuild is postponed, because it cannot be recorded in the data directory");
+    }
+    Ok(())
+}
+
+async fn finish_if_complete(calls: &CoreClient) {
+    let shared = &calls.shared;
+    let catalog = shared.catalog();
+    if !shared.is_member()
+        || check_complete(&catalog, None, &permit::collect_reports(calls).await).is_err()
+    {
+        return;
+    }
+    let files = shared.rebuild.files.clone();
+    let finished = tokio::task::spawn_blocking(move || files.finish()).await;
+    match finished.map_err(std::io::Error::other).flatten() {
+        Ok(()) => {
+            tracing::info!("the rebuild is complete, and the old store was deleted");
+            shared.rebuild.end_refill();
+            shared.rebuild.set_obstacle(String::new());
+        }
+        Err(error) => shared
+            .rebuild
+            .set_obstacle(format!("cannot delete the old store: {error}")),
+    }
+}
