@@ -139,6 +139,9 @@ struct CommonArgs {
     /// Whether nodes stay down for so long that the cluster replaces them: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     deaths: ScenarioToggle,
+    /// Whether the keyspace's shards are split during a run: by-seed, always or never.
+    #[arg(long, default_value = "by-seed")]
+    splits: ScenarioToggle,
     /// Whether to use read leases and regions, and to inject pauses, quick restarts, leadership
     /// transfers, late duplicates and narrow links: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
@@ -213,6 +216,7 @@ impl CommonArgs {
             caches: self.caches,
             corruption: self.corruption,
             deaths: self.deaths,
+            splits: self.splits,
             wan: self.wan,
             injected_bugs,
         }

@@ -3,6 +3,7 @@
 //! The cluster has three zones, and its keyspace has as many shards as a zone has nodes. Sizes are the
 //! core's estimates of its messages, without compression or framing.
 
+use meridian_core::Error;
 use meridian_core::api::request::Request;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
@@ -66,15 +67,20 @@ pub fn measure(nodes_per_zone: u16, mode: Mode) -> Result<ScaleCost, String> {
                 &format!("key-{}", writes.len()),
                 vec![0; VALUE_BYTES],
             );
-            writes.push(cluster.submit(node, Request::Write(write)));
+            let request = Request::Write(write);
+            writes.push((cluster.submit(node, request.clone()), node, request));
         }
         cluster.run(1);
     }
     let loaded = take_traffic(&mut cluster);
-    for id in &writes {
-        let response = cluster
+    for (id, node, request) in &writes {
+        let mut response = cluster
             .await_response(*id, 5_000)
             .ok_or("a write got no response")?;
+        // The load makes `sync` leaders move, and a client retries a write that meets such a move.
+        if response.as_ref().is_err_and(Error::is_retryable) {
+            response = cluster.call(*node, request.clone());
+        }
         response.map_err(|error| format!("a write failed: {error}"))?;
     }
     check(&cluster)?;

@@ -361,6 +361,7 @@ pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
         let altering = json!({
             "mode": to.mode,
             "epoch": to.epoch,
+            "shards": altering.shards.max(keyspace.shards),
             "groups": altering.successor_groups,
             "filled": altering.filled,
             "sealing": altering.sealing,

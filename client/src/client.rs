@@ -28,6 +28,10 @@ use crate::topology_discovery::discover;
 /// Minimum interval between background refreshes of the topology.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Minimum age of the topology at which a wrong leader hint refreshes it. Such a request has only taken
+/// one more hop.
+const WRONG_HINT_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The state shared by all clones of a client.
 pub(crate) struct SharedClientState {
     endpoints: Endpoints,
@@ -142,6 +146,16 @@ impl SharedClientState {
     /// Refreshes the topology in the background, unless a refresh started within
     /// `REFRESH_INTERVAL`.
     pub(crate) fn refresh_soon(self: &Arc<Self>) {
+        self.refresh_if_older(REFRESH_INTERVAL);
+    }
+
+    /// Refreshes the topology in the background after a request went to the wrong leader. After a split,
+    /// the hints cannot become right without the new shard count.
+    pub(crate) fn refresh_after_wrong_hint(self: &Arc<Self>) {
+        self.refresh_if_older(WRONG_HINT_REFRESH_INTERVAL);
+    }
+
+    fn refresh_if_older(self: &Arc<Self>, interval: Duration) {
         // Accessors such as `Client::zone` may be called outside a runtime.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
@@ -151,7 +165,7 @@ impl SharedClientState {
                 .last_refresh
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
-            if last_refresh.elapsed() < REFRESH_INTERVAL {
+            if last_refresh.elapsed() < interval {
                 return;
             }
             *last_refresh = Instant::now();

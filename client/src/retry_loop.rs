@@ -213,7 +213,9 @@ impl<'a> RetryLoop<'a> {
             Outcome::Get(_) | Outcome::Scan(_) | Outcome::Validate(_) | Outcome::Error(_) => return,
         };
         let node = served_by.as_ref().unwrap_or(&reply.via);
-        routes.record_leader(self.keyspace, shard, &node.node);
+        if routes.record_leader(self.keyspace, shard, &node.node) {
+            self.inner.refresh_after_wrong_hint();
+        }
     }
 
     /// Redirects a read at the session consistency level to the more up-to-date zone that a `STALE`

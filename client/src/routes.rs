@@ -135,16 +135,16 @@ impl RoutingTable {
     }
 
     /// Records `node` as the leader of a shard. Nodes outside the client's zone are ignored.
-    pub(crate) fn record_leader(&self, keyspace: &str, shard: Option<u32>, node: &str) {
+    /// Returns whether the table named another node as the leader.
+    pub(crate) fn record_leader(&self, keyspace: &str, shard: Option<u32>, node: &str) -> bool {
         let position = self.nodes.iter().position(|known| known.name == node);
         let Some(position) = position.filter(|index| *index < self.local_node_count) else {
-            return;
+            return false;
         };
-        if let Some(leader) = self.leader_cell(keyspace, shard)
-            && leader.load(Ordering::Relaxed) != position
-        {
-            leader.store(position, Ordering::Relaxed);
-        }
+        let changed = self
+            .leader_cell(keyspace, shard)
+            .filter(|leader| leader.load(Ordering::Relaxed) != position);
+        changed.is_some_and(|leader| leader.swap(position, Ordering::Relaxed) != UNKNOWN_LEADER)
     }
 
     fn leader_cell(&self, keyspace: &str, shard: Option<u32>) -> Option<&AtomicUsize> {

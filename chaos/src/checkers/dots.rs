@@ -20,6 +20,8 @@ use crate::sim::violation::{CheckerResult, Violation};
 pub(super) struct ObservedEffect {
     /// The Raft group that applied the write.
     pub(super) group: GroupId,
+    /// The shard from which the group descends. A shard and its children share one space of dots.
+    pub(super) original_shard: ShardId,
     /// The index of the Raft log entry that contains the write.
     pub(super) index: u64,
     /// The unique id of the write.
@@ -30,8 +32,15 @@ pub(super) struct ObservedEffect {
     pub(super) op_id: Option<OpId>,
 }
 
-/// A write id (dot) together with its shard. The keyspace need not be included: a run has one
-/// keyspace, and those that replace it in mode changes or failovers share its space of dots.
+impl ObservedEffect {
+    /// Returns whether the write only stands for one that a split has assigned to another shard.
+    pub(super) const fn is_placeholder(&self) -> bool {
+        self.key.is_empty()
+    }
+}
+
+/// A write id (dot) together with its original shard. The keyspace need not be included: a run has
+/// one keyspace, and those that replace it in mode changes or failovers share its space of dots.
 type ShardDot = (ShardId, Dot);
 
 #[derive(Debug, Default)]
@@ -86,7 +95,9 @@ impl DotChecker {
         node: usize,
         effect: &ObservedEffect,
     ) -> Result<bool, Box<Violation>> {
-        self.check_unique(now, effect)?;
+        if !effect.is_placeholder() {
+            self.check_unique(now, effect)?;
+        }
         let cursor = self
             .replicas
             .entry((node, effect.group))
@@ -119,11 +130,16 @@ impl DotChecker {
         }
     }
 
+    /// Returns the key of the write that `placeholder` stands for, if a replica has reported it.
+    pub(super) fn replaced_key(&self, placeholder: &ObservedEffect) -> Option<&Bytes> {
+        let shard_dot = (placeholder.original_shard, placeholder.dot);
+        self.uses.get(&shard_dot).map(|(key, _)| key)
+    }
+
     fn check_unique(&mut self, now: u64, effect: &ObservedEffect) -> CheckerResult {
-        let shard_dot = (effect.group.shard, effect.dot);
         let (key, op_id) = self
             .uses
-            .entry(shard_dot)
+            .entry((effect.original_shard, effect.dot))
             .or_insert_with(|| (effect.key.clone(), effect.op_id));
         if *key == effect.key && *op_id == effect.op_id {
             return Ok(());
@@ -175,9 +191,11 @@ mod tests {
             group: GroupId {
                 keyspace: KeyspaceId::DEFAULT,
                 shard: ShardId(0),
+
                 zone: ZoneId(2),
                 epoch: 0,
             },
+            original_shard: ShardId(0),
             index,
             dot: Dot::new(incarnation, counter),
             key: Bytes::from_static(key.as_bytes()),

@@ -2,8 +2,8 @@
 //!
 //! These checkers run while the simulation is in progress:
 //!
-//! * `apply_determinism`, `dots`, `expiry`, `op_ids` and `sync_durability` observe every log entry
-//!   that a replica applies.
+//! * `apply_determinism`, `dots`, `expiry`, `op_ids`, `shard_keys` and `sync_durability` observe
+//!   every log entry that a replica applies.
 //! * `sync_reads` observes the linearizable reads and read leases of `sync` keyspaces.
 //! * `node_replacement` compares successive catalogs in runs in which nodes die.
 //! * `locks` observes the lease grants that clients receive.
@@ -48,6 +48,7 @@ mod placement;
 mod promotions;
 mod registers;
 mod sessions;
+mod shard_keys;
 mod sync_durability;
 mod sync_reads;
 mod tombstones;
@@ -83,6 +84,7 @@ pub use node_replacement::{
     find_lowered_replica_count, find_mark_under_hold, find_unreplaced_replica,
 };
 pub use placement::find_misplacement;
+pub use shard_keys::check_own_key;
 pub use sync_durability::WriteAck;
 pub use sync_reads::SyncReadChecker;
 pub use watches::WatchChecker;
@@ -122,11 +124,11 @@ impl RunObserver {
     }
 
     /// Records a version of the cluster metadata that a node has received. If it shows that a
-    /// mirror was promoted to a writable keyspace, checks that keyspace's contents. `shards` is the
-    /// keyspace's number of shards.
-    pub fn observe_catalog(&mut self, now: u64, shards: u16, catalog: &Catalog) -> CheckerResult {
-        match self.lineage.observe(now, catalog) {
-            Some(promoted) => mirrors::check_promoted(&self.cuts, now, shards, &promoted),
+    /// mirror was promoted to a writable keyspace, checks that keyspace's contents.
+    pub fn observe_catalog(&mut self, now: u64, catalog: &Catalog) -> CheckerResult {
+        let promoted = self.lineage.observe(now, catalog);
+        match promoted.zip(self.lineage.shards(self.lineage.serving())) {
+            Some((promoted, shards)) => mirrors::check_promoted(&self.cuts, now, shards, &promoted),
             None => Ok(()),
         }
     }
@@ -288,6 +290,7 @@ impl RunObserver {
             } => {
                 let effect = dots::ObservedEffect {
                     group,
+                    original_shard: self.lineage.original_shard(group),
                     index,
                     dot,
                     key,
@@ -328,6 +331,20 @@ impl RunObserver {
     ) -> CheckerResult {
         self.sync
             .record_effect(effect.group, effect.index, effect.dot);
+        let (shard, shards) = (
+            effect.group.shard,
+            self.lineage.shards(effect.group.keyspace),
+        );
+        if effect.is_placeholder() {
+            self.dots.check_effect(now, node, &effect)?;
+            let replaced = self.dots.replaced_key(&effect).zip(shards);
+            return replaced.map_or(Ok(()), |(key, shards)| {
+                shard_keys::check_placeholder(now, key, shard, shards)
+            });
+        }
+        shards.map_or(Ok(()), |shards| {
+            check_own_key(now, &effect.key, shard, shards)
+        })?;
         if effect.key.starts_with(COUNTER_PREFIX) {
             self.counters
                 .record_effect(&effect, self.lineage.era(effect.group.keyspace));
@@ -358,7 +375,8 @@ impl RunObserver {
 
     /// Checks that a response from a read-only mirror matches the snapshot of the home zone that it
     /// claims to come from.
-    pub fn check_mirror_read(&mut self, shards: u16, read: MirrorRead<'_>) -> CheckerResult {
+    pub fn check_mirror_read(&mut self, read: MirrorRead<'_>) -> CheckerResult {
+        let shards = self.lineage.shards(read.keyspace).unwrap_or(1);
         self.mirrors.check_read(&self.cuts, shards, read)
     }
 

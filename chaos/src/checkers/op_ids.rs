@@ -132,6 +132,7 @@ mod tests {
 
     fn observed(group_zone: u16, dot_zone: u16, counter: u64) -> ObservedEffect {
         ObservedEffect {
+            original_shard: ShardId(0),
             group: GroupId {
                 keyspace: KeyspaceId::DEFAULT,
                 shard: ShardId(0),

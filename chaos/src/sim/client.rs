@@ -45,7 +45,10 @@ pub struct WorkloadKeys {
     /// The register keys (keys that are only read and overwritten) of each zone. If all zones form
     /// one linearizable store, all clients share the keys of the first zone.
     registers: Vec<Vec<Bytes>>,
-    shards: u16,
+    /// The shard count of the serving keyspace.
+    pub shards: u16,
+    /// The shard count before any split.
+    original_shards: u16,
 }
 
 impl WorkloadKeys {
@@ -70,6 +73,7 @@ impl WorkloadKeys {
                 .map(|zone| make_keys(&format!("r/{zone}"), profile.register_keys))
                 .collect(),
             shards: scenario.shards,
+            original_shards: scenario.shards,
         }
     }
 
@@ -261,8 +265,9 @@ impl KeyValueClient {
             8 => ReadLevel::Linearizable,
             _ => ReadLevel::Eventual,
         };
+        let shards = self.session.shard_count(keys.original_shards);
         ClientAction::Visit {
-            after: self.session.for_shard(keys.shard_of(&key).0),
+            after: self.session.for_shard(shard_of(&key, shards).0),
             key,
             zone: self.rng.index(keys.registers.len()),
             level,
@@ -271,10 +276,12 @@ impl KeyValueClient {
     }
 
     /// Adds the versions that a finished operation read or wrote to the client's session. If a read
-    /// with the session fails, the client may abandon the session and start a new one.
+    /// with the session fails, the client may abandon the session and start a new one. `shards` is
+    /// the shard count of the keyspace that served the operation.
     pub fn update_session(
         &mut self,
         keys: &WorkloadKeys,
+        shards: u16,
         running: &RunningOp,
         outcome: &OperationOutcome,
     ) {
@@ -284,22 +291,23 @@ impl KeyValueClient {
             | ClientAction::Visit { key, .. } => key,
             ClientAction::Scan { .. } => return,
         };
-        let shard = keys.shard_of(key).0;
+        let (shard, mut seen) = (shard_of(key, shards).0, SessionVector::new());
+        seen.split(keys.original_shards, shards);
         match outcome {
             OperationOutcome::Written(receipt) => {
-                self.session.join_context(shard, &receipt.context);
-                self.session.join_dot(shard, receipt.dot);
+                seen.join_context(shard, &receipt.context);
+                seen.join_dot(shard, receipt.dot);
             }
             OperationOutcome::Read(ReadResult::Key(set)) => {
-                self.session.join_context(shard, set.context());
+                seen.join_context(shard, set.context());
             }
             OperationOutcome::Read(ReadResult::Annotated(annotated)) => {
                 if let ReadResult::Key(set) = &annotated.result
                     && !set.is_empty()
                 {
-                    self.session.join_context(shard, set.context());
+                    seen.join_context(shard, set.context());
                 } else {
-                    self.session.join(shard, &annotated.seen);
+                    seen.join(shard, &annotated.seen);
                 }
             }
             OperationOutcome::Read(_) => {}
@@ -310,6 +318,12 @@ impl KeyValueClient {
                 }
             }
         }
+        self.session.split(keys.original_shards, shards);
+        seen.split(
+            keys.original_shards,
+            self.session.shard_count(keys.original_shards),
+        );
+        self.session.absorb(&seen);
     }
 
     fn register_action(&mut self, keys: &WorkloadKeys, stamp_ms: u64) -> ClientAction {

@@ -125,6 +125,14 @@ impl SimDisk {
         Ok(true)
     }
 
+    /// Returns whether a value of the record at `key` has a flipped byte, without reading the value.
+    pub fn has_corrupted(&self, key: &[u8]) -> bool {
+        let locations = self.engine.value_locations(key).unwrap_or_default();
+        locations
+            .into_iter()
+            .any(|(file, range)| self.files.is_corrupted(file, range))
+    }
+
     /// Undoes the injected corruption of the value log files. See [`MemoryFiles::restore`].
     pub fn restore_value_files(&self) {
         self.files.restore();

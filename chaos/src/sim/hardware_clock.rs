@@ -120,6 +120,7 @@ mod tests {
             caches: crate::sim::scenario::ScenarioToggle::Never,
             corruption: crate::sim::scenario::ScenarioToggle::Never,
             deaths: crate::sim::scenario::ScenarioToggle::Never,
+            splits: crate::sim::scenario::ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         };
         NodeClock::new(

@@ -67,6 +67,12 @@ pub enum InjectedBug {
     RebuildTwoAtOnce,
     /// A scrub compares replicas without waiting for the one that is behind.
     CheckAtWrongIndex,
+    /// A parent shard merges the writes that its children relay during a split.
+    ParentMergesFromChild,
+    /// A split assigns each field of a map by its stored name instead of by the map's key.
+    SplitFieldsByName,
+    /// A child shard does not wait for the final writes of a parent with another number.
+    ReadyOnWrongParent,
     /// A Raft group is bootstrapped again as soon as one of its replicas is empty.
     FoundAnewEarly,
     /// Replicas are reported as complete as soon as they are assigned to a node.
@@ -200,6 +206,9 @@ impl InjectedBug {
             Self::RepairWithoutQuorum => &mut bugs.repair_without_quorum,
             Self::RebuildTwoAtOnce => &mut bugs.rebuild_two_at_once,
             Self::CheckAtWrongIndex => &mut bugs.check_at_wrong_index,
+            Self::ParentMergesFromChild => &mut bugs.parent_merges_from_child,
+            Self::SplitFieldsByName => &mut bugs.split_fields_by_name,
+            Self::ReadyOnWrongParent => &mut bugs.ready_on_wrong_parent,
             Self::FoundAnewEarly => &mut bugs.recreate_group_early,
             Self::CopiesByPlan => &mut bugs.report_planned_replicas,
             Self::NoDetours => &mut bugs.no_relays,

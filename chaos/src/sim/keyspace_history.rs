@@ -16,14 +16,14 @@
 //! Invariant: keyspace ids increase, so of two keyspaces in a lineage, the one with the greater id
 //! is the later one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{
     Catalog, Keyspace, KeyspaceReplacement, Mode, Policy, PromotionPoint, WriteRecoveryStatus,
 };
-use meridian_core::ids::KeyspaceId;
+use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 
 /// The scope within which linearizable operations are totally ordered: a keyspace, and either one
 /// zone or all zones ([`ZoneId::GLOBAL`]).
@@ -34,6 +34,8 @@ pub type ConsistencyDomain = (KeyspaceId, ZoneId);
 #[derive(Clone, Debug)]
 struct TrackedKeyspace {
     policy: Policy,
+    /// The shard count, once a catalog with the keyspace has been observed.
+    shards: Option<u16>,
     is_opened: bool,
     /// The largest number of zones that have stored the keyspace. The policy may list fewer,
     /// because a permanently lost zone is removed from it.
@@ -69,6 +71,8 @@ pub struct PolicyChangeCounts {
     /// Completed policy changes that moved the keyspace name to a promoted mirror, without the home
     /// zone's participation.
     pub promoted: u64,
+    /// Completed changes that split the shards.
+    pub splits: u64,
     /// Policy changes that an operator cancelled.
     pub cancelled: u64,
     /// Attempts to seal the old keyspace (stop its writes before switching to its replacement) that
@@ -120,6 +124,7 @@ impl KeyspaceLineage {
         let first = TrackedKeyspace {
             zones_max: policy.zones.len(),
             policy,
+            shards: None,
             is_opened: true,
         };
         Self {
@@ -157,6 +162,7 @@ impl KeyspaceLineage {
             let info = TrackedKeyspace {
                 zones_max: policy.zones.len().max(zones_max),
                 policy,
+                shards: Some(keyspace.shards),
                 is_opened,
             };
             self.keyspaces.insert(keyspace.id, info);
@@ -226,6 +232,27 @@ impl KeyspaceLineage {
     /// Returns the replication policy of `keyspace`.
     pub fn policy(&self, keyspace: KeyspaceId) -> Option<&Policy> {
         self.keyspaces.get(&keyspace).map(|info| &info.policy)
+    }
+
+    /// Returns the shard count of `keyspace`, if it has been observed.
+    pub fn shards(&self, keyspace: KeyspaceId) -> Option<u16> {
+        self.keyspaces.get(&keyspace)?.shards
+    }
+
+    /// Returns the shard from which `group` descends, in the keyspace before its first split.
+    pub fn original_shard(&self, group: GroupId) -> ShardId {
+        let original_count = self.keyspaces.values().filter_map(|info| info.shards).min();
+        match self.shards(group.keyspace).and(original_count) {
+            Some(count) => ShardId(group.shard.0 % count),
+            None => group.shard,
+        }
+    }
+
+    /// Returns the number of splits that have completed.
+    fn completed_splits(&self) -> u64 {
+        let opened = self.keyspaces.values().filter(|info| info.is_opened);
+        let counts: BTreeSet<u16> = opened.filter_map(|info| info.shards).collect();
+        u64::try_from(counts.len().saturating_sub(1)).unwrap_or(u64::MAX)
     }
 
     /// Returns the largest number of zones that have stored `keyspace` at the same time.
@@ -335,6 +362,7 @@ impl KeyspaceLineage {
             started,
             completed,
             promoted: u64::try_from(self.promotions().count()).unwrap_or(u64::MAX),
+            splits: self.completed_splits(),
             cancelled: started.saturating_sub(completed + in_progress),
             sealing_timeouts: self.sealing_timeouts,
         }
@@ -397,6 +425,7 @@ mod tests {
             started: 2,
             completed: 1,
             promoted: 0,
+            splits: 0,
             cancelled: 1,
             sealing_timeouts: 1,
         };

@@ -192,6 +192,7 @@ mod tests {
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
             deaths: ScenarioToggle::Never,
+            splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         });

@@ -24,6 +24,8 @@ pub enum OperatorAction {
     /// Promotes a read-only mirror to be the home zone. The value is the index among the run's
     /// promotions.
     Promote(u32),
+    /// Splits the keyspace's shards. The value is the factor.
+    Split(u16),
     /// Cancels the policy change or mirror promotion in progress, if any.
     Cancel,
     /// Adds, drains, moves or removes a node.
@@ -58,6 +60,7 @@ pub fn plan_actions(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, Opera
         }
     }
     actions.extend(plan_promotions(scenario, streams));
+    actions.extend(plan_splits(scenario, streams));
     actions.extend(plan_member_changes(scenario, streams));
     let replacement = scenario
         .disk_poll_ns
@@ -76,6 +79,22 @@ fn plan_promotions(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, Operat
         actions.push((at, OperatorAction::Promote(number)));
         if cancels {
             actions.push((at + timeout, OperatorAction::Cancel));
+        }
+    }
+    actions
+}
+
+fn plan_splits(scenario: &Scenario, streams: RngStreams) -> Vec<(u64, OperatorAction)> {
+    let mut rng = streams.stream("operator.splits", 0);
+    let mut actions = Vec::new();
+    for _ in 0..scenario.splits {
+        let at = rng.between(FIRST_ACTION_NS, scenario.duration_ns.max(FIRST_ACTION_NS));
+        actions.push((
+            at,
+            OperatorAction::Split(if rng.chance(0.6) { 2 } else { 3 }),
+        ));
+        if rng.chance(0.15) {
+            actions.push((at + rng.between(100, 4_000) * MS, OperatorAction::Cancel));
         }
     }
     actions

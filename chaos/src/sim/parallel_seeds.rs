@@ -161,6 +161,7 @@ impl RunStats {
         self.alters.started += other.alters.started;
         self.alters.completed += other.alters.completed;
         self.alters.promoted += other.alters.promoted;
+        self.alters.splits += other.alters.splits;
         self.alters.cancelled += other.alters.cancelled;
         self.alters.sealing_timeouts += other.alters.sealing_timeouts;
         self.backups.completed += other.backups.completed;
@@ -217,12 +218,13 @@ impl RunStats {
     fn alters_line(&self) -> String {
         let alters = &self.alters;
         format!(
-            "replication mode changes: started={} completed={} completed-by-failover={} canceled={} switchover-timeouts={}",
+            "replication mode changes: started={} completed={} completed-by-failover={} canceled={} switchover-timeouts={} splits={}",
             alters.started,
             alters.completed,
             alters.promoted,
             alters.cancelled,
-            alters.sealing_timeouts
+            alters.sealing_timeouts,
+            alters.splits
         )
     }
 

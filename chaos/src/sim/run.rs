@@ -90,7 +90,7 @@ impl RunReport {
             .map_or_else(String::new, |bug| format!(" --plant {}", bug.name()));
         Some(format!(
             "FAIL seed={seed} topology={topology} check={check} at_ms={at} commit={commit} reproduce: kv-chaos sim --seed \
-             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{plant_flag}{wan}{deaths}",
+             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{plant_flag}{wan}{deaths}{splits}",
             seed = self.options.seed,
             topology = self.topology,
             check = violation.check,
@@ -104,6 +104,7 @@ impl RunReport {
             retires = format_flag("retires", self.options.retires),
             wan = format_flag("wan", self.options.wan),
             deaths = format_flag("deaths", self.options.deaths),
+            splits = format_flag("splits", self.options.splits),
             caches = format_flag("caches", self.options.caches),
             corruption = format_flag("corruption", self.options.corruption),
         ))

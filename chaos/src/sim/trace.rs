@@ -103,16 +103,19 @@ fn summarize(message: &PeerMessage) -> String {
             format!("forwarded {} ok={}", id.0, result.is_ok())
         }
         PeerMessage::Replication {
-            shard,
             from,
             to,
             forwarded: passed,
             body,
             ..
         } => {
+            let shard = if from.shard == to.shard {
+                to.shard.0.to_string()
+            } else {
+                format!("{}->{}", from.shard.0, to.shard.0)
+            };
             format!(
-                "replication shard={} {}@{}->{}@{} passed={passed} {}",
-                shard.0,
+                "replication shard={shard} {}@{}->{}@{} passed={passed} {}",
                 from.keyspace,
                 from.zone,
                 to.keyspace,

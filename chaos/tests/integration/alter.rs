@@ -28,6 +28,7 @@ fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBu
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };
@@ -69,6 +70,7 @@ fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
@@ -93,6 +95,7 @@ fn read_from_the_old_keyspace_does_not_validate_against_the_successor_log() {
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
@@ -150,6 +153,7 @@ fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
             deaths: ScenarioToggle::Never,
+            splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         };
@@ -175,6 +179,7 @@ fn sync_failure_line(seed: u64, topology: Topology) -> Option<String> {
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     };
@@ -236,6 +241,7 @@ fn detecting_check(bug: InjectedBug) -> &'static str {
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: bug.switches(),
     };

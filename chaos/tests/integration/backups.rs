@@ -28,6 +28,7 @@ fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBu
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };

@@ -39,6 +39,7 @@ fn run_seed_on(
         caches: ScenarioToggle::Always,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };

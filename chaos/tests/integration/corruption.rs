@@ -29,6 +29,7 @@ fn run_seed(
         caches: ScenarioToggle::Never,
         corruption,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         injected_bugs,
     };
     run(options, TraceWriter::default())

@@ -44,6 +44,7 @@ fn record_trace(seed: u64, alters: ScenarioToggle, topology: Topology) -> Vec<u8
         caches: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
         corruption: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
         deaths: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
+        splits: meridian_chaos::sim::scenario::ScenarioToggle::BySeed,
         injected_bugs: InjectedBugs::default(),
     };
     let report = run(

@@ -22,6 +22,7 @@ fn run_seed(seed: u64, topology: Topology, mode: Mode) -> RunResult {
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs: InjectedBugs::default(),
     });

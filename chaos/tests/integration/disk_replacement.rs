@@ -24,6 +24,7 @@ fn options(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunOptions {
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     }

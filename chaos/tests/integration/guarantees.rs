@@ -29,6 +29,7 @@ fn run_seed(seed: u64, seconds: u64, topology: Topology, injected_bugs: Injected
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
             deaths: ScenarioToggle::Never,
+            splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs,
         },

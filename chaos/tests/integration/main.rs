@@ -25,6 +25,7 @@ mod partial_partition;
 mod promotion;
 mod rebuilds;
 mod snapshot;
+mod splits;
 mod stale_disks;
 mod sync;
 #[cfg(test)]

@@ -179,6 +179,7 @@ pub(crate) fn run_seed(
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Always,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };

@@ -26,6 +26,7 @@ fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };

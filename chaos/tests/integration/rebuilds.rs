@@ -49,6 +49,7 @@ fn damaged_replicas_that_block_all_rebuilds_are_repaired_in_place() {
         caches: ScenarioToggle::BySeed,
         corruption: ScenarioToggle::BySeed,
         deaths: ScenarioToggle::Always,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::BySeed,
         injected_bugs: InjectedBugs::default(),
     };

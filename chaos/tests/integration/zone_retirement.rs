@@ -28,6 +28,7 @@ fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunRe
         caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
         injected_bugs,
     };

@@ -16,8 +16,8 @@ pub(crate) enum KeyspaceCommand {
         name: String,
         #[command(flatten)]
         policy: PolicyArgs,
-        /// Number of shards, up to 256. Cannot be changed later [default: twice the number of worker threads per node, but at least
-        /// 4]
+        /// Number of shards, up to 256. Can only be raised later [default: two per worker thread of a node plus one, but at
+        /// least 5]
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         shards: u32,
     },

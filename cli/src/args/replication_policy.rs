@@ -112,6 +112,12 @@ pub(crate) struct AlterArgs {
     /// Remove the replication lag limit that was set with --max-lag
     #[arg(long, conflicts_with = "max_lag")]
     pub(crate) no_max_lag: bool,
+    /// Split the shards into this many, a multiple of the current count; needs disk space for a second copy
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = [
+        "mode", "zones", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",
+        "read_level", "conflicts", "keep_losers", "read_leases", "cancel",
+    ])]
+    pub(crate) shards: Option<u32>,
     /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
         "mode", "zones", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",

@@ -63,6 +63,14 @@ impl ViewReader<'_> {
         }
     }
 
+    /// Sends a request for the last of `shards` shards. The nodes serve the first shard of a keyspace
+    /// that has been split only after that.
+    pub(super) async fn confirm_shard_count(&self, shards: usize) -> Result<(), Error> {
+        let last = u32::try_from(shards.saturating_sub(1)).unwrap_or(u32::MAX);
+        let page = self.read_page(last, wire::Want::Nothing, None, Bytes::new());
+        page.await.map(|_page| ())
+    }
+
     /// Keeps the view (read snapshot) open by sending a periodic request for every shard. Never
     /// returns.
     ///

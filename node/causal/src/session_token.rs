@@ -9,9 +9,10 @@
 //! metadata. A forged token could otherwise make every read wait forever, or control which writes
 //! are requested from another zone.
 //!
-//! Format: a version byte; the number of shards; for each shard in ascending order, its number and
-//! its length-prefixed vector; and 16 bytes of keyed BLAKE3. Shards with an empty vector are
-//! omitted.
+//! Format: a version byte; in version 2, the keyspace's shard count; the number of entries; for each
+//! shard in ascending order, its number and its length-prefixed vector; and 16 bytes of keyed BLAKE3.
+//! Shards with an empty vector are omitted. Version 1 refers to the shards with which the keyspace
+//! was created, and is used until they are split.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ use crate::context_token::{TOKEN_SIZE_BYTES_MAX, TokenError, TokenKey, TokenScop
 use crate::{CausalContext, DecodeError, Dot, Incarnation, VersionVector};
 
 const TOKEN_VERSION: u8 = 1;
+const SPLIT_TOKEN_VERSION: u8 = 2;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian session token";
 
@@ -32,6 +34,8 @@ const DOMAIN: &[u8] = b"meridian session token";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionVector {
     shards: BTreeMap<u16, VersionVector>,
+    /// The keyspace's shard count, if it differs from the one at the keyspace's creation.
+    split_count: Option<u16>,
 }
 
 impl SessionVector {
@@ -46,6 +50,29 @@ impl SessionVector {
         self.shards.get(&shard).cloned().unwrap_or_default()
     }
 
+    /// Returns the shard count that the session refers to, in a keyspace that was created with
+    /// `original` shards.
+    pub fn shard_count(&self, original: u16) -> u16 {
+        self.split_count.unwrap_or(original)
+    }
+
+    /// Converts the session to a keyspace that was created with `original` shards and now has `shards`.
+    /// Each child shard gets the vector of its parent. Has no effect unless the count grows.
+    pub fn split(&mut self, original: u16, shards: u16) {
+        let parents = self.shard_count(original);
+        if shards <= parents {
+            return;
+        }
+        let inherited = |child: u16| {
+            Some((
+                child,
+                self.shards.get(&child.checked_rem(parents)?)?.clone(),
+            ))
+        };
+        self.shards = (0..shards).filter_map(inherited).collect();
+        self.split_count = Some(shards);
+    }
+
     /// Records that the session has seen every write of `shard` that `seen` covers.
     pub fn join(&mut self, shard: u16, seen: &VersionVector) {
         if !seen.is_empty() {
@@ -53,7 +80,8 @@ impl SessionVector {
         }
     }
 
-    /// Records that this session has seen every write that `other` has seen.
+    /// Records that this session has seen every write that `other` has seen. Both must refer to the
+    /// same shard count.
     pub fn absorb(&mut self, other: &Self) {
         for (shard, seen) in &other.shards {
             self.join(*shard, seen);
@@ -89,7 +117,10 @@ impl SessionVector {
     /// Encodes the session as an authenticated token for a client. [`SessionVector::open`] rejects
     /// tokens larger than [`TOKEN_SIZE_BYTES_MAX`].
     pub fn seal(&self, key: &TokenKey, scope: TokenScope) -> Bytes {
-        let mut token = vec![TOKEN_VERSION];
+        let mut token = match self.split_count {
+            Some(count) => [&[SPLIT_TOKEN_VERSION][..], &count.to_be_bytes()].concat(),
+            None => vec![TOKEN_VERSION],
+        };
         put_len(&mut token, self.shards.len());
         for (shard, seen) in &self.shards {
             let mut vector = Vec::with_capacity(32);
@@ -114,17 +145,21 @@ impl SessionVector {
             .split_last_chunk::<MAC_BYTES>()
             .ok_or(TokenError::TooShort { bytes })?;
         let (version, body) = signed.split_first().ok_or(TokenError::TooShort { bytes })?;
-        if *version != TOKEN_VERSION {
+        if ![TOKEN_VERSION, SPLIT_TOKEN_VERSION].contains(version) {
             return Err(TokenError::Version { found: *version });
         }
         if !constant_time_eq_16(claimed, &compute_mac(key, scope, signed)) {
             return Err(TokenError::NotAuthentic);
         }
-        Ok(Self::decode(body)?)
+        Ok(Self::decode(*version, body)?)
     }
 
-    fn decode(body: &[u8]) -> Result<Self, DecodeError> {
+    fn decode(version: u8, body: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = CanonicalReader::new(body);
+        let has_count = version == SPLIT_TOKEN_VERSION;
+        let split_count = has_count
+            .then(|| reader.array().map(u16::from_be_bytes))
+            .transpose()?;
         let mut shards = BTreeMap::new();
         let mut previous = None;
         for _ in 0..reader.item_count(SHARD_BYTES_MIN)? {
@@ -139,7 +174,10 @@ impl SessionVector {
             shards.insert(shard, seen);
         }
         reader.finish()?;
-        Ok(Self { shards })
+        Ok(Self {
+            shards,
+            split_count,
+        })
     }
 }
 

@@ -289,6 +289,12 @@ pub struct InjectedBugs {
     pub rebuild_two_at_once: BugSwitch,
     /// A scrub compares replicas without waiting for the one that is behind.
     pub check_at_wrong_index: BugSwitch,
+    /// A parent shard merges the writes that its children relay during a split.
+    pub parent_merges_from_child: BugSwitch,
+    /// A split assigns each field of a map by its stored name instead of by the map's key.
+    pub split_fields_by_name: BugSwitch,
+    /// A child waits for the final writes of the old shard with its own number instead of its parent's.
+    pub ready_on_wrong_parent: BugSwitch,
     /// The bugs in follower commit, quorum reads and read leases.
     pub fast_path: FastPathBugs,
 }

@@ -23,7 +23,7 @@ use crate::consensus::commit_notify::PendingCommitNotices;
 use crate::consensus::raft_snapshot::send::SnapshotSenders;
 use crate::consensus::{Group, Proposer};
 use crate::error::{Error, OpenError};
-use crate::ids::{GroupId, NodeId, ReplicationEndpoint, ShardId};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::VIEWS_MAX;
 use crate::membership::Membership;
 use crate::membership::bootstrap::StoreBootstrap;
@@ -272,7 +272,6 @@ impl Core {
                 }
             }
             PeerMessage::Replication {
-                shard,
                 from,
                 to,
                 reply_to,
@@ -284,7 +283,7 @@ impl Core {
                     reply_to,
                     body,
                 };
-                self.route_replication(shard, to, was_forwarded, incoming);
+                self.route_replication(to, was_forwarded, incoming);
             }
             PeerMessage::RaftSnapshot { group, body } => {
                 let (node, tracker, local) =
@@ -314,16 +313,14 @@ impl Core {
     /// once.
     fn route_replication(
         &mut self,
-        shard: ShardId,
         to: ReplicationEndpoint,
         was_forwarded: bool,
         incoming: InboundMessage,
     ) {
-        let Some(record) = self.node.catalog.group_of(to.keyspace, shard, to.zone) else {
+        let Some(record) = self.node.catalog.group_of(to.keyspace, to.shard, to.zone) else {
             self.mirrors.handle_seed_request(
                 &self.node,
                 &mut self.tracker,
-                shard,
                 to,
                 was_forwarded,
                 incoming,
@@ -344,7 +341,6 @@ impl Core {
         let leader = self.tracker.remote_leader(&self.node, group);
         if let Some(leader) = leader.filter(|_| !was_forwarded) {
             let message = PeerMessage::Replication {
-                shard,
                 from: incoming.from,
                 to,
                 reply_to: incoming.reply_to,

@@ -97,18 +97,21 @@ impl GroupId {
     }
 }
 
-/// One endpoint of replication: the Raft groups of one keyspace in one zone.
+/// One endpoint of replication: the Raft group of one shard in one zone.
 ///
 /// In replication between zones, both endpoints have the same keyspace. While a keyspace is
-/// altered, its groups also replicate to those of the successor keyspace that replaces it.
+/// altered, its groups also replicate to those of the successor keyspace that replaces it. The
+/// shards differ only if that alter is a split.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct ReplicationEndpoint {
-    /// The keyspace of the groups.
+    /// The keyspace of the group.
     pub keyspace: KeyspaceId,
-    /// The zone of the groups.
+    /// The zone of the group.
     pub zone: ZoneId,
+    /// The shard of the group.
+    pub shard: ShardId,
 }
 
 impl From<GroupId> for ReplicationEndpoint {
@@ -116,6 +119,7 @@ impl From<GroupId> for ReplicationEndpoint {
         Self {
             keyspace: group.keyspace,
             zone: group.zone,
+            shard: group.shard,
         }
     }
 }

@@ -127,7 +127,7 @@ const KEEP_LOSERS_MS_DEFAULT: u64 = 7 * 24 * 60 * 60 * 1000;
 
 /// Converts a request to alter a keyspace, which must specify at most one action.
 ///
-/// The actions are: change settings, cancel a change in progress, promote a mirror to be the home
+/// The actions are: change settings, split the shards, cancel a change in progress, promote a mirror to be the home
 /// zone, or stop waiting to recover writes from the former home zone (`give_up_return`).
 pub(crate) fn alter_from_wire(
     catalog: &Catalog,
@@ -144,16 +144,22 @@ pub(crate) fn alter_from_wire(
         request.cancel,
         promote,
         request.give_up_return,
+        request.shards > 0,
     ];
     if actions.into_iter().filter(|actions| *actions).count() > 1 || (request.force && !promote) {
         return Err(invalid(
-            "a request to alter a keyspace can do only one of the following: change settings, cancel a change (`cancel`), promote a \
-             mirror (`promote`), or stop waiting for the former home zone (`give_up_return`). `force` is valid only with `promote`"
+            "a request to alter a keyspace can do only one of the following: change settings, split the shards (`shards`), cancel a \
+             change (`cancel`), promote a mirror (`promote`), or stop waiting for the former home zone (`give_up_return`). `force` is \
+             valid only with `promote`"
                 .to_owned(),
         ));
     }
     if request.cancel {
         return Ok(AlterAction::Cancel);
+    }
+    if request.shards > 0 {
+        let shards = u16::try_from(request.shards).unwrap_or(u16::MAX);
+        return Ok(AlterAction::Split { shards });
     }
     if request.give_up_return {
         return Ok(AlterAction::AbandonRecovery);
@@ -317,6 +323,7 @@ fn alter_progress_to_wire(
             to_wire(catalog, &successor.policy),
             conflicts,
         )),
+        shards: u32::from(successor.shards),
         successor_groups: count(successor.groups.len()),
         old_groups: count(old.groups.len()),
         filled: count(alter.filled.len()),

@@ -47,7 +47,6 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
             result: pack(&*result),
         }),
         PeerMessage::Replication {
-            shard,
             from,
             to,
             reply_to,
@@ -56,7 +55,8 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
         } => Wire::Exchange(pb::Exchange {
             keyspace: to.keyspace.0,
             from_keyspace: from.keyspace.0,
-            shard: u32::from(shard.0),
+            shard: u32::from(to.shard.0),
+            from_shard: (from.shard != to.shard).then_some(u32::from(from.shard.0)),
             from_zone: u32::from(from.zone.0),
             to_zone: u32::from(to.zone.0),
             reply_to: reply_to.0,
@@ -150,14 +150,18 @@ pub(crate) fn from_wire(message: pb::PeerMessage) -> Result<PeerMessage, WireErr
             result: Box::new(unpack("result", &forwarded.result)?),
         },
         Wire::Exchange(message) => PeerMessage::Replication {
-            shard: ShardId(u16_from_wire("shard", message.shard)?),
             from: ReplicationEndpoint {
                 keyspace: KeyspaceId(message.from_keyspace),
                 zone: ZoneId(u16_from_wire("zone", message.from_zone)?),
+                shard: ShardId(u16_from_wire(
+                    "shard",
+                    message.from_shard.unwrap_or(message.shard),
+                )?),
             },
             to: ReplicationEndpoint {
                 keyspace: KeyspaceId(message.keyspace),
                 zone: ZoneId(u16_from_wire("zone", message.to_zone)?),
+                shard: ShardId(u16_from_wire("shard", message.shard)?),
             },
             reply_to: NodeId(message.reply_to),
             forwarded: message.passed,

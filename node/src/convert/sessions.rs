@@ -61,11 +61,22 @@ impl RequestScope<'_> {
         if token.is_empty() {
             return Ok(None);
         }
-        let mut session = SessionVector::new();
+        let mut session = self.match_shard_count(SessionVector::new())?;
         for token in split_bundle(token)? {
-            session.absorb(&self.open_session(token)?);
+            session.absorb(&self.match_shard_count(self.open_session(token)?)?);
         }
         Ok(Some(session))
+    }
+
+    /// Converts a session to the keyspace's shard count. Fails with a retryable error if the session
+    /// comes from a node that knows of a later split than this one.
+    fn match_shard_count(&self, mut session: SessionVector) -> Result<SessionVector, ApiError> {
+        let original = self.catalog.original_shard_count(self.keyspace);
+        if session.shard_count(original) > self.keyspace.shards {
+            return Err(ApiError::from_core(Error::KeyspaceMoving));
+        }
+        session.split(original, self.keyspace.shards);
+        Ok(session)
     }
 
     fn open_session(&self, token: &[u8]) -> Result<SessionVector, ApiError> {
@@ -322,6 +333,44 @@ mod tests {
             number: None,
             repeated: false,
         }
+    }
+
+    fn split_catalog(shards: u16) -> Catalog {
+        let mut catalog = catalog();
+        catalog.original_shards.insert(KeyspaceId(1), 2);
+        catalog.keyspaces.get_mut(&KeyspaceId(1)).unwrap().shards = shards;
+        catalog
+    }
+
+    #[test]
+    fn writes_to_a_parent_are_required_of_its_children_across_two_splits() {
+        let catalogs = [catalog(), split_catalog(4), split_catalog(8)];
+        let [two, four, eight] = catalogs
+            .each_ref()
+            .map(|catalog| RequestScope::find(catalog, "", ZoneId(1), 0).unwrap());
+        let token = two.session_after_write(&NEW_SESSION, ShardId(1), &receipt(5));
+        let token = four.session_after_write(&token, ShardId(3), &receipt(7));
+        let session = eight.decode_session(&token).unwrap().unwrap();
+        let counters = (0..8).map(|shard| session.for_shard(shard).get(dot(1).incarnation));
+        assert_eq!(counters.collect::<Vec<_>>(), [0, 5, 0, 7, 0, 5, 0, 7]);
+    }
+
+    #[test]
+    fn token_from_after_a_split_is_retryable_on_a_node_that_has_not_seen_the_split() {
+        let catalogs = [split_catalog(2), split_catalog(4)];
+        let [before, after] = catalogs
+            .each_ref()
+            .map(|catalog| RequestScope::find(catalog, "", ZoneId(1), 0).unwrap());
+        let token = after.session_after_write(&NEW_SESSION, ShardId(3), &receipt(5));
+        assert_eq!(
+            before.decode_session(&token).unwrap_err().reason(),
+            "KEYSPACE_MOVING"
+        );
+        // Nodes of earlier releases can open every token of a keyspace that has not been split.
+        assert_eq!(
+            before.session_after_write(&NEW_SESSION, ShardId(1), &receipt(5))[0],
+            1
+        );
     }
 
     #[test]

@@ -244,20 +244,24 @@ fn message() -> impl Strategy<Value = PeerMessage> {
             group,
             message: Box::new(message)
         }),
-        (any::<(u32, u32, u16, u16, u16, u64, bool)>(), replication()).prop_map(|(n, body)| {
-            let side = |keyspace, zone| ReplicationEndpoint {
-                keyspace: KeyspaceId(keyspace),
-                zone: ZoneId(zone),
-            };
-            PeerMessage::Replication {
-                shard: ShardId(n.2),
-                from: side(n.0, n.3),
-                to: side(n.1, n.4),
-                reply_to: NodeId(n.5),
-                forwarded: n.6,
-                body,
-            }
-        }),
+        (
+            any::<(u32, u32, u16, u16, u16, u64, bool, Option<u16>)>(),
+            replication()
+        )
+            .prop_map(|(n, body)| {
+                let side = |keyspace, zone, shard| ReplicationEndpoint {
+                    keyspace: KeyspaceId(keyspace),
+                    zone: ZoneId(zone),
+                    shard: ShardId(shard),
+                };
+                PeerMessage::Replication {
+                    from: side(n.0, n.3, n.7.unwrap_or(n.2)),
+                    to: side(n.1, n.4, n.2),
+                    reply_to: NodeId(n.5),
+                    forwarded: n.6,
+                    body,
+                }
+            }),
         (group(), any::<u64>(), bytes(), pairs(), any::<bool>()).prop_map(
             |(group, snapshot_id, after, records, done)| {
                 PeerMessage::RaftSnapshot {

@@ -114,7 +114,7 @@ impl Scrubber {
                 self.calls
                     .shared
                     .scrub
-                    .record(pass, |found| found.damaged_values += slice.damaged);
+                    .record(pass, |found| found.add_slice(&slice));
                 let next = slice.next.map_or(ScrubPosition::FIRST_SHARD, |from| {
                     ScrubPosition::Checksums { from }
                 });

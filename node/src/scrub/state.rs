@@ -1,11 +1,13 @@
 //! The position and the findings of this node's scrub, which are saved in the data directory.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use meridian_core::catalog::{Catalog, GroupRecord};
 use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ShardId};
+use meridian_core::scrub::checksums::VerifiedSlice;
 use meridian_proto::admin::v1 as pb;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -59,6 +61,24 @@ pub(super) struct ScrubFindings {
     /// The error that keeps the pass from continuing, if any.
     pub(super) read_error: String,
     mismatches: Vec<ShardMismatch>,
+    shard_bytes: ShardSizes,
+}
+
+/// The size of this node's replica of each shard, in bytes.
+type ShardSizes = BTreeMap<KeyspaceId, BTreeMap<ShardId, u64>>;
+
+impl ScrubFindings {
+    pub(super) fn add_slice(&mut self, slice: &VerifiedSlice) {
+        self.damaged_values += slice.damaged;
+        for (prefix, bytes) in &slice.shard_bytes {
+            *self
+                .shard_bytes
+                .entry(prefix.keyspace)
+                .or_default()
+                .entry(prefix.shard)
+                .or_default() += bytes;
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -77,6 +97,8 @@ struct ScrubState {
     current: ScrubFindings,
     /// The mismatches of the last complete pass, which count until the next one has ended.
     earlier_mismatches: Vec<ShardMismatch>,
+    /// The shard sizes as of the last complete pass.
+    shard_bytes: ShardSizes,
 }
 
 /// This node's scrub state, shared between the scrub task and the services.
@@ -156,6 +178,17 @@ impl ScrubTracker {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the size of this node's largest shard of `keyspace` as of the last pass, or 0.
+    pub(crate) fn largest_shard_bytes(&self, keyspace: KeyspaceId) -> u64 {
+        let state = self.state();
+        let sizes = state
+            .shard_bytes
+            .get(&keyspace)
+            .into_iter()
+            .flat_map(BTreeMap::values);
+        sizes.copied().max().unwrap_or(0)
+    }
+
     /// Starts a pass from the beginning, in place of any that is in progress.
     pub(crate) fn start(&self, now_ms: u64) {
         self.state().start(now_ms);
@@ -216,6 +249,7 @@ impl ScrubTracker {
             (state.checked_ms, state.has_completed) = (now_ms, true);
             let found = state.current.mismatches.clone();
             state.earlier_mismatches = found;
+            state.shard_bytes = std::mem::take(&mut state.current.shard_bytes);
         }
         state.position.is_none()
     }

@@ -74,6 +74,8 @@ mod rejections;
 #[cfg(test)]
 mod snapshot;
 #[cfg(test)]
+mod splits;
+#[cfg(test)]
 mod stale_disk;
 #[cfg(test)]
 mod sync;

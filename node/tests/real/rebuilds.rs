@@ -239,8 +239,17 @@ async fn replicas_that_are_all_damaged_in_different_values_repair_each_other() {
         overwrite(&file, u64::try_from(offset.unwrap()).unwrap() + 100);
     }
     for node in 0..3 {
-        assert!(scrub(&cluster, node).await.damaged_values > 0);
+        let mut api = nodes_api(&cluster, node).await.unwrap();
+        api.scrub(ScrubRequest { start: true }).await.unwrap();
     }
+    let is_repaired = eventually(async || {
+        let has_repaired = |node| cluster.log(node).contains("repaired a damaged value");
+        (0..3)
+            .any(has_repaired)
+            .then_some(())
+            .ok_or("no value was repaired in place")
+    });
+    is_repaired.await.unwrap();
     for node in 0..3 {
         let is_intact = eventually(async || {
             let mut api = nodes_api(&cluster, node).await?;

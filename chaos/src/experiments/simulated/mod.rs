@@ -66,6 +66,7 @@ impl SimulatedTrial<'_> {
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
             deaths: ScenarioToggle::Never,
+            splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs: self.injected_bugs,
         };

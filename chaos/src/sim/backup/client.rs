@@ -241,6 +241,7 @@ impl BackupClient {
             | (BackupStep::Close, Response::ViewClosed) => None,
             (BackupStep::Open, Response::ViewOpened(view)) => {
                 self.opened_ns.1 = now;
+                self.shards = u16::try_from(view.pins.len()).unwrap_or(u16::MAX);
                 self.view = Some(view);
                 self.view_shards.clear();
                 self.changes.clear();

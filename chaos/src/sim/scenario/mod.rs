@@ -108,6 +108,8 @@ pub struct Scenario {
     pub policy: Policy,
     /// The number of times that an operator requests a new replication policy for the keyspace.
     pub alters: u32,
+    /// The number of times that an operator requests a split of the shards.
+    pub splits: u32,
     /// The number of times that an operator promotes a mirror.
     pub promotions: u32,
     /// Whether some nodes start on the previous release and are upgraded during the run.
@@ -213,7 +215,9 @@ impl Scenario {
         let mut workload = draw_workload(&mut streams.stream("scenario.workload", 0), topology);
         let settle_ns = draw_expiry(streams, changes_members, &mut workload, &mut faults);
         let alters = draw_alters(options.alters, &mut streams.stream("scenario.alters", 0));
-        let is_static_async = alters == 0 && !changes_members && options.mode == Mode::Async;
+        let splits = draw_alters(options.splits, &mut streams.stream("scenario.splits", 0));
+        let is_static_async =
+            alters + splits == 0 && !changes_members && options.mode == Mode::Async;
         let sole_disk_loss = draw_sole_disk_loss(
             options,
             topology,
@@ -267,6 +271,7 @@ impl Scenario {
             injected_bugs: options.injected_bugs,
             policy,
             alters,
+            splits,
             promotions: match options.mode {
                 Mode::Snapshot if topology.zones > 1 => draw_alters(
                     options.alters,
@@ -322,6 +327,7 @@ mod tests {
             caches: ScenarioToggle::Never,
             corruption: ScenarioToggle::Never,
             deaths: ScenarioToggle::Never,
+            splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
             injected_bugs: InjectedBugs::default(),
         }

@@ -32,6 +32,8 @@ pub struct RunOptions {
     pub corruption: ScenarioToggle,
     /// Whether nodes stay down for so long that the cluster replaces them.
     pub deaths: ScenarioToggle,
+    /// Whether the keyspace's shards are split.
+    pub splits: ScenarioToggle,
     /// Whether the run has read leases, regions, fast clocks and the faults that they are sensitive to.
     pub wan: ScenarioToggle,
     /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.

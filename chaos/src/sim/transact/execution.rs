@@ -259,6 +259,12 @@ impl TxnExecution {
             .filter(|_| self.may_have_effect || is_committing_read)
     }
 
+    /// Returns whether the transaction is still reading, and has planned its reads for another shard
+    /// count. A real client does not address shards: one node reads all of them for each page.
+    pub fn reads_other_shards(&self, shards: u16) -> bool {
+        self.phase != TxnPhase::Committing && self.shards != shards
+    }
+
     /// Records that a request is about to be sent to `keyspace`, whose shards have the Raft logs
     /// identified by `logs`.
     pub fn record_target(&mut self, keyspace: KeyspaceId, logs: ShardLogIds) {

@@ -187,7 +187,6 @@ impl World {
         }
         let checked = match (&client.running, &result) {
             (Some(running), Ok(Response::Read(ReadResult::Mirrored(inner, stamp)))) => {
-                let shards = self.scenario.shards;
                 let operation = self.history.operations.get(running.operation);
                 let keyspace = operation.map_or(KeyspaceId::DEFAULT, |op| op.keyspace);
                 let zone = running.action.visited_zone().unwrap_or(client.zone);
@@ -199,7 +198,7 @@ impl World {
                     response: inner,
                     stamp: *stamp,
                 };
-                self.observer.check_mirror_read(shards, read)
+                self.observer.check_mirror_read(read)
             }
             _ => Ok(()),
         };
@@ -279,7 +278,14 @@ impl World {
                 } else {
                     client.think_ns()
                 };
-                client.update_session(&self.keys, &running, &outcome);
+                let served_by = self.history.operations.get(running.operation);
+                let shards = served_by.and_then(|op| self.observer.lineage().shards(op.keyspace));
+                client.update_session(
+                    &self.keys,
+                    shards.unwrap_or(self.scenario.shards),
+                    &running,
+                    &outcome,
+                );
                 if let Some(operation) = self.history.operations.get_mut(running.operation) {
                     operation.return_ns = Some(now);
                     operation.outcome = outcome;

@@ -303,8 +303,9 @@ impl World {
         catalog: std::sync::Arc<meridian_core::catalog::Catalog>,
     ) -> CheckerResult {
         let now = self.queue.now();
-        self.observer
-            .observe_catalog(now, self.scenario.shards, &catalog)?;
+        self.observer.observe_catalog(now, &catalog)?;
+        let shards = self.shards();
+        self.keys.shards = shards;
         self.track_catalog(node, &catalog)?;
         self.broadcast_to_cores(node, core, &Input::Catalog(catalog))
     }

@@ -133,10 +133,13 @@ impl World {
         let Some((machine, catalog)) = machine.zip(machine.and_then(SimNode::catalog)) else {
             return Ok(false);
         };
-        let (targets, rng) = (
-            CorruptionTargets::find(machine, &catalog)?,
-            &mut self.corruption.rng,
-        );
+        let mut targets = CorruptionTargets::find(machine, &catalog)?;
+        if self.has_rebuilds() {
+            targets
+                .records
+                .retain(|key| !self.is_last_intact_copy(node, key));
+        }
+        let rng = &mut self.corruption.rng;
         let mut damaged = 0;
         for _ in 0..rng.between(1, RECORDS_MAX) {
             if let Some(key) = rng.pick(&targets.records) {
@@ -152,6 +155,24 @@ impl World {
             );
         }
         Ok(damaged > 0)
+    }
+
+    /// Returns whether the record `key` is damaged on another node, and no third node has the same
+    /// contents as `node`. Nothing could repair a value that is permanently damaged in every copy.
+    fn is_last_intact_copy(&self, node: usize, key: &[u8]) -> bool {
+        // A failed read would make the engine report the damage before the node has found it.
+        let is_damaged = |other: &SimNode| other.disk.has_corrupted(key);
+        let others = || {
+            (0..)
+                .zip(&self.nodes)
+                .filter(|(index, _)| *index != node)
+                .map(|(_, other)| other)
+        };
+        let read = |machine: &SimNode| machine.disk.engine().get(key).ok().flatten();
+        others().any(is_damaged) && {
+            let own = self.nodes.get(node).and_then(read);
+            !others().any(|other| !is_damaged(other) && read(other) == own)
+        }
     }
 }
 

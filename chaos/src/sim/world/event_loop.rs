@@ -223,10 +223,10 @@ impl World {
         if self.is_dropping_requests(node) {
             return Ok(());
         }
-        let core = self.core_for_request(&request);
         let Some(request) = self.resolve_request(node, id, request) else {
             return Ok(());
         };
+        let core = self.core_for_request(node, &request);
         let Some(machine) = self.nodes.get(node) else {
             return Ok(());
         };
@@ -242,10 +242,10 @@ impl World {
         )
     }
 
-    /// Returns the index of the core that serves the request's shard, which is the same on every
-    /// node.
-    pub(super) fn core_for_request(&self, request: &Request) -> usize {
-        let shard = request.shard(&self.catalog);
+    /// Returns the index of the core that serves the request's shard, according to the catalog of `node`.
+    pub(super) fn core_for_request(&self, node: usize, request: &Request) -> usize {
+        let catalog = self.catalog_of(node).filter(|catalog| catalog.revision > 0);
+        let shard = request.shard(catalog.as_deref().unwrap_or(&self.catalog));
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
         usize::from(shard.0).checked_rem(cores).unwrap_or(0)
     }
@@ -336,7 +336,14 @@ impl World {
         let Some(machine) = machine else {
             return Ok(());
         };
-        match machine.serve_read(core, &read, self.scenario.shards) {
+        let known = machine
+            .catalog()
+            .and_then(|catalog| Some(catalog.keyspaces.get(&read.keyspace)?.shards));
+        match machine.serve_read(
+            core,
+            &read,
+            known.unwrap_or_else(|| self.shards_of(read.keyspace)),
+        ) {
             Ok(result) => self.send_response(read.id.0, Ok(Response::Read(result))),
             Err(error) => {
                 let read = Box::new(read);

@@ -11,7 +11,7 @@ use meridian_core::ids::ShardId;
 use meridian_core::reads;
 
 use super::World;
-use crate::checkers::{FinalClusterState, RecoveredWrites, ReplicaState};
+use crate::checkers::{FinalClusterState, RecoveredWrites, ReplicaState, check_own_key};
 use crate::sim::history::Operation;
 use crate::sim::node::zone_id;
 use crate::sim::violation::{CheckerResult, Violation};
@@ -49,7 +49,7 @@ impl World {
     /// old home zone had not yet replicated to the promoted mirror.
     fn recovered_writes(&self, node: usize) -> Result<RecoveredWrites, Box<Violation>> {
         let mut recovered = RecoveredWrites::new();
-        for shard in (0..self.scenario.shards).map(ShardId) {
+        for shard in (0..self.shards()).map(ShardId) {
             let mut from = Some(Bytes::new());
             while let Some(first) = from.take() {
                 let query = Query::RecoveredWrites { shard, from: first };
@@ -80,7 +80,7 @@ impl World {
                 state.sets.insert(key.clone(), set);
             }
         }
-        for shard in (0..self.scenario.shards).map(ShardId) {
+        for shard in (0..self.shards()).map(ShardId) {
             if let ReadResult::Digest(digest) = self.query_engine(node, &Query::Digest { shard })? {
                 self.check_key_count(node, shard, digest.keys)?;
                 state.digests.push(digest);
@@ -120,6 +120,9 @@ impl World {
             let ReadResult::Page { keys, more } = self.query_engine(node, &query)? else {
                 return Ok(());
             };
+            for (key, _) in &keys {
+                check_own_key(self.queue.now(), key, shard, self.shards())?;
+            }
             let Some((last, _)) = keys.last().filter(|_| more) else {
                 record_page(keys, state);
                 return Ok(());
@@ -145,7 +148,7 @@ impl World {
         reads::serve(
             machine.disk.engine().as_ref(),
             self.observer.lineage().serving(),
-            self.scenario.shards,
+            self.shards(),
             query,
         )
         .map_err(|error| failed(error.to_string()))

@@ -406,7 +406,7 @@ impl World {
     /// or its expiry is not yet in the Raft log. Returns `None` if there is no such node.
     fn pending_expiry(&self) -> Option<String> {
         let keyspace = self.observer.lineage().serving();
-        let shards = 0..self.scenario.shards;
+        let shards = 0..self.shards();
         let expires = |machine: &crate::sim::node::SimNode| {
             shards.clone().find_map(|shard| {
                 let prefix = ShardPrefix {
@@ -441,7 +441,7 @@ impl World {
         let zone = self.scenario.topology.zone_of(node);
         let has_groups = self.keyspace_zones().contains(&zone) && !self.is_mirror_zone(zone);
         let holds = |shard: &u16| has_groups && self.replica_node(node, ShardId(*shard)) == node;
-        let expected = (0..self.scenario.shards)
+        let expected = (0..self.shards())
             .filter(|shard| usize::from(*shard) % cores == core && holds(shard))
             .count();
         let actual = found
@@ -519,7 +519,7 @@ impl World {
             }
         }
         for zone in self.keyspace_zones() {
-            for shard in 0..self.scenario.shards {
+            for shard in 0..self.shards() {
                 self.probe_shard(zone, shard)?;
                 if self.liveness.phase != LivenessStage::ExpiringOpIds {
                     self.send_test_write((zone, shard))?;

@@ -21,6 +21,9 @@ use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 /// Maximum number of attempts for one operator action. Each attempt goes to a newly chosen node.
 const ATTEMPTS_MAX: u32 = 8;
 
+/// The largest shard count that a split requests, because a run's duration grows with it.
+const SPLIT_SHARDS_MAX: u16 = 18;
+
 /// The timeout of one request.
 const TIMEOUT_NS: u64 = 2 * SEC;
 
@@ -79,6 +82,13 @@ impl World {
                 &policy,
                 &mut self.operator.rng,
             )),
+            OperatorAction::Split(factor) => {
+                let shards = self.shards() * factor;
+                if shards > SPLIT_SHARDS_MAX {
+                    return;
+                }
+                AlterAction::Split { shards }
+            }
             OperatorAction::Promote(_) => {
                 let Some(change) = self.promotion_request(&policy, attempt) else {
                     return;
@@ -97,7 +107,9 @@ impl World {
             }
         };
         let kind = match action {
-            OperatorAction::Alter(_) | OperatorAction::Scripted(_) => FaultKind::Alter,
+            OperatorAction::Alter(_) | OperatorAction::Split(_) | OperatorAction::Scripted(_) => {
+                FaultKind::Alter
+            }
             OperatorAction::Promote(_) => FaultKind::Promote,
             OperatorAction::Cancel
             | OperatorAction::ChangeMembers

@@ -37,6 +37,19 @@ impl World {
         self.nodes.get(node)?.catalog()
     }
 
+    /// Returns the shard count of the keyspace that has the name in the newest catalog.
+    pub(super) fn shards(&self) -> u16 {
+        self.shards_of(self.observer.lineage().serving())
+    }
+
+    /// Returns the shard count of one keyspace of the lineage.
+    pub(super) fn shards_of(&self, keyspace: KeyspaceId) -> u16 {
+        self.observer
+            .lineage()
+            .shards(keyspace)
+            .unwrap_or(self.scenario.shards)
+    }
+
     /// Returns the keyspace's replication policy according to the first node of `zone`, or the
     /// scenario's initial policy if that node does not know the keyspace.
     pub(super) fn policy_in(&self, zone: usize) -> Policy {

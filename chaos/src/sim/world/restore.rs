@@ -136,7 +136,7 @@ impl World {
                 let id = self.liveness.next_id();
                 state.pending.insert(id, (step, self.queue.now()));
                 let node = self.first_node_in(self.zone_index(zone));
-                let core = self.core_for_request(&request);
+                let core = self.core_for_request(node, &request);
                 self.inject_request(id, node, core, request)?;
             }
         }

@@ -35,7 +35,7 @@ impl World {
                 .nodes
                 .get(node_index)
                 .map_or(0, |node| node.clock.stamp_ms(now));
-            let (shards, timeout) = (self.scenario.shards, self.scenario.workload.retry_budget_ns);
+            let (shards, timeout) = (self.shards(), self.scenario.workload.retry_budget_ns);
             if let Some(client) = self.txn_clients.get_mut(index) {
                 client.begin(now, stamp_ms, shards, timeout);
             }
@@ -84,6 +84,7 @@ impl World {
         keyspace: KeyspaceId,
         logs: ShardLogIds,
     ) -> bool {
+        let shards = self.shards_of(keyspace);
         let Some(client) = self.txn_clients.get_mut(index) else {
             return true;
         };
@@ -94,6 +95,11 @@ impl World {
         else {
             return true;
         };
+        if attempt.reads_other_shards(shards) {
+            client.awaited_request = 0;
+            self.finish_transaction(index, OperationStatus::Fail);
+            return false;
+        }
         let origin = |keyspace| self.observer.lineage().handover_origin(keyspace);
         let may_send = attempt
             .may_have_committed_at()

@@ -79,7 +79,7 @@ impl World {
     }
 
     fn is_replicated_elsewhere(&self, node: usize) -> bool {
-        let mut shards = (0..self.scenario.shards).map(ShardId);
+        let mut shards = (0..self.shards()).map(ShardId);
         shards.all(|shard| {
             let own = self.shard_meta(node, shard);
             let mut others = (0..self.nodes.len()).filter(|other| *other != node);

@@ -20,6 +20,7 @@ fn swarm_options(seed: u64) -> RunOptions {
         caches: ScenarioToggle::BySeed,
         corruption: ScenarioToggle::BySeed,
         deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Always,
         injected_bugs: InjectedBugs::default(),
     }

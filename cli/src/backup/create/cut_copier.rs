@@ -14,6 +14,7 @@ use meridian_client::proto::admin::v1 as wire;
 
 use super::shard_copier::{ShardCopier, ShardCopyError};
 use crate::backup::SHARD_CONCURRENCY;
+use crate::backup::cluster::ClusterOverview;
 use crate::backup::dest::BackupDestination;
 use crate::backup::shard_reader::ShardReader;
 use crate::backup::view_reader::ViewReader;
@@ -47,12 +48,12 @@ impl CutCopier<'_> {
         &self,
         mut bases: Vec<Option<ShardManifest>>,
     ) -> Result<CopiedCut, Failure> {
-        let shards = usize::try_from(self.keyspace.shards).unwrap_or(usize::MAX);
-        bases.resize(shards, None);
         let nodes = ZoneNodes::new(&self.client.admin(), &self.client.zone());
         for attempt in 0..VIEWS_MAX {
             let time_ms = self.client.time_ms().await?;
             let view = self.client.view().await?;
+            let shards = self.current_shard_count().await?;
+            bases.resize(usize::try_from(shards).unwrap_or(usize::MAX), None);
             let reader = ViewReader {
                 nodes: &nodes,
                 keyspace: &self.keyspace.name,
@@ -67,7 +68,7 @@ impl CutCopier<'_> {
             };
             let copied = tokio::select! {
                 copied = self.copy_shards(&copier, &bases) => copied,
-                () = reader.keep_open(self.keyspace.shards) => unreachable!("the snapshot keep-alive loop never returns"),
+                () = reader.keep_open(shards) => unreachable!("the snapshot keep-alive loop never returns"),
             };
             if let Err(error) = view.close().await {
                 self.bar.println(format!(
@@ -94,12 +95,25 @@ impl CutCopier<'_> {
         )))
     }
 
+    /// Returns the keyspace's shard count, which a split may have raised since the backup started.
+    async fn current_shard_count(&self) -> Result<u32, Failure> {
+        let cluster = ClusterOverview::fetch(&self.client.admin()).await?;
+        let current = cluster.keyspace(&self.keyspace.name);
+        Ok(current
+            .unwrap_or(self.keyspace)
+            .shards
+            .max(self.keyspace.shards))
+    }
+
     async fn copy_shards(
         &self,
         copier: &ShardCopier<'_>,
         bases: &[Option<ShardManifest>],
     ) -> Vec<Result<ShardManifest, ShardCopyError>> {
         let copied = (0..).zip(bases).map(|(shard, base)| async move {
+            if shard == 0 {
+                copier.reader.confirm_shard_count(bases.len()).await?;
+            }
             let copied = copier.copy(shard, base.as_ref()).await?;
             if self.check {
                 return self.check_shard(copier, shard, copied).await;

@@ -1,4 +1,4 @@
-//! `kv keyspace alter`: changes a keyspace's replication policy and waits for the change to
+//! `kv keyspace alter`: changes a keyspace's replication policy or splits its shards, and waits for the change to
 //! complete.
 
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error};
 
-use super::alter_warnings;
+use super::{alter_warnings, split_checks};
 use crate::app::App;
 use crate::args::AlterArgs;
 use crate::commands::control::catalog_survey::CatalogSurvey;
@@ -28,17 +28,26 @@ pub(in crate::commands) async fn run(
         policy: Some(alter.policy.to_wire()),
         no_max_lag: alter.no_max_lag,
         cancel: alter.cancel,
+        shards: alter.shards.unwrap_or(0),
         ..wire::KeyspaceAlterRequest::default()
     };
     let wait = (!alter.no_wait && !alter.cancel).then_some(alter.wait);
     let survey = CatalogSurvey::take(admin).await;
     let before = fetch_keyspace(&survey, admin, &alter.name).await?;
+    let is_split = alter.shards.is_some_and(|shards| shards > before.shards);
+    if alter.shards.is_some() {
+        split_checks::check_feature_level(survey.feature_level())?;
+    }
     let before = before.policy.unwrap_or_default();
     let accepted = Box::pin(submit(admin, request)).await?;
+    if let Some(shards) = alter.shards {
+        split_checks::check_accepted(&accepted, shards)?;
+    }
     let altering = accepted.altering.as_ref();
     let after = altering.map_or(&accepted.policy, |altering| &altering.to);
     let mut warnings =
         alter_warnings::weakened_guarantees(&before, &after.clone().unwrap_or_default());
+    warnings.extend(split_checks::mirror_warning(&before).filter(|_| is_split));
     // Print the warnings before the wait: the alter can still be cancelled now, and it continues
     // even if the wait fails.
     for line in &warnings {

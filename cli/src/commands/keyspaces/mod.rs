@@ -8,6 +8,7 @@ mod alter;
 mod alter_warnings;
 pub(super) mod mirror;
 pub(super) mod promote_mirror;
+mod split_checks;
 
 use std::time::{Duration, Instant};
 
@@ -208,6 +209,7 @@ pub(crate) async fn failover(
         name,
         policy,
         no_max_lag: false,
+        shards: None,
         cancel: false,
         no_wait: false,
         wait,
@@ -241,9 +243,16 @@ fn format_options(keyspace: &wire::Keyspace) -> String {
         .map(|(flag, value)| format!("--{flag} {value}"))
         .collect();
     if let Some(altering) = &keyspace.altering {
-        let to = altering.to.clone().unwrap_or_default().mode;
+        let change = if altering.shards > keyspace.shards {
+            format!("splitting into {} shards", altering.shards)
+        } else {
+            format!(
+                "changing to {} mode",
+                altering.to.clone().unwrap_or_default().mode
+            )
+        };
         parts.push(format!(
-            "(changing to {to} mode, which moves the data to new Raft groups. Step 1, initial copy: {} of {} new groups \
+            "({change}, which moves the data to new Raft groups. Step 1, initial copy: {} of {} new groups \
              done. Step 2, stop writes: {} of {} old groups done. Step 3, final copy: {} new groups done. Still waiting for \
              {})",
             altering.filled,

@@ -2,13 +2,14 @@
 //!
 //! The submodules produce the parts of the report: `summary` the first lines, `network_partitions`
 //! lost contact and replication backlogs, `replica_health` missing replicas, `node_problems` the
-//! faults of disks, shards and clocks, and `tls_warnings` and `loopback_warnings` the configuration
-//! warnings.
+//! faults of disks, shards and clocks, `split_advice` the keyspaces with too few shards, and
+//! `tls_warnings` and `loopback_warnings` the configuration warnings.
 
 mod loopback_warnings;
 mod network_partitions;
 mod node_problems;
 pub(super) mod replica_health;
+mod split_advice;
 mod summary;
 mod tls_warnings;
 
@@ -76,6 +77,7 @@ fn status_json(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) ->
         })
         .collect();
     let keyspaces: Vec<_> = topology.keyspaces.iter().map(json::keyspace).collect();
+    let statuses: Vec<_> = nodes.iter().flat_map(|(_, response)| response).collect();
     json!({
         "cluster": topology.cluster,
         "cluster_id": topology.cluster_id,
@@ -83,6 +85,7 @@ fn status_json(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) ->
         "level": feature_level(nodes),
         "zones": zones,
         "keyspaces": keyspaces,
+        "split_advice": split_advice::advise(topology, &statuses),
     })
 }
 
@@ -166,6 +169,17 @@ fn group_counts(status: &wire::StatusResponse) -> (u32, u32, u32) {
     sums
 }
 
+fn keyspace_line(keyspace: &wire::Keyspace) -> String {
+    let (name, mode, shards) = (&keyspace.name, &keyspace.mode, keyspace.shards);
+    let policy = keyspace.policy.clone().unwrap_or_default();
+    let read_level = match human_format::read_level(&policy) {
+        level if level == "linearizable" => String::new(),
+        level => format!(", read level {level}"),
+    };
+    let shards = human_format::pluralize(shards, "shard", "shards");
+    format!("  {name} ({mode}, {shards}{read_level})")
+}
+
 fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) -> String {
     let contacts = connectivity(nodes);
     let rows: Vec<_> = nodes.iter().map(|node| node_row(node, &contacts)).collect();
@@ -178,20 +192,7 @@ fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) ->
         "data size",
         "uptime",
     ];
-    let keyspaces: Vec<_> = topology
-        .keyspaces
-        .iter()
-        .map(|keyspace| {
-            let (name, mode, shards) = (&keyspace.name, &keyspace.mode, keyspace.shards);
-            let policy = keyspace.policy.clone().unwrap_or_default();
-            let read_level = match human_format::read_level(&policy) {
-                level if level == "linearizable" => String::new(),
-                level => format!(", read level {level}"),
-            };
-            let shards = human_format::pluralize(shards, "shard", "shards");
-            format!("  {name} ({mode}, {shards}{read_level})")
-        })
-        .collect();
+    let keyspaces: Vec<_> = topology.keyspaces.iter().map(keyspace_line).collect();
     let level =
         feature_level(nodes).map_or_else(String::new, |level| format!(", feature level {level}"));
     let mut text = format!(
@@ -236,6 +237,12 @@ fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) ->
     ));
     let missing_lines = check_replicas(nodes).missing_lines();
     text.extend(missing_lines.iter().flat_map(|line| ["\n", line]));
+    let advice = split_advice::advise(topology, &statuses);
+    text.extend(
+        advice
+            .iter()
+            .flat_map(|advice| ["\n".to_owned(), advice.line()]),
+    );
     text
 }
 

@@ -44,6 +44,10 @@ pub enum BackupSelection {
     Digest,
     /// The keys whose records have been removed.
     RemovedKeys,
+    /// No data. The query fails with [`Error::KeyspaceMoving`](crate::Error::KeyspaceMoving) unless
+    /// another `BackupQuery` has read this shard from the same view. Requires
+    /// [`FeatureLevel::SPLITS`].
+    RequireEarlierRead,
 }
 
 /// One page of the result of a `BackupQuery`.

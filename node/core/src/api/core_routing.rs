@@ -50,7 +50,7 @@ fn target_core(message: &PeerMessage, catalog: &Catalog, cores: usize) -> usize 
         PeerMessage::Raft { group, .. }
         | PeerMessage::RaftSnapshot { group, .. }
         | PeerMessage::FastPath { group, .. } => core_for_shard(group.shard, cores),
-        PeerMessage::Replication { shard, .. } => core_for_shard(*shard, cores),
+        PeerMessage::Replication { to, .. } => core_for_shard(to.shard, cores),
         PeerMessage::Forward { request, .. } => core_for_shard(request.shard(catalog), cores),
         PeerMessage::Admission(_) => 0,
         PeerMessage::Relayed(relayed) => target_core(&relayed.message, catalog, cores),

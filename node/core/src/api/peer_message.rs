@@ -11,7 +11,7 @@ use crate::api::message_relay::RelayedMessage;
 use crate::api::request::{Request, Response};
 use crate::api::write::Effect;
 use crate::error::Error;
-use crate::ids::{GroupId, NodeId, ReplicationEndpoint, RequestId, ShardId, StoreGeneration};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint, RequestId, StoreGeneration};
 
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,8 +43,6 @@ pub enum PeerMessage {
     /// A replication message between two Raft groups of one shard: those of two zones, or those of
     /// an altered keyspace and the successor that replaces it.
     Replication {
-        /// The shard.
-        shard: ShardId,
         /// The sending group.
         from: ReplicationEndpoint,
         /// The destination group. A node that does not lead this group forwards the message to the

@@ -68,6 +68,27 @@ pub struct Effect {
     pub transaction: Option<TransactionTag>,
 }
 
+impl Effect {
+    /// Returns the record that replaces this write for a shard that does not store its key, after a
+    /// split. It keeps the write's place in the sequence, and changes no key.
+    pub(crate) fn placeholder(&self) -> Self {
+        Self {
+            key: Bytes::new(),
+            content: Content::Nothing,
+            replaced: CausalContext::new(),
+            written_at: self.written_at,
+            expires_at_ms: None,
+            op_id: None,
+            transaction: self.transaction,
+        }
+    }
+
+    /// Returns whether this record only stands for a write to another shard. No key is empty.
+    pub(crate) const fn is_placeholder(&self) -> bool {
+        self.key.is_empty()
+    }
+}
+
 /// The per-key limit that a write would exceed, with the offending amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyLimitExceeded {

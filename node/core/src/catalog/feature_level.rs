@@ -113,6 +113,9 @@ impl FeatureLevel {
     /// Nodes compare their replicas, and the catalog grants rebuilds. Same level as `HANDOVER`.
     pub const REBUILDS: Self = Self::HANDOVER;
 
+    /// The shards of a keyspace can be split. Same level as `HANDOVER`.
+    pub const SPLITS: Self = Self::HANDOVER;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::HANDOVER;
 

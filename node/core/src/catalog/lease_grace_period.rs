@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
+use super::shard_split::have_common_keys;
 use super::{Catalog, Keyspace, Mode};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{GroupId, KeyspaceId};
@@ -89,7 +90,10 @@ impl Catalog {
         let by_zone = [predecessor, successor].map(|keyspace| keyspace.policy.mode == Mode::Async)
             == [true; 2];
         let has_same_scope = |old: &GroupId, new: &GroupId| {
-            old.shard == new.shard && (!by_zone || old.zone == new.zone)
+            have_common_keys(
+                (old.shard, predecessor.shards),
+                (new.shard, successor.shards),
+            ) && (!by_zone || old.zone == new.zone)
         };
         let inherits = |new: &GroupId| {
             let mut in_grace = self.groups_in_lease_grace(old);

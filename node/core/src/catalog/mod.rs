@@ -15,6 +15,7 @@ pub mod node_failures;
 pub mod rebuilds;
 pub(crate) mod replication_peers;
 pub mod replication_policy;
+pub mod shard_split;
 pub mod users;
 pub mod wan_settings;
 pub mod zones;
@@ -102,6 +103,10 @@ pub struct Catalog {
     /// The rebuild in progress. Not part of the stored formats below [`FeatureLevel::REBUILDS`].
     #[serde(skip)]
     pub rebuilds: Rebuilds,
+    /// The shard count at creation of each keyspace for which a split has been started, by lineage.
+    /// Not part of the stored formats below [`FeatureLevel::SPLITS`].
+    #[serde(skip)]
+    pub original_shards: BTreeMap<KeyspaceId, u16>,
 }
 
 /// The catalog's record of a node.
@@ -131,7 +136,7 @@ pub struct Keyspace {
     pub name: String,
     /// The replication policy.
     pub policy: Policy,
-    /// The number of shards, which is fixed at creation.
+    /// The number of shards. A split creates a successor with a multiple of it.
     pub shards: u16,
     /// The keyspace's Raft groups, ordered by zone and then by shard.
     ///
@@ -267,6 +272,8 @@ impl Keyspace {
     pub fn groups_of(&self, shard: ShardId) -> impl Iterator<Item = &GroupRecord> {
         let groups = self.groups.iter().skip(usize::from(shard.0));
         let groups = groups.step_by(usize::from(self.shards).max(1));
+        // A sender that knows of a split may name a shard that this keyspace does not have.
+        let groups = groups.take_while(move |_| shard.0 < self.shards);
         groups.inspect(move |group| {
             assert!(
                 group.id.shard == shard,

@@ -8,7 +8,9 @@ pub(crate) fn other_zone_groups(
     catalog: &Catalog,
     id: GroupId,
 ) -> impl Iterator<Item = &GroupRecord> {
-    same_shard_groups(catalog, Some(id.keyspace), id).filter(move |group| group.id.zone != id.zone)
+    let own = catalog.keyspaces.get(&id.keyspace).into_iter();
+    let groups = own.flat_map(move |keyspace| keyspace.groups_of(id.shard));
+    groups.filter(move |group| group.id.zone != id.zone)
 }
 
 /// Returns the replication peers of group `id`: the groups of the same shard in other zones and,
@@ -19,7 +21,13 @@ pub(crate) fn other_zone_groups(
 /// open, because it must open with exactly the data of one snapshot.
 pub(crate) fn peer_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let before = source_keyspace(catalog, id.keyspace);
-    target_groups(catalog, id).chain(same_shard_groups(catalog, before, id))
+    target_groups(catalog, id).chain(overlapping_groups(catalog, before, id))
+}
+
+/// Returns the peers with which group `id` may run anti-entropy. Its children in a split are not
+/// among them, because each has only some of its keys.
+pub(crate) fn repair_sources(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
+    peer_groups(catalog, id).filter(move |peer| !catalog.is_split_of(peer.id.keyspace, id.keyspace))
 }
 
 /// Returns the peers that must receive the writes of group `id`.
@@ -32,10 +40,11 @@ pub(crate) fn target_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Ite
             .filter(|alter| record.moved || alter.promotion.is_none())
     });
     let successor = alter.map(|alter| alter.successor);
-    other_zone_groups(catalog, id).chain(same_shard_groups(catalog, successor, id))
+    other_zone_groups(catalog, id).chain(overlapping_groups(catalog, successor, id))
 }
 
-/// Returns the peers from which group `id` receives writes.
+/// Returns the peers to which group `id` subscribes. Its children in a split send it no writes, but
+/// learn its version vector from the subscriptions.
 ///
 /// If a promoted mirror has replaced the keyspace, this excludes the groups of the new keyspace: a
 /// former home zone only delivers its own writes.
@@ -64,13 +73,15 @@ pub(crate) fn find_peer(
     peer_groups(catalog, id).find(|group| ReplicationEndpoint::from(group.id) == side)
 }
 
-/// Returns the groups of `keyspace` for the same shard as group `id`.
-pub(crate) fn same_shard_groups(
+/// Returns the groups of `keyspace` for the same shard as group `id` or, across a split, for its
+/// parent or its children.
+pub(crate) fn overlapping_groups(
     catalog: &Catalog,
     keyspace: Option<KeyspaceId>,
     id: GroupId,
 ) -> impl Iterator<Item = &GroupRecord> {
     let keyspace = keyspace.and_then(|keyspace| catalog.keyspaces.get(&keyspace));
-    let keyspace = keyspace.into_iter();
-    keyspace.flat_map(move |keyspace| keyspace.groups_of(id.shard))
+    let own = catalog.keyspaces.get(&id.keyspace);
+    let both = keyspace.zip(own).into_iter();
+    both.flat_map(move |(keyspace, own)| keyspace.overlapping_groups(id.shard, own.shards))
 }

@@ -250,6 +250,7 @@ fn delete_keyspace(catalog: &mut Catalog, name: &str) -> Result<Response, Error>
         .keyspaces
         .retain(|_, keyspace| keyspace.lineage != lineage);
     catalog.wan.read_leases.remove(&lineage);
+    catalog.original_shards.remove(&lineage);
     catalog.conflict_policies.remove(&lineage);
     Ok(Response::KeyspaceDeleted(id))
 }

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::ZoneId;
 
-use super::{lease_grace, promote, replica_placement};
+use super::{lease_grace, promote, replica_placement, shard_split};
 use crate::api::request::{AlterAction, KeyspaceAlter, Response};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{
@@ -53,10 +53,56 @@ pub(super) fn alter_keyspace(
         }
         AlterAction::AbandonRecovery => return promote::abandon_recovery(catalog, &old),
         AlterAction::FreeLeases { .. } => return Ok(altered_response(old.id, None)),
+        AlterAction::Split { shards } => return split(catalog, &old, shards, nonce),
     };
     if let Some(in_progress) = find_identical_alter(catalog, &old, &change, request.local_zone)? {
         return Ok(altered_response(old.id, Some(in_progress)));
     }
+    check_alterable(&old)?;
+    let policy = change.apply(&old.policy, catalog, request.local_zone)?;
+    if policy.has_same_placement(&old.policy) {
+        if let Some(keyspace) = catalog.keyspaces.get_mut(&old.id) {
+            keyspace.policy = policy;
+        }
+        return Ok(altered_response(old.id, None));
+    }
+    check_copyable(catalog, &old)?;
+    let successor = create_successor(catalog, &old, policy, old.shards, nonce)?;
+    Ok(altered_response(old.id, Some(successor)))
+}
+
+/// Starts splitting `old` into `shards` shards. A request for the current count, or for that of the
+/// split in progress, succeeds without a change, so that it can be retried.
+fn split(
+    catalog: &mut Catalog,
+    old: &Keyspace,
+    shards: u16,
+    nonce: u64,
+) -> Result<Response, Error> {
+    shard_split::check_shard_count(old, shards)?;
+    if let Some(in_progress) = shard_split::find_identical_split(catalog, old, shards) {
+        return Ok(altered_response(old.id, Some(in_progress)));
+    }
+    check_alterable(old)?;
+    if shards == old.shards {
+        return Ok(altered_response(old.id, None));
+    }
+    check_copyable(catalog, old)?;
+    // Clients wait for the end of an alter by its policy epoch.
+    let policy = Policy {
+        epoch: old.policy.epoch.saturating_add(1),
+        ..old.policy.clone()
+    };
+    let successor = create_successor(catalog, old, policy, shards, nonce)?;
+    catalog
+        .original_shards
+        .entry(old.lineage)
+        .or_insert(old.shards);
+    Ok(altered_response(old.id, Some(successor)))
+}
+
+/// Checks that no alter or promotion of `old` is unfinished.
+fn check_alterable(old: &Keyspace) -> Result<(), Error> {
     let name = &old.name;
     if old.alter.is_some() {
         return Err(invalid_argument(format!(
@@ -69,25 +115,19 @@ pub(super) fn alter_keyspace(
              Wait for that zone to return, or abandon those writes: kv divergence {name} --give-up"
         )));
     }
-    let policy = change.apply(&old.policy, catalog, request.local_zone)?;
-    let moves = !policy.has_same_placement(&old.policy);
-    if moves && old.policy.mode == Mode::Snapshot && old.groups.iter().any(|group| group.disk_lost)
-    {
-        let promote = catalog.promote_hint(&old);
+    Ok(())
+}
+
+/// Checks that the groups of `old` have, or will recover, the data that a successor needs.
+fn check_copyable(catalog: &Catalog, old: &Keyspace) -> Result<(), Error> {
+    if old.policy.mode == Mode::Snapshot && old.groups.iter().any(|group| group.disk_lost) {
+        let (name, promote) = (&old.name, catalog.promote_hint(old));
         return Err(invalid_argument(format!(
             "cannot move keyspace {name}: its home zone (the zone that accepts writes) has lost its data. Promote a mirror (a \
-             read-only copy in another zone) instead: \
-             {promote}"
+             read-only copy in another zone) instead: {promote}"
         )));
     }
-    if !moves {
-        if let Some(keyspace) = catalog.keyspaces.get_mut(&old.id) {
-            keyspace.policy = policy;
-        }
-        return Ok(altered_response(old.id, None));
-    }
-    let successor = create_successor(catalog, &old, policy, nonce)?;
-    Ok(altered_response(old.id, Some(successor)))
+    Ok(())
 }
 
 /// If an alter with the same target policy as `change` is already in progress, returns the id of
@@ -104,7 +144,8 @@ fn find_identical_alter(
     };
     let target = change.clone().apply(&old.policy, catalog, near)?;
     let successor = catalog.keyspaces.get(&alter.successor);
-    let same = successor.is_some_and(|successor| successor.policy == target);
+    let same = successor
+        .is_some_and(|successor| successor.policy == target && successor.shards == old.shards);
     Ok(same.then_some(alter.successor))
 }
 
@@ -123,6 +164,7 @@ pub(super) fn create_successor(
     catalog: &mut Catalog,
     old: &Keyspace,
     policy: Policy,
+    shards: u16,
     nonce: u64,
 ) -> Result<KeyspaceId, Error> {
     if catalog.keyspaces.len() >= KEYSPACES_MAX {
@@ -133,7 +175,7 @@ pub(super) fn create_successor(
     }
     let id = catalog.next_keyspace;
     catalog.next_keyspace = KeyspaceId(id.0.saturating_add(1));
-    let mut keyspace = replica_placement::new_keyspace(catalog, id, "", old.shards, policy, nonce);
+    let mut keyspace = replica_placement::new_keyspace(catalog, id, "", shards, policy, nonce);
     // Fencing tokens are ordered by epoch first, so a higher epoch makes the successor's tokens
     // greater than all earlier ones.
     let epochs = old.groups.iter().map(|group| group.id.epoch);
@@ -427,7 +469,7 @@ pub(super) fn invalid_argument(message: impl Into<String>) -> Error {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
     use super::*;
@@ -435,7 +477,7 @@ mod tests {
     use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
     use crate::ids::NodeId;
 
-    fn catalog() -> Catalog {
+    pub(in crate::control) fn catalog() -> Catalog {
         let zones = (1..=3).map(|id| ZoneSeed {
             id: ZoneId(id),
             name: format!("z{id}"),

@@ -21,6 +21,7 @@ mod promote;
 mod replica_balancing;
 mod replica_placement;
 mod replica_replacement;
+mod shard_split;
 mod users;
 mod wan_settings;
 mod zone_retirement;

@@ -37,6 +37,7 @@ pub(crate) fn initial_catalog(
         wan: WanSettings::default(),
         failures: NodeFailures::default(),
         rebuilds: Rebuilds::default(),
+        original_shards: BTreeMap::new(),
         revision: 0,
         cluster_id,
         cluster: seed.cluster.clone(),

@@ -8,13 +8,14 @@
 use std::collections::BTreeMap;
 
 use crate::api::alter_handover::{
-    AdoptHandoverOp, HandoverPageCursor, HandoverRequest, LeaseRecordCursor,
+    AdoptHandoverOp, HandoverPage, HandoverPageCursor, HandoverRequest, LeaseRecordCursor,
 };
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::request::Response;
-use crate::catalog::Keyspace;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_transfer::LeaseTransfer;
+use crate::catalog::replication_peers::overlapping_groups;
+use crate::catalog::{Keyspace, shard_of};
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::GroupId;
@@ -114,7 +115,7 @@ impl HandoverPolls {
         }
         let progress = AlterHandoverKey::load(&*node.engine, group.id.into())?;
         let mut requests = Vec::new();
-        for source in handover_sources(group, old) {
+        for source in handover_sources(group, node, old) {
             let request = HandoverRequest {
                 source,
                 round,
@@ -157,13 +158,14 @@ impl HandoverPolls {
         let Some(old) = old.filter(|_| can_adopt(proposer.group())) else {
             return;
         };
-        let sources = handover_sources(proposer.group(), old);
+        let sources = handover_sources(proposer.group(), node, old);
         if let Ok(Response::Internal(inner)) = result
-            && let InternalResponse::HandoverPage(page) = *inner
+            && let InternalResponse::HandoverPage(mut page) = *inner
         {
             self.finish(&request, Some(page.has_backlog), node.now);
             if page.next != request.from {
                 self.mark_proposed(&request, node.now);
+                retain_own_leases(&mut page, proposer.id(), node);
                 proposer.enqueue(Op::Adopt(Box::new(AdoptHandoverOp {
                     request,
                     sources,
@@ -180,7 +182,7 @@ impl HandoverPolls {
     /// handed over.
     pub(crate) fn is_handover_caught_up(&self, group: &Group, node: &NodeContext) -> bool {
         let old = node.catalog.handover_source(group.id.keyspace);
-        let sources = old.map(|old| handover_sources(group, old));
+        let sources = old.map(|old| handover_sources(group, node, old));
         let mut sources = sources.into_iter().flatten();
         sources.all(|source| self.is_caught_up(source))
     }
@@ -199,7 +201,7 @@ pub(crate) fn is_handover_complete(
         return Ok(true);
     };
     let progress = AlterHandoverKey::load(&*node.engine, group.id.into())?;
-    let mut sources = handover_sources(group, old).into_iter();
+    let mut sources = handover_sources(group, node, old).into_iter();
     Ok(sources.all(|source| progress.is_complete(source, round)))
 }
 
@@ -212,8 +214,17 @@ fn can_adopt(group: &Group) -> bool {
         && !group.is_loss_marker_pending()
 }
 
-fn handover_sources(group: &Group, old: &Keyspace) -> Vec<GroupId> {
-    old.groups_of(group.id.shard)
+/// Removes the leases and the attached keys that a split assigns to other children. Op ids stay,
+/// because the record of a transaction does not identify its keys.
+fn retain_own_leases(page: &mut HandoverPage, id: GroupId, node: &NodeContext) {
+    let shards = node.shard_count(id.keyspace);
+    let is_own = |name: &[u8]| shard_of(name, shards) == id.shard;
+    page.leases.retain(|(name, _)| is_own(name));
+    page.attached_keys.retain(|attached| is_own(&attached.key));
+}
+
+fn handover_sources(group: &Group, node: &NodeContext, old: &Keyspace) -> Vec<GroupId> {
+    overlapping_groups(&node.catalog, Some(old.id), group.id)
         .map(|source| source.id)
         .collect()
 }

@@ -86,7 +86,7 @@ impl ZoneRetirementProgress {
 const ZONE_UNREACHABLE_MS: u64 = 10_000;
 
 impl Membership {
-    /// Rejects a change of a keyspace's mode or zones that would have to wait for a zone that has
+    /// Rejects a change of a keyspace's mode, zones or shards that would have to wait for a zone that has
     /// been unreachable for a while. Only that zone has its own latest writes.
     pub(crate) fn check_alter(
         &self,
@@ -94,20 +94,25 @@ impl Membership {
         request: &KeyspaceAlter,
     ) -> Result<(), Error> {
         let (catalog, now) = (&node.catalog, node.now);
-        let (AlterAction::Change(change), Some(old)) =
-            (&request.request, catalog.keyspace_named(&request.name))
-        else {
+        let Some(old) = catalog.keyspace_named(&request.name) else {
             return Ok(());
         };
-        let Ok(new) = change
-            .clone()
-            .apply(&old.policy, catalog, request.local_zone)
-        else {
+        let moved_to = match &request.request {
+            AlterAction::Change(change) => {
+                let new = change
+                    .clone()
+                    .apply(&old.policy, catalog, request.local_zone);
+                new.ok().filter(|new| !new.has_same_placement(&old.policy))
+            }
+            AlterAction::Split { shards } => (*shards > old.shards).then(|| old.policy.clone()),
+            AlterAction::Cancel
+            | AlterAction::Promote { .. }
+            | AlterAction::AbandonRecovery
+            | AlterAction::FreeLeases { .. } => None,
+        };
+        let Some(new) = moved_to else {
             return Ok(());
         };
-        if new.has_same_placement(&old.policy) {
-            return Ok(());
-        }
         let unreachable_ms = |zone: ZoneId| {
             let nodes = catalog.nodes.iter().filter(|(_, node)| node.zone == zone);
             let durations = nodes.map(|(id, _)| self.reachability.unreachable_ms(*id, now));

@@ -256,12 +256,14 @@ impl Mirrors {
 }
 
 impl NodeContext {
-    /// Returns the keyspace that `keyspace` replaced, whose data may still be on this node.
+    /// Returns the keyspace that `keyspace` replaced, whose data may still be on this node. Returns
+    /// `None` after a split, because no key range of a child equals that of its parent.
     fn predecessor(&self, keyspace: KeyspaceId) -> Option<&Keyspace> {
         let own = self.catalog.keyspaces.get(&keyspace)?;
         let earlier = self.catalog.keyspaces.range(..keyspace).rev();
         let mut earlier = earlier.map(|(_, found)| found);
-        earlier.find(|found| found.moved && found.lineage == own.lineage)
+        let old = earlier.find(|found| found.moved && found.lineage == own.lineage);
+        old.filter(|old| old.shards == own.shards)
     }
 }
 

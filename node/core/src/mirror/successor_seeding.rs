@@ -18,6 +18,7 @@ use super::Mirrors;
 use super::reads::MirrorGenerationReader;
 use crate::api::peer_message::{PeerMessage, ReplicationMessage};
 use crate::catalog::mirror_placement::has_mirror;
+use crate::catalog::shard_split::KeyFilter;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ReplicationEndpoint, ShardId};
 use crate::limits::{
@@ -52,17 +53,16 @@ impl Mirrors {
         &mut self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
-        shard: ShardId,
         to: ReplicationEndpoint,
         was_forwarded: bool,
         request: InboundMessage,
     ) {
+        let shard = to.shard;
         if let Some(next) = self
             .seed_forward_target(node, shard, to)
             .filter(|_| !was_forwarded)
         {
             let message = PeerMessage::Replication {
-                shard,
                 from: request.from,
                 to,
                 reply_to: request.reply_to,
@@ -115,7 +115,6 @@ impl Mirrors {
         match response {
             Ok(body) => {
                 let message = PeerMessage::Replication {
-                    shard,
                     from: to,
                     to: from,
                     reply_to: node.config.node,
@@ -224,7 +223,7 @@ impl Mirrors {
         let state = MirrorGenerationReader::new(&*seed.view, seed.generation);
         let ranges = anti_entropy::range_hashes_with_vector(
             &state,
-            seed.place,
+            (seed.place, KeyFilter::All),
             &seed.received,
             &from,
             ANTI_ENTROPY_RANGES_MAX,
@@ -251,6 +250,7 @@ impl Mirrors {
         let (states, end) = anti_entropy::read_states(
             &state,
             seed.place,
+            KeyFilter::All,
             &from,
             &to,
             ANTI_ENTROPY_STATES_BYTES_MAX,
@@ -278,6 +278,7 @@ impl NodeContext {
         let old = self.catalog.keyspaces.get(&to.keyspace);
         let successor = old.and_then(|old| Some(old.alter.as_ref()?.successor));
         successor == Some(from.keyspace)
+            && !self.catalog.is_split_of(from.keyspace, to.keyspace)
             && from.zone == zone
             && to.zone == zone
             && self.is_own_shard(shard)

@@ -47,7 +47,7 @@ pub(super) fn read_page(
     };
     let since = since.map_or(0, |since| since.index);
     match request.selection {
-        BackupSelection::KeepAlive => {}
+        BackupSelection::KeepAlive | BackupSelection::RequireEarlierRead => {}
         BackupSelection::RemovedKeys if page.full => {}
         BackupSelection::RemovedKeys => {
             add_removed_keys(read, place, since, &request.from, &mut page)?;

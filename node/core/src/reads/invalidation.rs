@@ -143,10 +143,13 @@ impl<'q> ChangedKeyCollector<'q> {
     }
 
     /// Adds the key that `name` belongs to, if it has the requested prefix. `name` is a key, or a
-    /// subkey that stores part of a map.
+    /// subkey that stores part of a map, or empty for a write that a split gave to another shard.
     fn add_key(&mut self, name: &[u8]) {
         let key = parent_key(name);
-        if key.starts_with(self.prefix) && self.keys.insert(Bytes::copy_from_slice(key)) {
+        if !key.is_empty()
+            && key.starts_with(self.prefix)
+            && self.keys.insert(Bytes::copy_from_slice(key))
+        {
             self.key_bytes += key.len();
         }
     }

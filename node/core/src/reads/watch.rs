@@ -190,7 +190,8 @@ impl ChangeWindow<'_> {
                 return Ok(ControlFlow::Break(()));
             }
             let effect = frame.decode_effect(stored)?;
-            let watched = window.selection.covers(parent_key(&effect.key));
+            let watched =
+                !effect.is_placeholder() && window.selection.covers(parent_key(&effect.key));
             let dot = OutboxKey::dot(stored)?;
             let change = watched.then(|| WatchedChange {
                 number: frame.change,

@@ -7,6 +7,7 @@
 use meridian_causal::{VersionVector, ZoneId};
 
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::replication_peers::overlapping_groups;
 use crate::catalog::{GroupReport, Keyspace, KeyspaceReplacement};
 use crate::consensus::{Group, Proposer};
 use crate::ids::{KeyspaceId, ShardId};
@@ -254,11 +255,12 @@ fn has_final_writes(
         return Some(true);
     }
     let received = &group.shard()?.meta().received;
-    let mut old = predecessor.groups.iter();
+    let skips_parent = node.config.injected_bugs.ready_on_wrong_parent.is_on();
+    let mut old = overlapping_groups(&node.catalog, Some(predecessor.id), group.id);
     Some(old.all(|record| {
         let final_vector = alter.final_vectors.get(&record.id);
         let is_received = |final_vector| received.includes(final_vector);
-        record.id.shard != group.id.shard || final_vector.is_some_and(is_received)
+        final_vector.is_some_and(is_received) || skips_parent && record.id.shard != group.id.shard
     }))
 }
 

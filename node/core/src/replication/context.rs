@@ -10,6 +10,7 @@ use crate::api::link_delays::LinkDelays;
 use crate::api::message_relay::PeerRoutes;
 use crate::api::peer_message::{PeerMessage, ReplicationMessage};
 use crate::catalog::Catalog;
+use crate::catalog::shard_split::KeyFilter;
 use crate::config::CoreConfig;
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::time::Now;
@@ -64,6 +65,17 @@ impl ReplicationContext<'_> {
             .map_or(0, |record| self.link_delays.outbound_ms(record.zone))
     }
 
+    /// Returns the keys that the group `from` sends to its peer `to`.
+    pub(super) fn key_filter(&self, from: GroupId, to: ReplicationEndpoint) -> KeyFilter {
+        let children = self.catalog.keyspaces.get(&to.keyspace);
+        let children = children.filter(|_| self.catalog.is_split_of(to.keyspace, from.keyspace));
+        children.map_or(KeyFilter::All, |children| KeyFilter::Child {
+            shard: to.shard,
+            shards: children.shards,
+            ignores_subkeys: self.config.injected_bugs.split_fields_by_name.is_on(),
+        })
+    }
+
     /// Sends `body` from the group `from` to `node`, a node of the peer `to`.
     pub(super) fn send(
         &mut self,
@@ -73,7 +85,6 @@ impl ReplicationContext<'_> {
         body: ReplicationMessage,
     ) {
         let message = PeerMessage::Replication {
-            shard: from.shard,
             from: from.into(),
             to,
             reply_to: self.config.node,

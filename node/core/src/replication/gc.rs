@@ -16,7 +16,7 @@ use super::sender::EffectSender;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{
-    peer_groups, same_shard_groups, source_keyspace, target_groups,
+    overlapping_groups, peer_groups, source_keyspace, target_groups,
 };
 use crate::catalog::{Catalog, Keyspace};
 use crate::consensus::{Group, Proposer};
@@ -220,7 +220,7 @@ impl GarbageCollector {
         context: &ReplicationContext<'_>,
     ) {
         let predecessor = source_keyspace(context.catalog, group.id.keyspace);
-        for old in same_shard_groups(context.catalog, predecessor, group.id) {
+        for old in overlapping_groups(context.catalog, predecessor, group.id) {
             known.remove(old.incarnation);
         }
         self.stability = StabilityTracker::default();

@@ -14,7 +14,8 @@
 //! (`anti_entropy`, rule 11). `region_gateway` uses relaying to receive each write only once per region.
 //!
 //! A *peer* in this module is another group of the same shard: one in another zone or, during a
-//! mode change, one of the predecessor or successor keyspace.
+//! mode change, one of the predecessor or successor keyspace. In a split, a shard and its children
+//! are peers (`split_peers`).
 //!
 //! All state here is volatile and belongs to a leader. It is dropped with the leadership, and
 //! rebuilt from version vectors.
@@ -44,6 +45,7 @@ mod recent_writes_cache;
 mod region_gateway;
 pub(crate) mod send_batching;
 mod sender;
+mod split_peers;
 mod successor_seeding;
 
 use anti_entropy::AntiEntropyReceiver;
@@ -59,7 +61,7 @@ use successor_seeding::seed_mirror;
 use crate::api::peer_message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
-use crate::catalog::replication_peers::{find_peer, same_shard_groups};
+use crate::catalog::replication_peers::{find_peer, overlapping_groups};
 use crate::consensus::group_events::AppliedCommand;
 use crate::consensus::{Group, Proposer};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicationEndpoint};
@@ -68,21 +70,24 @@ use crate::time::Now;
 
 pub(crate) use context::{InboundMessage, ReplicationContext};
 
-/// Returns whether group `id` accepts messages from `from`, which must be a group that it currently
+/// Returns whether group `id` accepts `body` from `from`, which must be a group that it currently
 /// replicates with, or the mirror from which it gets its initial data.
 ///
 /// This excludes another keyspace that is not, or is no longer, the group's successor or
 /// predecessor. Messages from a zone that is being retired are ignored as well.
-fn is_accepted_source(
+fn is_accepted(
     context: &ReplicationContext<'_>,
     id: GroupId,
     from: ReplicationEndpoint,
+    body: &ReplicationMessage,
 ) -> bool {
     let catalog = context.catalog;
     let is_mirror = seed_mirror(catalog, id) == Some(from);
     let is_retiring =
         catalog.is_retiring(from.zone) && !context.config.injected_bugs.accept_retired_zone.is_on();
-    (is_mirror || find_peer(catalog, id, from).is_some()) && !is_retiring
+    (is_mirror || find_peer(catalog, id, from).is_some())
+        && !is_retiring
+        && context.is_allowed_direction(id, from, body)
 }
 
 /// A leader's volatile replication state for one shard. It dispatches messages, ticks and applied
@@ -149,7 +154,8 @@ impl Replicator {
             reply_to,
             body,
         } = message;
-        if !is_accepted_source(context, proposer.id(), from) {
+        let id = proposer.id();
+        if !is_accepted(context, id, from, &body) {
             return;
         }
         self.record_arrival(proposer, from, &body, context.now);
@@ -163,9 +169,7 @@ impl Replicator {
                 incarnation,
                 no_expiry_by_ms: nothing_ends_by_ms,
             } => {
-                for (group, vector) in &known {
-                    self.known.record(*group, vector);
-                }
+                self.known.record_relevant(&known, id, from, context);
                 if let Some(nothing_ends_by_ms) = nothing_ends_by_ms {
                     self.gc
                         .record_expiries(incarnation, &received, nothing_ends_by_ms);
@@ -176,6 +180,7 @@ impl Replicator {
                     omit_own,
                     rewind,
                     incarnation,
+                    filter: context.key_filter(id, from),
                 };
                 self.handle_subscribe(proposer, from, reply_to, subscription, context);
             }
@@ -256,6 +261,9 @@ impl Replicator {
         }
         self.known
             .record(subscription.incarnation, &subscription.received);
+        if !context.may_send_data(proposer.id().into(), from) {
+            return;
+        }
         self.sender
             .handle_subscription(from, reply_to, subscription, context.now);
         self.sender.send_to(
@@ -450,7 +458,7 @@ impl Replicator {
         now: Now,
     ) -> bool {
         let receiver = &self.receiver;
-        same_shard_groups(catalog, Some(predecessor), group.id)
+        overlapping_groups(catalog, Some(predecessor), group.id)
             .all(|old| receiver.is_reachable(old.id.into(), now))
     }
 
@@ -463,7 +471,7 @@ impl Replicator {
         predecessor: KeyspaceId,
     ) -> Option<VersionVector> {
         let mut joined = VersionVector::new();
-        for old in same_shard_groups(catalog, Some(predecessor), group.id) {
+        for old in overlapping_groups(catalog, Some(predecessor), group.id) {
             joined.join(self.known_vector(old.incarnation)?);
         }
         Some(joined)

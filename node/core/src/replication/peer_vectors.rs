@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use meridian_causal::{Incarnation, VersionVector};
 
+use super::ReplicationContext;
+use crate::ids::{GroupId, ReplicationEndpoint};
+
 /// The version vector that each group of the shard has reported, keyed by the group's incarnation
 /// (writer id). It is kept when the leadership changes.
 #[derive(Default)]
@@ -27,6 +30,21 @@ impl PeerVectors {
     /// Records that the group with this incarnation (writer id) holds at least `vector`.
     pub(super) fn record(&mut self, incarnation: Incarnation, vector: &VersionVector) {
         self.vectors.entry(incarnation).or_default().join(vector);
+    }
+
+    /// Records the vectors that the peer `from` has passed on to group `id`, as far as they concern it.
+    pub(super) fn record_relevant(
+        &mut self,
+        vectors: &BTreeMap<Incarnation, VersionVector>,
+        id: GroupId,
+        from: ReplicationEndpoint,
+        context: &ReplicationContext<'_>,
+    ) {
+        for (holder, vector) in vectors {
+            if context.is_relevant_vector(id, from, *holder) {
+                self.record(*holder, vector);
+            }
+        }
     }
 
     /// Removes the reported version vector of the group with this incarnation (writer id).

@@ -14,7 +14,7 @@
 use super::ReplicationContext;
 use super::receiver::EffectReceiver;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::replication_peers::peer_groups;
+use crate::catalog::replication_peers::repair_sources;
 use crate::consensus::Group;
 use crate::ids::ReplicationEndpoint;
 use crate::time::MS;
@@ -54,7 +54,7 @@ impl EarlyExpiryRepair {
         let went_back =
             previous.is_none_or(|previous| previous > offset_ms.saturating_add(CLOCK_SKEW_MS_MAX));
         if is_ahead && went_back {
-            let peers = peer_groups(context.catalog, group.id);
+            let peers = repair_sources(context.catalog, group.id);
             self.pending_peers = peers.map(|other| other.id.into()).collect();
         }
         let mut pending = self.pending_peers.iter();

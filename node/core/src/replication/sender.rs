@@ -18,6 +18,7 @@ use super::recent_writes_cache::RecentWritesCache;
 use crate::api::peer_message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::Keyspace;
+use crate::catalog::shard_split::KeyFilter;
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
@@ -59,6 +60,7 @@ pub(super) struct EffectSender {
 pub(super) struct AntiEntropyView {
     pub(super) view: Box<dyn View>,
     pub(super) snapshot: VersionVector,
+    pub(super) filter: KeyFilter,
     pub(super) used_at: Now,
     /// Whether the last response of the anti-entropy round has been sent.
     pub(super) is_finished: bool,
@@ -68,6 +70,7 @@ pub(super) struct AntiEntropyView {
 struct Subscriber {
     node: NodeId,
     incarnation: Incarnation,
+    filter: KeyFilter,
     acked: VersionVector,
     cursors: BTreeMap<Incarnation, u64>,
     in_flight: VecDeque<InFlightBatch>,
@@ -93,13 +96,16 @@ pub(super) struct Subscription {
     pub(super) omit_own: bool,
     pub(super) rewind: bool,
     pub(super) incarnation: Incarnation,
+    /// The keys that the subscriber stores.
+    pub(super) filter: KeyFilter,
 }
 
 impl Subscriber {
-    fn new(node: NodeId, incarnation: Incarnation, now: Now) -> Self {
+    fn new(node: NodeId, subscription: &Subscription, now: Now) -> Self {
         Self {
             node,
-            incarnation,
+            incarnation: subscription.incarnation,
+            filter: subscription.filter,
             acked: VersionVector::default(),
             cursors: BTreeMap::new(),
             in_flight: VecDeque::new(),
@@ -176,9 +182,9 @@ impl EffectSender {
         let subscriber = self
             .subscribers
             .entry(side)
-            .or_insert_with(|| Subscriber::new(node, subscription.incarnation, now));
+            .or_insert_with(|| Subscriber::new(node, &subscription, now));
         if subscriber.incarnation != subscription.incarnation {
-            *subscriber = Subscriber::new(node, subscription.incarnation, now);
+            *subscriber = Subscriber::new(node, &subscription, now);
         }
         if subscriber.node != node || subscription.rewind {
             // Either the peer has a new leader, and the effects sent to the previous one may never
@@ -356,7 +362,7 @@ impl EffectSender {
         side: ReplicationEndpoint,
         incarnation: Incarnation,
         after: u64,
-        effects: Vec<Effect>,
+        mut effects: Vec<Effect>,
         context: &mut ReplicationContext<'_>,
     ) {
         let Some(meta) = proposer.shard().map(Shard::meta) else {
@@ -366,8 +372,14 @@ impl EffectSender {
         let Some(subscriber) = self.subscribers.get_mut(&side) else {
             return;
         };
-        let last = after.saturating_add(u64::try_from(effects.len()).unwrap_or(u64::MAX));
+        // Counted before filtering, so that the window also bounds the reads for a child of a split.
         let bytes = effects.iter().map(Effect::encoded_bytes).sum();
+        for effect in &mut effects {
+            if !subscriber.filter.accepts(&effect.key) {
+                *effect = effect.placeholder();
+            }
+        }
+        let last = after.saturating_add(u64::try_from(effects.len()).unwrap_or(u64::MAX));
         subscriber.cursors.insert(incarnation, last);
         subscriber.in_flight.push_back(InFlightBatch {
             incarnation,

@@ -25,7 +25,7 @@ use meridian_causal::VersionVector;
 
 use super::ReplicationContext;
 use crate::catalog::mirror_placement::{mirror_node, mirror_zones};
-use crate::catalog::replication_peers::{find_peer, same_shard_groups, source_keyspace};
+use crate::catalog::replication_peers::{find_peer, overlapping_groups, source_keyspace};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::Group;
 use crate::ids::{GroupId, ReplicationEndpoint};
@@ -189,6 +189,7 @@ pub(super) fn seed_mirror(catalog: &Catalog, id: GroupId) -> Option<ReplicationE
     Some(ReplicationEndpoint {
         keyspace: predecessor,
         zone: id.zone,
+        shard: id.shard,
     })
 }
 
@@ -197,7 +198,7 @@ fn old_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupReco
     let own = catalog.keyspaces.get(&id.keyspace);
     let is_filling = own.is_some_and(|own| !own.is_open() && !own.moved);
     let predecessor = source_keyspace(catalog, id.keyspace).filter(|_| is_filling);
-    same_shard_groups(catalog, predecessor, id)
+    overlapping_groups(catalog, predecessor, id)
 }
 
 /// Returns whether the group's keyspace is being created from a mirror that was promoted to home

@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use meridian_storage::{Read, StorageError, prefix_end};
 
 use crate::limits::SCRUB_RECORD_BYTES;
+use crate::store::keys::{RecordKind, ShardPrefix, VersionKey};
 
 /// The result of reading one slice of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +17,29 @@ pub struct VerifiedSlice {
     pub bytes: u64,
     /// The number of records in the slice that have a damaged value.
     pub damaged: u64,
+    /// The size of the keys and values that the slice has of each shard, in key order.
+    pub shard_bytes: Vec<(ShardPrefix, u64)>,
+}
+
+impl VerifiedSlice {
+    fn add_to_shard(&mut self, key: &[u8], record: &[u8]) {
+        let is_version = key.first() == Some(&RecordKind::Version.number());
+        let Some(shard) = is_version
+            .then(|| VersionKey::shard_prefix(key).ok())
+            .flatten()
+        else {
+            return;
+        };
+        let bytes = key.len().saturating_add(record.len()) as u64;
+        match self
+            .shard_bytes
+            .last_mut()
+            .filter(|(last, _)| *last == shard)
+        {
+            Some((_, sum)) => *sum = sum.saturating_add(bytes),
+            None => self.shard_bytes.push((shard, bytes)),
+        }
+    }
 }
 
 /// Returns the cost of reading a record, in bytes.
@@ -36,6 +60,7 @@ pub fn verify_slice(
     store.scan_partial(from, &prefix_end(&[]), &mut |key, record, is_damaged| {
         slice.bytes = slice.bytes.saturating_add(record_cost(key, record));
         slice.damaged = slice.damaged.saturating_add(u64::from(is_damaged));
+        slice.add_to_shard(key, record);
         if slice.bytes < bytes_max {
             return ControlFlow::Continue(());
         }
@@ -68,6 +93,23 @@ mod tests {
             (from, bytes) = (slice.next, bytes + slice.bytes);
         }
         assert_eq!(bytes, 4 * (10 + SCRUB_RECORD_BYTES));
+    }
+
+    #[test]
+    fn slice_sums_the_versions_of_each_shard() {
+        let (store, mut batch) = (MemoryEngine::new(), Batch::new());
+        let prefix = |shard| ShardPrefix {
+            keyspace: crate::ids::KeyspaceId::DEFAULT,
+            shard: crate::ids::ShardId(shard),
+        };
+        for (shard, key) in [(0, b"a"), (0, b"b"), (1, b"c")] {
+            batch.put(VersionKey::encode(prefix(shard), key), vec![0; 100]);
+        }
+        batch.put(vec![0x90], vec![0; 100]);
+        store.write(&batch, Durability::Synced).unwrap();
+        let one = VersionKey::encode(prefix(0), b"a").len() as u64 + 100;
+        let slice = verify_slice(&store, &[], u64::MAX).unwrap();
+        assert_eq!(slice.shard_bytes, [(prefix(0), 2 * one), (prefix(1), one)]);
     }
 
     #[test]

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use meridian_core::api::backup::{BackupRequest, RestoreProgress};
+use meridian_core::api::backup::{BackupQuery, BackupRequest, RestoreProgress};
 use meridian_core::api::request::{
     ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadResult,
     Request as CoreRequest, Response as CoreResponse,
 };
+use meridian_core::api::transaction::ViewHandle;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
@@ -17,6 +18,7 @@ use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::backups_server::Backups;
 use tonic::{Request, Response, Status};
 
+use super::split_backups::open_backup_view;
 use super::{AdminCtx, authorize_operator, control_call};
 use crate::access::Authorized;
 use crate::convert::ApiError;
@@ -49,6 +51,28 @@ fn shard_requests(
             authorized,
         })
         .collect()
+}
+
+/// Builds the call that runs a backup's `query` on the node that holds its shard of `view`.
+pub(super) fn view_read(
+    view: &ViewHandle,
+    query: BackupQuery,
+    authorized: Authorized,
+) -> Result<CoreCall, ApiError> {
+    let (keyspace, shard) = (view.keyspace, query.shard);
+    let read = Read {
+        keyspace,
+        level: view_tokens::read_level_for(view, shard)?,
+        query: Query::BackupDelta(query),
+        session: None,
+    };
+    Ok(CoreCall {
+        kind: RequestKind::View,
+        keyspace,
+        shard,
+        request: CoreRequest::Read(read),
+        authorized,
+    })
 }
 
 /// Builds the request that starts a restore.
@@ -85,22 +109,12 @@ impl AdminService {
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?;
-        let view = scope.open_view_token(&request.view)?;
+        let view = open_backup_view(&scope, &request.view)?;
         let shard = ShardId(u16::try_from(request.shard).unwrap_or(u16::MAX));
-        let level = view_tokens::read_level_for(&view, shard)?;
-        let read = Read {
-            keyspace: scope.keyspace.id,
-            level,
-            query: Query::BackupDelta(convert::changed_from_wire(shard, request)?),
-            session: None,
-        };
-        let call = CoreCall {
-            kind: RequestKind::View,
-            keyspace: scope.keyspace.id,
-            shard,
-            request: CoreRequest::Read(read),
-            authorized,
-        };
+        let query = convert::changed_from_wire(shard, request)?;
+        self.check_shard_count_known(&scope, &view, &query, (authorized, timeout))
+            .await?;
+        let call = view_read(&view, query, authorized)?;
         let result = self.calls.call(call, timeout).await;
         let result = result.map_err(ApiError::from_core)?;
         let CoreResponse::Read(ReadResult::BackupDelta(page)) = result else {

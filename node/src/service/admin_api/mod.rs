@@ -15,6 +15,7 @@ mod node_failures;
 mod nodes;
 pub(crate) mod peer_status;
 mod recovered_writes;
+mod split_backups;
 mod status;
 mod user_import;
 mod users;

@@ -16,6 +16,7 @@ use crate::convert::keyspace_policy::keyspace_to_wire;
 use crate::health::NodeHealth;
 use crate::mirror_ages::{self, MirrorAge};
 use crate::node_state::NodeState;
+use crate::scrub::ScrubTracker;
 use crate::service::AdminService;
 
 fn saturated_links(links: &crate::links::Links) -> Vec<pb::SaturatedLink> {
@@ -70,7 +71,7 @@ impl AdminService {
                 .unwrap_or_default(),
             keyspaces: catalog
                 .open_keyspaces()
-                .map(|keyspace| keyspace_status(&catalog, keyspace, &groups))
+                .map(|keyspace| keyspace_status(&catalog, keyspace, &groups, &shared.scrub))
                 .collect(),
             peers: peer_status::peer_statuses(&self.calls, &catalog),
             waiting: backlog,
@@ -182,6 +183,7 @@ fn keyspace_status(
     catalog: &Catalog,
     keyspace: &Keyspace,
     groups: &[GroupStatus],
+    scrub: &ScrubTracker,
 ) -> pb::KeyspaceStatus {
     let local_groups = groups
         .iter()
@@ -193,6 +195,7 @@ fn keyspace_status(
     pb::KeyspaceStatus {
         keyspace: Some(keyspace_to_wire(catalog, keyspace)),
         groups: count(|_| true),
+        largest_shard_bytes: scrub.largest_shard_bytes(keyspace.id),
         with_leader: count(|group| group.leader.is_some()),
         led: count(|group| group.is_leader),
         degraded_zones: degraded_zones(catalog, local_groups.clone()),

@@ -49,6 +49,15 @@ impl MemoryFiles {
         }
     }
 
+    /// Returns whether [`MemoryFiles::corrupt`] has flipped a byte in `range` of the file `number`.
+    pub fn is_corrupted(&self, number: u32, range: std::ops::Range<u32>) -> bool {
+        let is_in_range =
+            |offset: &usize| u32::try_from(*offset).is_ok_and(|offset| range.contains(&offset));
+        self.files()
+            .get(&number)
+            .is_some_and(|file| file.corrupted.iter().any(is_in_range))
+    }
+
     /// Undoes every [`MemoryFiles::corrupt`], like an operator who restores the files from a copy.
     pub fn restore(&self) {
         for file in self.files().values_mut() {

@@ -91,4 +91,22 @@ pub enum AlterAction {
         /// only one zone is in a grace period.
         zone: Option<ZoneId>,
     },
+    /// Splits the shards. Requires [`FeatureLevel::SPLITS`].
+    Split {
+        /// The new shard count, which must be a multiple of the current one.
+        shards: u16,
+    },
+}
+
+impl KeyspaceAlter {
+    pub(super) const fn required_level(&self) -> FeatureLevel {
+        match self.request {
+            AlterAction::Split { .. } => FeatureLevel::SPLITS,
+            AlterAction::FreeLeases { .. } => FeatureLevel::AGREED_TIME,
+            AlterAction::Change(_)
+            | AlterAction::Cancel
+            | AlterAction::Promote { .. }
+            | AlterAction::AbandonRecovery => FeatureLevel::FIRST,
+        }
+    }
 }

@@ -175,10 +175,8 @@ impl Request {
         if matches!(self, Self::SetWan(_)) {
             return FeatureLevel::WAN;
         }
-        let frees_leases =
-            |request: &AlterAction| matches!(request, AlterAction::FreeLeases { .. });
-        if matches!(self, Self::KeyspaceAlter(alter) if frees_leases(&alter.request)) {
-            return FeatureLevel::AGREED_TIME;
+        if let Self::KeyspaceAlter(alter) = self {
+            return alter.required_level();
         }
         if let Self::SetConflictPolicy(request) = self {
             return request.required_level();

@@ -57,7 +57,7 @@ pub(super) fn promote(
         ..PolicyChange::default()
     };
     let policy = change.apply(&old.policy, catalog, zone)?;
-    let successor = create_successor(catalog, old, policy, nonce)?;
+    let successor = create_successor(catalog, old, policy, old.shards, nonce)?;
     let alter = catalog.keyspaces.get_mut(&old.id);
     if let Some(alter) = alter.and_then(|keyspace| keyspace.alter.as_mut()) {
         alter.promotion = Some(MirrorPromotion { zone, point: None });

@@ -25,7 +25,7 @@ use rand::Rng;
 use crate::api::inputs_outputs::OperatorNotice;
 use crate::api::peer_message::ReplicationMessage;
 use crate::catalog::mirror_placement::live_mirror_node;
-use crate::catalog::replication_peers::{find_peer, peer_groups};
+use crate::catalog::replication_peers::{find_peer, repair_sources};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::{Group, Proposer};
 use crate::ids::ReplicationEndpoint;
@@ -539,8 +539,8 @@ impl AntiEntropyReceiver {
                     return Some(seed);
                 }
                 let is_in_zone = |group: &&GroupRecord| group.id.zone == zone;
-                let in_zone = peer_groups(context.catalog, proposer.id()).find(is_in_zone);
-                let any = || peer_groups(context.catalog, proposer.id()).next();
+                let in_zone = repair_sources(context.catalog, proposer.id()).find(is_in_zone);
+                let any = || repair_sources(context.catalog, proposer.id()).next();
                 in_zone
                     .or_else(any)
                     .map(|group| ReplicationEndpoint::from(group.id))
@@ -665,7 +665,7 @@ fn next_peer(
     group: &Group,
     side: ReplicationEndpoint,
 ) -> ReplicationEndpoint {
-    let sides: Vec<ReplicationEndpoint> = peer_groups(context.catalog, group.id)
+    let sides: Vec<ReplicationEndpoint> = repair_sources(context.catalog, group.id)
         .map(|other| other.id.into())
         .collect();
     let after = sides.iter().copied().find(|other| *other > side);

@@ -30,13 +30,14 @@ impl EffectSender {
     ) {
         let response = match body {
             ReplicationMessage::AntiEntropyOpen { session } => {
-                self.open_view(proposer, session, context)
+                self.open_view(proposer, side, session, context)
             }
             ReplicationMessage::AntiEntropyHashes { session, from } => {
                 self.with_view(proposer.id(), session, context.now, |group, view| {
                     let ranges = anti_entropy::range_hashes(
                         &*view.view,
                         group,
+                        view.filter,
                         &from,
                         ANTI_ENTROPY_RANGES_MAX,
                         ANTI_ENTROPY_RANGE_KEYS,
@@ -53,6 +54,7 @@ impl EffectSender {
                     let (states, end) = anti_entropy::read_states(
                         &*view.view,
                         group,
+                        view.filter,
                         &from,
                         &to,
                         ANTI_ENTROPY_STATES_BYTES_MAX,
@@ -99,6 +101,7 @@ impl EffectSender {
     fn open_view(
         &mut self,
         proposer: &mut Proposer<'_>,
+        side: ReplicationEndpoint,
         session: u64,
         context: &ReplicationContext<'_>,
     ) -> Result<ReplicationMessage, Error> {
@@ -124,6 +127,7 @@ impl EffectSender {
         let open = AntiEntropyView {
             view,
             snapshot: snapshot.clone(),
+            filter: context.key_filter(proposer.id(), side),
             used_at: context.now,
             is_finished: false,
         };

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use meridian_causal::{OpId, SiblingSet, VersionVector};
 use meridian_storage::Read;
 
+use crate::catalog::shard_split::KeyFilter;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::limits::ANTI_ENTROPY_STATES_BYTES_MAX;
@@ -33,10 +34,12 @@ use crate::store::keys::{
 /// Returns the hashes of up to `max_ranges` consecutive ranges of `keys_per_range` keys each,
 /// starting at `from`.
 ///
-/// Each range is identified by its exclusive end. An empty end means the end of the shard.
+/// Each range is identified by its exclusive end. An empty end means the end of the shard. A key
+/// that `filter` rejects is not hashed, but counts toward its range, which bounds the scan.
 pub fn range_hashes(
     read: &dyn Read,
     group: GroupId,
+    filter: KeyFilter,
     from: &[u8],
     max_ranges: usize,
     keys_per_range: usize,
@@ -44,7 +47,7 @@ pub fn range_hashes(
     let received = load_received(read, group)?;
     range_hashes_with_vector(
         read,
-        group.into(),
+        (group.into(), filter),
         &received,
         from,
         max_ranges,
@@ -56,7 +59,7 @@ pub fn range_hashes(
 /// received, because it is not stored in `read`.
 pub fn range_hashes_with_vector(
     read: &dyn Read,
-    prefix: ShardPrefix,
+    (prefix, filter): (ShardPrefix, KeyFilter),
     received: &VersionVector,
     from: &[u8],
     max_ranges: usize,
@@ -77,7 +80,9 @@ pub fn range_hashes_with_vector(
             }
         }
         keys += 1;
-        sum = sum.wrapping_add(key_hash(store_key, record, received)?);
+        if filter.accepts(VersionKey::user_key(store_key)?) {
+            sum = sum.wrapping_add(key_hash(store_key, record, received)?);
+        }
         Ok(ControlFlow::Continue(()))
     })?;
     if reached_end {
@@ -105,16 +110,18 @@ pub fn range_hash(read: &dyn Read, group: GroupId, from: &[u8], to: &[u8]) -> Re
 /// Returns the keys in `[from, to)` with their encoded sibling sets, and the exclusive end of the
 /// range that the result covers completely.
 ///
-/// The result is limited to `max_bytes`, but the first key is always included.
+/// At most `max_bytes` are read, including the keys that `filter` rejects, but the range always
+/// covers the first key.
 pub fn read_states(
     read: &dyn Read,
     prefix: impl Into<ShardPrefix>,
+    filter: KeyFilter,
     from: &[u8],
     to: &[u8],
     max_bytes: usize,
 ) -> Result<(Vec<(Bytes, Bytes)>, Bytes), Error> {
     let mut states: Vec<(Bytes, Bytes)> = Vec::new();
-    let mut bytes = 0;
+    let (mut bytes, mut previous) = (0, None::<Bytes>);
     let mut end = Bytes::copy_from_slice(to);
     versions::scan(
         read,
@@ -124,12 +131,15 @@ pub fn read_states(
             let key = Bytes::copy_from_slice(VersionKey::user_key(store_key)?);
             bytes += key.len() + record.len();
             if bytes > max_bytes
-                && let Some((last, _)) = states.last()
+                && let Some(last) = &previous
             {
                 end = Bytes::from(successor(last));
                 return Ok(ControlFlow::Break(()));
             }
-            states.push((key, versions::set_bytes(store_key, record)?));
+            if filter.accepts(&key) {
+                states.push((key.clone(), versions::set_bytes(store_key, record)?));
+            }
+            previous = Some(key);
             Ok(ControlFlow::Continue(()))
         },
     )?;

@@ -54,6 +54,12 @@ impl Applier<'_, '_, '_> {
             return Ok(());
         };
         let dot = Dot::new(incarnation, counter);
+        if effect.is_placeholder() {
+            // The outbox must have no gaps, so that this group can relay the incarnation.
+            self.meta.received.advance(incarnation, counter);
+            self.emit_effect(dot, effect);
+            return Ok(());
+        }
         let state = self.load_key(&effect.key)?;
         if self.injected_bugs.delete_concurrent_fields.is_on()
             && !effect.content.is_live()

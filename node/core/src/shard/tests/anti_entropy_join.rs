@@ -2,6 +2,7 @@
 //! in order.
 
 use super::*;
+use crate::catalog::shard_split::KeyFilter;
 
 /// Returns a receiver and a source. The receiver has only the source's first six writes, and the
 /// source has discarded its entire replication backlog.
@@ -177,8 +178,15 @@ fn ordered_effects_converge_after_an_abandoned_round() {
     b.delete("k1");
     b.put("k1", "3");
     let snapshot = b.received().clone();
-    let (states, to) =
-        anti_entropy::read_states(&b.engine, b.shard.group(), b"", b"k2", usize::MAX).unwrap();
+    let (states, to) = anti_entropy::read_states(
+        &b.engine,
+        b.shard.group(),
+        KeyFilter::All,
+        b"",
+        b"k2",
+        usize::MAX,
+    )
+    .unwrap();
     a.apply(vec![Op::AntiEntropyBegin {
         source: ZoneId(2),
         snapshot: snapshot.clone(),
@@ -206,8 +214,15 @@ fn join_or_end_of_a_round_that_is_not_running_has_no_effect() {
     let (mut a, b) = lagging_pair();
     let before = contents(&a);
     let snapshot = b.received().clone();
-    let (states, to) =
-        anti_entropy::read_states(&b.engine, b.shard.group(), b"", b"", usize::MAX).unwrap();
+    let (states, to) = anti_entropy::read_states(
+        &b.engine,
+        b.shard.group(),
+        KeyFilter::All,
+        b"",
+        b"",
+        usize::MAX,
+    )
+    .unwrap();
     a.apply(vec![Op::AntiEntropyJoin {
         snapshot: snapshot.clone(),
         from: Bytes::new(),
@@ -278,7 +293,8 @@ fn range_hashes_and_state_pages_are_contiguous() {
     for n in 0..5 {
         zone.put(&format!("k{n}"), "value");
     }
-    let ranges = anti_entropy::range_hashes(&zone.engine, group, b"k1", 10, 2).unwrap();
+    let ranges =
+        anti_entropy::range_hashes(&zone.engine, group, KeyFilter::All, b"k1", 10, 2).unwrap();
     let ends: Vec<_> = ranges.iter().map(|(end, _)| end.clone()).collect();
     assert_eq!(ends, [bytes("k3"), Bytes::new()]);
     for ((end, hash), from) in ranges.iter().zip([&b"k1"[..], b"k3"]) {
@@ -288,18 +304,26 @@ fn range_hashes_and_state_pages_are_contiguous() {
         );
     }
     assert_eq!(
-        anti_entropy::range_hashes(&zone.engine, group, b"", 1, 2).unwrap()[0].0,
+        anti_entropy::range_hashes(&zone.engine, group, KeyFilter::All, b"", 1, 2).unwrap()[0].0,
         bytes("k2")
     );
     assert_eq!(
-        anti_entropy::range_hashes(&zone.engine, group, b"x", 1, 2).unwrap(),
+        anti_entropy::range_hashes(&zone.engine, group, KeyFilter::All, b"x", 1, 2).unwrap(),
         [(Bytes::new(), 0)]
     );
 
-    let (states, end) = anti_entropy::read_states(&zone.engine, group, b"k1", b"k4", 0).unwrap();
-    assert_eq!((states.len(), end), (1, bytes("k1\0")));
     let (states, end) =
-        anti_entropy::read_states(&zone.engine, group, b"k1", b"k4", usize::MAX).unwrap();
+        anti_entropy::read_states(&zone.engine, group, KeyFilter::All, b"k1", b"k4", 0).unwrap();
+    assert_eq!((states.len(), end), (1, bytes("k1\0")));
+    let (states, end) = anti_entropy::read_states(
+        &zone.engine,
+        group,
+        KeyFilter::All,
+        b"k1",
+        b"k4",
+        usize::MAX,
+    )
+    .unwrap();
     assert_eq!((states.len(), end), (3, bytes("k4")));
 }
 

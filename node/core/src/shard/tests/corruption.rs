@@ -3,6 +3,7 @@
 //! This module also has the checks, used by the other shard tests, that the indexes and totals
 //! match the records.
 
+use crate::catalog::shard_split::KeyFilter;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -215,7 +216,7 @@ fn read_all_records(zone: &mut TestZone) -> Result<(), Error> {
         mirrored_index: u64::MAX,
     };
     zone.shard.find_droppable_keys(&zone.engine, horizon, 9)?;
-    anti_entropy::range_hashes(&zone.engine, group, b"", 9, 9)?;
+    anti_entropy::range_hashes(&zone.engine, group, KeyFilter::All, b"", 9, 9)?;
     zone.try_apply(vec![Op::EvictOpIds {
         through_index: u64::MAX,
         floor_ms: 0,

@@ -2,6 +2,7 @@
 //! damaged. It must apply entries exactly like an intact replica, and fail only when it needs the
 //! content of a damaged value.
 
+use crate::catalog::shard_split::KeyFilter;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -295,8 +296,15 @@ fn anti_entropy_repairs_a_damaged_value_from_the_other_zone() {
     let concurrent = merge(&source, 2, 1, op_id(2), CausalContext::new());
     source.apply(concurrent).unwrap();
     let snapshot = source.shard.meta().received.clone();
-    let (states, _) =
-        anti_entropy::read_states(&source.engine, SHARD_PREFIX, &[], &[], usize::MAX).unwrap();
+    let (states, _) = anti_entropy::read_states(
+        &source.engine,
+        SHARD_PREFIX,
+        KeyFilter::All,
+        &[],
+        &[],
+        usize::MAX,
+    )
+    .unwrap();
     let begin = Op::AntiEntropyBegin {
         source: ZoneId(2),
         snapshot: snapshot.clone(),

@@ -24,6 +24,7 @@ mod tombstones;
 mod transactions;
 mod writes;
 
+use crate::catalog::shard_split::KeyFilter;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -306,7 +307,8 @@ impl TestZone {
         }]);
         let mut from = Bytes::new();
         for range in 0.. {
-            let hashes = anti_entropy::range_hashes(&*view, group, &from, 1, 2).unwrap();
+            let hashes =
+                anti_entropy::range_hashes(&*view, group, KeyFilter::All, &from, 1, 2).unwrap();
             let [(to, remote_hash)] = &hashes[..] else {
                 panic!("one range was asked for")
             };
@@ -314,7 +316,8 @@ impl TestZone {
                 != anti_entropy::range_hash(&self.engine, self.shard.group(), &from, to).unwrap()
             {
                 let (states, end) =
-                    anti_entropy::read_states(&*view, group, &from, to, usize::MAX).unwrap();
+                    anti_entropy::read_states(&*view, group, KeyFilter::All, &from, to, usize::MAX)
+                        .unwrap();
                 assert_eq!(end, *to);
                 let (snapshot, from, to) = (snapshot.clone(), from.clone(), to.clone());
                 self.apply(vec![match self.revive_after_ms {

@@ -20,7 +20,7 @@ use crate::ids::KeyspaceId;
 use crate::store::record::{self, RecordHeader};
 
 /// The catalog's record format from feature level 11 on. It adds the WAN settings, the dead nodes
-/// with the maintenance holds, and the rebuilds.
+/// with the maintenance holds, the rebuilds, and the original shard counts of split keyspaces.
 const FORMAT: u8 = 9;
 
 /// The catalog's record format at feature level 10. It contains the catalog, the feature
@@ -73,12 +73,13 @@ impl CatalogKey {
         if catalog.level < FeatureLevel::WAN {
             return record::encode(FORMAT_WITH_ZONE_STATES, header, &body, 1024);
         }
-        record::encode(
-            FORMAT,
-            header,
-            &(body, &catalog.wan, &catalog.failures, &catalog.rebuilds),
-            1024,
-        )
+        let newest = (
+            &catalog.wan,
+            &catalog.failures,
+            &catalog.rebuilds,
+            &catalog.original_shards,
+        );
+        record::encode(FORMAT, header, &(body, newest), 1024)
     }
 
     /// Decodes a catalog record in any supported format.
@@ -97,7 +98,12 @@ impl CatalogKey {
         type BodyWithMembers = (Catalog, FeatureLevel, MembershipChanges);
         type BodyWithConflicts = (BodyWithMembers, BTreeMap<KeyspaceId, ConflictPolicy>);
         type BodyWithZoneStates = (BodyWithConflicts, LeaseGraceState, ZoneStates);
-        let mut newest: (WanSettings, NodeFailures, Rebuilds) = Default::default();
+        let mut newest: (
+            WanSettings,
+            NodeFailures,
+            Rebuilds,
+            BTreeMap<KeyspaceId, u16>,
+        ) = Default::default();
         let (header, body): (_, BodyWithZoneStates) = match record.first() {
             Some(&FORMAT_WITH_MEMBERS) => {
                 let (header, members) = record::decode(record, FORMAT_WITH_MEMBERS)
@@ -128,14 +134,14 @@ impl CatalogKey {
                 record::decode(record, FORMAT_WITH_ZONE_STATES).map_err(corruption_at(store_key))?
             }
             Some(_) | None => {
-                let (header, (body, wan, failures, rebuilds)) =
+                let (header, (body, rest)) =
                     record::decode(record, FORMAT).map_err(corruption_at(store_key))?;
-                newest = (wan, failures, rebuilds);
+                newest = rest;
                 (header, body)
             }
         };
         let (((catalog, level, members), conflicts), leases, zone_states) = body;
-        let (wan, failures, rebuilds) = newest;
+        let (wan, failures, rebuilds, original_shards) = newest;
         let catalog = Catalog {
             level: level.check_supported()?,
             members,
@@ -144,6 +150,7 @@ impl CatalogKey {
             wan,
             failures,
             rebuilds,
+            original_shards,
             zone_states,
             ..catalog
         };

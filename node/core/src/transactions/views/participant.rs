@@ -9,6 +9,7 @@ use meridian_storage::View;
 
 use super::ViewTable;
 use super::reads::reads_key;
+use crate::api::backup::BackupSelection;
 use crate::api::inputs_outputs::{CrashPoint, Observation, PinnedSnapshot};
 use crate::api::internal_requests::InternalResponse;
 use crate::api::request::{Query, Response};
@@ -42,11 +43,28 @@ pub(crate) struct PinnedView {
     /// until these are known for all shards.
     pub(super) pins: Vec<(NodeId, u64)>,
     overlay: BTreeMap<Bytes, Option<Bytes>>,
+    /// The groups that a backup has read from this view.
+    read_by_backup: BTreeSet<GroupId>,
 }
 
 type EarlyCommit = (ShardId, u64, Vec<(Bytes, Option<Bytes>)>);
 
 impl PinnedView {
+    /// Records that a backup reads `group`, or checks that one has if `selection` requires it.
+    pub(super) fn record_backup_read(
+        &mut self,
+        group: GroupId,
+        selection: BackupSelection,
+    ) -> Result<(), Error> {
+        if selection != BackupSelection::RequireEarlierRead {
+            self.read_by_backup.insert(group);
+        }
+        self.read_by_backup
+            .contains(&group)
+            .then_some(())
+            .ok_or(Error::KeyspaceMoving)
+    }
+
     /// Returns the transactions that are still prepared in this snapshot of `group` and write a key
     /// that `query` reads.
     pub(super) fn blocking_transactions(
@@ -211,6 +229,7 @@ impl ViewTable {
             early_commits: Vec::new(),
             pins: Vec::new(),
             overlay: BTreeMap::new(),
+            read_by_backup: BTreeSet::new(),
         };
         let replicas = groups.values_mut();
         let replicas = replicas.filter(|replica| replica.group.id.keyspace == keyspace);

@@ -54,7 +54,10 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
         | Query::Metadata { key: read } => read == key,
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => within(from, to.as_deref()),
         Query::Digest { .. } | Query::Count { .. } => true,
-        Query::BackupDelta(request) => request.selection != BackupSelection::KeepAlive,
+        Query::BackupDelta(request) => !matches!(
+            request.selection,
+            BackupSelection::KeepAlive | BackupSelection::RequireEarlierRead
+        ),
         Query::Leases { .. }
         | Query::RecoveredWrites { .. }
         | Query::Invalidation(_)
@@ -134,13 +137,19 @@ impl ViewTable {
         read: Read,
         id: u64,
     ) -> Option<ReadyRead> {
-        let view = self.pinned.get(&id);
+        let view = self.pinned.get_mut(&id);
         let Some(view) =
             view.filter(|view| !view.pins.is_empty() && view.groups.contains_key(&routed.group))
         else {
             tracker.respond(routed.origin, Err(Error::ViewLost));
             return None;
         };
+        if let Query::BackupDelta(query) = &read.query
+            && let Err(error) = view.record_backup_read(routed.group, query.selection)
+        {
+            tracker.respond(routed.origin, Err(error));
+            return None;
+        }
         let blocked_by = view.blocking_transactions(routed.group, &read.query);
         if blocked_by.is_empty() {
             return Some((routed.origin, read, (Some(view.read_state()), 0)));
