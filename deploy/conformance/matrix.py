@@ -1,6 +1,7 @@
 """Runs every feature on every mode, topology and condition, and prints a table. Exits with 1 if a cell fails."""
 
 import argparse
+import json
 import logging
 import os
 import shutil
@@ -13,15 +14,16 @@ from cells import ZONES_SHORT, Outcome, run_cell
 from cluster import Cluster, Node, Topology, wait_until
 from features import FEATURES, Feature
 from load import Load
+from split_state import SplitState
 from targets import EXISTING_KEYS, Cell, Clients, Target, targets_for
 
 TOPOLOGIES = {
     "3x3": Topology("three zones of three nodes", ("us-east", "eu-west", "ap-south"), 3),
     "1x5": Topology("one zone of five nodes", ("us-east",), 5),
 }
-CONDITIONS = ("healthy", "killed", "frozen", "rolling-restart")
+CONDITIONS = ("healthy", "killed", "frozen", "rolling-restart", "split")
 PARALLEL_CELLS = 4
-LOAD_ROW, HEALTH_ROW = "continuous load", "health and status"
+LOAD_ROW, STATE_ROW, HEALTH_ROW = "continuous load", "earlier state", "health and status"
 
 # The outcome of each row and column.
 Table = dict[tuple[str, str], Outcome]
@@ -118,9 +120,25 @@ class Matrix:
             table[LOAD_ROW, target.name] = Outcome("FAIL" if failure else "ok", failure)
         return table
 
+    def split(self) -> Table:
+        """Triples the shards of each keyspace under load, and then runs the cells with the same clients."""
+        table: Table = {}
+        for target, clients in self.clients.items():
+            if target.forward:
+                continue
+            shards = json.loads(self.cluster.kv("--json", "keyspace", "show", target.keyspace))["shards"]
+            state, load = SplitState(clients.home), Load(clients.home, is_read_only=False)
+            self.cluster.kv("keyspace", "alter", target.keyspace, "--shards", str(3 * shards))
+            for row, failure in ((LOAD_ROW, load.stop()), (STATE_ROW, state.check())):
+                table[row, target.name] = Outcome("FAIL" if failure else "ok", failure)
+            if target.home:
+                self.cluster.kv("--timeout", "30s", "mirror", "now", target.keyspace)
+        self.cluster.wait_until_healthy()
+        return table | self.run_with("split", None)
+
 
 def print_table(title: str, table: Table, columns: list[str]) -> None:
-    rows = [feature.name for feature in FEATURES] + [LOAD_ROW, HEALTH_ROW]
+    rows = [feature.name for feature in FEATURES] + [LOAD_ROW, STATE_ROW, HEALTH_ROW]
     print(f"\n{title}\n{'':20}" + "".join(f"{column:10}" for column in columns).rstrip())
     failures = []
     for row in rows:
