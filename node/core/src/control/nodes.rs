@@ -182,16 +182,20 @@ fn check_addrs_unused<'a>(
 fn drain(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     let node = node_by_name(catalog, name)?;
     let zone = catalog.nodes.get(&node).map(|record| record.zone);
-    let has_data = groups_on(catalog, node).next().is_some() || mirror_count(catalog, node) > 0;
-    if is_last_eligible_node(catalog, node, zone) && has_data {
+    // A node without replicas may be the only destination for those of the nodes that are draining.
+    let mut in_zone = catalog
+        .nodes
+        .iter()
+        .filter(|(_, record)| Some(record.zone) == zone);
+    if is_last_eligible_node(catalog, node, zone) && in_zone.any(|(id, _)| has_data(catalog, *id)) {
         let zone = zone.and_then(|zone| catalog.zones.get(&zone));
         let zone = zone.map_or("ZONE", String::as_str);
         return Err(invalid_argument(format!(
-            "cannot drain node {name}: no other node in zone {zone} can take over its replicas. Add another node first, or, if the \
+            "cannot drain node {name}: no other node in zone {zone} can take over the zone's replicas. Add another node first, or, if the \
              zone is permanently lost: kv zone retire {zone}"
         )));
     }
-    if let Some(dead) = dead_successor(catalog, node).filter(|_| has_data) {
+    if let Some(dead) = dead_successor(catalog, node).filter(|_| has_data(catalog, node)) {
         return Err(invalid_argument(format!(
             "cannot drain node {name}: its replicas would have to move to node {dead}, which is marked as dead. Add a node to the \
              zone first. If {dead} is running again: kv node resume {dead}. If it is permanently lost: kv node drain {dead}"
@@ -211,6 +215,10 @@ fn dead_successor(catalog: &Catalog, node: NodeId) -> Option<&str> {
     let is_short = !catalog.is_dead(node) && live < replica_count(others().count(), 0);
     let (_, dead) = others().find(|(id, _)| is_short && catalog.is_dead(*id))?;
     Some(&dead.name)
+}
+
+fn has_data(catalog: &Catalog, node: NodeId) -> bool {
+    groups_on(catalog, node).next().is_some() || mirror_count(catalog, node) > 0
 }
 
 fn is_last_eligible_node(catalog: &Catalog, node: NodeId, zone: Option<ZoneId>) -> bool {
@@ -395,4 +403,26 @@ pub(super) fn update_control_voters(catalog: &mut Catalog) {
     moving.leaving.retain(|replica| !after.contains(replica));
     moving.since = since;
     catalog.control_voters = next;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::keyspace_alter::tests::catalog;
+
+    #[test]
+    fn empty_node_cannot_be_drained_while_it_is_the_only_destination_in_its_zone() {
+        let mut catalog = catalog();
+        let empty = NodeRecord {
+            name: "empty".to_owned(),
+            ..catalog.nodes[&NodeId(1)].clone()
+        };
+        catalog.nodes.insert(NodeId(4), empty);
+        drain(&mut catalog, "n1").unwrap();
+        let error = drain(&mut catalog, "empty").unwrap_err();
+        assert!(error.to_string().contains("Add another node"), "{error}");
+
+        catalog.members.draining.clear();
+        drain(&mut catalog, "empty").unwrap();
+    }
 }
