@@ -8,8 +8,8 @@
 //! peer        B1 ------ B2
 //! ```
 //!
-//! A record contains the index and the time of the entry that wrote it, so it never returns to an
-//! earlier state. A record that is in both A1 and A2 therefore existed at the index of B1, and must
+//! A record's hash covers the index and the time of the entry that wrote it, so it never returns to
+//! an earlier value. A record that is in both A1 and A2 therefore existed at the index of B1, and must
 //! be in B1. Likewise, a record in both B1 and B2 must be in A2. Records that change in between are
 //! skipped. If A1 equals B1, the other two readings are unnecessary.
 //!
@@ -86,14 +86,23 @@ pub fn read_page(view: &dyn Read, request: &PageRequest) -> Result<Option<PageHa
     Ok(is_intact.then_some(PageHashes { applied, ..page }))
 }
 
+/// Hashes a record without the summary of its map. A tombstone of a field changes that summary but
+/// not the record's index, and the tombstone's removal restores the earlier summary.
 fn hash_record(key: &[u8], record: &[u8]) -> [u8; 8] {
     let (mut hasher, mut hash) = (blake3::Hasher::new(), [0; 8]);
-    hasher.update(&(key.len() as u64).to_be_bytes());
-    hasher
-        .update(key)
-        .update(record)
-        .finalize_xof()
-        .fill(&mut hash);
+    hasher.update(&(key.len() as u64).to_be_bytes()).update(key);
+    match (
+        VersionKey::header(key, record),
+        VersionKey::set_bytes(key, record),
+    ) {
+        (Ok(header), Ok(set)) => hasher
+            .update(&header.index.to_be_bytes())
+            .update(&header.hlc.0.to_be_bytes())
+            .update(set),
+        // The hash then differs from that of an intact replica, which reports the damage.
+        (Err(_), _) | (_, Err(_)) => hasher.update(record),
+    };
+    hasher.finalize_xof().fill(&mut hash);
     hash
 }
 
@@ -195,13 +204,15 @@ impl PageComparison {
 
 #[cfg(test)]
 mod tests {
-    use meridian_causal::{Incarnation, ZoneId};
+    use meridian_causal::{Incarnation, SiblingSet, ZoneId};
     use meridian_storage::{Batch, Durability, Engine, MemoryEngine};
 
     use super::*;
     use crate::config::InjectedBugs;
     use crate::ids::{KeyspaceId, ShardId};
     use crate::shard::Shard;
+    use crate::store::keys::SubkeySummary;
+    use crate::store::record::RecordHeader;
 
     const GROUP: GroupId = GroupId {
         keyspace: KeyspaceId::DEFAULT,
@@ -261,6 +272,27 @@ mod tests {
     fn writes_and_deletes_between_the_readings_are_no_difference() {
         let states = ["a1 b1 c1", "a1 b2 d2", "a1 b3 d2 e3", "a1 b4 e3"];
         assert!(compare(b"", 1 << 20, states).is_empty());
+    }
+
+    #[test]
+    fn hash_covers_the_index_and_the_siblings_but_not_the_summary_of_a_map() {
+        let key = VersionKey::encode(GROUP.into(), b"map");
+        let record = |index, summary| {
+            let header = RecordHeader {
+                index,
+                ..RecordHeader::default()
+            };
+            VersionKey::encode_with_summary(header, &SiblingSet::new(), summary)
+        };
+        let hash = |record: &[u8]| hash_record(&key, record);
+        let with_tombstone = Some(SubkeySummary {
+            records: 1,
+            ..SubkeySummary::default()
+        });
+        let plain = record(7, None);
+        assert_eq!(hash(&plain), hash(&record(7, with_tombstone)));
+        assert_ne!(hash(&plain), hash(&record(8, None)));
+        assert_ne!(hash(&plain), hash(&[&*plain, &[1]].concat()));
     }
 
     #[test]
