@@ -8,11 +8,12 @@ use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, check, get, put, value_of};
 use meridian_core::api::node_requests::NodeRequest;
+use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{ReadLevel, Request};
 use meridian_core::catalog::Mode;
 use meridian_core::catalog::node_failures::MaintenanceHold;
 use meridian_core::config::{BugSwitch, InjectedBugs};
-use meridian_core::ids::KeyspaceId;
+use meridian_core::ids::{GroupId, KeyspaceId};
 
 const DEAD_AFTER_MS: u64 = 10_000;
 
@@ -119,6 +120,41 @@ fn node_is_replaced_only_after_its_hold_has_expired() {
     assert!(!marks_within(&mut cluster, 3 * DEAD_AFTER_MS + 5_000));
     cluster.run(REPAIR_MS);
     assert_eq!(replicas_on(&cluster, 3), 0);
+}
+
+/// Returns the control group's leader, which is the only node that sends its messages unprompted.
+fn control_leader(cluster: &mut ScriptedCluster) -> usize {
+    cluster.intercept(
+        |sent| matches!(sent.message, PeerMessage::Raft { group, .. } if group == GroupId::CONTROL),
+    );
+    cluster.run(400);
+    cluster.intercept(|_| false);
+    cluster.intercepted.last().unwrap().from
+}
+
+#[test]
+fn node_behind_two_relays_is_replaced_only_while_it_is_down() {
+    let topology = Topology::THREE_BY_FOUR;
+    let (mut cluster, _) = start(topology, Mode::Async, InjectedBugs::default());
+    let leader = control_leader(&mut cluster);
+    let remote_zone = if topology.zone_of(leader) == 1 { 2 } else { 1 };
+    let remote = topology.nodes_of(remote_zone).last().unwrap();
+    // Losing only the hellos switches both nodes to relays, without an election in between.
+    cluster.intercept(move |sent| {
+        let is_cut_off = |node| node == leader || node == remote;
+        let is_remote = topology.zone_of(sent.from) != topology.zone_of(sent.to);
+        let is_hello = matches!(sent.message, PeerMessage::Admission(_));
+        is_hello && is_remote && (is_cut_off(sent.from) || is_cut_off(sent.to))
+    });
+    assert!(!marks_within(&mut cluster, REPAIR_MS));
+    cluster.stop(remote);
+    cluster.run(REPAIR_MS);
+    assert_eq!(replicas_on(&cluster, remote), 0);
+    cluster.restart(remote);
+    cluster.run(REPAIR_MS);
+    assert!(cluster.catalog().failures.dead.is_empty());
+    assert_eq!(control_leader(&mut cluster), leader);
+    check(&cluster).unwrap();
 }
 
 fn zone_partition_marks_a_node(bugs: InjectedBugs) -> bool {

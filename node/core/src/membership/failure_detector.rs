@@ -120,6 +120,13 @@ impl FailureDetector {
         }
     }
 
+    /// Returns whether the last observation found no sign of life from `node`.
+    pub(super) fn is_silent(&self, node: NodeId) -> bool {
+        self.timers
+            .get(&node)
+            .is_some_and(|timers| timers.is_silent)
+    }
+
     /// Returns the verdicts that the catalog does not reflect yet.
     pub(super) fn verdicts(&self, now: Now, catalog: &Catalog) -> Vec<FailureVerdict> {
         let verdict = |(node, timers): (&NodeId, &NodeTimers)| {

@@ -38,7 +38,7 @@ use crate::api::node_condition::{NodeCondition, UnhealthyNodes};
 use crate::api::peer_message::PeerMessage;
 use crate::catalog::Catalog;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::ids::NodeId;
+use crate::ids::{GroupId, NodeId};
 use crate::limits::NODES_MAX;
 use crate::node_context::NodeContext;
 use crate::tracker::RequestTracker;
@@ -233,6 +233,10 @@ impl Membership {
         let is_unknown = !node.catalog.nodes.contains_key(&relayed.from);
         if is_unknown && self.unknown_node_relays.len() < NODES_MAX {
             self.unknown_node_relays.insert(relayed.from, via);
+        }
+        if matches!(&*relayed.message, PeerMessage::Raft { group, .. } if *group == GroupId::CONTROL)
+        {
+            self.reachability.record_relayed(relayed.from, node.now);
         }
         Some((
             relayed.from,

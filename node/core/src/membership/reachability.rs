@@ -6,7 +6,8 @@
 //!
 //! Unreachable does not mean down: a node that no peer can reach may still be serving its clients.
 //!
-//! Memory bound: one link state and one list of unreachable nodes for each node of the cluster.
+//! Memory bound: one link state, two times and one list of unreachable nodes for each node of the
+//! cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,12 +69,29 @@ pub(crate) struct Reachability {
     check_due_ns: u64,
     /// The time since which each unreachable peer has been unreachable.
     unreachable_since: BTreeMap<NodeId, Now>,
+    /// The time until which each peer counts as up, because a relay has delivered a control group
+    /// message from it.
+    relayed_until_ns: BTreeMap<NodeId, u64>,
 }
 
 impl Reachability {
     /// Records that `node` has responded to a heartbeat (hello) from this node.
     pub(super) fn record_response(&mut self, node: NodeId) {
         self.responded.insert(node);
+    }
+
+    /// Records that a relay has delivered a control group message from `node`.
+    pub(super) fn record_relayed(&mut self, node: NodeId, now: Now) {
+        if self.links.contains_key(&node) {
+            let until_ns = now.after_ms(u64::from(MISSED_CHECKS_MAX) * CHECK_INTERVAL_MS);
+            self.relayed_until_ns.insert(node, until_ns);
+        }
+    }
+
+    /// Returns whether a relay had recently delivered a control group message from `node`, as of the
+    /// last reachability check.
+    pub(super) fn has_relayed(&self, node: NodeId) -> bool {
+        self.relayed_until_ns.contains_key(&node)
     }
 
     /// Records the nodes that `node` reports as unreachable. `None` means that its heartbeat
@@ -104,6 +122,8 @@ impl Reachability {
         };
         self.links = peers.iter().map(next_state).collect();
         self.peer_reports.retain(|node, _| peers.contains(node));
+        self.relayed_until_ns
+            .retain(|_, until_ns| now.mono_ns < *until_ns);
         let unreachable = peers.iter().filter(|node| !self.is_reachable(**node));
         let since = |node: &NodeId| self.unreachable_since.get(node).copied().unwrap_or(now);
         self.unreachable_since = unreachable.map(|node| (*node, since(node))).collect();

@@ -146,19 +146,35 @@ impl Membership {
 
     /// Passes the result of a reachability check to the failure detector.
     pub(super) fn observe_failures(&mut self, node: &NodeContext) {
-        let (catalog, reachability) = (&node.catalog, &self.reachability);
-        let is_reached = |other: NodeId| {
-            let mut peers = catalog.nodes.keys();
-            peers.any(|peer| reachability.can_peer_reach(*peer, other))
-        };
-        let silent = reachability.silent_nodes(node.now);
+        let silent = self.reachability.silent_nodes(node.now);
+        let silent = silent.filter(|other| !self.is_reached_indirectly(node, *other));
         let nodes = NodeAvailability {
-            silent: silent.filter(|other| !is_reached(*other)).collect(),
+            silent: silent.collect(),
             stopping: self.stopping_nodes(),
         };
         let bug = node.config.injected_bugs.dead_during_partition;
         self.failure_detector
-            .observe(node.now, catalog, &nodes, bug);
+            .observe(node.now, &node.catalog, &nodes, bug);
+    }
+
+    /// Returns whether other nodes provide evidence that `other` is up.
+    ///
+    /// If this node reaches the zone of `other` only through relays, it gets no reports from there,
+    /// and `other` may be reachable only from inside that zone. The control group's messages are
+    /// then the evidence. Only that group's leader gets them from every node, so any other node
+    /// treats the zone as partitioned.
+    fn is_reached_indirectly(&self, node: &NodeContext, other: NodeId) -> bool {
+        let (nodes, reachability) = (&node.catalog.nodes, &self.reachability);
+        let zone = nodes.get(&other).map(|record| record.zone);
+        let reaches_zone = nodes.iter().any(|(peer, record)| {
+            let is_connected = *peer == node.config.node || reachability.is_reachable(*peer);
+            Some(record.zone) == zone && is_connected
+        });
+        if !reaches_zone && node.routes.relays.contains_key(&other) {
+            return reachability.has_relayed(other);
+        }
+        let mut peers = nodes.keys();
+        peers.any(|peer| reachability.can_peer_reach(*peer, other))
     }
 
     /// Returns the catalog commands that should now mark nodes as dead or alive, or end their holds.
@@ -183,10 +199,14 @@ impl Membership {
     /// nodes, to repair or rebalance the cluster. Called on the control group's leader.
     pub(crate) fn plan_moves(&mut self, node: &NodeContext) -> Vec<ControlOp> {
         let catalog = &node.catalog;
+        // A route through two relays exists whether or not its destination is up.
+        let relayed = node.routes.relays.keys().copied();
+        let dead = relayed
+            .filter(|other| catalog.is_dead(*other) && self.failure_detector.is_silent(*other));
         let absent = AbsentNodes {
             stopping: self.stopping_nodes(),
             unhealthy: self.ineligible.keys().copied().collect(),
-            down: node.routes.down.clone(),
+            down: node.routes.down.iter().copied().chain(dead).collect(),
         };
         let inputs = (catalog.revision, absent);
         // Planning visits every shard, and the same inputs always give the same plan, so an empty
