@@ -57,6 +57,12 @@ enum BackupStep {
     End(ShardId),
 }
 
+impl BackupStep {
+    fn reads(&self, expected: BackupSelection) -> bool {
+        matches!(self, Self::Read { selection, .. } if *selection == expected)
+    }
+}
+
 /// The state machine of a client that makes one backup after another.
 #[derive(Debug)]
 pub struct BackupClient {
@@ -340,13 +346,19 @@ impl BackupClient {
     }
 
     /// Returns a random delay before the next request. The long delays are skipped if `is_awaited`,
-    /// that is, if the run is waiting for the backup to complete.
+    /// that is, if the run is waiting for the backup to complete. The keep-alive requests for those
+    /// delays are then skipped too, because their number is the square of the shard count.
     pub fn next_delay_ns(&mut self, is_awaited: bool) -> u64 {
         let next = self.steps.front();
-        let begins_shard = matches!(next, Some(BackupStep::Read { selection, .. }) if *selection == BackupSelection::RemovedKeys);
-        let (min_ns, max_ns) = match next {
+        let begins_shard = next.is_some_and(|step| step.reads(BackupSelection::RemovedKeys));
+        if self.is_slow && begins_shard && is_awaited {
+            self.is_slow = false;
+            self.steps
+                .retain(|step| !step.reads(BackupSelection::KeepAlive));
+        }
+        let (min_ns, max_ns) = match self.steps.front() {
             None if !is_awaited => (SEC, self.max_pause_ns),
-            Some(_) if self.is_slow && begins_shard && !is_awaited => (2 * SEC, 15 * SEC),
+            Some(_) if self.is_slow && begins_shard => (2 * SEC, 15 * SEC),
             Some(_) if self.failures == 0 => (MS, 40 * MS),
             Some(_) | None => (50 * MS, 250 * MS),
         };
@@ -427,6 +439,24 @@ mod tests {
             ),
             (2, 1, 1)
         );
+    }
+
+    #[test]
+    fn slow_backup_sends_one_more_round_of_keep_alives_once_it_is_awaited() {
+        let keep_alives = |is_awaited| {
+            let mut client = BackupClient::new(2, SEC, RngStreams::new(1).stream("test", 0));
+            client.begin(&[0]);
+            client.is_slow = true;
+            let mut count = 0;
+            while let Some((request, ..)) = client.next_request(0) {
+                count += usize::from(client.steps[0].reads(BackupSelection::KeepAlive));
+                client.on_result(0, Some(Ok(respond(&request, 1))));
+                client.next_delay_ns(is_awaited);
+            }
+            assert_eq!(client.counts.completed, 1);
+            count
+        };
+        assert_eq!((keep_alives(false), keep_alives(true)), (4, 2));
     }
 
     #[test]
