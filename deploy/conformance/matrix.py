@@ -1,7 +1,6 @@
 """Runs every feature on every mode, topology and condition, and prints a table. Exits with 1 if a cell fails."""
 
 import argparse
-import json
 import logging
 import os
 import shutil
@@ -23,6 +22,8 @@ TOPOLOGIES = {
 }
 CONDITIONS = ("healthy", "killed", "frozen", "rolling-restart", "split")
 PARALLEL_CELLS = 4
+# A split ends near the default count. With three times the default, nine debug builds overload two cores.
+SHARDS_BEFORE_SPLIT, SHARDS_AFTER_SPLIT = "2", "6"
 LOAD_ROW, STATE_ROW, HEALTH_ROW = "continuous load", "earlier state", "health and status"
 
 # The outcome of each row and column.
@@ -32,7 +33,7 @@ Table = dict[tuple[str, str], Outcome]
 class Matrix:
     """The cells of one topology. The faults hit the zone of the clients."""
 
-    def __init__(self, cluster: Cluster, targets: list[Target], features: list[Feature]):
+    def __init__(self, cluster: Cluster, targets: list[Target], features: list[Feature], options: tuple[str, ...]):
         self.cluster = cluster
         self.targets = targets
         # Only the native clients can forward a request.
@@ -41,7 +42,7 @@ class Matrix:
         self.pairs = [(feature, target) for feature, target in pairs if is_native[feature] or not target.forward]
         for target in targets:
             if not target.forward:
-                cluster.kv("keyspace", "create", target.keyspace, *target.options)
+                cluster.kv("keyspace", "create", target.keyspace, *target.options, *options)
         cluster.wait_until_healthy()
         self.clients = {target: Clients(cluster, target) for target in targets}
         for target, clients in self.clients.items():
@@ -121,14 +122,13 @@ class Matrix:
         return table
 
     def split(self) -> Table:
-        """Triples the shards of each keyspace under load, and then runs the cells with the same clients."""
+        """Splits the shards of each keyspace under load, and then runs the cells with the same clients."""
         table: Table = {}
         for target, clients in self.clients.items():
             if target.forward:
                 continue
-            shards = json.loads(self.cluster.kv("--json", "keyspace", "show", target.keyspace))["shards"]
             state, load = SplitState(clients.home), Load(clients.home, is_read_only=False)
-            self.cluster.kv("keyspace", "alter", target.keyspace, "--shards", str(3 * shards))
+            self.cluster.kv("keyspace", "alter", target.keyspace, "--shards", SHARDS_AFTER_SPLIT)
             for row, failure in ((LOAD_ROW, load.stop()), (STATE_ROW, state.check())):
                 table[row, target.name] = Outcome("FAIL" if failure else "ok", failure)
             if target.home:
@@ -151,9 +151,11 @@ def print_table(title: str, table: Table, columns: list[str]) -> None:
 
 def run_topology(topology: Topology, conditions: list[str], features: list[Feature], directory: Path) -> list[Outcome]:
     targets = targets_for(topology.zones)
+    options = ("--shards", SHARDS_BEFORE_SPLIT) if "split" in conditions else ()
     outcomes: list[Outcome] = []
+    directory.mkdir()
     with Cluster(topology, directory, sorted({target.keyspace for target in targets})) as cluster:
-        matrix = Matrix(cluster, targets, features)
+        matrix = Matrix(cluster, targets, features, options)
         for condition in conditions:
             table = getattr(matrix, condition.replace("-", "_"))()
             print_table(f"{topology.name}, {condition}", table, [target.name for target in targets])
@@ -178,9 +180,13 @@ def main() -> int:
         del os.environ[name]
     os.environ.update(XDG_CONFIG_HOME=str(work), XDG_STATE_HOME=str(work))
     outcomes: list[Outcome] = []
+    conditions = arguments.condition or list(CONDITIONS)
+    faults = [condition for condition in conditions if condition != "split"]
     for name in dict.fromkeys(arguments.topology or TOPOLOGIES):
-        (work / name).mkdir()
-        outcomes += run_topology(TOPOLOGIES[name], arguments.condition or list(CONDITIONS), features, work / name)
+        if faults:
+            outcomes += run_topology(TOPOLOGIES[name], faults, features, work / name)
+        if "split" in conditions:
+            outcomes += run_topology(TOPOLOGIES[name], ["split"], features, work / f"{name}-split")
     failed = sum(outcome.failure is not None for outcome in outcomes)
     print(f"conformance: {len(outcomes) - failed} of {len(outcomes)} cells conform")
     if not failed:
