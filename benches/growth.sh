@@ -4,15 +4,15 @@
 #
 #     benches/growth.sh BIN_DIR
 #
-# BIN_DIR holds kv, kv-node, kv-bench and kv-chaos. KEYS is the number of imported records (100000), and PHASE_SECONDS the duration of
-# the load in each phase (30).
+# BIN_DIR holds kv, kv-node, kv-bench and kv-chaos. KEYS is the number of imported records (100000). SLOWDOWN multiplies the duration
+# of the load in each phase (1).
 set -euo pipefail
 # shellcheck source=benches/servers.sh
 source "$(dirname "${BASH_SOURCE[0]}")/servers.sh" "${1:?usage: growth.sh BIN_DIR}"
 "$benches/../deploy/prerequisites.sh" jq >&2
 
 keys=${KEYS:-100000}
-seconds=${PHASE_SECONDS:-30}
+slowdown=${SLOWDOWN:-1}
 net=127.80.$((RANDOM % 250 + 1))
 export KV_ENDPOINTS=$net.1:7400,$net.2:7400,$net.3:7400
 
@@ -30,19 +30,19 @@ print_nodes() {
         "  \(.node): \(.groups) replicas, \(.groups * $keys / $shards | round) keys, \(.groups_led) leaders, \(.store_bytes / 1048576 | round) MiB")'
 }
 
-# phase NAME COMMAND...: runs the command while eight clients read and write, and prints their latency while it ran.
+# phase NAME SECONDS COMMAND...: runs the command while eight clients read and write for that long, and prints their latency while it ran.
 phase() {
-    local started load from_ns to_ns
+    local seconds=$(($2 * slowdown)) started load from_ns to_ns
     started=$(date +%s%N)
     "$bin/kv-chaos" drive --workload register --clients 8 --keys 64 --seed "$RANDOM" --seconds "$seconds" \
         --history "$work/history" >"$work/load.log" 2>&1 &
     load=$!
     sleep 1
     from_ns=$(($(date +%s%N) - started))
-    "${@:2}" >/dev/null
+    "${@:3}" >/dev/null
     to_ns=$(($(date +%s%N) - started))
     wait "$load" || fail "the clients observed an anomaly: $(tail -n 5 "$work/load.log")"
-    ((to_ns < seconds * 1000000000)) || fail "the phase '$1' took longer than its load; raise PHASE_SECONDS"
+    ((to_ns < seconds * 1000000000)) || fail "the phase '$1' took longer than its load; raise SLOWDOWN"
     jq -rs --arg name "$1" --argjson from "$from_ns" --argjson to "$to_ns" '
         def ms: . / 100000 | round / 10;
         map(select(.call >= $from and .call <= $to)) | (map(select(.status == "info")) | length) as $unknown |
@@ -65,15 +65,15 @@ await n1 kv health
 awk -v keys="$keys" 'BEGIN { for (n = 0; n < keys; n++) printf "record-%d\t%0200d\n", n, n }' | sort >"$work/records.tsv"
 kv import "$work/records.tsv" >/dev/null
 
-phase "three nodes" sleep 10
+phase "three nodes" 12 sleep 10
 print_nodes
-phase "six nodes join" add_nodes
+phase "six nodes join" 20 add_nodes
 print_nodes
 shards=$(kv status --json | jq -e '.split_advice[0].shards') || fail "kv status does not advise a split"
-phase "split into $shards shards" kv keyspace alter default --shards "$shards"
-phase "nine nodes" sleep 10
+phase "split into $shards shards" 70 kv keyspace alter default --shards "$shards"
+phase "nine nodes" 12 sleep 10
 print_nodes
-phase "scrub on all nodes" kv scrub
+phase "scrub on all nodes" 40 kv scrub
 
 kv export "$work/found.tsv" >/dev/null 2>&1 || fail "the export failed"
 grep '^record-' "$work/found.tsv" | sort | cmp -s - "$work/records.tsv" || fail "the imported records have changed"
