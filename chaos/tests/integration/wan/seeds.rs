@@ -65,3 +65,14 @@ fn no_value_expires_early_while_all_nodes_keep_restarting() {
 fn wiped_node_reaches_an_unknown_leader_after_their_relay_was_removed() {
     check_seed(2535);
 }
+
+#[test]
+fn retried_acquisition_is_not_granted_a_lock_that_ends_in_the_same_turn() {
+    let options = RunOptions {
+        seconds: 30,
+        deaths: ScenarioToggle::BySeed,
+        splits: ScenarioToggle::BySeed,
+        ..swarm_options(4783)
+    };
+    assert_eq!(run(options, TraceWriter::default()).failure_line(), None);
+}

@@ -19,6 +19,14 @@ use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::waiters::Waiter;
 use crate::tracker::{RequestTracker, RoutedRequest};
 
+/// Returns whether `lease` is still in the store. A retried acquisition and the lease's end can be
+/// applied in the same turn, and the outcome of the retry is then outdated.
+fn is_still_stored(group: &Group, node: &NodeContext, lease: &LeaseRef) -> bool {
+    let record = leases::load(&*node.engine, group.id.into(), &lease.name);
+    let record = node.ok_or_report(record).flatten();
+    record.is_some_and(|record| record.token == lease.token)
+}
+
 impl LeaseTable {
     /// Handles a request to acquire a lease, or the cancellation of one. Returns the request if the
     /// caller should propose it, provided that the group may grant leases now. Returns `None` if
@@ -163,12 +171,13 @@ impl LeaseTable {
         let result = match (outcome, &waiter.reason) {
             (LeaseOutcome::Granted(holding), WaitReason::LeaseAcquire(_, acquire))
                 if group.is_leader()
+                    && is_still_stored(group, node, &holding.lease)
                     && self.restart_ttl(&holding, Some(acquire.op_id.stamp_ms), node.now) =>
             {
                 Ok(Response::LeaseHeld(holding))
             }
             // Either another owner holds the lease, or it was granted to an earlier attempt and its
-            // end has been proposed, so it will become free.
+            // end has been proposed or applied.
             (LeaseOutcome::Granted(_) | LeaseOutcome::HeldByOther, _) => {
                 self.queue_or_reject(tracker, waiter);
                 return;
