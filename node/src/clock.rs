@@ -275,11 +275,11 @@ mod tests {
     #[test]
     fn first_report_of_a_node_takes_effect_immediately() {
         let clock = Clock::start(NodeId(1), 3);
-        assert!(!clock.is_certain());
         let wall_ms = read_system_clocks().wall_ms;
         clock.receive_report(NodeId(2), legacy_report(wall_ms, 0));
-        assert!(clock.is_certain());
+        assert!(!clock.is_certain());
         clock.receive_report(NodeId(3), legacy_report(wall_ms + DAY_MS, 0));
+        assert!(clock.is_certain());
         let skewed = clock.skewed_nodes();
         assert!(
             matches!(skewed[..], [(NodeId(3), ahead_ms)] if ahead_ms > 80_000_000),

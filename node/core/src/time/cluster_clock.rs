@@ -159,10 +159,14 @@ impl ClusterClock {
     /// Returns the median offset of the clocks that were reported recently and not set recently, if
     /// more than half of all clocks are close to it.
     fn majority_offset(&self, now_ns: u64) -> Option<ClockOffset> {
+        let have_all_reported = self.peers.len() + 1 >= self.nodes;
         let is_eligible = |clock: &ClockSample| {
             // Before the first agreement all nodes may have just started, so a clock that was never
-            // set counts immediately.
-            let is_first = self.agreed_offset.is_none() && !clock.last_report().was_set;
+            // set counts early. A peer that has not reported yet may know the agreed time, and two
+            // nodes may have started with a wrong clock one after the other.
+            let is_first = self.agreed_offset.is_none()
+                && !clock.last_report().was_set
+                && (have_all_reported || clock.stable_ms() >= SAMPLE_MAX_AGE_MS);
             clock.age_ms(now_ns) <= SAMPLE_MAX_AGE_MS
                 && (is_first || clock.stable_ms() >= STABLE_MS_MIN)
         };
@@ -358,7 +362,7 @@ mod tests {
     fn node_without_a_majority_uses_its_own_clock_and_is_uncertain() {
         assert_eq!(agreed_error(3, &[DAY_MS]), (DAY_MS, false));
         assert_eq!(agreed_error(3, &[DAY_MS, 0]), (DAY_MS, false));
-        assert_eq!(agreed_error(3, &[0, 0]), (0, true));
+        assert_eq!(agreed_error(3, &[0, 0, 0]), (0, true));
         assert_eq!(agreed_error(1, &[DAY_MS]), (DAY_MS, true));
     }
 

@@ -237,6 +237,23 @@ fn newly_started_peers_overrule_the_local_clock_only_if_they_agree_at_the_same_t
     assert!(is_certain_after_report(2, 100, 1_140));
 }
 
+#[test]
+fn newly_started_majority_waits_for_a_missing_peer_for_three_seconds() {
+    let mut clock = ClusterClock::new(NodeId(1), 3);
+    let mut is_certain_at = |at_ms: u64| {
+        let (mono_ns, wall_ms) = (at_ms * 1_000_000, EPOCH_MS + at_ms);
+        let report = ClockReport {
+            wall_ms,
+            since_ms: EPOCH_MS,
+            ..ClockReport::default()
+        };
+        clock.record_report(mono_ns, NodeId(2), report);
+        clock.update(Now { mono_ns, wall_ms }).is_certain
+    };
+    let certain = [0, 1_000, 2_000, 3_000].map(&mut is_certain_at);
+    assert_eq!(certain, [false, false, false, true]);
+}
+
 /// Starts a node of three, which adopts a cluster time that is `behind_ms` too low from a new peer.
 /// Returns the error of its cluster time, given the errors of its own and the peer's wall clock.
 fn error_after_restart(behind_ms: u64, own_error_ms: u64, peer_error_ms: u64) -> i64 {
