@@ -5,9 +5,13 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 export PATH="${1:?usage: redis-check.sh BIN_DIR}:$PATH"
-deploy/prerequisites.sh redis-server php-cli php-redis php-illuminate-cache php-illuminate-redis ruby ruby-redis ruby-activesupport
+deploy/prerequisites.sh redis-server php-cli php-redis php-illuminate-cache php-illuminate-redis ruby ruby-redis ruby-activesupport \
+    ruby-sidekiq php-illuminate-queue php-symfony-cache php-symfony-lock
 tools=$(python/venv.sh redis 'redis>=8,<9' 'django>=5.2,<7' 'django-redis>=6,<8' 'celery>=5.5,<6' 'limits>=5,<6' 'throttled-py>=3,<4' \
     'dogpile.cache>=1.3,<2' 'flask-session>=0.8,<1' 'flask-caching>=2,<3' 'channels-redis>=4,<5' 'python-socketio>=5,<6' 'ruff>=0.6,<1')
+# arq requires an older redis-py.
+queue_tools=$(python/venv.sh redis-collections 'arq>=0.26,<1' 'dramatiq[redis]>=1.17,<3' 'huey>=2.5,<4' 'apscheduler>=3.10,<4' \
+    'django>=5.2,<7' 'django-cacheops>=7,<8' 'limits>=5,<6' 'channels-redis>=4,<5')
 "$tools/bin/ruff" check --no-cache --config python/pyproject.toml deploy/redis/lua.py
 
 source deploy/own-demo.sh
@@ -23,6 +27,10 @@ host=${KV_ENDPOINTS%%:*}
 "$tools/bin/python" deploy/redis/lua.py "$host" "$work/redis.sock"
 "$tools/bin/python" deploy/redis/programs.py "$host" 7403
 "$tools/bin/python" -B deploy/redis/hashes.py "$work"
+"$tools/bin/python" -B deploy/redis/large_hashes.py "$work" "$work/redis.sock"
+"$tools/bin/python" -B deploy/redis/members.py "$work" "$work/redis.sock"
+"$tools/bin/python" -B deploy/redis/job_queues.py "$work"
+"$queue_tools/bin/python" -B deploy/redis/collection_programs.py "$work"
 "$tools/bin/python" -B deploy/redis/zones.py
 for pipeline in 1 16; do
     redis-benchmark -h "$host" -p 7403 -t set,get,incr -n 5000 -P "$pipeline" --csv | tail -n +2 | grep -c '^"' | grep -qx 3

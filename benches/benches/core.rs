@@ -47,6 +47,7 @@ fn config() -> CoreConfig {
         seed: ClusterSeed {
             cluster: "bench".to_owned(),
             zones: vec![ZoneSeed {
+                is_witness: false,
                 id: zone,
                 name: "zone-1".to_owned(),
             }],

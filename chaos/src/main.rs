@@ -19,7 +19,7 @@ use meridian_chaos::histories::simulator_export;
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::parallel_seeds::{SwarmLimits, SwarmTotals, run_seeds};
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 
@@ -112,7 +112,7 @@ struct CommonArgs {
     /// Duration of the load and faults, in simulated seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Cluster size as ZONESxNODES: 3x1, 3x3, 3x5, 1x3 or 1x5. Default: chosen by the seed.
+    /// Cluster size as ZONESxNODES: 3x1, 3x3, 3x4, 3x5, 5x1, 1x3 or 1x5. Default: chosen by the seed.
     #[arg(long)]
     topology: Option<Topology>,
     /// Replication mode of the keyspace: async, sync or snapshot.
@@ -146,6 +146,9 @@ struct CommonArgs {
     /// transfers, late duplicates and narrow links: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     wan: ScenarioToggle,
+    /// The kind of run. `witness` and `disaster` use a sync keyspace, whatever --mode is.
+    #[arg(long, value_enum, default_value_t)]
+    scenario: ScenarioKind,
     /// Inject a known bug, to verify that the checkers detect it.
     #[arg(long)]
     plant: Option<InjectedBug>,
@@ -218,6 +221,7 @@ impl CommonArgs {
             deaths: self.deaths,
             splits: self.splits,
             wan: self.wan,
+            kind: self.scenario,
             injected_bugs,
         }
     }

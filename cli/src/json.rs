@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use meridian_client::collections::{CollectionType, Member};
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{
     Entry, Error, Expiry, LeaseRef, ReadLevel, Receipt, ServedBy, SessionToken, Sibling, Versions,
@@ -123,6 +124,9 @@ fn siblings(entry: &Entry) -> Value {
         let mut render = sibling(version, entry.expiry(index));
         if let Some((object, map)) = render.as_object_mut().zip(entry.map(index)) {
             set_fields(object, &map.fields);
+        }
+        if let Some((object, collection)) = render.as_object_mut().zip(entry.collection(index)) {
+            set_members(object, collection.r#type(), &collection.members);
         }
         render
     };
@@ -243,6 +247,49 @@ pub(crate) fn set_fields(object: &mut Map<String, Value>, fields: &BTreeMap<Byte
     }
 }
 
+/// The name under which JSON objects have the members of each type of collection.
+pub(crate) const COLLECTION_NAMES: [(&str, CollectionType); 3] = [
+    ("set", CollectionType::Set),
+    ("sorted_set", CollectionType::SortedSet),
+    ("list", CollectionType::List),
+];
+
+/// Stores `members` in `object`, as an array under the name of their type. A member that is not UTF-8 is an
+/// object with `base64`, and a member of a sorted set is a pair with its score.
+pub(crate) fn set_members(
+    object: &mut Map<String, Value>,
+    collection: CollectionType,
+    members: &[Member],
+) {
+    let render = |member: &Member| {
+        let value = std::str::from_utf8(&member.value).map_or_else(
+            |_binary| json!({ "base64": BASE64.encode(&member.value) }),
+            Value::from,
+        );
+        if collection == CollectionType::SortedSet {
+            json!([value, score(member.score)])
+        } else {
+            value
+        }
+    };
+    let name = COLLECTION_NAMES
+        .into_iter()
+        .find(|(_, known)| *known == collection);
+    object.insert(
+        name.map_or("members", |(name, _)| name).to_owned(),
+        members.iter().map(render).collect(),
+    );
+}
+
+/// Returns a score as a number, or as `"inf"` or `"-inf"`, for which JSON has no number.
+pub(crate) fn score(score: f64) -> Value {
+    if score.is_finite() {
+        score.into()
+    } else {
+        score.to_string().into()
+    }
+}
+
 /// Returns the JSON for a map: its fields, and the field values that lost a conflict.
 pub(crate) fn map(key: &[u8], map: &meridian_client::Map) -> Value {
     let lost = map.lost.iter().map(|lost| {
@@ -329,6 +376,7 @@ pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
         object.insert("epoch".to_owned(), policy.epoch.into());
         let settings = [
             ("ack", &policy.ack),
+            ("witness", &policy.witness),
             ("on_zone_loss", &policy.on_zone_loss),
             ("home", &policy.home),
             ("on_breach", &policy.on_breach),
@@ -344,6 +392,9 @@ pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
         if !policy.read_leases.is_empty() {
             object.insert("read_leases".to_owned(), policy.read_leases.clone().into());
         }
+        if !policy.pops.is_empty() {
+            object.insert("pops".to_owned(), policy.pops.clone().into());
+        }
         if policy.conflicts == "newest" {
             object.insert("conflicts".to_owned(), "newest".into());
             object.insert("keep_losers_ms".to_owned(), policy.keep_losers_ms.into());
@@ -355,6 +406,9 @@ pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
         for (name, ms) in times.into_iter().filter(|(_, ms)| *ms > 0) {
             object.insert(name.to_owned(), ms.into());
         }
+    }
+    if let Some(object) = output.as_object_mut().filter(|_| keyspace.recovered) {
+        object.insert("recovered".to_owned(), true.into());
     }
     if let (Some(object), Some(altering)) = (output.as_object_mut(), &keyspace.altering) {
         let to = altering.to.clone().unwrap_or_default();

@@ -160,6 +160,12 @@ pub(crate) fn utc_offset_ms(text: &str) -> Result<i64, String> {
     }
 }
 
+/// Parses the interval between two backups. A backup's id has a resolution of one second.
+pub(crate) fn backup_interval(text: &str) -> Result<Duration, String> {
+    let interval = Some(duration(text)?).filter(|interval| interval.as_secs() > 0);
+    interval.ok_or_else(|| "the interval must be at least 1s".to_owned())
+}
+
 /// Parses a probability between 0 and 1.
 pub(crate) fn probability(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {

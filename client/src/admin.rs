@@ -10,6 +10,7 @@ use meridian_proto::FAULT_FOR_MS_KEY;
 use meridian_proto::admin::v1 as wire;
 use meridian_proto::admin::v1::admin_client::AdminClient;
 use meridian_proto::admin::v1::backups_client::BackupsClient;
+use meridian_proto::admin::v1::diagnostics_client::DiagnosticsClient;
 use meridian_proto::admin::v1::nodes_client::NodesClient;
 use meridian_proto::admin::v1::users_client::UsersClient;
 use tonic::{Request, Response, Status};
@@ -86,7 +87,7 @@ macro_rules! calls {
                 for attempt in 1.. {
                     let mut client = $service::new(self.channel.clone())
                         .max_decoding_message_size(crate::MESSAGE_SIZE_BYTES_MAX);
-                    let result = self.$kind(client.$call(self.request(request.clone()))).await;
+                    let result = self.$kind(Box::pin(client.$call(self.request(request.clone())))).await;
                     match result {
                         Err(error) if may_repeat(&error, attempt) && Instant::now() < until => {
                             tokio::time::sleep(backoff(attempt, rand::random())).await;
@@ -181,6 +182,8 @@ impl NodeAdmin {
         invoke zone_remove = remove_zone: ZoneRemoveRequest => ZoneRemoveResponse;
         /// Retires a zone that is permanently lost, so that the cluster continues without it.
         invoke zone_retire = retire_zone: ZoneRetireRequest => ZoneRetireResponse;
+        /// Plans or carries out a recovery from the permanent loss of a quorum.
+        invoke cluster_recover = recover: RecoverRequest => RecoverResponse;
         /// Assigns zones to a region, or removes them from their regions.
         invoke zone_region = set_region: ZoneRegionRequest => ZoneSettingResponse;
         /// Sets or removes the cap on bulk traffic between two zones.
@@ -207,6 +210,11 @@ impl NodeAdmin {
         read restore_write = restore_write: RestoreWriteRequest => RestoreWriteResponse;
         /// Finishes a restore by giving the keyspace its final name, or aborts the restore.
         invoke restore_end = restore_end: RestoreEndRequest => RestoreEndResponse;
+    }
+
+    calls! { DiagnosticsClient:
+        /// Returns the configuration, metrics and recent events of this node.
+        read diagnose = diagnose: DiagnoseRequest => DiagnoseResponse;
     }
 
     calls! { UsersClient:

@@ -24,6 +24,23 @@ pub struct Entry {
     pub expiries: Vec<Option<Expiry>>,
     /// The index and fields of the sibling that is a map, if there is one.
     pub(crate) map: Option<(usize, Map)>,
+    pub(crate) collection: Option<CollectionSibling>,
+}
+
+/// The index and the members of the sibling that is a set, a sorted set or a list.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct CollectionSibling(usize, Box<wire::Collection>);
+
+// A score is never NaN.
+impl Eq for CollectionSibling {}
+
+impl CollectionSibling {
+    pub(crate) fn take_from(siblings: &mut [wire::Sibling]) -> Option<Self> {
+        siblings
+            .iter_mut()
+            .enumerate()
+            .find_map(|(index, sibling)| Some(Self(index, sibling.collection.take()?.into())))
+    }
 }
 
 /// A map value: named fields that are written independently, like a Redis hash. The sibling that
@@ -36,6 +53,9 @@ pub struct Map {
     /// Field values that were superseded by a newer, concurrent write in another zone. Each is kept
     /// until its field is written again.
     pub lost: Vec<LostField>,
+    /// Set if `fields` has only some of the map's fields: their total number, and the name at which the
+    /// next page starts.
+    pub(crate) extent: Option<(u64, Option<Bytes>)>,
 }
 
 /// A map field value that is hidden because a concurrent write to the same field is newer
@@ -54,6 +74,19 @@ pub struct LostField {
 }
 
 impl Map {
+    /// Returns whether `fields` has all fields. It has none if a scan
+    /// [lists a large map](crate::Scan::with_large_maps).
+    pub const fn is_complete(&self) -> bool {
+        self.extent.is_none()
+    }
+
+    /// Returns the number of fields in the map, including those that were not read.
+    pub fn field_count(&self) -> u64 {
+        self.extent
+            .as_ref()
+            .map_or(self.fields.len() as u64, |(count, _)| *count)
+    }
+
     /// Finds the sibling that holds a map value, moves the map out of it, and returns the sibling's
     /// index and the map.
     pub(crate) fn take_from(siblings: &mut [wire::Sibling]) -> Option<(usize, Self)> {
@@ -73,6 +106,7 @@ impl Map {
         Some((
             index,
             Self {
+                extent: map.extent.map(|extent| (extent.fields, extent.next)),
                 fields: fields.collect(),
                 lost: map.lost.into_iter().map(lost).collect(),
             },
@@ -134,6 +168,15 @@ impl Entry {
             .map(|(_, map)| map)
     }
 
+    /// Returns the members of the sibling at this index, or `None` if that sibling is not a set, a sorted set
+    /// or a list.
+    pub fn collection(&self, sibling: usize) -> Option<&wire::Collection> {
+        self.collection
+            .as_ref()
+            .filter(|found| found.0 == sibling)
+            .map(|found| &*found.1)
+    }
+
     /// Returns the map that the key holds, or `None` if the key is absent.
     ///
     /// Fails with `WRONG_TYPE` if the key holds a plain value, either alone or in conflict with a
@@ -145,7 +188,7 @@ impl Entry {
             _ => Err(Error::new(
                 ErrorKind::Refused,
                 reason::WRONG_TYPE,
-                "cannot read map fields: the key holds a plain value, or concurrent writes left it with both a plain value and a map; \
+                "cannot read map fields: the key holds another type, or concurrent writes left it with both a plain value and a map; \
                  read the key with `get`",
             )),
         }
@@ -154,6 +197,7 @@ impl Entry {
     pub(crate) fn from_wire(key: Bytes, mut get: wire::GetResponse) -> Self {
         Self {
             map: Map::take_from(&mut get.siblings),
+            collection: CollectionSibling::take_from(&mut get.siblings),
             expiries: Expiry::from_siblings(&get.siblings),
             versions: Versions::from_wire(key, get),
         }
@@ -175,6 +219,7 @@ impl From<Versions> for Entry {
             versions,
             expiries: Vec::new(),
             map: None,
+            collection: None,
         }
     }
 }

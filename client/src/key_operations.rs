@@ -78,6 +78,16 @@ impl Client {
         options: &ReadOptions,
         every_version: bool,
     ) -> Result<Entry, Error> {
+        self.read_selected(key, options, every_version, None).await
+    }
+
+    pub(crate) async fn read_selected(
+        &self,
+        key: Bytes,
+        options: &ReadOptions,
+        every_version: bool,
+        fields: Option<wire::FieldSelection>,
+    ) -> Result<Entry, Error> {
         let tokens = self.request_tokens(&options.session);
         let get = wire::Get {
             key: key.clone(),
@@ -86,6 +96,8 @@ impl Client {
             stamped: false,
             view: Bytes::new(),
             every_version,
+            fields,
+            members: Vec::new(),
         };
         let (outcome, served_by) = self.operate_with_node(Operation::Get(get)).await?;
         let Outcome::Get(mut get) = outcome else {

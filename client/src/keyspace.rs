@@ -37,7 +37,7 @@ use crate::watch::{WatchQuery, follow};
 #[derive(Clone)]
 pub struct Keyspace {
     client: Client,
-    read: ReadOptions,
+    pub(crate) read: ReadOptions,
 }
 
 impl From<Client> for Keyspace {

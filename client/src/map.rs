@@ -177,7 +177,8 @@ impl Keyspace {
     }
 
     /// Reads all fields of a map. The result is empty if the key is absent. Fails with `WRONG_TYPE`
-    /// if the key holds a plain value.
+    /// if the key holds a plain value, and with `MAP_TOO_LARGE` if the map needs
+    /// [pages](Keyspace::read_fields).
     pub async fn fields(&self, key: impl AsRef<[u8]>) -> Result<BTreeMap<Bytes, Bytes>, Error> {
         let entry = self.get(key).await?;
         Ok(entry

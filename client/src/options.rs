@@ -281,6 +281,7 @@ impl ScanQuery {
             session: self.read.session.as_bytes().clone(),
             stamped: false,
             view: Bytes::new(),
+            large_maps: false,
         }
     }
 }

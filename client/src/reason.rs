@@ -83,6 +83,8 @@ reasons! {
     LEVEL_UNSUPPORTED,
     /// The user name or password is wrong.
     LOGIN_FAILED,
+    /// The map is too large to be returned as one value. Read its fields by name or in pages.
+    MAP_TOO_LARGE,
     /// The node does not support the requested replication mode.
     MODE_UNSUPPORTED,
     /// The request, such as finishing an upgrade, needs all nodes to run the new release, but some
@@ -113,6 +115,8 @@ reasons! {
     OVERLOADED,
     /// The user or certificate lacks a permission that the request requires.
     PERMISSION_DENIED,
+    /// The keyspace is `async`, and does not allow pops from lists in this zone.
+    POP_NOT_ALLOWED,
     /// The node's storage engine failed a write, or a log entry could not be applied. The node
     /// stops.
     POISONED,

@@ -261,6 +261,7 @@ pub(crate) fn parse_scan_response(wire: wire::ScanResponse) -> (Vec<Entry>, Byte
     let mirror = wire.mirror.map(MirrorStamp::boxed);
     let entries = wire.entries.into_iter().map(|mut entry| Entry {
         map: Map::take_from(&mut entry.siblings),
+        collection: crate::entry::CollectionSibling::take_from(&mut entry.siblings),
         expiries: Expiry::from_siblings(&entry.siblings),
         versions: Versions {
             key: entry.key,

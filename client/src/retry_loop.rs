@@ -322,7 +322,9 @@ fn check_size(operation: &Operation) -> Result<(), Error> {
         return Ok(());
     }
     let reason = match operation {
-        Operation::Put(_) | Operation::ChangeFields(_) => reason::VALUE_TOO_LARGE,
+        Operation::Put(_) | Operation::ChangeFields(_) | Operation::ChangeMembers(_) => {
+            reason::VALUE_TOO_LARGE
+        }
         Operation::Transact(_) | Operation::Validate(_) => reason::TRANSACTION_TOO_LARGE,
         Operation::Get(_)
         | Operation::Delete(_)
@@ -347,6 +349,7 @@ fn on_behind_policy(operation: &Operation) -> Option<i32> {
         | Operation::Add(_)
         | Operation::Expire(_)
         | Operation::ChangeFields(_)
+        | Operation::ChangeMembers(_)
         | Operation::Transact(_)
         | Operation::Validate(_) => None,
     };
@@ -389,6 +392,7 @@ fn is_read(operation: &Operation) -> bool {
         | Operation::Add(_)
         | Operation::Expire(_)
         | Operation::ChangeFields(_)
+        | Operation::ChangeMembers(_)
         | Operation::Transact(_) => false,
     }
 }
@@ -403,6 +407,7 @@ fn target_shard(operation: &Operation) -> Option<ShardRef<'_>> {
         Operation::Add(add) => Some(ShardRef::Key(&add.key)),
         Operation::Expire(expire) => Some(ShardRef::Key(&expire.key)),
         Operation::ChangeFields(change) => Some(ShardRef::Key(&change.key)),
+        Operation::ChangeMembers(change) => Some(ShardRef::Key(&change.key)),
         Operation::Transact(transact) => shard_for_transact(transact),
         Operation::Validate(validate) => shard_for_compare(&validate.compare),
         Operation::Scan(_) => None,
@@ -417,6 +422,7 @@ fn op_id_mut(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
         Operation::Add(add) => Some(&mut add.op_id),
         Operation::Expire(expire) => Some(&mut expire.op_id),
         Operation::ChangeFields(change) => Some(&mut change.op_id),
+        Operation::ChangeMembers(change) => Some(&mut change.op_id),
         Operation::Transact(transact) => Some(&mut transact.op_id),
         Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => None,
     }
@@ -447,6 +453,7 @@ pub(crate) fn can_fail_over(operation: &Operation) -> bool {
         Operation::Add(_)
         | Operation::Expire(_)
         | Operation::ChangeFields(_)
+        | Operation::ChangeMembers(_)
         | Operation::Transact(_)
         | Operation::Validate(_) => false,
     }

@@ -25,6 +25,7 @@ pub struct Scan {
     /// The token that identifies the snapshot (`View`) to read from, or empty for a scan of current
     /// data.
     view: Bytes,
+    large_maps: bool,
     done: bool,
 }
 
@@ -45,6 +46,7 @@ impl Scan {
             session: SessionToken::default(),
             zone: None,
             view: Bytes::new(),
+            large_maps: false,
             done: false,
         }
     }
@@ -63,6 +65,14 @@ impl Scan {
             view,
             ..Self::new(client, query)
         }
+    }
+
+    /// Sets whether a map that is too large for one value is listed without its fields, instead of
+    /// failing the scan with `MAP_TOO_LARGE`. Its value is then a description, and its
+    /// [`Map::is_complete`](crate::Map::is_complete) is false.
+    #[must_use]
+    pub fn with_large_maps(self, large_maps: bool) -> Self {
+        Self { large_maps, ..self }
     }
 
     /// Returns the session token that came with the last page. It is empty unless the query had a
@@ -90,6 +100,7 @@ impl Scan {
         }
         let mut scan = self.query.to_wire(self.token.clone());
         scan.view = self.view.clone();
+        scan.large_maps = self.large_maps;
         let response = self.client.scan_page(scan, self.zone.as_deref()).await?;
         if self.zone.is_none() {
             self.zone = response.served_by.as_ref().map(|by| by.zone.clone());

@@ -17,6 +17,8 @@ class Topology:
     name: str
     zones: tuple[str, ...]
     nodes_per_zone: int
+    # The name of a further zone, which is a witness with one node.
+    witness: str | None = None
 
 
 @dataclass
@@ -60,6 +62,7 @@ class Cluster:
         self.directory = directory
         self.redis_databases = redis_databases
         zones = [zone for zone in topology.zones for _ in range(topology.nodes_per_zone)]
+        zones += [topology.witness] if topology.witness else []
         subnet = free_subnet(len(zones))
         self.nodes = [Node(f"n{number}", zone, f"{subnet}.{number}") for number, zone in enumerate(zones, 1)]
 
@@ -67,6 +70,8 @@ class Cluster:
         lines = ['cluster = "conformance"']
         for zone in self.topology.zones:
             lines += ["[[zone]]", f'name = "{zone}"']
+        if self.topology.witness:
+            lines += ["[[zone]]", f'name = "{self.topology.witness}"', "witness = true"]
         for number, node in enumerate(self.nodes, 1):
             lines += ["[[node]]", f'name = "{node.name}"', f"id = {number}", f'zone = "{node.zone}"']
             lines += [f'addr = "{node.host}:{CLIENT_PORT}"', f'peer_addr = "{node.host}:{PEER_PORT}"']

@@ -9,6 +9,9 @@ from dataclasses import dataclass
 from enum import Enum
 
 import meridian
+from meridian.collections import lists as list_ops
+from meridian.collections import sets as set_ops
+from meridian.collections import sorted_sets as sorted_set_ops
 from cluster import CLIENT_PORT, CONSOLE_PORT, wait_until
 from targets import EXISTING_KEYS, Cell
 
@@ -126,6 +129,47 @@ def maps(cell):
         cell.client.put_fields(key, {"a": "1", "b": "2"})
         cell.client.delete_fields(key, "a")
         assert cell.client.fields(key) == {b"b": b"2"}
+
+
+@feature(InMirror.FORWARDED)
+def sets(cell):
+    key = cell.keys[0]
+    assert cell.client.run(key, set_ops.add("a", "b", "c")) == 3
+    assert cell.client.run(key, set_ops.remove("b", "none")) == 1
+    wait_until(lambda: cell.client.run(key, set_ops.members(), read="eventual") == [b"a", b"c"], "the members to be readable")
+
+
+@feature(InMirror.SERVED)
+def sorted_sets(cell):
+    # A mirror has no index, so it sorts the members itself.
+    key, top = cell.keys[0], sorted_set_ops.by_rank(0, 1, reverse=True)
+    cell.home.run(key, sorted_set_ops.add({f"m{number}": number for number in range(100)}))
+    assert cell.home.run(key, sorted_set_ops.increment("m7", 99.5)) == 106.5
+    wait_until(lambda: cell.client.run(key, top, read="eventual") == [(b"m7", 106.5), (b"m99", 99)], "the scores to be readable")
+
+
+@feature(InMirror.FORWARDED)
+def lists(cell):
+    key = cell.keys[0]
+    assert cell.client.run(key, list_ops.push_back("a", "b", "c")) == 3
+    assert cell.client.run(key, list_ops.pop_front(2)) == [b"a", b"b"]
+    assert cell.home.run(key, list_ops.elements()) == [b"c"]
+
+
+@feature(InMirror.SERVED)
+def large_maps(cell):
+    # Two fields of this size make the map too large for one value, and 100 need a member index.
+    key, fields = cell.keys[0], {f"f{number}".encode(): b"1" for number in range(100)}
+    cell.home.put_fields(key, fields)
+    for name in (b"large0", b"large1"):
+        fields[name] = b"x" * 700_000
+        cell.home.put_fields(key, {name: fields[name]})
+    wait_until(lambda: cell.client.count_fields(key, level="eventual") == len(fields), "the map to be complete")
+    wait_until(lambda: dict(cell.client.scan_fields(key, level="eventual")) == fields, "the pages to have all fields")
+    assert cell.client.get_field(key, "f7", level="eventual") == b"1"
+    cell.home.delete(key)
+    cell.home.put_fields(key, {"new": "1"})
+    wait_until(lambda: dict(cell.client.scan_fields(key, level="eventual")) == {b"new": b"1"}, "the map to be replaced")
 
 
 @feature(InMirror.FORWARDED)
@@ -254,6 +298,17 @@ def redis_writes(cell):
             client.incr(key)
             client.hset(f"{key}/hash", "field", "1")
     cell.expect_stored(str(len(clients)))
+
+
+@feature(InMirror.REJECTED)
+def redis_queues(cell):
+    clients, (queue, taken) = cell.redis_clients(), cell.keys[:2]
+    for number, client in enumerate(clients):
+        assert client.pipeline(transaction=True).lpush(queue, number).execute() == [number + 1]
+    for number, client in enumerate(clients):
+        assert client.blmove(queue, taken, 5, "RIGHT", "LEFT") == str(number)
+    for number, client in enumerate(clients):
+        assert tuple(client.brpop([queue, taken], 5)) == (taken, str(number))
 
 
 @feature(InMirror.REJECTED)

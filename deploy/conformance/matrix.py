@@ -19,6 +19,7 @@ from targets import EXISTING_KEYS, Cell, Clients, Target, targets_for
 TOPOLOGIES = {
     "3x3": Topology("three zones of three nodes", ("us-east", "eu-west", "ap-south"), 3),
     "1x5": Topology("one zone of five nodes", ("us-east",), 5),
+    "2x3+witness": Topology("two zones of three nodes and a witness", ("us-east", "eu-west"), 3, "tiebreak"),
 }
 CONDITIONS = ("healthy", "killed", "frozen", "rolling-restart", "split")
 PARALLEL_CELLS = 4
@@ -150,7 +151,7 @@ def print_table(title: str, table: Table, columns: list[str]) -> None:
 
 
 def run_topology(topology: Topology, conditions: list[str], features: list[Feature], directory: Path) -> list[Outcome]:
-    targets = targets_for(topology.zones)
+    targets = targets_for(topology)
     options = ("--shards", SHARDS_BEFORE_SPLIT) if "split" in conditions else ()
     outcomes: list[Outcome] = []
     directory.mkdir()

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import meridian
 import redis
-from cluster import REDIS_PORT, Cluster, wait_until
+from cluster import REDIS_PORT, Cluster, Topology, wait_until
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -28,12 +28,14 @@ class Target:
     needs_all_zones: bool = False
 
 
-def targets_for(zones: tuple[str, ...]) -> list[Target]:
+def targets_for(topology: Topology) -> list[Target]:
+    zones = topology.zones
+
     def snapshot(home: int) -> tuple[str, ...]:
         return ("--mode", "snapshot", "--home", zones[home], "--interval", "1s")
 
-    targets = [Target("async", "sessions", ("--mode", "async")), Target("home", "products", snapshot(0))]
-    if len(zones) >= 3:
+    targets = [Target("async", "sessions", ("--mode", "async", "--pops", f"zone:{zones[0]}")), Target("home", "products", snapshot(0))]
+    if len(zones) >= 3 or topology.witness:
         targets.insert(0, Target("sync", "orders", ("--mode", "sync", "--home", zones[0])))
         targets.insert(1, Target("ack all", "ledger", ("--mode", "sync", "--ack", "all"), needs_all_zones=True))
         targets.insert(2, Target("leases", "accounts", ("--mode", "sync", "--read-leases", "all")))

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from backups import check_backups
 from cluster import cut_off, kv
+from incident import await_copied_samples, check_failed_write, check_partition_pages, check_shared_urls, fail_a_write
 from page import Page
 from selenium.webdriver import Keys
 from selenium.webdriver.common.by import By
@@ -107,7 +108,10 @@ def main() -> None:
     first = page.until("the map", lambda: page.driver.find_elements(By.TAG_NAME, "svg"))
     page.tab("Zones", "Links between zones")
 
+    await_copied_samples(page)
     cut = check_cut(page)
+    fail_a_write()
+    check_partition_pages(page)
     for zone, fruit in (("us-east", "pears"), ("eu-west", "plums")):
         for key in [*HOSTILE, "cart/1"]:
             kv("--zone", zone, "put", "--", key, f"apples, {fruit} and {key}")
@@ -134,6 +138,7 @@ def main() -> None:
     check_undo(page)
     check_map(page)
     check_hour(page)
+    check_failed_write(page)
 
     page.tab("Keyspaces", "default")
     page.until("what an alter would change", lambda: page.driver.find_element(By.TAG_NAME, "summary").click() or "After the change: Writes wait for the nearest majority" in page.text())
@@ -147,6 +152,7 @@ def main() -> None:
     page.press("Resume", agree=True)
     page.until("it takes part again", lambda: "draining" not in page.text())
 
+    check_shared_urls(page)
     check_strangers(page, link)
     kv("role", "create", "clerk")
     kv("role", "grant", "clerk", "read", "-k", "default", "--prefix", "shop/")

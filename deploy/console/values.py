@@ -64,7 +64,7 @@ def check_browsing(page: Page) -> None:
         put(f"shop/{name}", value)
     page.tab("Browse", "shop/")
     page.press("shop/")
-    page.shows("cart\ndrawing\nlogo\nraw\nuser:", "#names")
+    page.shows("raw\nvalue, 3 B, no TTL\nuser:", "#names")
     page.press("logo")
     page.until("a picture", lambda: page.find("#key img").get_property("naturalWidth") == 1)
     for name, words in {"drawing": DRAWING, "raw": "ff 00 01\nbytes, 3 B", "cart": "id: 9007199254740993"}.items():
@@ -82,6 +82,7 @@ def check_undo(page: Page) -> None:
     """A count comes back as one, with its end; nothing does over what somebody else has written."""
     kv("counter", "add", "visits", "7", "--ttl", "1h")
     page.find("[name=key]").send_keys("visits\n")
+    page.shows("counter, 1 B, TTL", "#names")
     page.shows("7\ncounter, 1 B; expires in", "#key")
     page.press("Delete")
     page.shows("This key does not exist", "#key")

@@ -72,8 +72,12 @@ impl AvailabilityCheck<'_> {
         if keyspace.policy.mode == Mode::Snapshot && group.id.zone != self.zone {
             return self.check_mirror(keyspace, group.id);
         }
-        let local = self.local.get(&group.id);
+        let local = self
+            .local
+            .get(&group.id)
+            .filter(|status| !status.is_witness);
         let rejected = match local {
+            _ if self.catalog.is_recovered(keyspace.id) => RejectReasons::both(&Error::NoQuorum),
             Some(status) if status.is_leader || status.rejections.writes.is_some() => {
                 status.rejections
             }
@@ -180,6 +184,8 @@ pub(crate) mod tests {
             breach_ms: None,
             backup_ms: 0,
             lease_grace_until_ms: None,
+            is_witness: false,
+            witness_log: None,
             counts: ShardKeyStats::default(),
             rejections: RejectReasons::default(),
         }

@@ -20,6 +20,7 @@ use crate::access::Authorized;
 use crate::cores::{
     CompletedRequest, CoreSubmission, Cores, RequestKind, ResponseQueue, ResponseTicket,
 };
+use crate::history::{Attempt, AttemptOutcome};
 use crate::links::Links;
 use crate::node_state::NodeState;
 
@@ -88,6 +89,8 @@ impl CoreClient {
             all_versions: false,
             op_id: None,
             action_keys: None,
+            member_ops: Vec::new(),
+            memory: Vec::new(),
             authorized: call.authorized,
         }
     }
@@ -242,28 +245,52 @@ impl CoreClient {
         if done.ticket.kind == RequestKind::Watch {
             return;
         }
-        let outcome = done.result.as_ref().map_or_else(Error::reason, |_| "ok");
-        self.record_outcome(
-            done.ticket.keyspace,
-            done.ticket.kind,
-            outcome,
-            done.ticket.started.elapsed(),
-        );
+        let (ticket, latency) = (&done.ticket, done.ticket.started.elapsed());
+        let error = done.result.as_ref().err();
+        let reason = error.map_or("ok", Error::reason);
+        self.shared
+            .metrics
+            .record_request(ticket.kind, reason, latency);
+        let left_ns = error.map_or(0, |_| {
+            ticket
+                .deadline_ns
+                .saturating_sub(self.shared.clock.now().mono_ns)
+        });
+        self.shared.history.record_attempt(&Attempt {
+            keyspace: ticket.keyspace,
+            shard: ticket.shard,
+            kind: ticket.kind,
+            key: &ticket.key,
+            op_id: ticket.op_id,
+            started: ticket.started,
+            latency,
+            time_left: Duration::from_nanos(left_ns),
+            outcome: error.map_or(AttemptOutcome::Served, AttemptOutcome::of_error),
+        });
     }
 
-    /// Records the outcome and latency of a request in the metrics, and in the last hour's
-    /// statistics that the web console displays. `outcome` is `ok` or an error reason.
-    pub(crate) fn record_outcome(
+    /// Records a request that was rejected before it reached a core thread, in the metrics and in the
+    /// last hour's statistics that the web console displays.
+    pub(crate) fn record_rejection(
         &self,
         keyspace: KeyspaceId,
         kind: RequestKind,
-        outcome: &'static str,
-        latency: Duration,
+        reason: &'static str,
     ) {
-        self.shared.metrics.record_request(kind, outcome, latency);
         self.shared
-            .history
-            .record_request(keyspace, kind, outcome, latency);
+            .metrics
+            .record_request(kind, reason, Duration::ZERO);
+        self.shared.history.record_attempt(&Attempt {
+            keyspace,
+            shard: ShardId(0),
+            kind,
+            key: &[],
+            op_id: None,
+            started: Instant::now(),
+            latency: Duration::ZERO,
+            time_left: Duration::ZERO,
+            outcome: AttemptOutcome::Rejected(reason),
+        });
     }
 
     /// Reports to this node's core threads whether the node is healthy, short of disk space,

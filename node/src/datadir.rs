@@ -209,6 +209,11 @@ impl DataDir {
     }
 }
 
+/// Returns whether a node has been started on the data directory at `path`.
+pub(crate) fn is_initialized(path: &Path) -> bool {
+    path.join("FORMAT").exists()
+}
+
 /// Replaces a file atomically and durably, so that a power loss cannot leave a partial file.
 pub(crate) fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
     let temp_path = path.with_extension("next");

@@ -79,6 +79,17 @@ impl NodeHealth {
         rejections.any(|rejection| rejection.includes_reads && !rejection.is_mirror)
     }
 
+    /// Describes why requests to `keyspace` are rejected, or returns `None` if they are served.
+    pub(crate) fn keyspace_problem(&self, keyspace: KeyspaceId) -> Option<String> {
+        if self.is_stuck {
+            return Some("the disk is full, or a core thread is not responding".to_owned());
+        }
+        let mut rejections = self.rejections.iter();
+        let rejection = rejections.find(|rejection| rejection.keyspace == keyspace)?;
+        let (count, reason) = (rejection.shards.len(), rejection.reason);
+        Some(format!("unavailable shards: {count} ({reason})"))
+    }
+
     /// Describes the first problem for an operator. Returns an empty string if the node is healthy.
     pub(crate) fn reason(&self, catalog: &Catalog) -> String {
         let Some(rejection) = self.rejections.first() else {

@@ -5,9 +5,13 @@
 //! already has this file sends no request, because its own copy of the cluster metadata records all
 //! later changes.
 //!
+//! A node may have both a cluster file and peers to join through, so that all nodes can share one
+//! configuration. It then starts as an initial member if the file lists it, and otherwise joins. With
+//! `no_bootstrap`, a listed node joins too if its data directory is empty.
+//!
 //! Transient failures are retried:
-//! * If the member is not up yet, or a machine that has just booted cannot resolve names yet, the
-//!   node retries for only 30 seconds, because the address may be wrong.
+//! * If no peer is up yet, or a machine that has just booted cannot resolve names yet, a node without
+//!   a cluster file retries for only 30 seconds, because the address may be wrong.
 //! * If the cluster has no quorum, the node retries indefinitely.
 //!
 //! An error that only an operator can fix makes the node exit.
@@ -26,10 +30,11 @@ use meridian_proto::peer::v1::{JoinRequest, JoinResponse};
 use meridian_storage::create_dir_durably;
 use meridian_tls::{CertReloader, Dialer};
 use thiserror::Error;
+use tokio::signal::unix::{SignalKind, signal};
 use tonic::{Code, Status};
 
 use crate::config::{Args, ConfigError, JoinConfig, ValidatedClusterFile};
-use crate::datadir::write_atomically;
+use crate::datadir::{is_initialized, write_atomically};
 use crate::links::connect_to;
 
 /// The timeout for one join attempt.
@@ -80,49 +85,91 @@ pub fn join(mut args: Args) -> Result<Args, JoinError> {
     };
     let path = config.data.join("cluster.toml");
     if !is_saved(&path) {
+        if config.is_initial_member && (config.may_bootstrap || is_initialized(&config.data)) {
+            args.join = None;
+            return Ok(args);
+        }
         let text = format_cluster_file(&join_response(&config)?);
         // Validate the response in the same way as a cluster file that an operator wrote.
         ValidatedClusterFile::parse(&text, &path)?;
         save(&path, &text)?;
     }
     args.cluster = Some(path);
-    args.join = Some(config.join_addr);
+    args.join = Some(config.peers.join(","));
     Ok(args)
 }
 
 fn join_response(config: &JoinConfig) -> Result<JoinResponse, JoinError> {
-    let not_admitted = |reason: String| JoinError::NotAdmitted {
-        address: config.join_addr.clone(),
-        reason,
-    };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| not_admitted(error.to_string()))?;
-    let response = runtime.block_on(request_with_retries(config));
-    response.map_err(|status| not_admitted(status.message().to_owned()))
+        .map_err(|error| not_admitted(&config.peers.join(", "), &error.to_string()))?;
+    if config.peers.is_empty() {
+        let reason = "this node has an empty data directory and may not bootstrap, but knows no other node. Set `join` to the peer \
+            addresses of the running cluster, or turn off no_bootstrap to create a new, empty cluster";
+        return Err(not_admitted("its cluster file", reason));
+    }
+    let result = runtime.block_on(async {
+        tokio::select! {
+            result = request_with_retries(config) => result,
+            reason = stop_signal() => Err(not_admitted(&config.peers.join(", "), &reason)),
+        }
+    });
+    // A DNS lookup may still be running.
+    runtime.shutdown_background();
+    result
 }
 
-async fn request_with_retries(config: &JoinConfig) -> Result<JoinResponse, Status> {
+/// Waits for `SIGTERM` or `SIGINT`. The first process of a container would otherwise ignore them.
+async fn stop_signal() -> String {
+    match (
+        signal(SignalKind::terminate()),
+        signal(SignalKind::interrupt()),
+    ) {
+        (Ok(mut terminate), Ok(mut interrupt)) => {
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+            "the node was stopped before any peer admitted it".to_owned()
+        }
+        (Err(error), _) | (_, Err(error)) => format!("cannot listen for signals: {error}"),
+    }
+}
+
+fn not_admitted(address: &str, reason: &str) -> JoinError {
+    JoinError::NotAdmitted {
+        address: address.to_owned(),
+        reason: reason.to_owned(),
+    }
+}
+
+async fn request_with_retries(config: &JoinConfig) -> Result<JoinResponse, JoinError> {
     let (mut delay, max_delay) = BACKOFF;
     let started = Instant::now();
-    let mut has_connected = false;
+    // The peers of a shared configuration may be started in any order, and much later.
+    let mut keeps_trying = config.cluster.is_some();
     loop {
-        let attempt =
-            tokio::time::timeout(ATTEMPT_TIMEOUT, send_request(config, &mut has_connected)).await;
-        let timed_out = |_elapsed| Err(Status::deadline_exceeded("the request timed out"));
-        let status = match attempt.unwrap_or_else(timed_out) {
-            Ok(response) => return Ok(response),
-            Err(status)
-                if is_transient(&status)
-                    && (has_connected || started.elapsed() < UNREACHABLE_TIMEOUT) =>
-            {
-                status
+        // A rejection counts only once all peers were tried, because one may have stale metadata.
+        let mut failures = Vec::new();
+        for peer in &config.peers {
+            let attempt = send_request(config, peer, &mut keeps_trying);
+            let attempt = tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await;
+            let timed_out = |_elapsed| Err(Status::deadline_exceeded("the request timed out"));
+            match attempt.unwrap_or_else(timed_out) {
+                Ok(response) => return Ok(response),
+                Err(status) => failures.push((peer, status)),
             }
-            Err(status) => return Err(status),
-        };
-        let (address, reason) = (&config.join_addr, status.message());
-        tracing::warn!(address, reason, "waiting to join the cluster");
+        }
+        let is_expired = !keeps_trying && started.elapsed() >= UNREACHABLE_TIMEOUT;
+        let rejection = failures.iter().find(|(_, status)| !is_transient(status));
+        if let Some((peer, status)) = rejection.or(failures.first().filter(|_| is_expired)) {
+            return Err(not_admitted(peer, status.message()));
+        }
+        for (address, status) in &failures {
+            let (reason, no_bootstrap) = (status.message(), !config.may_bootstrap);
+            tracing::warn!(address, reason, no_bootstrap, "waiting to join the cluster");
+        }
         tokio::time::sleep(delay).await;
         delay = (delay * 2).min(max_delay);
     }
@@ -135,6 +182,7 @@ fn is_transient(status: &Status) -> bool {
 /// Sends one join request. Sets `has_connected` as soon as a connection is established.
 async fn send_request(
     config: &JoinConfig,
+    peer: &str,
     has_connected: &mut bool,
 ) -> Result<JoinResponse, Status> {
     let files = config.tls.files.clone();
@@ -144,7 +192,7 @@ async fn send_request(
         reloader: Arc::new(reloader),
         node: None,
     });
-    let channel = connect_to(&config.join_addr, dialer, config.tls.mode).await?;
+    let channel = connect_to(peer, dialer, config.tls.mode).await?;
     *has_connected = true;
     let request = JoinRequest {
         node: config.node.clone(),
@@ -152,8 +200,16 @@ async fn send_request(
         addr: config.addr.clone(),
         peer_addr: config.peer_addr.clone(),
     };
-    let response = PeerClient::new(channel).join(request).await?;
-    Ok(response.into_inner())
+    let response = PeerClient::new(channel).join(request).await?.into_inner();
+    match &config.cluster {
+        Some(expected) if *expected != response.cluster => {
+            Err(Status::failed_precondition(format!(
+                "that node belongs to cluster {}, but the cluster file describes cluster {expected}",
+                response.cluster
+            )))
+        }
+        Some(_) | None => Ok(response),
+    }
 }
 
 /// Formats a join response as a cluster file.

@@ -70,6 +70,17 @@ pub(crate) const TURN_INPUTS_MAX: usize = 2048;
 /// store requires free disk space of several times the batch size.
 pub(crate) const TURN_BYTES_MAX: usize = 1 << 20;
 
+/// The smallest memory limit with which a node is tested under load. A lower one causes a warning.
+pub(crate) const MEMORY_BYTES_MIN: u64 = 512 << 20;
+
+/// The memory limit that is needed for each core thread that runs by default. Every thread has its own
+/// inbox, write batch and allocator arena.
+pub(crate) const MEMORY_BYTES_PER_CORE_THREAD: u64 = 256 << 20;
+
+/// Default size of the record caches of all core threads together. It holds about a million records,
+/// and must not grow with the number of CPUs.
+pub(crate) const RECORD_CACHE_NODE_BYTES: u64 = 256 << 20;
+
 /// Maximum number of messages queued for one peer.
 pub(crate) const LINK_MESSAGES_MAX: usize = 65_536;
 
@@ -156,6 +167,14 @@ pub(crate) const REDIS_KEYS_BYTES_MAX: usize = 16 << 20;
 /// key, and therefore the maximum number of such commands that run concurrently. Keys are assigned
 /// to latches by hash.
 pub(crate) const REDIS_KEY_LATCHES: usize = 4096;
+
+/// The first and the longest interval at which a blocked Redis client, such as one in `BRPOP`, polls a
+/// replica in its zone. The longest bounds the delay of a job that arrives in an idle queue.
+pub(crate) const REDIS_POP_POLL_INTERVAL_MIN: Duration = Duration::from_millis(2);
+pub(crate) const REDIS_POP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+
+/// The interval at which a blocked Redis client checks its keys with a linearizable read.
+pub(crate) const REDIS_POP_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of queued scripts on the same keys that are batched into one transaction. Each of
 /// them may use its full time limit.
@@ -246,6 +265,10 @@ pub(crate) const HISTORY_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of events (faults and cluster changes) that are kept for the web console's charts
 /// of the last hour. A chart could not display more of them legibly.
 pub(crate) const HISTORY_EVENTS_MAX: usize = 128;
+
+/// Maximum number of failed requests for which a node waits to see whether they are retried, for the
+/// web console's charts. Further failures count as final. Each takes about 100 bytes.
+pub(crate) const HISTORY_FAILURES_MAX: usize = 8192;
 
 /// Maximum number of watchers on one node. Each buffers a few messages, and causes a read from the
 /// store whenever its shards change.

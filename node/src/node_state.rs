@@ -19,8 +19,10 @@ use tokio::sync::watch;
 use crate::change_notifier::ChangeNotifier;
 use crate::clock::Clock;
 use crate::config::{LoopbackName, NodeConfig};
+use crate::cores::RequestMemory;
 use crate::health::NodeHealth;
 use crate::history::ConsoleHistory;
+use crate::memory::MemoryBudget;
 use crate::metrics::Metrics;
 use crate::pubsub::PubSub;
 use crate::reachability::Reachability;
@@ -58,6 +60,8 @@ pub(crate) struct NodeState {
     pub(crate) reachability: Reachability,
     pub(crate) tls: Arc<NodeTls>,
     pub(crate) metrics: Metrics,
+    pub(crate) memory: MemoryBudget,
+    pub(crate) request_memory: RequestMemory,
     /// The version information and upgrade policy that this node announces to its peers.
     pub(crate) announcement: VersionAnnouncement,
     catalog: watch::Sender<Arc<Catalog>>,
@@ -72,6 +76,8 @@ pub(crate) struct NodeState {
     /// Whether the node started with an empty store and `run::bootstrap` has not admitted clients
     /// yet.
     bootstrapping: AtomicBool,
+    /// Whether the node's replicas have caught up with their groups since the node started.
+    caught_up: AtomicBool,
     draining: AtomicBool,
     /// Whether an operator is about to restart the node.
     restart_pending: AtomicBool,
@@ -121,6 +127,8 @@ impl NodeState {
             reachability: Reachability::default(),
             tls: Arc::clone(tls),
             metrics: Metrics::new(&tls.rejections),
+            memory: config.memory,
+            request_memory: RequestMemory::new(config.memory),
             announcement: config.announcement(),
             catalog: watch::Sender::new(Arc::new(Catalog::default())),
             users: watch::Sender::default(),
@@ -129,6 +137,7 @@ impl NodeState {
             store_validity: watch::Sender::default(),
             data_dir: config.data.clone(),
             bootstrapping: AtomicBool::new(false),
+            caught_up: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             restart_pending: AtomicBool::new(false),
             closing: watch::Sender::new(false),
@@ -272,6 +281,14 @@ impl NodeState {
     /// cluster metadata, and is no longer bootstrapping from an empty store.
     pub(crate) fn is_member(&self) -> bool {
         !self.is_bootstrapping() && self.catalog.borrow().revision > 0
+    }
+
+    pub(crate) fn mark_caught_up(&self) {
+        self.caught_up.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.caught_up.load(Ordering::Acquire)
     }
 
     pub(crate) fn start_draining(&self) {
@@ -419,7 +436,7 @@ impl NodeState {
     /// Returns the reason why the entire node is not serving, or `None` if there is no node-wide
     /// problem.
     pub(crate) fn not_serving_reason(&self) -> Option<String> {
-        if let Some(reason) = self.store_failure.borrow().clone() {
+        if let Some(reason) = self.store_failure() {
             return Some(reason);
         }
         if self.is_draining() {
@@ -440,6 +457,11 @@ impl NodeState {
             }
             is_first
         });
+    }
+
+    /// Returns the reason why the store has failed, if it has.
+    pub(crate) fn store_failure(&self) -> Option<String> {
+        self.store_failure.borrow().clone()
     }
 
     /// Subscribes to fatal failures of the store. The value is `None` until a failure occurs, and

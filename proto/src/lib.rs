@@ -7,6 +7,10 @@
 /// The API for reading and writing data.
 pub mod kv {
     /// Version 1 of the API for reading and writing data.
+    #[expect(
+        clippy::large_enum_variant,
+        reason = "boxing a generated variant would change the API"
+    )]
     pub mod v1 {
         tonic::include_proto!("kv.v1");
     }
@@ -28,6 +32,7 @@ pub mod peer {
     }
 }
 
+mod members;
 pub mod retry;
 pub mod routing;
 
@@ -40,6 +45,10 @@ pub const MESSAGE_BYTES_MAX_KEY: &str = "message-bytes-max";
 /// zone forward it to the home zone, if the value is `1`. It is not a field of those requests,
 /// because released programs build them with complete struct literals.
 pub const FORWARD_KEY: &str = "forward-to-home";
+
+/// The metadata key whose presence makes a watch report a large map instead of failing. It is not a
+/// field of the request, because released programs build that with a complete struct literal.
+pub const LARGE_MAPS_KEY: &str = "large-maps";
 
 /// The metadata key with which an admin.v1 call that injects a fault specifies the fault's
 /// duration, as a decimal number of milliseconds.

@@ -5,11 +5,12 @@ from __future__ import annotations
 import inspect
 import time
 from types import TracebackType
-from typing import Callable, Dict, Iterable, List, Mapping, Optional, Type, TypeVar
+from typing import Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Tuple, Type, TypeVar
 
 from . import _native, arguments, options
 from .arguments import AnyKey, Data, File, Time
 from .cache import Cache
+from .collections import Operation
 from .errors import TransactionConflict, check_all_written
 from .feeds import Follow, Scan, Watch
 from .levels import ReadLevel, WriteLevel, read_level
@@ -152,6 +153,51 @@ class Keyspace:
     def fields(self, key: Data, *, level: Optional[ReadLevel] = None) -> Dict[bytes, bytes]:
         """The fields of a map; none where the key holds nothing. `get` shows them as JSON text."""
         return dict(self._native.fields(arguments.key(key), read_level(level)).wait())
+
+    def get_field(self, key: Data, name: Data, *, level: Optional[ReadLevel] = None) -> Optional[bytes]:
+        """Returns one field of a map, or None. Its cost does not depend on the size of the map."""
+        names = [arguments.field(name)]
+        found, _, _ = self._native.read_fields(arguments.key(key), names, b"", 0, read_level(level)).wait()
+        return found[0][1] if found else None
+
+    def count_fields(self, key: Data, *, level: Optional[ReadLevel] = None) -> int:
+        """Returns the number of fields of a map, which is 0 if the key is absent."""
+        _, count, _ = self._native.read_fields(arguments.key(key), [], b"", 0, read_level(level)).wait()
+        return count
+
+    def scan_fields(self, key: Data, *, level: Optional[ReadLevel] = None) -> Iterator[Tuple[bytes, bytes]]:
+        """Yields the fields of a map of any size, sorted by name. It reads them in pages, which are not one snapshot."""
+        start: Optional[bytes] = b""
+        while start is not None:
+            page, _, start = self._native.read_fields(arguments.key(key), [], start, 1000, read_level(level)).wait()
+            yield from page
+
+    def run(
+        self,
+        key: Data,
+        operation: Operation[T],
+        *,
+        ttl: Optional[Time] = None,
+        read: Optional[ReadLevel] = None,
+        level: Optional[WriteLevel] = None,
+        op_id: Optional[str] = None,
+    ) -> T:
+        """Runs an operation from `meridian.collections` on a set, a sorted set or a list.
+
+        ttl: for a write, replaces the TTL of the key.
+        read: the level of a read.
+        """
+        writing = options.writing(ttl=ttl, level=level, op_id=op_id)
+        call = self._native.run(arguments.key(key), operation.request, read_level(read), writing)
+        count, members = call.wait()
+        return operation.decode(count, members)
+
+    def scan_members(self, key: Data, *, level: Optional[ReadLevel] = None) -> Iterator[Tuple[bytes, float]]:
+        """Yields the members of a set, a sorted set or a list of any size, with their scores. The pages are not one snapshot."""
+        start: Optional[bytes] = b""
+        while start is not None:
+            page, start = self._native.member_page(arguments.key(key), start, 1000, read_level(level)).wait()
+            yield from page
 
     def put_fields(
         self,

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_client::{Client, Entry, Fields, Session, SessionToken, Write, WriteOptions, reason};
+use meridian_client::{
+    Client, Entry, FieldSelection, Fields, Session, SessionToken, Write, WriteOptions, reason,
+};
 use pyo3::prelude::*;
 
+use crate::collections::{MemberRequest, to_pairs};
 use crate::connection::Connection;
 use crate::errors::{CallError, ErrorValue};
 use crate::options::{
@@ -219,6 +222,63 @@ impl Keyspace {
                 .into_iter()
                 .flat_map(|map| map.fields.clone());
             Ok(fields.collect::<Vec<_>>())
+        }))
+    }
+
+    /// Reads the fields `names` of a map or, if `limit` is above 0, the page that starts at `start`. The
+    /// call resolves to those fields, the number of all fields, and the start of the next page.
+    fn read_fields(
+        &self,
+        key: Vec<u8>,
+        names: Vec<Vec<u8>>,
+        start: Vec<u8>,
+        limit: u32,
+        level: Option<ConsistencyLevel>,
+    ) -> PyResult<Pending> {
+        let (client, read) = (self.client()?, read_options(level.as_ref())?);
+        let selection = if limit == 0 {
+            FieldSelection::names(names)
+        } else {
+            FieldSelection::page(start, limit)
+        };
+        Ok(Pending::new(async move {
+            let page = client.read_fields(key, &selection, &read).await?;
+            let count = page.map.field_count();
+            Ok((Vec::from_iter(page.map.fields), count, page.next))
+        }))
+    }
+
+    /// Runs an operation on a set, a sorted set or a list. The call resolves to its count and its members.
+    fn run(
+        &self,
+        key: Vec<u8>,
+        request: MemberRequest,
+        level: Option<ConsistencyLevel>,
+        writing: WriteParams,
+    ) -> PyResult<Pending> {
+        let (client, operation) = (self.client()?, request.into_operation()?);
+        let (read, write) = (read_options(level.as_ref())?, writing.options()?);
+        Ok(Pending::new(async move {
+            let result = client.run(key, operation, &read, &write).await?.result;
+            Ok((result.count, to_pairs(result.members)))
+        }))
+    }
+
+    /// Reads a page of a set, a sorted set or a list. The call resolves to its members and the start of the next page.
+    fn member_page(
+        &self,
+        key: Vec<u8>,
+        start: Vec<u8>,
+        limit: u32,
+        level: Option<ConsistencyLevel>,
+    ) -> PyResult<Pending> {
+        let (client, read) = (self.client()?, read_options(level.as_ref())?);
+        Ok(Pending::new(async move {
+            let page = client
+                .member_page(key, start.into(), limit, &read)
+                .await?
+                .unwrap_or_default();
+            Ok((to_pairs(page.members), page.next))
         }))
     }
 

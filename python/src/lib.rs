@@ -24,6 +24,7 @@
 
 mod arrow_batch;
 mod cache;
+mod collections;
 mod connection;
 mod errors;
 mod keyspace;

@@ -62,6 +62,7 @@ impl CutHistory {
             | Observation::Effect { .. }
             | Observation::CrashPointReached { .. }
             | Observation::Durable { .. }
+            | Observation::WitnessDiscarded { .. }
             | Observation::SyncRead { .. }
             | Observation::BecameLeader { .. } => {}
         }

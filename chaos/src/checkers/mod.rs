@@ -6,6 +6,7 @@
 //!   every log entry that a replica applies.
 //! * `sync_reads` observes the linearizable reads and read leases of `sync` keyspaces.
 //! * `node_replacement` compares successive catalogs in runs in which nodes die.
+//! * `quorum_recovery` observes the runs in which most zones are lost.
 //! * `locks` observes the lease grants that clients receive.
 //! * `mirrors` and `backups` compare each mirror response and each backup, as it arrives, with the
 //!   past states of the Raft groups that `cut_history` records.
@@ -39,6 +40,7 @@ mod linearizability;
 mod locks;
 mod lww_losers;
 mod maps;
+mod members;
 mod mirrors;
 mod mode_changes;
 mod no_lost_updates;
@@ -46,6 +48,7 @@ mod node_replacement;
 mod op_ids;
 mod placement;
 mod promotions;
+mod quorum_recovery;
 mod registers;
 mod sessions;
 mod shard_keys;
@@ -60,6 +63,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use causal_history::{CausalHistory, describe_key};
 use meridian_causal::{OpId, ZoneId};
+use meridian_core::api::fast_path::LogPosition;
 use meridian_core::api::inputs_outputs::Observation;
 use meridian_core::api::request::Write;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
@@ -84,6 +88,7 @@ pub use node_replacement::{
     find_lowered_replica_count, find_mark_under_hold, find_unreplaced_replica,
 };
 pub use placement::find_misplacement;
+pub use quorum_recovery::QuorumRecoveryChecker;
 pub use shard_keys::check_own_key;
 pub use sync_durability::WriteAck;
 pub use sync_reads::SyncReadChecker;
@@ -104,6 +109,7 @@ pub struct RunObserver {
     expiry: expiry::ExpiryChecker,
     counters: counters::CounterChecker,
     maps: maps::MapChecker,
+    members: members::MemberChecker,
     losers: lww_losers::LwwLoserChecker,
     locks: locks::LockChecker,
     /// Keys from which the store removed the losing version of a last-writer-wins conflict. No
@@ -155,19 +161,22 @@ impl RunObserver {
         self.counters.record_start(op_id, update);
     }
 
-    /// Records that a client has started a write to a map.
+    /// Records that a client has started a write to a map or another collection.
     pub fn record_map_update(&mut self, write: &Write) {
         self.maps.record_start(write);
+        self.members.record_start(write);
     }
 
     /// Records that a client has resent a counter or map update.
     pub fn record_update_retry(&mut self, op_id: OpId) {
         self.counters.record_retry(op_id);
         self.maps.record_retry(op_id);
+        self.members.record_retry(op_id);
     }
 
     /// Records that a counter or map update was acknowledged.
-    pub fn record_update_ack(&mut self, op_id: OpId) {
+    pub fn record_update_ack(&mut self, op_id: OpId, results: &[meridian_causal::MemberResult]) {
+        self.members.record_ack(op_id, results);
         self.counters.record_ack(op_id);
         self.maps.record_ack(op_id);
     }
@@ -265,6 +274,22 @@ impl RunObserver {
         self.sync.check_ack(now, node, ack, zone_of)
     }
 
+    /// Checks that a witness discards only entries that both data zones have, unless the keyspace
+    /// allows it to degrade.
+    pub fn check_witness_discard(
+        &mut self,
+        now: u64,
+        (node, group): (usize, GroupId),
+        entry: LogPosition,
+        zone_of: impl Fn(usize) -> ZoneId,
+    ) -> CheckerResult {
+        self.sync.record_discard(node, group, entry.index);
+        if self.lineage.has_allowed_degrading(group.keyspace) {
+            return Ok(());
+        }
+        self.sync.check_discard(now, (node, group), entry, zone_of)
+    }
+
     /// Passes one event that a node has reported, such as an applied log entry, to the checkers
     /// that use it.
     pub fn observe(&mut self, now: u64, node: usize, observation: Observation) -> CheckerResult {
@@ -314,6 +339,7 @@ impl RunObserver {
             Observation::CrashPointReached { .. }
             | Observation::Stored { .. }
             | Observation::SyncRead { .. }
+            | Observation::WitnessDiscarded { .. }
             | Observation::Pinned { .. } => Ok(()),
             Observation::Durable { group, index, term } => {
                 self.sync.record_durable(node, group, index, term);
@@ -349,6 +375,7 @@ impl RunObserver {
             self.counters
                 .record_effect(&effect, self.lineage.era(effect.group.keyspace));
             self.maps.record_effect(effect.group, effect.op_id);
+            self.members.record_effect(effect.group, effect.op_id);
         }
         if !self.dots.check_effect(now, node, &effect)? {
             return Ok(());
@@ -403,6 +430,7 @@ impl RunObserver {
         expiry::check(state)?;
         self.counters.check(state)?;
         self.maps.check(state)?;
+        self.members.check(state)?;
         let keys = self.causal_history.key_histories(history, state.at_ns)?;
         for key in keys
             .iter()

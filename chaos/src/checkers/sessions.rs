@@ -372,6 +372,7 @@ mod tests {
                 ttl_ms: None,
             },
             outcome: OperationOutcome::Written(Receipt {
+                results: Vec::new(),
                 dot: dot(counter),
                 context: CausalContext::from_dot(dot(counter)),
                 zones: (1..=zones).map(ZoneId).collect(),

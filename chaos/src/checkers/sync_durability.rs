@@ -10,12 +10,16 @@
 //! A disk that was lost after it had stored the write still counts, because that is the one loss
 //! that the write survives in the other zone.
 //!
+//! A witness counts only for the entries that it has stored, and may discard only those that both
+//! data zones have.
+//!
 //! Acknowledgments of retries are not checked, because a zone may have been wiped since the first
 //! acknowledgment. Violations are reported under the name `zones`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::{Dot, ZoneId};
+use meridian_core::api::fast_path::LogPosition;
 use meridian_core::ids::GroupId;
 
 use crate::sim::violation::{CheckerResult, Violation};
@@ -25,6 +29,8 @@ use crate::sim::violation::{CheckerResult, Violation};
 struct DurableLog {
     /// The last index that a Raft snapshot covers.
     snapshot: u64,
+    /// The last index that a witness has discarded or skipped.
+    discarded: u64,
     /// The term of each entry, by index.
     entries: BTreeMap<u64, u64>,
 }
@@ -37,7 +43,12 @@ impl DurableLog {
     /// append proves that it had the entry.
     fn has_entry(&self, index: u64, leader: &Self) -> bool {
         let same = |(at, term): (&u64, &u64)| leader.entries.get(at) == Some(term);
-        index <= self.snapshot || self.entries.range(index..).any(same)
+        let last = if index <= self.discarded {
+            index
+        } else {
+            u64::MAX
+        };
+        index <= self.snapshot || self.entries.range(index..=last).any(same)
     }
 }
 
@@ -74,6 +85,44 @@ impl SyncDurabilityChecker {
     pub(super) fn record_snapshot(&mut self, node: usize, group: GroupId, index: u64) {
         let log = self.log(group, node);
         log.snapshot = log.snapshot.max(index);
+    }
+
+    /// Records that a witness no longer has, or has skipped, the entries through `index`.
+    pub(super) fn record_discard(&mut self, node: usize, group: GroupId, index: u64) {
+        let log = self.log(group, node);
+        log.discarded = log.discarded.max(index);
+    }
+
+    /// Checks that two other zones have the committed `entry`, which a witness has discarded.
+    pub(super) fn check_discard(
+        &self,
+        now: u64,
+        (witness, group): (usize, GroupId),
+        entry: LogPosition,
+        zone_of: impl Fn(usize) -> ZoneId,
+    ) -> CheckerResult {
+        let has_entry = |log: &DurableLog| {
+            entry.index <= log.snapshot
+                || log
+                    .entries
+                    .range(entry.index..)
+                    .any(|(_, term)| *term >= entry.term)
+        };
+        let logs = self
+            .logs
+            .iter()
+            .filter(|((log_group, ..), log)| *log_group == group && has_entry(log));
+        let mut holders: BTreeSet<ZoneId> = logs.map(|((_, node, _), _)| zone_of(*node)).collect();
+        holders.remove(&zone_of(witness));
+        if holders.len() >= 2 {
+            return Ok(());
+        }
+        let message = format!(
+            "the witness n{} discarded entry {} of group {group}, which only the zones {holders:?} have",
+            witness + 1,
+            entry.index
+        );
+        Err(Violation::new("zones", now, message))
     }
 
     /// Records the log position of a write that took effect in a multi-zone group.

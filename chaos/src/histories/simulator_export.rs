@@ -79,7 +79,9 @@ fn register_record(operation: &Operation, read_level: ReadLevel) -> Option<Regis
             | Content::AddAndExpire(_)
             | Content::SetExpiry
             | Content::Fields(_)
+            | Content::Members(_)
             | Content::Map(_)
+            | Content::Clear(_)
             | Content::Nothing => return None,
         },
         ClientAction::Get { level, .. } if *level == read_level => (RegisterOp::Get, None),

@@ -435,7 +435,9 @@ impl KeyValueClient {
                 | Response::ViewClosed
                 | Response::Internal(_)
                 | Response::CounterWritten(..)
+                | Response::MembersWritten(..)
                 | Response::LeasesFreed(_)
+                | Response::Surveyed(_)
                 | Response::LeaseHeld(_)
                 | Response::LeaseEnded
                 | Response::Mirror(_)

@@ -109,6 +109,7 @@ mod tests {
     fn clock(seed: u64) -> NodeClock {
         let options = RunOptions {
             wan: crate::sim::scenario::ScenarioToggle::Never,
+            kind: crate::sim::scenario::ScenarioKind::Ordinary,
             seed,
             seconds: 60,
             topology: None,

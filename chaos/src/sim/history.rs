@@ -370,7 +370,9 @@ pub fn format_content(content: &Content) -> String {
         | Content::AddAndExpire(_)
         | Content::SetExpiry
         | Content::Fields(_)
+        | Content::Members(_)
         | Content::Map(_)
+        | Content::Clear(_)
         | Content::Nothing => format!("{content:?}"),
     }
 }

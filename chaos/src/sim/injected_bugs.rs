@@ -167,6 +167,28 @@ pub enum InjectedBug {
     ShareLinkQueue,
     /// Senders treat messages that are queued on a slow link as lost.
     IgnoreLinkDelays,
+    /// A recovery discards the entries that a surviving replica does not know to be committed.
+    RecoverDropsTail,
+    /// The survivors of a recovery keep accepting messages from the lost nodes.
+    RecoverWithoutFence,
+    /// After a recovery, the cluster assigns ids and epochs that the lost nodes may have used.
+    RecoverReusesIds,
+    /// A witness serves reads from its empty store.
+    WitnessServes,
+    /// A leader never sends entries to the witness.
+    WitnessStarves,
+    /// A witness discards entries that only one data zone has.
+    WitnessDropsEarly,
+    /// The delete of a large map also removes fields that its zone has not seen.
+    ClearDeletesUnseen,
+    /// The member index omits a field that is written again after a delete.
+    IndexSkipsReadded,
+    /// A retried pop returns no element.
+    PopRetryForgets,
+    /// The elements that zones push at the same position replace each other.
+    PushesShareNames,
+    /// All zones add their increments of a score to one total.
+    ScoresShareTotals,
 }
 
 impl InjectedBug {
@@ -256,6 +278,17 @@ impl InjectedBug {
             Self::FollowerJudgesExpiry => &mut bugs.fast_path.follower_judges_expiry,
             Self::ShareLinkQueue => &mut bugs.share_link_queue,
             Self::IgnoreLinkDelays => &mut bugs.ignore_link_delays,
+            Self::RecoverDropsTail => &mut bugs.recovery.drops_tail,
+            Self::RecoverWithoutFence => &mut bugs.recovery.without_fence,
+            Self::RecoverReusesIds => &mut bugs.recovery.reuses_ids,
+            Self::WitnessServes => &mut bugs.witness.serves,
+            Self::WitnessStarves => &mut bugs.witness.starves,
+            Self::WitnessDropsEarly => &mut bugs.witness.drops_early,
+            Self::ClearDeletesUnseen => &mut bugs.clear_deletes_unseen,
+            Self::IndexSkipsReadded => &mut bugs.index_skips_readded,
+            Self::PopRetryForgets => &mut bugs.pop_retry_forgets,
+            Self::PushesShareNames => &mut bugs.pushes_share_names,
+            Self::ScoresShareTotals => &mut bugs.scores_share_totals,
         };
         *bug = BugSwitch::ON;
         bugs

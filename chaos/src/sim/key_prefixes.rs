@@ -19,3 +19,6 @@ pub const MAP_PREFIX: &[u8] = b"n/map/";
 
 /// The prefix of maps with a TTL. Their fields are not checked.
 pub const TTL_MAP_PREFIX: &[u8] = b"n/ttl/map/";
+
+/// The prefix of sets, sorted sets and lists without a TTL.
+pub const MEMBERS_PREFIX: &[u8] = b"n/members/";

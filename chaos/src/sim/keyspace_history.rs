@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::ZoneId;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{
-    Catalog, Keyspace, KeyspaceReplacement, Mode, Policy, PromotionPoint, WriteRecoveryStatus,
+    Catalog, Keyspace, KeyspaceReplacement, Mode, OnZoneLoss, Policy, PromotionPoint,
+    WriteRecoveryStatus,
 };
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 
@@ -40,6 +41,8 @@ struct TrackedKeyspace {
     /// The largest number of zones that have stored the keyspace. The policy may list fewer,
     /// because a permanently lost zone is removed from it.
     zones_max: usize,
+    /// Whether any of the keyspace's policies had `--on-zone-loss degrade`.
+    has_allowed_degrading: bool,
 }
 
 /// A keyspace that was created by promoting a read-only mirror to be the home zone, in a failover.
@@ -123,6 +126,7 @@ impl KeyspaceLineage {
     pub fn new(policy: Policy) -> Self {
         let first = TrackedKeyspace {
             zones_max: policy.zones.len(),
+            has_allowed_degrading: policy.on_zone_loss == OnZoneLoss::Degrade,
             policy,
             shards: None,
             is_opened: true,
@@ -161,6 +165,8 @@ impl KeyspaceLineage {
             let zones_max = previous.map_or(0, |previous| previous.zones_max);
             let info = TrackedKeyspace {
                 zones_max: policy.zones.len().max(zones_max),
+                has_allowed_degrading: policy.on_zone_loss == OnZoneLoss::Degrade
+                    || self.has_allowed_degrading(keyspace.id),
                 policy,
                 shards: Some(keyspace.shards),
                 is_opened,
@@ -260,6 +266,13 @@ impl KeyspaceLineage {
         self.keyspaces
             .get(&keyspace)
             .map_or(0, |info| info.zones_max)
+    }
+
+    /// Returns whether a keyspace has ever had `--on-zone-loss degrade`.
+    pub fn has_allowed_degrading(&self, keyspace: KeyspaceId) -> bool {
+        self.keyspaces
+            .get(&keyspace)
+            .is_some_and(|info| info.has_allowed_degrading)
     }
 
     /// Returns the change of replication policy that is in progress, according to the newest

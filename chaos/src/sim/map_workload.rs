@@ -25,25 +25,36 @@ pub struct MapWrite {
     pub ttl_ms: Option<u64>,
 }
 
-/// Generates a random write to a map key.
-pub fn draw_write(rng: &mut SmallRng) -> MapWrite {
+/// Generates a random write to a map key. With `uses_clears`, half of the maps have no counters, so that
+/// they are deleted by clears.
+pub fn draw_write(rng: &mut SmallRng, uses_clears: bool) -> MapWrite {
     let may_expire = rng.chance(0.3);
     let prefix = if may_expire {
         TTL_MAP_PREFIX
     } else {
         MAP_PREFIX
     };
-    let key = [prefix, rng.index(2).to_string().as_bytes()]
+    let key: Bytes = [prefix, rng.index(2).to_string().as_bytes()]
         .concat()
         .into();
     let ttl_ms = Some(rng.between(1_500, 6_000)).filter(|_| may_expire && rng.chance(0.5));
-    let (content, intent) = match rng.between(0, 100) {
+    let (mut content, intent) = match rng.between(0, 100) {
         0..3 => (Content::Tombstone, WriteIntent::Blind),
         3..4 => (Content::Value(draw_value(rng)), WriteIntent::Blind),
         4..12 => (draw_change(rng), WriteIntent::Overwrite),
         12..30 if may_expire => (Content::SetExpiry, WriteIntent::Blind),
         _ => (draw_change(rng), WriteIntent::Blind),
     };
+    if let Content::Fields(change) = &mut content
+        && uses_clears
+        && key.ends_with(b"1")
+    {
+        let increments = change
+            .fields
+            .iter_mut()
+            .filter(|(_, change)| matches!(change, FieldChange::Add(_)));
+        increments.for_each(|(_, change)| *change = FieldChange::Delete);
+    }
     MapWrite {
         key,
         content,

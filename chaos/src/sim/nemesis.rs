@@ -565,6 +565,7 @@ mod tests {
     fn nemesis_in_mode(seed: u64, topology: Topology, mode: Mode) -> Nemesis {
         let options = RunOptions {
             wan: crate::sim::scenario::ScenarioToggle::Never,
+            kind: crate::sim::scenario::ScenarioKind::Ordinary,
             seed,
             seconds: 60,
             topology: Some(topology),

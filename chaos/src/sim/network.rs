@@ -175,7 +175,7 @@ impl Network {
 mod tests {
     use super::*;
     use crate::sim::rng::MS;
-    use crate::sim::scenario::{RunOptions, ScenarioToggle};
+    use crate::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle};
     use meridian_core::catalog::Mode;
     use meridian_core::config::InjectedBugs;
 
@@ -194,6 +194,7 @@ mod tests {
             deaths: ScenarioToggle::Never,
             splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
+            kind: ScenarioKind::Ordinary,
             injected_bugs: InjectedBugs::default(),
         });
         scenario.network = NetworkProfile::RELIABLE;

@@ -126,6 +126,7 @@ pub fn cluster_seed(topology: Topology, absent: &BTreeSet<usize>) -> ClusterSeed
     let zones = (1..=topology.zones).map(|zone| ZoneSeed {
         id: ZoneId(zone),
         name: format!("zone-{zone}"),
+        is_witness: false,
     });
     let present = (0..topology.nodes()).filter(|node| !absent.contains(node));
     let nodes = present.map(|node| NodeSeed {
@@ -182,9 +183,16 @@ impl SimNode {
     pub fn new(node: usize, scenario: &Scenario, streams: RngStreams) -> Self {
         let index = u64::try_from(node).unwrap_or(0);
         let id = node_id(node);
+        let mut seed = cluster_seed(scenario.topology, &scenario.absent);
+        if let Some(zone) = scenario
+            .witness_zone
+            .and_then(|zone| seed.zones.get_mut(zone))
+        {
+            zone.is_witness = true;
+        }
         let config = CoreConfig {
             node: id,
-            seed: cluster_seed(scenario.topology, &scenario.absent),
+            seed,
             is_joining: false,
             core_index: 0,
             core_count: scenario.cores,

@@ -138,16 +138,18 @@ pub fn draw_promotion_zone(
     picked.filter(|_| current.mode == Mode::Snapshot)
 }
 
-/// Chooses the policy change to request for a keyspace with the policy `current`.
+/// Chooses the policy change to request for a keyspace with the policy `current`. `topology` has the
+/// zones that can store data.
 pub fn draw_policy_change(
     topology: Topology,
+    has_witness: bool,
     current: &Policy,
     rng: &mut SmallRng,
 ) -> PolicyChange {
     if current.mode == Mode::Snapshot && topology.zones > 1 && rng.chance(0.4) {
         return draw_failover(topology, current, rng);
     }
-    let modes: &[Mode] = if topology.zones > 2 {
+    let modes: &[Mode] = if topology.zones + u16::from(has_witness) > 2 {
         &[Mode::Async, Mode::Sync, Mode::Snapshot]
     } else {
         &[Mode::Async, Mode::Snapshot]
@@ -226,7 +228,7 @@ mod tests {
     fn draw_changes(topology: Topology, current: &Policy) -> Vec<PolicyChange> {
         let mut rng = RngStreams::new(9).stream("test", 0);
         (0..200)
-            .map(|_| draw_policy_change(topology, current, &mut rng))
+            .map(|_| draw_policy_change(topology, false, current, &mut rng))
             .collect()
     }
 

@@ -158,6 +158,7 @@ impl RunStats {
         self.generations += other.generations;
         self.leaders += other.leaders;
         self.read_leases += other.read_leases;
+        self.recoveries.add(other.recoveries);
         self.alters.started += other.alters.started;
         self.alters.completed += other.alters.completed;
         self.alters.promoted += other.alters.promoted;
@@ -247,7 +248,7 @@ impl RunStats {
         let faults = FaultKind::ALL
             .iter()
             .filter_map(|kind| Some(format!("{}={}", kind.name(), self.faults.get(kind)?)));
-        vec![
+        let mut lines = vec![
             format!(
                 "ops: ok={} fail={} unknown-outcome={} ({per_second} successful per simulated second)",
                 self.ok, self.fail, self.info
@@ -283,6 +284,8 @@ impl RunStats {
                 self.batches_lost,
                 self.settled_ns / crate::sim::rng::MS
             ),
-        ]
+        ];
+        lines.extend((self.recoveries.runs > 0).then(|| self.recoveries.to_string()));
+        lines
     }
 }

@@ -2,12 +2,14 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use meridian_core::catalog::Mode;
 use meridian_core::ids::KeyspaceId;
 
+use crate::sim::disaster;
 use crate::sim::history::OperationHistory;
 use crate::sim::injected_bugs::InjectedBug;
 use crate::sim::replication_lag::EffectArrivals;
-use crate::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
+use crate::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
 use crate::sim::trace::TraceWriter;
 use crate::sim::violation::Violation;
 use crate::sim::world::{RunStats, World};
@@ -43,7 +45,12 @@ pub fn run(options: RunOptions, trace: TraceWriter) -> RunReport {
 /// other.
 pub fn run_scenario(options: RunOptions, scenario: Scenario, trace: TraceWriter) -> RunReport {
     let topology = scenario.topology;
-    let result = catch_unwind(AssertUnwindSafe(|| World::new(scenario, trace).run()));
+    let result = catch_unwind(AssertUnwindSafe(|| match options.kind {
+        ScenarioKind::Ordinary | ScenarioKind::Witness | ScenarioKind::Collections => {
+            World::new(scenario, trace).run()
+        }
+        ScenarioKind::Disaster => disaster::run(&scenario, trace),
+    }));
     match result {
         Ok(finished) => {
             let trace_error = finished.trace.finish().err();
@@ -90,14 +97,28 @@ impl RunReport {
             .map_or_else(String::new, |bug| format!(" --plant {}", bug.name()));
         Some(format!(
             "FAIL seed={seed} topology={topology} check={check} at_ms={at} commit={commit} reproduce: kv-chaos sim --seed \
-             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{plant_flag}{wan}{deaths}{splits}",
+             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{plant_flag}{wan}{deaths}{splits}{kind}",
+            kind = match self.options.kind {
+                ScenarioKind::Ordinary => String::new(),
+                kind @ (ScenarioKind::Witness
+                | ScenarioKind::Disaster
+                | ScenarioKind::Collections) => format!(" --scenario {}", kind.name()),
+            },
             seed = self.options.seed,
             topology = self.topology,
             check = violation.check,
             at = violation.at_ns / crate::sim::rng::MS,
             commit = build_commit(),
             seconds = self.options.seconds,
-            mode = self.options.mode.name(),
+            mode = if matches!(
+                self.options.kind,
+                ScenarioKind::Ordinary | ScenarioKind::Collections
+            ) {
+                self.options.mode
+            } else {
+                Mode::Sync
+            }
+            .name(),
             alters = format_flag("alters", self.options.alters),
             members = format_flag("members", self.options.members),
             backups = format_flag("backups", self.options.backups),

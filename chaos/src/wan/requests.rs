@@ -61,9 +61,10 @@ impl KeyspaceSpec {
             },
             local_zone: zone_id(0),
         };
-        let change = WanChange::ReadLeases {
+        let change = WanChange::Keyspace {
             name: name.to_owned(),
-            leases: self.leases,
+            leases: Some(self.leases),
+            pops: None,
             combined_with: Some(KeyspaceRequest::Create(create)),
             conflicts: None,
         };

@@ -10,7 +10,7 @@
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -30,6 +30,7 @@ fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBu
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs,
     };
     run(options, TraceWriter::default())
@@ -72,6 +73,7 @@ fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     };
     let report = run(options, TraceWriter::default());
@@ -97,6 +99,7 @@ fn read_from_the_old_keyspace_does_not_validate_against_the_successor_log() {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     };
     let report = run(options, TraceWriter::default());
@@ -155,6 +158,7 @@ fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
             deaths: ScenarioToggle::Never,
             splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
+            kind: ScenarioKind::Ordinary,
             injected_bugs: InjectedBugs::default(),
         };
         run(options, TraceWriter::default()).failure_line()
@@ -181,6 +185,7 @@ fn sync_failure_line(seed: u64, topology: Topology) -> Option<String> {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     };
     run(options, TraceWriter::default()).failure_line()
@@ -243,6 +248,7 @@ fn detecting_check(bug: InjectedBug) -> &'static str {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs: bug.switches(),
     };
     let first = (8..80).find_map(|seed| run(options(seed), TraceWriter::default()).violation);

@@ -8,7 +8,7 @@
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
@@ -41,6 +41,7 @@ fn run_seed_on(
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs,
     };
     run(options, TraceWriter::default())

@@ -7,7 +7,7 @@ use std::io::Write;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use meridian_chaos::sim::run::run;
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::config::InjectedBugs;
 
@@ -33,6 +33,7 @@ fn record_trace(seed: u64, alters: ScenarioToggle, topology: Topology) -> Vec<u8
     let buffer = SharedBuffer::default();
     let options = RunOptions {
         wan: ScenarioToggle::BySeed,
+        kind: ScenarioKind::Ordinary,
         seed,
         seconds: 12,
         topology: Some(topology),

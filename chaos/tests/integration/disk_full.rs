@@ -2,7 +2,7 @@
 //! nodes has no free disk space.
 
 use meridian_chaos::sim::nemesis::FaultKind;
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::sim::world::{RunResult, World};
 use meridian_core::catalog::Mode;
@@ -24,6 +24,7 @@ fn run_seed(seed: u64, topology: Topology, mode: Mode) -> RunResult {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];

@@ -6,7 +6,7 @@
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::rng::MS;
 use meridian_chaos::sim::run::run_scenario;
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -26,6 +26,7 @@ fn options(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunOptions {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs,
     }
 }

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
@@ -31,6 +31,7 @@ fn run_seed(seed: u64, seconds: u64, topology: Topology, injected_bugs: Injected
             deaths: ScenarioToggle::Never,
             splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
+            kind: ScenarioKind::Ordinary,
             injected_bugs,
         },
         TraceWriter::default(),

@@ -3,7 +3,7 @@
 
 use meridian_chaos::sim::node::node_id;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, check, get, put, value_of};
@@ -217,6 +217,7 @@ pub(crate) fn run_seed(
         deaths: ScenarioToggle::Always,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs,
     };
     run(options, TraceWriter::default())

@@ -5,7 +5,7 @@
 
 use meridian_chaos::sim::rng::SEC;
 use meridian_chaos::sim::run::{RunReport, run_scenario};
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -28,6 +28,7 @@ fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs,
     };
     let scenario = Scenario {

@@ -8,7 +8,7 @@
 //! `kv-chaos swarm --mode snapshot --alters always` runs thousands.
 
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -31,6 +31,7 @@ fn run_seed(seed: u64, injected_bugs: InjectedBugs) -> RunReport {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs,
     };
     run(options, TraceWriter::default())
@@ -73,6 +74,7 @@ fn assert_guarantees_hold(seed: u64, topology: Topology) {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     };
     assert_eq!(run(options, TraceWriter::default()).failure_line(), None);

@@ -2,7 +2,7 @@
 
 use meridian_chaos::sim::node::node_id;
 use meridian_chaos::sim::run::run;
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::wan::requests::{benchmark_delay_ms, get, put, value_of};
@@ -51,6 +51,7 @@ fn damaged_replicas_that_block_all_rebuilds_are_repaired_in_place() {
         deaths: ScenarioToggle::Always,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::BySeed,
+        kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     };
     let report = run(options, TraceWriter::default());

@@ -7,7 +7,7 @@
 //! `kv-chaos swarm --mode snapshot` runs hundreds.
 
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -27,6 +27,7 @@ fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunRe
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs,
     };
     run(options, TraceWriter::default())
@@ -82,6 +83,7 @@ fn generation_number_that_a_shard_used_for_another_cut_does_not_stall_the_mirror
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     };
     assert_eq!(run(options, TraceWriter::default()).failure_line(), None);

@@ -3,7 +3,7 @@
 use meridian_causal::SessionVector;
 use meridian_chaos::sim::node::zone_id;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, get, put, value_of};
@@ -32,6 +32,7 @@ fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Always,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs,
     };
     run(options, TraceWriter::default())

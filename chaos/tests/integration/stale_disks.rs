@@ -7,7 +7,7 @@
 use meridian_chaos::sim::fault_script::ScriptedFault;
 use meridian_chaos::sim::nemesis::{FaultAction, FaultKind};
 use meridian_chaos::sim::rng::SEC;
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::sim::world::{RunResult, World};
 use meridian_core::catalog::Mode;
@@ -30,6 +30,7 @@ fn run_seed(seed: u64, topology: Topology, mode: Mode, injected_bugs: InjectedBu
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
         injected_bugs,
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];

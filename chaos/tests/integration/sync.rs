@@ -9,7 +9,7 @@
 
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -42,6 +42,7 @@ fn run_seed_for(
             deaths: ScenarioToggle::Never,
             splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
+            kind: ScenarioKind::Ordinary,
             injected_bugs,
         },
         TraceWriter::default(),

@@ -62,11 +62,47 @@ impl BackupInventory {
         for name in names {
             let cut_ms = |item: &Manifest| item.keyspace(name).map(|found| found.cut_time_ms);
             retained.extend(self.newest(keep, cut_ms));
+            // A backup that was read without a quorum must not displace the last exact one.
+            let exact_ms = |item: &Manifest| {
+                item.keyspace(name)
+                    .filter(|found| !found.stale)
+                    .map(|found| found.cut_time_ms)
+            };
+            retained.extend(self.newest(keep, exact_ms));
         }
         // Partial backups must not displace the last backup that can restore the entire cluster.
         retained.extend(self.newest(keep, |item| item.all.then(|| item.taken_ms())));
         let all = self.manifests.keys().copied();
         all.filter(|id| !retained.contains(id)).collect()
+    }
+
+    /// Returns the backups that a restore to any time in the last `period_ms` needs: those of the
+    /// period, and the newest ones before it.
+    ///
+    /// The period ends at the newest backup, so that nothing more expires if backups have stopped.
+    pub fn backups_within(&self, period_ms: u64, now_ms: u64) -> BTreeSet<BackupId> {
+        let newest_ms = self.manifests.values().map(Manifest::taken_ms).max();
+        let start_ms = newest_ms.unwrap_or(0).min(now_ms).saturating_sub(period_ms);
+        let is_earlier = |item: &Manifest| {
+            item.keyspaces
+                .iter()
+                .all(|keyspace| keyspace.precedes(start_ms))
+        };
+        let (earlier, within): (BTreeMap<_, _>, BTreeMap<_, _>) = self
+            .manifests
+            .clone()
+            .into_iter()
+            .partition(|(_, item)| is_earlier(item));
+        let outdated = Self {
+            manifests: earlier.clone(),
+            ..Self::default()
+        }
+        .outdated_backups(1, now_ms);
+        within
+            .into_keys()
+            .chain(earlier.into_keys())
+            .filter(|id| !outdated.contains(id))
+            .collect()
     }
 
     /// Returns the `count` newest backups according to `time_ms`, ignoring those for which it
@@ -169,6 +205,8 @@ mod tests {
             settings: Settings::default(),
             cut_time_ms: day(at).started_ms(),
             zone: String::new(),
+            cut_end_ms: None,
+            stale: false,
             zones_not_heard: Vec::new(),
             shards: vec![ShardManifest {
                 layers,
@@ -196,6 +234,43 @@ mod tests {
                 .collect(),
             written_ms: BTreeMap::new(),
         }
+    }
+
+    #[test]
+    fn period_keeps_its_backups_and_the_one_before_it_even_if_backups_have_stopped() {
+        for now_ms in [4 * DAY_MS, 90 * DAY_MS] {
+            assert_eq!(
+                inventory().backups_within(3 * DAY_MS / 2, now_ms),
+                [day(2), day(3), day(4)].into()
+            );
+        }
+    }
+
+    #[test]
+    fn stale_backup_does_not_displace_the_last_exact_one() {
+        let mut contents = inventory();
+        contents.manifests.get_mut(&day(4)).unwrap().keyspaces[0].stale = true;
+        assert_eq!(
+            contents.outdated_backups(1, 5 * DAY_MS),
+            [day(1), day(2)].into()
+        );
+    }
+
+    /// A write at 15 is in a snapshot that was taken between 10 and 20. Selecting by the start time
+    /// (the bug `select-by-start-time`) would restore it for the time 12.
+    #[test]
+    fn backup_precedes_a_time_only_once_its_snapshot_has_been_taken() {
+        let mut keyspace = manifest(0, "orders", &[]).1.keyspaces.remove(0);
+        (keyspace.cut_time_ms, keyspace.cut_end_ms) = (10, Some(20));
+        assert_eq!(
+            [9, 12, 20].map(|time_ms| keyspace.precedes(time_ms)),
+            [false, false, true]
+        );
+        keyspace.cut_end_ms = None;
+        assert_eq!(
+            [20, 60_010].map(|time_ms| keyspace.precedes(time_ms)),
+            [false, true]
+        );
     }
 
     #[test]

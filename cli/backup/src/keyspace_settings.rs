@@ -82,6 +82,9 @@ impl From<Settings> for Policy {
             conflicts: settings.conflicts,
             keep_losers_ms: settings.keep_losers_ms,
             read_leases: String::new(),
+            pops: String::new(),
+            // The cluster into which the keyspace is restored chooses the witness.
+            witness: String::new(),
         }
     }
 }

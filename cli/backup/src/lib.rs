@@ -41,8 +41,8 @@ pub use inventory::{ABANDONED_AFTER_MS, BackupInventory, RunningMarker};
 pub use keyspace_settings::Settings;
 pub use last_writer_wins::lww_winners;
 pub use manifest::{
-    BackupLayer, FORMAT, FORMAT_WITH_MAPS, KeyspaceManifest, LAYERS_MAX, LogPosition, Manifest,
-    MissingKeyspace, ObjectRef, ShardManifest,
+    BackupLayer, FORMAT, FORMAT_ENCRYPTED_DESTINATION, FORMAT_WITH_MAPS, KeyspaceManifest,
+    LAYERS_MAX, LogPosition, Manifest, MissingKeyspace, ObjectRef, ShardManifest,
 };
 pub use merge::{LayerMerger, MergeStep};
 pub use object::{EncodedObject, FrameReader, ObjectEncoder};
@@ -64,4 +64,7 @@ pub enum ReadError {
     /// The file's content is invalid, although no checksum mismatch was found.
     #[error("the file is damaged: {0}")]
     Malformed(String),
+    /// The file of an encrypted backup cannot be decrypted.
+    #[error("the file is damaged, or was encrypted with another key: {0}")]
+    Undecryptable(String),
 }

@@ -16,9 +16,18 @@ pub const FORMAT: u32 = 1;
 /// otherwise they would restore each map as its JSON text.
 pub const FORMAT_WITH_MAPS: u32 = 2;
 
+/// The format version of a manifest whose backup has a map in several entries, or another collection.
+const FORMAT_WITH_LARGE_MAPS: u32 = 3;
+
+/// The format version of a destination whose manifests and data files are encrypted.
+pub const FORMAT_ENCRYPTED_DESTINATION: u32 = 2;
+
+/// The time within which a snapshot is assumed to have been taken, if its manifest does not say.
+const CUT_DURATION_MS_ASSUMED: u64 = 60_000;
+
 /// Maximum number of layers (a full copy and the incremental changes on top of it) in the backup of
-/// a shard. Beyond it, the shard is copied in full again, because reading a shard keeps one data
-/// file per layer open.
+/// a shard. Beyond it, the stored layers are merged, because reading a shard keeps one data file per
+/// layer open.
 pub const LAYERS_MAX: usize = 32;
 
 /// The description of one complete backup, stored as `manifest.json`.
@@ -58,7 +67,15 @@ pub struct KeyspaceManifest {
     /// The keyspace's replication settings.
     pub settings: Settings,
     /// The time of the point-in-time snapshot (cut) that was backed up, in Unix milliseconds.
+    /// It is read before the snapshot is taken.
     pub cut_time_ms: u64,
+    /// A time after the snapshot was taken. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_end_ms: Option<u64>,
+    /// Whether the keyspace was read without a quorum. It may then lack acknowledged writes, and its
+    /// shards may reflect different moments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stale: bool,
     /// The zone from which the keyspace was read.
     pub zone: String,
     /// Zones whose latest writes may be missing from the backup.
@@ -139,6 +156,20 @@ impl ShardManifest {
         layers.fold(EntryCounts::default(), EntryCounts::combine)
     }
 
+    /// Returns the index of the first layer to merge with all later ones, if there is no room for
+    /// `added` more layers. The full copy is included once the changes have outgrown it.
+    pub fn first_layer_to_merge(&self, added: usize) -> Option<usize> {
+        let bytes =
+            |layer: &BackupLayer| layer.objects.iter().map(|object| object.bytes).sum::<u64>();
+        let (full, changes) = self
+            .layers
+            .split_first()
+            .filter(|_| self.layers.len() + added > LAYERS_MAX)?;
+        Some(usize::from(
+            changes.iter().map(bytes).sum::<u64>() < bytes(full),
+        ))
+    }
+
     /// Returns the data files of the shard's full copy and of all its incremental changes.
     pub fn objects(&self) -> impl Iterator<Item = &ObjectRef> {
         self.layers.iter().flat_map(|layer| &layer.objects)
@@ -146,6 +177,12 @@ impl ShardManifest {
 }
 
 impl KeyspaceManifest {
+    /// Returns whether the backup has no write that began after `time_ms`.
+    pub fn precedes(&self, time_ms: u64) -> bool {
+        let assumed_ms = self.cut_time_ms.saturating_add(CUT_DURATION_MS_ASSUMED);
+        self.cut_end_ms.unwrap_or(assumed_ms) <= time_ms
+    }
+
     /// Returns the data files of all shards of the keyspace.
     pub fn objects(&self) -> impl Iterator<Item = &ObjectRef> {
         self.shards.iter().flat_map(ShardManifest::objects)
@@ -156,11 +193,14 @@ impl Manifest {
     /// Creates the manifest of a backup made by this release.
     pub fn new(id: BackupId, cluster: String, all: bool, keyspaces: Vec<KeyspaceManifest>) -> Self {
         let shards = keyspaces.iter().flat_map(|keyspace| &keyspace.shards);
-        let has_maps = shards
-            .flat_map(|shard| &shard.layers)
-            .any(|layer| layer.counts.maps > 0);
+        let layers = shards.flat_map(|shard| &shard.layers);
+        let formats = layers.map(|layer| match (layer.counts.large_maps, layer.counts.maps) {
+            (1.., _) => FORMAT_WITH_LARGE_MAPS,
+            (0, 1..) => FORMAT_WITH_MAPS,
+            (0, 0) => FORMAT,
+        });
         Self {
-            format: if has_maps { FORMAT_WITH_MAPS } else { FORMAT },
+            format: formats.max().unwrap_or(FORMAT),
             id,
             cluster,
             release: env!("CARGO_PKG_VERSION").to_owned(),
@@ -211,10 +251,20 @@ impl Manifest {
         }
         let malformed = |error: serde_json::Error| ReadError::Malformed(error.to_string());
         let header: FormatHeader = serde_json::from_slice(bytes).map_err(malformed)?;
-        if ![FORMAT, FORMAT_WITH_MAPS].contains(&header.format) {
+        if ![FORMAT, FORMAT_WITH_MAPS, FORMAT_WITH_LARGE_MAPS].contains(&header.format) {
             return Err(ReadError::UnsupportedFormat(header.format));
         }
         serde_json::from_slice(bytes).map_err(malformed)
+    }
+
+    /// Returns the keyspace called `name`, or all keyspaces if there is no name.
+    pub fn selected<'a>(
+        &'a self,
+        name: Option<&'a str>,
+    ) -> impl Iterator<Item = &'a KeyspaceManifest> {
+        self.keyspaces
+            .iter()
+            .filter(move |keyspace| name.is_none_or(|name| keyspace.name == name))
     }
 
     /// Returns the keyspace called `name`, if the backup contains it.
@@ -248,6 +298,8 @@ mod tests {
             settings: Settings::default(),
             cut_time_ms: 5,
             zone: "a".to_owned(),
+            cut_end_ms: None,
+            stale: false,
             zones_not_heard: vec!["b".to_owned()],
             shards: vec![shard],
         };
@@ -280,10 +332,10 @@ mod tests {
 
     #[test]
     fn unknown_format_version_is_rejected_regardless_of_other_fields() {
-        let later = br#"{"format":3,"shape":"unheard of"}"#;
+        let later = br#"{"format":4,"shape":"unheard of"}"#;
         assert_eq!(
             Manifest::from_bytes(later),
-            Err(ReadError::UnsupportedFormat(3))
+            Err(ReadError::UnsupportedFormat(4))
         );
         let truncated = br#"{"format":1,"id":"2026"#;
         let read = Manifest::from_bytes(truncated);

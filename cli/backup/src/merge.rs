@@ -28,6 +28,9 @@ pub enum MergeStep {
 #[derive(Debug)]
 pub struct LayerMerger {
     layers: Vec<LayerCursor>,
+    keeps_deletions: bool,
+    /// The layer from which the last key was taken. The rest of a large map comes from the same one.
+    source: usize,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +47,17 @@ impl LayerMerger {
         let layers = (0..layers).map(|_| LayerCursor::default());
         Self {
             layers: layers.collect(),
+            keeps_deletions: false,
+            source: 0,
+        }
+    }
+
+    /// Creates a merger for `layers` layers whose result goes on top of an earlier layer. It also
+    /// returns the deleted keys, which must keep hiding that layer's entries.
+    pub fn for_increments(layers: usize) -> Self {
+        Self {
+            keeps_deletions: true,
+            ..Self::new(layers)
         }
     }
 
@@ -62,7 +76,10 @@ impl LayerMerger {
         };
         cursor.is_exhausted = entries.is_none();
         for entry in entries.into_iter().flatten() {
-            if entry.key <= cursor.last_key {
+            if entry.key < cursor.last_key
+                || entry.continues != (entry.key == cursor.last_key)
+                || entry.key.is_empty()
+            {
                 return Err(ReadError::Malformed(
                     "the keys in the backup data are not in ascending order".to_owned(),
                 ));
@@ -73,18 +90,31 @@ impl LayerMerger {
         Ok(())
     }
 
-    /// Returns the next key's entry, skipping deleted keys, or else reports that the merge needs
-    /// more input or is done.
+    /// Returns the next key's entry, or else reports that the merge needs more input or is done.
+    /// Only a merger of increments returns deleted keys.
     pub fn step(&mut self) -> MergeStep {
         loop {
             let needs_more = |layer: &LayerCursor| layer.entries.is_empty() && !layer.is_exhausted;
             if let Some(layer) = self.layers.iter().position(needs_more) {
                 return MergeStep::NeedsEntries(layer);
             }
+            let continues =
+                |layer: &LayerCursor| layer.entries.front().is_some_and(|entry| entry.continues);
+            if let Some((index, layer)) = self
+                .layers
+                .iter_mut()
+                .enumerate()
+                .find(|(_, layer)| continues(layer))
+            {
+                match layer.entries.pop_front().filter(|_| index == self.source) {
+                    Some(entry) => return MergeStep::Entry(entry),
+                    None => continue,
+                }
+            }
             let Some(entry) = self.take_next() else {
                 return MergeStep::Done;
             };
-            if !entry.versions.is_empty() || entry.leased > 0 {
+            if self.keeps_deletions || !entry.versions.is_empty() || entry.leased > 0 {
                 return MergeStep::Entry(entry);
             }
         }
@@ -96,11 +126,10 @@ impl LayerMerger {
         let fronts = self.layers.iter().filter_map(|layer| layer.entries.front());
         let key = fronts.map(|entry| &entry.key).min()?.clone();
         let mut newest = None;
-        for layer in &mut self.layers {
-            newest = layer
-                .entries
-                .pop_front_if(|entry| entry.key == key)
-                .or(newest);
+        for (index, layer) in self.layers.iter_mut().enumerate() {
+            if let Some(entry) = layer.entries.pop_front_if(|entry| entry.key == key) {
+                (newest, self.source) = (Some(entry), index);
+            }
         }
         newest
     }
@@ -124,6 +153,7 @@ mod tests {
             key: vec![*key].into(),
             versions: value.iter().map(|value| version(*value)).collect(),
             leased: 0,
+            continues: false,
         };
         layer.iter().map(entry).collect()
     }
@@ -135,9 +165,68 @@ mod tests {
         }
     }
 
+    /// Returns the entries of a large map at key 1, with the given values, followed by key 2.
+    fn large_map(values: &[u8]) -> Vec<BackupEntry> {
+        let entry = |key: u8, value: u8, continues| BackupEntry {
+            key: vec![key].into(),
+            versions: vec![version(value)],
+            leased: 0,
+            continues,
+        };
+        let parts = values
+            .iter()
+            .enumerate()
+            .map(|(index, value)| entry(1, *value, index > 0));
+        parts.chain([entry(2, values[0], false)]).collect()
+    }
+
+    #[test]
+    fn large_map_is_taken_entirely_from_the_newest_layer() {
+        for (older, newer) in [
+            (&[1, 2, 3][..], &[4, 5][..]),
+            (&[1], &[4, 5]),
+            (&[1, 2], &[4]),
+        ] {
+            let (mut merger, mut merged) = (LayerMerger::new(2), Vec::new());
+            let mut layers = [large_map(older).into_iter(), large_map(newer).into_iter()];
+            loop {
+                match merger.step() {
+                    MergeStep::NeedsEntries(layer) => merger
+                        .feed(layer, layers[layer].next().map(|entry| vec![entry]))
+                        .unwrap(),
+                    MergeStep::Entry(entry) => merged.push(entry),
+                    MergeStep::Done => break,
+                }
+            }
+            assert_eq!(merged, large_map(newer));
+        }
+    }
+
+    #[test]
+    fn part_of_a_large_map_without_its_first_entry_is_rejected() {
+        assert!(
+            LayerMerger::new(1)
+                .feed(0, Some(large_map(&[1, 2]).split_off(1)))
+                .is_err()
+        );
+    }
+
     /// Merges `layers`, supplying up to `batch_size` entries at a time.
     fn merged(layers: &[ModelLayer], batch_size: usize) -> BTreeMap<u8, u8> {
-        let mut merge = LayerMerger::new(layers.len());
+        let merged = merged_by(LayerMerger::new(layers.len()), layers, batch_size);
+        merged
+            .into_iter()
+            .map(|(key, value)| (key, value.unwrap()))
+            .collect()
+    }
+
+    /// Returns whether the shard stays the same if a merger replaces all layers but the first.
+    fn keeps_content(merger: fn(usize) -> LayerMerger, layers: &[ModelLayer]) -> bool {
+        let increments = merged_by(merger(layers.len() - 1), &layers[1..], 3);
+        merged(&[layers[0].clone(), increments], 3) == merged(layers, 3)
+    }
+
+    fn merged_by(mut merge: LayerMerger, layers: &[ModelLayer], batch_size: usize) -> ModelLayer {
         let mut rest: Vec<_> = layers
             .iter()
             .map(|layer| entries(layer).into_iter())
@@ -152,7 +241,10 @@ mod tests {
                     merge.feed(layer, next).unwrap();
                 }
                 MergeStep::Entry(entry) => {
-                    let before = found.insert(entry.key[0], entry.versions[0].value[0]);
+                    let before = found.insert(
+                        entry.key[0],
+                        entry.versions.first().map(|version| version.value[0]),
+                    );
                     assert_eq!(before, None, "a key comes once");
                 }
             }
@@ -173,7 +265,18 @@ mod tests {
                 };
             }
             prop_assert_eq!(merged(&layers, at_a_time), held);
+            prop_assert!(layers.is_empty() || keeps_content(LayerMerger::for_increments, &layers));
         }
+    }
+
+    /// The ordinary merger stands in for the bug `merge-drops-deletes`.
+    #[test]
+    fn merge_of_increments_that_drops_deletions_is_detected() {
+        let layers = [
+            ModelLayer::from([(1, Some(1))]),
+            ModelLayer::from([(1, None)]),
+        ];
+        assert!(!keeps_content(LayerMerger::new, &layers));
     }
 
     #[test]

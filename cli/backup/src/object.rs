@@ -39,6 +39,14 @@ pub struct EncodedObject {
 }
 
 impl EncodedObject {
+    /// Creates an object with the content `bytes`, exactly as they are stored.
+    pub fn new(bytes: Bytes) -> Self {
+        Self {
+            blake3: checksum(&bytes),
+            bytes,
+        }
+    }
+
     /// Returns the record that a manifest keeps for this data file, given the path at which the
     /// file is stored.
     pub fn stored_at(&self, path: String) -> ObjectRef {
@@ -86,11 +94,7 @@ impl ObjectEncoder {
     }
 
     fn close_object(&mut self) -> EncodedObject {
-        let bytes = Bytes::from(std::mem::take(&mut self.object));
-        EncodedObject {
-            blake3: checksum(&bytes),
-            bytes,
-        }
+        EncodedObject::new(std::mem::take(&mut self.object).into())
     }
 }
 
@@ -103,10 +107,21 @@ pub struct FrameReader {
 impl FrameReader {
     /// Verifies `bytes` against the length and checksum in `object`, and returns a reader for them.
     pub fn open(object: &ObjectRef, bytes: Bytes) -> Result<Self, ReadError> {
+        Self::open_with(object, bytes, Ok)
+    }
+
+    /// Like [`Self::open`], and passes the verified bytes through `decrypt`.
+    pub fn open_with(
+        object: &ObjectRef,
+        bytes: Bytes,
+        decrypt: impl FnOnce(Bytes) -> Result<Bytes, ReadError>,
+    ) -> Result<Self, ReadError> {
         if length(&bytes) != object.bytes || checksum(&bytes) != object.blake3 {
             return Err(ReadError::ChecksumMismatch);
         }
-        Ok(Self { rest: bytes })
+        Ok(Self {
+            rest: decrypt(bytes)?,
+        })
     }
 
     /// Returns the entries in the data file's next zstd frame, or `None` after the last frame.
@@ -160,6 +175,7 @@ mod tests {
 
     fn entry(number: u32, value: Vec<u8>) -> BackupEntry {
         BackupEntry {
+            continues: false,
             key: format!("key/{number:09}").into(),
             versions: vec![BackupVersion {
                 value: value.into(),

@@ -25,6 +25,24 @@ impl ContentDigest {
         Self(self.0.wrapping_add(other.0))
     }
 
+    /// Computes the digest of the fields in an entry that continues a large map. Only the first version of
+    /// each field counts, which is the visible one.
+    pub fn for_fields(key: &[u8], versions: &[BackupVersion]) -> Self {
+        let mut names = std::collections::BTreeSet::new();
+        let fields = versions
+            .iter()
+            .flat_map(|version| &version.fields)
+            .filter(|field| names.insert(&field.name));
+        let digests = fields.filter_map(|field| {
+            Some(meridian_causal::field_digest(
+                key,
+                &field.name,
+                &field.version.as_ref()?.value,
+            ))
+        });
+        Self(digests.fold(0, u128::wrapping_add))
+    }
+
     /// Computes the digest of one key.
     pub fn for_key(key: &[u8], versions: &[BackupVersion]) -> Self {
         let contents = versions.iter().map(|version| {
@@ -76,6 +94,9 @@ pub struct EntryCounts {
     /// Keys with a version that is a map.
     #[serde(default)]
     pub maps: u64,
+    /// Keys that need feature level 11: sets, sorted sets, lists, and maps whose fields are in entries of their own.
+    #[serde(default)]
+    pub large_maps: u64,
 }
 
 impl EntryCounts {
@@ -89,6 +110,7 @@ impl EntryCounts {
             expiring: self.expiring + other.expiring,
             leased: self.leased + other.leased,
             maps: self.maps + other.maps,
+            large_maps: self.large_maps + other.large_maps,
         }
     }
 }
@@ -116,6 +138,17 @@ impl EntryStats {
     /// Adds the key and versions of `entry` to the counts and the checksum.
     pub fn add(&mut self, entry: &BackupEntry) {
         let versions = &entry.versions;
+        if entry.continues {
+            self.digest = self
+                .digest
+                .combine(ContentDigest::for_fields(&entry.key, versions));
+            return;
+        }
+        self.counts.large_maps += u64::from(
+            versions
+                .iter()
+                .any(|version| version.large_map || version.collection),
+        );
         self.counts.leased += u64::from(entry.leased);
         if versions.is_empty() {
             self.counts.gone += u64::from(entry.leased == 0);
@@ -146,6 +179,7 @@ mod tests {
 
     fn entry(key: &'static str, versions: Vec<BackupVersion>, leased: u32) -> BackupEntry {
         BackupEntry {
+            continues: false,
             key: key.into(),
             versions,
             leased,
@@ -168,6 +202,7 @@ mod tests {
         assert_eq!(forward, backward);
         let counts = EntryCounts {
             maps: 0,
+            large_maps: 0,
             keys: 2,
             gone: 1,
             conflicts: 1,

@@ -1,9 +1,12 @@
 //! Arguments of `kv backup` and `kv restore`.
 
+use std::path::PathBuf;
+use std::time::Duration;
+
 use clap::{ArgGroup, Args, Subcommand};
-use meridian_backup::BackupId;
 
 use super::{PolicyArgs, examples};
+use crate::backup::BackupSelector;
 use crate::parse;
 
 /// The subcommands of `kv backup`.
@@ -23,6 +26,11 @@ pub(crate) enum BackupCommand {
     /// Test that a backup can be restored. The test restores into a temporary keyspace, compares that keyspace with the backup, and then
     /// deletes the keyspace. It reports the age of the backed-up data and how long the restore took
     Rehearse(BackupRehearseArgs),
+    /// Create a key for encrypted backups. Keep a copy away from the cluster: without it, the backups cannot be restored
+    Keygen {
+        /// File to create, for use with --encryption-key
+        file: PathBuf,
+    },
 }
 
 #[derive(Clone, Debug, Args)]
@@ -34,13 +42,17 @@ pub(crate) struct BackupShowArgs {
 }
 
 #[derive(Clone, Debug, Args)]
+#[command(group(ArgGroup::new("retention").required(true).multiple(true).args(["keep", "keep_within"])))]
 pub(crate) struct BackupPruneArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
     /// Keep the newest N backups that contain all keyspaces. Because a backup can contain only some keyspaces, the newest N backups
     /// of each keyspace are also kept
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) keep: u32,
+    pub(crate) keep: Option<u32>,
+    /// Keep every backup that is needed to restore to a time within this period before the newest backup, such as 2d
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    pub(crate) keep_within: Option<Duration>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -64,6 +76,10 @@ pub(crate) struct BackupRehearseArgs {
 }
 
 #[derive(Clone, Debug, Args)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each is an independent command-line flag"
+)]
 pub(crate) struct BackupCreateArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
@@ -86,6 +102,13 @@ pub(crate) struct BackupCreateArgs {
     /// cause an error, because the backup disk may not be mounted
     #[arg(long)]
     pub(crate) anew: bool,
+    /// Keep running, and start a backup at this interval, such as 5m. Backups never overlap. Only a failure of the first one ends
+    /// the command
+    #[arg(long, value_name = "DURATION", value_parser = parse::backup_interval, conflicts_with_all = ["full", "anew"])]
+    pub(crate) every: Option<Duration>,
+    /// Read a keyspace that has no quorum or no home zone from its surviving replicas or mirrors, and mark it as possibly stale
+    #[arg(long)]
+    pub(crate) allow_stale: bool,
 }
 
 /// The destination in which backups are stored.
@@ -94,14 +117,23 @@ pub(crate) struct DestArgs {
     /// Backup destination: a directory, or s3://BUCKET/PREFIX
     #[arg(value_name = "DEST", value_parser = parse::name)]
     pub(crate) place: String,
+    /// File with the age key that encrypts the destination, from `kv backup keygen` or `age-keygen`
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "KV_BACKUP_KEY_FILE",
+        hide_env_values = true
+    )]
+    pub(crate) encryption_key: Option<PathBuf>,
 }
 
 /// Selects one backup in a destination.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct BackupIdArgs {
-    /// Backup ID, as printed by `kv backup list` [default: the newest backup]
-    #[arg(long, value_name = "ID")]
-    pub(crate) at: Option<BackupId>,
+    /// Backup ID, as printed by `kv backup list`, or a time such as 2026-12-22T14:05:00Z, which selects the newest backup before it
+    /// [default: the newest backup]
+    #[arg(long, value_name = "ID|TIME")]
+    pub(crate) at: Option<BackupSelector>,
 }
 
 #[derive(Clone, Debug, Args)]

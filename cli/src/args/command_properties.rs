@@ -23,7 +23,11 @@ impl ClusterCommand {
     pub(crate) fn handles_signals(&self) -> bool {
         matches!(
             self,
-            Self::Lock(_) | Self::Watch(_) | Self::Backup(_) | Self::Restore(_)
+            Self::Lock(_)
+                | Self::Watch(_)
+                | Self::Backup(_)
+                | Self::Restore(_)
+                | Self::Kubernetes(_)
         )
     }
 

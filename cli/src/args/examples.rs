@@ -106,6 +106,7 @@ pub(super) const BACKUP: &str = "\
 Examples:
   kv backup create /var/backups/shop              # all keyspaces, each at a single point in time
   kv backup create s3://BUCKET/shop -k orders     # uses AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+  kv backup create s3://BUCKET/shop --every 5m --encryption-key backup.key
 
 Exit code 0 means that the backup is complete. Exit code 5 means that a zone was unreachable, so its
 latest writes may be missing. Any other exit code means that the backup failed completely or in part.
@@ -122,9 +123,18 @@ pub(super) const RESTORE: &str = "\
 Examples:
   kv restore /var/backups/shop -k orders --as orders_before     # restore next to the live keyspace
   kv restore /var/backups/shop --all                            # restore everything into a new cluster
+  kv restore /var/backups/shop -k orders --as orders_before --at 2026-12-22T14:05:00Z
 
 A restored keyspace has the settings stored in the backup, unless you override them with options such
 as --zones and --mode.";
+
+pub(super) const RECOVER: &str = "\
+Examples:
+  kv cluster recover --lost eu-west,ap-south      # prints the plan and its id, and changes nothing
+  kv cluster recover --lost eu-west,ap-south --accept-data-loss PLAN_ID
+
+Zones that are only cut off still have a quorum and keep serving. Shut their machines down first.
+If the command fails or is interrupted, run it again with the same options.";
 
 pub(super) const SHELL: &str = "\
 Examples:

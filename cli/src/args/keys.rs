@@ -169,6 +169,9 @@ pub(crate) struct ScanArgs {
     /// Print keys and values unescaped, each followed by a NUL byte (for `xargs -0`)
     #[arg(long, conflicts_with = "json")]
     pub(crate) null: bool,
+    /// Print a map that is too large for one value as `(map of N fields)`, instead of failing
+    #[arg(long)]
+    pub(crate) large_maps: bool,
 }
 
 #[derive(Clone, Debug, Args)]

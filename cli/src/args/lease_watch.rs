@@ -78,4 +78,7 @@ pub(crate) struct WatchArgs {
     /// Exit after this many changes [default: no limit]
     #[arg(long)]
     pub(crate) limit: Option<u64>,
+    /// Print a map that is too large for one value as `(map of N fields)`, instead of failing
+    #[arg(long)]
+    pub(crate) large_maps: bool,
 }

@@ -46,6 +46,14 @@ pub(crate) enum MapCommand {
         #[arg(long, value_parser = parse::read_level)]
         level: Option<ReadLevel>,
     },
+    /// Print the number of fields of a map, which is 0 if the key does not exist
+    Count {
+        #[command(flatten)]
+        key: KeyArgs,
+        /// Read consistency, as for `kv map get`
+        #[arg(long, value_parser = parse::read_level)]
+        level: Option<ReadLevel>,
+    },
     /// Delete fields of a map. Deleting the last field deletes the key
     Delete {
         #[command(flatten)]
@@ -70,10 +78,10 @@ pub(crate) enum MapCommand {
     },
 }
 
-/// Options that all writes to a map accept.
+/// Options that all writes to a map or another collection accept.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct MapWriteArgs {
-    /// Expire the entire map after this time, such as 1h [default: keep the current expiry time]
+    /// Expire the entire key after this time, such as 1h [default: keep the current expiry time]
     #[arg(long, value_parser = parse::timeout)]
     pub(crate) ttl: Option<Duration>,
     /// How many zones must store the write before it is acknowledged: `zone` (one), `zones:N` (at least N) or `all`. A sync keyspace

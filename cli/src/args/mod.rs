@@ -11,6 +11,7 @@ use crate::parse;
 
 mod backup;
 mod certs;
+mod collections;
 mod command_properties;
 mod confirm;
 mod counter;
@@ -25,7 +26,9 @@ mod local_tools;
 mod map;
 mod mirror;
 mod node;
+mod operations;
 mod promote;
+mod recover;
 mod replication_policy;
 #[cfg(test)]
 mod tests;
@@ -37,6 +40,9 @@ pub(crate) use backup::{
     RestoreArgs,
 };
 pub(crate) use certs::{CertIssueArgs, CertsCommand};
+pub(crate) use collections::{
+    CollectionReadArgs, CollectionWriteArgs, ListCommand, PopArgs, SetCommand, SortedSetCommand,
+};
 pub(crate) use confirm::ConfirmArgs;
 pub(crate) use counter::CounterCommand;
 pub(crate) use fault::{FaultArgs, FaultCommand, ZonePairArgs};
@@ -55,7 +61,9 @@ pub(crate) use local_tools::{CompletionsArgs, DemoArgs, ProfileCommand, ShellArg
 pub(crate) use map::{MapCommand, MapWriteArgs};
 pub(crate) use mirror::MirrorCommand;
 pub(crate) use node::{DrainArgs, NodeCommand, RebuildArgs, RetireArgs, ScrubArgs, ZoneCommand};
+pub(crate) use operations::{DebugCommand, KubernetesCommand};
 pub(crate) use promote::{DivergenceArgs, PromoteArgs};
+pub(crate) use recover::{RecoverArgs, WholeClusterCommand};
 pub(crate) use replication_policy::{AlterArgs, PolicyArgs};
 #[cfg(test)]
 pub(crate) use replication_policy::{ConflictPolicy, Mode};
@@ -63,7 +71,7 @@ pub(crate) use txn::TxnArgs;
 pub(crate) use users::{GrantArgs, GrantScopeArgs, RoleCommand, UserCommand};
 
 /// The version string: the release, followed by the commit if `KV_COMMIT` was set at build time.
-static VERSION: LazyLock<String> = LazyLock::new(|| {
+pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
     let release = env!("CARGO_PKG_VERSION");
     match option_env!("KV_COMMIT") {
         None | Some("") => release.to_owned(),
@@ -195,6 +203,15 @@ pub(crate) enum ClusterCommand {
     /// Read and write the fields of a map (like a Redis hash). Zones can update different fields concurrently without a conflict
     #[command(subcommand)]
     Map(MapCommand),
+    /// Change and read sets. To write a plain value, use `kv put`
+    #[command(subcommand)]
+    Set(SetCommand),
+    /// Change and read sorted sets, whose members are ordered by score
+    #[command(subcommand)]
+    SortedSet(SortedSetCommand),
+    /// Change and read lists and queues. To list keys, use `kv scan`
+    #[command(subcommand)]
+    List(ListCommand),
     /// Read and write several keys in one atomic transaction
     Txn(TxnArgs),
     /// Stream changes to a key or a prefix
@@ -265,6 +282,15 @@ pub(crate) enum ClusterCommand {
     /// Add, retire and remove zones
     #[command(subcommand, name = "zone")]
     Zones(ZoneCommand),
+    /// Collect information for troubleshooting
+    #[command(subcommand)]
+    Debug(DebugCommand),
+    /// Run the controller of the Helm chart
+    #[command(subcommand)]
+    Kubernetes(KubernetesCommand),
+    /// Recover a cluster that has permanently lost most of its zones
+    #[command(subcommand, name = "cluster")]
+    WholeCluster(WholeClusterCommand),
     /// Finalize a rolling upgrade
     #[command(subcommand)]
     Upgrade(UpgradeCommand),

@@ -12,7 +12,7 @@ use crate::parse;
 /// The replication mode of a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
-    /// A write is acknowledged once a Raft quorum that spans at least two zones has it. Needs three zones
+    /// A write is acknowledged once a Raft quorum that spans at least two zones has it. Needs three zones, or two and a witness
     Sync,
     /// Every zone accepts writes and replicates them in the background. Concurrent writes can conflict
     Async,
@@ -64,10 +64,14 @@ pub(crate) struct PolicyArgs {
     /// Zones that store the keyspace [default for a new keyspace: all zones except witness (vote-only) zones]
     #[arg(long, value_name = "ZONE,...", value_delimiter = ',', value_parser = parse::name)]
     pub(crate) zones: Vec<String>,
+    /// In sync mode with two zones, the witness zone that breaks ties and stores writes while one of them is down [default: the
+    /// cluster's only witness]
+    #[arg(long, value_name = "ZONE", value_parser = parse::name)]
+    pub(crate) witness: Option<String>,
     /// In sync mode, the replicas that must have a write before it is acknowledged [default: majority]
     #[arg(long, value_enum)]
     pub(crate) ack: Option<SyncAckPolicy>,
-    /// With --ack all, how to handle writes while a zone is unreachable [default: refuse]
+    /// With --ack all, or once the witness's log is full, how to handle writes while a zone is unreachable [default: refuse]
     #[arg(long, value_enum)]
     pub(crate) on_zone_loss: Option<OnZoneLoss>,
     /// In snapshot mode, the zone that accepts writes (by default the zone that receives this command). In sync mode, the preferred
@@ -99,6 +103,9 @@ pub(crate) struct PolicyArgs {
     /// return stale values for 450 ms after it resumes [default: off]
     #[arg(long, value_parser = ["off", "leader", "all"])]
     pub(crate) read_leases: Option<String>,
+    /// For async: where lists may be popped. Two zones can pop the same element, so `anywhere` accepts duplicates [default: reject]
+    #[arg(long, value_name = "reject|anywhere|zone:NAME")]
+    pub(crate) pops: Option<String>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -114,14 +121,14 @@ pub(crate) struct AlterArgs {
     pub(crate) no_max_lag: bool,
     /// Split the shards into this many, a multiple of the current count; needs disk space for a second copy
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = [
-        "mode", "zones", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",
-        "read_level", "conflicts", "keep_losers", "read_leases", "cancel",
+        "mode", "zones", "witness", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",
+        "read_level", "conflicts", "keep_losers", "read_leases", "pops", "cancel",
     ])]
     pub(crate) shards: Option<u32>,
     /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
-        "mode", "zones", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",
-        "read_level", "conflicts", "keep_losers", "read_leases",
+        "mode", "zones", "witness", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",
+        "read_level", "conflicts", "keep_losers", "read_leases", "pops",
     ])]
     pub(crate) cancel: bool,
     /// Start the change and return immediately
@@ -140,6 +147,7 @@ impl PolicyArgs {
         wire::Policy {
             mode: value_name(self.mode),
             zones: self.zones.clone(),
+            witness: self.witness.clone().unwrap_or_default(),
             ack: value_name(self.ack),
             on_zone_loss: value_name(self.on_zone_loss),
             home: self.home.clone().unwrap_or_default(),
@@ -152,6 +160,7 @@ impl PolicyArgs {
             read_zones,
             conflicts: value_name(self.conflicts),
             read_leases: self.read_leases.clone().unwrap_or_default(),
+            pops: self.pops.clone().unwrap_or_default(),
             keep_losers_ms: self.keep_losers.map(|keep| millis(Some(keep))),
         }
     }

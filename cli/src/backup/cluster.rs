@@ -12,16 +12,19 @@ use crate::settings::ConnectionSettings;
 pub(super) struct ClusterOverview {
     pub(super) name: String,
     pub(super) zones: Vec<String>,
+    pub(super) has_witness: bool,
     pub(super) keyspaces: Vec<wire::Keyspace>,
 }
 
 impl ClusterOverview {
     pub(super) async fn fetch(admin: &Admin) -> Result<Self, Failure> {
         let topology = fetch_topology(admin).await?;
+        let has_witness = topology.zones.iter().any(|zone| zone.witness);
         let zones = topology.zones.into_iter().map(|zone| zone.name);
         Ok(Self {
             name: topology.cluster,
             zones: zones.collect(),
+            has_witness,
             keyspaces: topology.keyspaces,
         })
     }
@@ -145,6 +148,7 @@ mod tests {
             ..wire::Keyspace::default()
         };
         let cluster = ClusterOverview {
+            has_witness: false,
             name: String::new(),
             zones: Vec::new(),
             keyspaces: vec![keyspace("carts"), keyspace("orders")],

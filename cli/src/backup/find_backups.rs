@@ -10,9 +10,9 @@ use futures::{StreamExt as _, stream};
 use meridian_backup::{BackupId, BackupInventory, Manifest, RunningMarker, paths};
 
 use super::dest::{BackupDestination, FileInfo};
-use super::file_error;
+use super::{BackupSelector, file_error};
 use crate::exit::Failure;
-use crate::human_format;
+use crate::{human_format, json};
 
 /// Number of manifests that are read concurrently.
 const READ_CONCURRENCY: usize = 8;
@@ -37,7 +37,9 @@ pub(super) async fn read_manifest(
 ) -> Result<Manifest, Failure> {
     let path = paths::manifest(id);
     let bytes = dest.get(&path).await?;
-    Manifest::from_bytes(&bytes).map_err(|error| file_error(&path, &error))
+    dest.decrypt(bytes)
+        .and_then(|bytes| Manifest::from_bytes(&bytes))
+        .map_err(|error| file_error(&path, &error))
 }
 
 /// Reads all manifests and returns them newest first.
@@ -59,15 +61,16 @@ pub(super) async fn newest_first(
     manifests
 }
 
-/// Returns the manifest of backup `at` or, if `at` is `None`, the newest manifest that satisfies
-/// `is_match`.
+/// Returns the manifest whose id is `at`, or else the newest one that satisfies `is_match`. If `at` is
+/// a time, its backup of `keyspace`, or of all keyspaces, must also precede that time.
 pub(super) async fn find(
     dest: &BackupDestination,
-    at: Option<BackupId>,
+    at: Option<BackupSelector>,
+    keyspace: Option<&str>,
     mut is_match: impl FnMut(&Manifest) -> bool,
 ) -> Result<Option<Manifest>, Failure> {
     let listing = dest.list().await?;
-    if let Some(id) = at {
+    if let Some(BackupSelector::Id(id)) = at {
         if backup_ids(&listing).any(|known| known == id) {
             return read_manifest(dest, id).await.map(Some);
         }
@@ -77,13 +80,35 @@ pub(super) async fn find(
             dest.name()
         )));
     }
+    let before_ms = if let Some(BackupSelector::Before(time_ms)) = at {
+        Some(time_ms)
+    } else {
+        None
+    };
+    let mut too_late = None;
     for (id, manifest) in newest_first(dest, &listing).await {
+        if manifest.is_err() && before_ms.is_some_and(|time_ms| id.started_ms() > time_ms) {
+            continue;
+        }
         let manifest = manifest.map_err(|failure| unreadable_error(dest, id, &failure))?;
-        if is_match(&manifest) {
+        if before_ms.is_some_and(|time_ms| {
+            manifest
+                .selected(keyspace)
+                .any(|backup| !backup.precedes(time_ms))
+        }) {
+            too_late = Some(id);
+        } else if is_match(&manifest) {
             return Ok(Some(manifest));
         }
     }
-    Ok(None)
+    let Some((time_ms, id)) = before_ms.zip(too_late) else {
+        return Ok(None);
+    };
+    Err(Failure::other(format!(
+        "{} has no suitable backup from before {}; the first one after it is {id}",
+        dest.name(),
+        json::time(time_ms)
+    )))
 }
 
 /// Returns the error for an unreadable manifest found while searching for the newest backup. An

@@ -5,7 +5,7 @@
 //! in [`meridian_backup`].
 //!
 //! Invariants:
-//! * Nodes never access a bucket or receive its credentials.
+//! * Nodes never access a bucket or receive its credentials, and never see the encryption key.
 //! * A backup is valid once its manifest exists, and the manifest is written last. A backup that is
 //!   interrupted before then leaves the other backups unchanged.
 //! * A restored keyspace is hidden, and serves no requests, until all of its data is loaded and
@@ -17,11 +17,13 @@
 mod cluster;
 mod create;
 mod dest;
+mod encryption;
 mod find_backups;
 mod known_destinations;
 mod prune;
 mod rehearse;
 mod restore;
+mod selector;
 mod shard_reader;
 mod show;
 mod verify_restore;
@@ -29,9 +31,11 @@ mod view_reader;
 mod zone_nodes;
 
 pub(crate) use create::run as create;
+pub(crate) use encryption::keygen;
 pub(crate) use prune::run as prune;
 pub(crate) use rehearse::run as rehearse;
 pub(crate) use restore::run as restore;
+pub(crate) use selector::BackupSelector;
 pub(crate) use show::{list, show, verify};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};

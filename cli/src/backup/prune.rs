@@ -13,14 +13,17 @@ use crate::args::BackupPruneArgs;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 
 pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> CommandResult {
-    let dest = BackupDestination::open_for_read(&args.dest.place).await?;
+    let dest = BackupDestination::open_for_read(&args.dest).await?;
     let mut inventory = find_backups::read_inventory(&dest).await?;
     // Cap the current time at that of the destination's most recent write. Otherwise, a local clock
     // that is ahead could make a running backup look abandoned.
     let written_ms = inventory.written_ms.values().max().copied();
     let now_ms = now_ms().min(written_ms.unwrap_or(u64::MAX));
-    let keep = usize::try_from(args.keep).unwrap_or(usize::MAX);
-    let outdated = inventory.outdated_backups(keep, now_ms);
+    let keep = usize::try_from(args.keep.unwrap_or(1)).unwrap_or(usize::MAX);
+    let mut outdated = inventory.outdated_backups(keep, now_ms);
+    if let Some(period) = args.keep_within {
+        outdated = &outdated - &inventory.backups_within(crate::json::millis(period), now_ms);
+    }
     // Delete the running markers before the manifests. A marker without a manifest looks like a
     // running backup, and would prevent its bases from being pruned.
     delete_markers(&dest, &inventory, outdated.iter()).await?;
@@ -71,8 +74,7 @@ async fn restore_needed_manifests(
         if let Some(manifest) = inventory.manifests.get(&id)
             && deleted.remove(&id)
         {
-            dest.put(&paths::manifest(id), manifest.to_bytes().into())
-                .await?;
+            dest.put_manifest(manifest).await?;
         }
     }
     Ok(deleted)

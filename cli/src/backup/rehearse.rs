@@ -40,11 +40,11 @@ struct RehearsalResult {
 
 pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> CommandResult {
     let mut signals = SignalListener::listen()?;
-    let dest = BackupDestination::open_for_read(&args.dest.place).await?;
+    let dest = BackupDestination::open_for_read(&args.dest).await?;
     let requested = args.keyspace.as_deref();
     let is_match =
         |manifest: &Manifest| requested.is_none_or(|name| manifest.keyspace(name).is_some());
-    let manifest = find_backups::find(&dest, args.at.at, is_match).await?;
+    let manifest = find_backups::find(&dest, args.at.at, requested, is_match).await?;
     let manifest = manifest.ok_or_else(|| find_backups::no_backup_error(&dest))?;
     let target = TargetCluster::connect(app).await?;
     let now_ms = target.client.time_ms().await?;

@@ -30,13 +30,26 @@ struct LayerReader {
 
 impl<'a> ShardReader<'a> {
     pub(super) fn new(dest: &'a BackupDestination, shard: &ShardManifest) -> Self {
-        let layers = shard.layers.iter().map(|layer| LayerReader {
+        Self::from_layer(dest, shard, 0)
+    }
+
+    /// Reads only the layers from index `first` on. Unless that is 0, deleted keys are returned too.
+    pub(super) fn from_layer(
+        dest: &'a BackupDestination,
+        shard: &ShardManifest,
+        first: usize,
+    ) -> Self {
+        let layers = shard.layers.iter().skip(first).map(|layer| LayerReader {
             objects: layer.objects.clone().into(),
             current: None,
         });
         Self {
             dest,
-            merger: LayerMerger::new(shard.layers.len()),
+            merger: if first == 0 {
+                LayerMerger::new(layers.len())
+            } else {
+                LayerMerger::for_increments(layers.len())
+            },
             layers: layers.collect(),
         }
     }
@@ -119,7 +132,7 @@ impl LayerReader {
                 return Ok((String::new(), None));
             };
             let bytes = dest.get(&object.path).await?;
-            let frames = FrameReader::open(&object, bytes);
+            let frames = FrameReader::open_with(&object, bytes, |stored| dest.decrypt(stored));
             let frames = frames.map_err(|error| file_error(&object.path, &error))?;
             self.current = Some((frames, object.path));
         }

@@ -13,7 +13,7 @@ use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human_format, json};
 
 pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> CommandResult {
-    let dest = BackupDestination::open_for_read(&args.place).await?;
+    let dest = BackupDestination::open_for_read(&args).await?;
     let listing = dest.list().await?;
     let (mut rows, mut unreadable) = (Vec::new(), Vec::new());
     for (id, manifest) in find_backups::newest_first(&dest, &listing)
@@ -60,10 +60,17 @@ pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> CommandResult {
 }
 
 fn table_row(manifest: &Manifest) -> [String; 5] {
-    let names = manifest
-        .keyspaces
-        .iter()
-        .map(|keyspace| keyspace.name.as_str());
+    let names = manifest.keyspaces.iter().map(|keyspace| {
+        format!(
+            "{}{}",
+            keyspace.name,
+            if keyspace.stale {
+                " (possibly stale)"
+            } else {
+                ""
+            }
+        )
+    });
     let mut names = names.collect::<Vec<_>>().join(", ");
     if !manifest.missing.is_empty() {
         names = format!("{names} (missing: {})", manifest.missing_names().join(", "));
@@ -84,6 +91,7 @@ fn summary_json(manifest: &Manifest) -> serde_json::Value {
         "all": manifest.all,
         "keyspaces": manifest.keyspaces.iter().map(|keyspace| keyspace.name.as_str()).collect::<Vec<_>>(),
         "missing": manifest.missing_names(),
+        "stale": manifest.keyspaces.iter().filter(|keyspace| keyspace.stale).map(|keyspace| &keyspace.name).collect::<Vec<_>>(),
         "taken_at": json::time(manifest.taken_ms()),
         "bytes": written_bytes(manifest),
         "needs_bytes": total_bytes(manifest.objects()),
@@ -110,8 +118,8 @@ fn total_bytes<'a>(objects: impl Iterator<Item = &'a ObjectRef>) -> u64 {
 }
 
 pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> CommandResult {
-    let dest = BackupDestination::open_for_read(&args.dest.place).await?;
-    let manifest = find_backups::find(&dest, args.at.at, |_| true).await?;
+    let dest = BackupDestination::open_for_read(&args.dest).await?;
+    let manifest = find_backups::find(&dest, args.at.at, None, |_| true).await?;
     let manifest = manifest.ok_or_else(|| find_backups::no_backup_error(&dest))?;
     if app.out.json {
         for keyspace in &manifest.keyspaces {
@@ -156,11 +164,21 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> CommandResu
         app.out
             .line(&format!("the backup of keyspace {name} may be missing the latest writes from these zones: {zones}"))?;
     }
+    for warning in manifest.keyspaces.iter().filter_map(stale_warning) {
+        app.out.line(&warning)?;
+    }
     for MissingKeyspace { name, why } in &manifest.missing {
         app.out
             .line(&format!("keyspace {name} could not be backed up: {why}"))?;
     }
     Ok(CommandStatus::Success)
+}
+
+/// Returns the warning for a keyspace that was read without a quorum.
+pub(super) fn stale_warning(keyspace: &KeyspaceManifest) -> Option<String> {
+    let (name, zone) = (&keyspace.name, &keyspace.zone);
+    keyspace.stale.then(|| format!("the backup of keyspace {name} is possibly stale: it was read from {zone} without a quorum, so it may lack acknowledged \
+        writes and contain partial transactions"))
 }
 
 fn policy(keyspace: &KeyspaceManifest) -> meridian_client::proto::admin::v1::Policy {
@@ -178,6 +196,7 @@ fn keyspace_json(manifest: &Manifest, keyspace: &KeyspaceManifest) -> serde_json
         "cut_at": json::time(keyspace.cut_time_ms),
         "zone": keyspace.zone,
         "zones_not_heard": keyspace.zones_not_heard,
+        "stale": keyspace.stale,
         "mode": policy.mode,
         "zones": policy.zones,
         "shards": keyspace.shards.len(),
@@ -187,8 +206,8 @@ fn keyspace_json(manifest: &Manifest, keyspace: &KeyspaceManifest) -> serde_json
 
 /// Runs `kv backup verify`, which reads and verifies every data file that a backup needs.
 pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> CommandResult {
-    let dest = BackupDestination::open_for_read(&args.dest.place).await?;
-    let manifest = find_backups::find(&dest, args.at.at, |_| true).await?;
+    let dest = BackupDestination::open_for_read(&args.dest).await?;
+    let manifest = find_backups::find(&dest, args.at.at, None, |_| true).await?;
     let manifest = manifest.ok_or_else(|| find_backups::no_backup_error(&dest))?;
     let bar = super::progress_bar(app.out);
     let mut rows = Vec::new();

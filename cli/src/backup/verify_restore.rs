@@ -60,16 +60,29 @@ pub(super) async fn run(
 /// Scans the entire keyspace like an ordinary client, and checks that the digest of the result
 /// equals `expected`.
 async fn check_scan(client: &Client, expected: ContentDigest) -> Result<(), Failure> {
-    let mut scan = client.scan(ScanQuery {
-        read: ReadOptions::level(ReadLevel::Linearizable),
-        ..ScanQuery::default()
-    });
+    let mut scan = client
+        .scan(ScanQuery {
+            read: ReadOptions::level(ReadLevel::Linearizable),
+            ..ScanQuery::default()
+        })
+        .with_large_maps(true);
     let mut total = ContentDigest::default();
-    while let Some(page) = scan.next_page().await? {
-        for entry in page.entries {
-            let versions = entry.siblings.into_iter();
-            let versions = versions.map(|sibling| wire::BackupVersion {
-                value: sibling.value,
+    while let Some(page) = scan.next_entries().await? {
+        for entry in page {
+            // The digest of the stored data has covered the fields of a large map.
+            let is_large = |index| {
+                entry.map(index).is_some_and(|map| !map.is_complete())
+                    || entry
+                        .collection(index)
+                        .is_some_and(|collection| collection.members.is_empty())
+            };
+            let versions = entry.siblings.iter().enumerate();
+            let versions = versions.map(|(index, sibling)| wire::BackupVersion {
+                value: if is_large(index) {
+                    bytes::Bytes::new()
+                } else {
+                    sibling.value.clone()
+                },
                 deleted: sibling.deleted,
                 ..wire::BackupVersion::default()
             });
@@ -90,7 +103,7 @@ async fn stored_digest(client: &Client, keyspace: &wire::Keyspace) -> Result<Con
     let reader = ViewReader {
         nodes: &nodes,
         keyspace: &keyspace.name,
-        view: view.token(),
+        view: Some(view.token()),
     };
     let digests = async {
         let mut total = ContentDigest::default();

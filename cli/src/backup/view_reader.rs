@@ -18,7 +18,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct ViewReader<'a> {
     pub(super) nodes: &'a ZoneNodes,
     pub(super) keyspace: &'a str,
-    pub(super) view: &'a Bytes,
+    /// The view's token, or `None` to read any replica or mirror, whose data may be stale.
+    pub(super) view: Option<&'a Bytes>,
 }
 
 impl ViewReader<'_> {
@@ -33,7 +34,9 @@ impl ViewReader<'_> {
     ) -> Result<wire::ChangedResponse, Error> {
         let request = wire::ChangedRequest {
             keyspace: self.keyspace.to_owned(),
-            view: self.view.clone(),
+            view: self.view.cloned().unwrap_or_default(),
+            stale: self.view.is_none(),
+            large_maps: true,
             shard,
             since,
             from,

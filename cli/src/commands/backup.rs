@@ -9,11 +9,12 @@ pub(crate) use crate::backup::restore;
 
 pub(crate) async fn run(app: &mut App<'_>, command: BackupCommand) -> CommandResult {
     match command {
-        BackupCommand::Create(args) => backup::create(app, args).await,
+        BackupCommand::Create(args) => Box::pin(backup::create(app, args)).await,
         BackupCommand::List(args) => backup::list(app, args).await,
         BackupCommand::Show(args) => backup::show(app, args).await,
         BackupCommand::Verify(args) => backup::verify(app, args).await,
         BackupCommand::Prune(args) => backup::prune(app, args).await,
+        BackupCommand::Keygen { file } => backup::keygen(app, &file),
         BackupCommand::Rehearse(args) => Box::pin(backup::rehearse(app, args)).await,
     }
 }

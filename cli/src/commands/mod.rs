@@ -1,9 +1,10 @@
 //! The `kv` commands that operate on a running cluster.
 //!
 //! * Data: `keys`, `txn`, `locks` and `backup`.
-//! * Administration: `keyspaces`, `cluster` and `users`. They change the catalog (the cluster
-//!   metadata) through `control`.
-//! * Monitoring: `status`, `lag` and `digest`. The last two query each zone through `zone_query`.
+//! * Administration: `keyspaces`, `cluster`, `users` and `kubernetes`. They change the catalog (the
+//!   cluster metadata) through `control`.
+//! * Monitoring: `status`, `debug_bundle`, `lag` and `digest`. The last two query each zone through
+//!   `zone_query`.
 //! * Shared helpers: `confirm`, `signals`, `broken_pipe` and `process_tree`.
 
 mod backup;
@@ -11,9 +12,11 @@ mod broken_pipe;
 mod cluster;
 pub(crate) mod confirm;
 pub(crate) mod control;
+mod debug_bundle;
 mod digest;
 mod keys;
 pub(crate) mod keyspaces;
+mod kubernetes;
 mod lag;
 mod locks;
 mod process_tree;
@@ -24,7 +27,9 @@ mod users;
 mod zone_query;
 
 use crate::app::App;
-use crate::args::{ClusterCommand, RangeArgs};
+use crate::args::{
+    ClusterCommand, DebugCommand, KubernetesCommand, RangeArgs, WholeClusterCommand,
+};
 use crate::exit::{CommandResult, CommandStatus};
 use crate::transfer;
 
@@ -70,6 +75,11 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
         ClusterCommand::Conflicts(args) => keys::conflicts::run(app, args).await,
         ClusterCommand::Counter(command) => keys::counter::run(app, command).await,
         ClusterCommand::Map(command) => keys::map::run(app, command).await,
+        ClusterCommand::Set(command) => Box::pin(keys::collections::set(app, command)).await,
+        ClusterCommand::SortedSet(command) => {
+            Box::pin(keys::collections::sorted_set(app, command)).await
+        }
+        ClusterCommand::List(command) => Box::pin(keys::collections::list(app, command)).await,
         ClusterCommand::Resolve(args) => keys::resolve::run(app, args).await,
         ClusterCommand::Keyspace(command) => Box::pin(keyspaces::run(app, command)).await,
         ClusterCommand::Mirror(command) => Box::pin(keyspaces::mirror::run(app, command)).await,
@@ -92,7 +102,16 @@ async fn dispatch(app: &mut App<'_>, command: ClusterCommand) -> CommandResult {
         ClusterCommand::Fault(command) => cluster::network_faults::run(app, command).await,
         ClusterCommand::Node(command) => Box::pin(cluster::node::run(app, command)).await,
         ClusterCommand::Zones(command) => cluster::node::run_zone(app, command).await,
+        ClusterCommand::WholeCluster(WholeClusterCommand::Recover(args)) => {
+            Box::pin(cluster::recover::run(app, args)).await
+        }
         ClusterCommand::Upgrade(command) => cluster::upgrade::run(app, command).await,
+        ClusterCommand::Debug(DebugCommand::Bundle { file }) => {
+            Box::pin(debug_bundle::run(app, file)).await
+        }
+        ClusterCommand::Kubernetes(KubernetesCommand::Control { cluster }) => {
+            Box::pin(kubernetes::run(app, &cluster)).await
+        }
         ClusterCommand::Whoami => users::whoami(app).await,
         ClusterCommand::Role(command) => users::roles::run(app, command).await,
         ClusterCommand::User(command) => Box::pin(users::run(app, command)).await,

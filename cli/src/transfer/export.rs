@@ -14,11 +14,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use meridian_client::{DEFAULT_KEYSPACE, Entry, ScanQuery};
+use meridian_client::{Client, DEFAULT_KEYSPACE, Entry, FieldSelection, ReadOptions, ScanQuery};
 use serde_json::json;
 
 use super::export_destination::{ExportDestination, part_file_path};
-use super::records::{Record, file_footer, file_header, write_record};
+use super::records::{Record, RecordMembers, file_footer, file_header, write_record};
 use super::resume::{ExportProgress, KeyspaceIdentity, ResumeFile};
 use super::source::{AmbiguityDetector, END_OF_EXPORT};
 use crate::app::{App, CommandSession};
@@ -60,11 +60,14 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> CommandResult {
         ));
         progress = saved;
     }
-    let mut scan = client.scan(query);
+    let read = query.read.clone();
+    let mut scan = client.scan(query).with_large_maps(true);
     // Fetch the first page before opening the output, so that a scan that fails immediately
     // modifies no file.
     let first = scan.next_entries().await?;
     let mut export = ExportRun {
+        client,
+        read,
         format,
         ambiguity: AmbiguityDetector::new(progress.exported > 0),
         target: ExportDestination::open(&args.file, progress.bytes)?,
@@ -80,19 +83,12 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> CommandResult {
     if export.progress.exported == 0 {
         export.write_bytes(app, file_header(format))?;
     }
-    let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
-    let mut page = first;
-    while let Some(entries) = page {
-        if let Err(failure) = export.write_page(app, entries) {
-            return export.abort(app, failure);
-        }
-        page = tokio::select! {
-            page = scan.next_entries() => match page {
-                Ok(page) => page,
-                Err(error) => return export.abort(app, error.into()),
-            },
-            _ = &mut interrupted => return export.abort(app, Failure::other("the export was interrupted")),
-        };
+    let written = tokio::select! {
+        written = export.write_pages(app, first, &mut scan) => written,
+        _ = tokio::signal::ctrl_c() => Err(Failure::other("the export was interrupted")),
+    };
+    if let Err(failure) = written {
+        return export.abort(app, failure);
     }
     export.finish(app)
 }
@@ -152,6 +148,8 @@ fn key_after(last_key: &str) -> Result<Bytes, Failure> {
 }
 
 struct ExportRun {
+    client: Client,
+    read: ReadOptions,
     format: ExportFormat,
     /// Determines whether a TSV file could be misread on import. If so, the export appends
     /// `END_OF_EXPORT`, a byte that identifies the file as written by `kv export`.
@@ -179,7 +177,21 @@ impl ExportRun {
         Ok(())
     }
 
-    fn write_page(&mut self, app: &mut App<'_>, page: Vec<Entry>) -> Result<(), Failure> {
+    /// Writes `page` and all later pages of `scan`.
+    async fn write_pages(
+        &mut self,
+        app: &mut App<'_>,
+        mut page: Option<Vec<Entry>>,
+        scan: &mut meridian_client::Scan,
+    ) -> Result<(), Failure> {
+        while let Some(entries) = page {
+            self.write_page(app, entries).await?;
+            page = scan.next_entries().await?;
+        }
+        Ok(())
+    }
+
+    async fn write_page(&mut self, app: &mut App<'_>, page: Vec<Entry>) -> Result<(), Failure> {
         let mut lines = Vec::new();
         let mut last_key = None;
         for entry in &page {
@@ -190,14 +202,28 @@ impl ExportRun {
             for (sibling, (index, version)) in (1..).zip(live) {
                 let expiry = entry.expiry(index);
                 self.expiring += u64::from(expiry.is_some());
-                self.maps += u64::from(entry.map(index).is_some());
+                let collection = entry.collection(index);
+                self.maps += u64::from(entry.map(index).is_some() || collection.is_some());
                 let record = Record {
                     key: entry.key.clone(),
                     value: version.value.clone(),
                     fields: entry.map(index).map(|map| map.fields.clone()),
+                    part: 0,
+                    members: collection.map(|collection| RecordMembers {
+                        collection: collection.r#type(),
+                        members: collection.members.clone(),
+                        index: 0,
+                    }),
                     sibling: (sibling, siblings),
                     expires_at_ms: expiry.map(|expiry| expiry.at_ms),
                 };
+                if entry.map(index).is_some_and(|map| !map.is_complete())
+                    || collection.is_some_and(|collection| collection.members.is_empty())
+                {
+                    self.flush(app, &std::mem::take(&mut lines), last_key.take())?;
+                    self.write_large_map(app, record).await?;
+                    continue;
+                }
                 let is_first = self.progress.exported == 0;
                 write_record(self.format, &record, is_first, &mut lines).map_err(Failure::Usage)?;
                 if self.format == ExportFormat::Tsv {
@@ -207,10 +233,7 @@ impl ExportRun {
             }
             last_key = Some(&entry.key);
         }
-        self.write_bytes(app, &lines)?;
-        if let Some(key) = last_key {
-            self.progress.last_key = BASE64.encode(key);
-        }
+        self.flush(app, &lines, last_key)?;
         self.bar
             .set_message(human_format::records(self.progress.exported));
         self.bar.tick();
@@ -218,6 +241,83 @@ impl ExportRun {
             self.save_progress()?;
         }
         Ok(())
+    }
+
+    /// Writes `lines`, which complete the records of the keys up to `last_key`.
+    fn flush(
+        &mut self,
+        app: &mut App<'_>,
+        lines: &[u8],
+        last_key: Option<&Bytes>,
+    ) -> Result<(), Failure> {
+        self.write_bytes(app, lines)?;
+        if let Some(key) = last_key {
+            self.progress.last_key = BASE64.encode(key);
+        }
+        Ok(())
+    }
+
+    /// Writes a collection that is too large for one record, as numbered parts of `record`. A resumed export
+    /// starts with its first part again, which an import applies as an overwrite.
+    async fn write_large_map(
+        &mut self,
+        app: &mut App<'_>,
+        mut record: Record,
+    ) -> Result<(), Failure> {
+        if !matches!(self.format, ExportFormat::Jsonl | ExportFormat::Json) {
+            let key = human_format::escaped(&record.key);
+            return Err(Failure::usage(format!(
+                "key {key} is a collection that is too large for one line of this format; use --format jsonl"
+            )));
+        }
+        let mut from = Some(Bytes::new());
+        while let Some(first) = from {
+            let has_content;
+            (has_content, from) = self.read_part(&mut record, first).await?;
+            if has_content {
+                record.part += 1;
+                let mut line = Vec::new();
+                write_record(self.format, &record, self.progress.exported == 0, &mut line)
+                    .map_err(Failure::Usage)?;
+                self.write_bytes(app, &line)?;
+                self.progress.exported += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the fields or members of `record` by the page that starts at `from`. Returns whether it has
+    /// any, and the start of the next page.
+    async fn read_part(
+        &self,
+        record: &mut Record,
+        from: Bytes,
+    ) -> Result<(bool, Option<Bytes>), Failure> {
+        let Some(part) = &mut record.members else {
+            let page = self
+                .client
+                .read_fields(
+                    &record.key,
+                    &FieldSelection::page(from, PAGE_KEYS),
+                    &self.read,
+                )
+                .await?;
+            return Ok((!record.fields.insert(page.map.fields).is_empty(), page.next));
+        };
+        let page = self
+            .client
+            .member_page(&record.key, from, PAGE_KEYS, &self.read)
+            .await?;
+        let page = page
+            .filter(|page| page.r#type() == part.collection)
+            .unwrap_or_default();
+        if part.collection == meridian_client::collections::CollectionType::List {
+            part.index = part
+                .index
+                .saturating_add(u32::try_from(part.members.len()).unwrap_or(u32::MAX));
+        }
+        part.members = page.members;
+        Ok((!part.members.is_empty(), page.next))
     }
 
     /// Syncs the partial output to disk and then saves the progress, so that the resume file never
@@ -321,8 +421,8 @@ fn data_loss_hints(format: ExportFormat, conflicts: u64, expiring: u64, maps: u6
     }
     if maps > 0 && !is_lossless {
         hints.push(format!(
-            "{} (like Redis hashes), but this export format stores maps as text, so importing the file will \
-             create plain strings; use --format jsonl to preserve maps",
+            "{} (like Redis hashes) or other collections, but this export format stores them as text, so importing the file will \
+             create plain strings; use --format jsonl to preserve them",
             human_format::pluralize(maps, "record is a map", "records are maps")
         ));
     }

@@ -237,6 +237,15 @@ impl ImportRun {
             return None;
         }
         let (number, record) = self.blocked.take()?;
+        if record.part > 1
+            && let Some(failed) = self.failed_by_key.get_mut(&record.key)
+        {
+            // A retry of the map's first part would delete this one, so it must be retried too.
+            failed.push(number);
+            self.stats.failed += 1;
+            self.keys_in_flight.remove(&record.key);
+            return None;
+        }
         let is_resumed = number <= self.prior_progress.last;
         let intent = self.siblings.intent(&record, is_resumed);
         Some(self.send(PendingWrite::new(number, record, intent)))
@@ -301,7 +310,7 @@ impl ImportRun {
         self.siblings.on_stored(key);
         // A record without siblings is the key's entire state, so earlier failed records of the key
         // no longer need a retry.
-        if pending.record.sibling.1 <= 1 {
+        if pending.record.sibling.1 <= 1 && pending.record.part <= 1 {
             for superseded in self.failed_by_key.remove(key).unwrap_or_default() {
                 self.unfinished.remove(&superseded);
             }

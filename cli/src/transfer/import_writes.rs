@@ -5,13 +5,19 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use meridian_client::{Client, Effect, Error, Fields, Intent, OpId, WriteOptions, reason};
+use meridian_client::collections::{Member, MemberOp};
+use meridian_client::{Client, Context, Effect, Error, Fields, Intent, OpId, WriteOptions, reason};
 
 use super::flow_control::WindowReservation;
 use super::records::Record;
+
+/// The most fields that one write may change.
+const WRITE_FIELDS_MAX: usize = 2000;
+
+/// The size after which a write takes no further field. With the largest field it stays below the limit of a write.
+const WRITE_BYTES: usize = 512 << 10;
 
 const ATTEMPTS_MAX: u32 = 6;
 const BACKOFF_INITIAL: Duration = Duration::from_millis(100);
@@ -49,6 +55,8 @@ pub(super) struct PendingWrite {
     pub(super) number: u64,
     pub(super) record: Record,
     pub(super) intent: Intent,
+    /// The number of a map's fields, or of members, that earlier attempts have stored.
+    stored_fields: usize,
     attempts: u32,
     op_id: Option<OpId>,
     backoff: Duration,
@@ -68,6 +76,7 @@ impl PendingWrite {
             number,
             record,
             intent,
+            stored_fields: 0,
             attempts: 0,
             op_id: None,
             backoff: Duration::ZERO,
@@ -97,10 +106,8 @@ impl PendingWrite {
             let (key, value) = (self.record.key.clone(), self.record.value.clone());
             let started_at = Instant::now();
             let result = match (&self.record.fields, self.record.expires_at_ms) {
-                (Some(fields), at_ms) => {
-                    let fields: Fields = fields.iter().collect();
-                    put_map(&client, key, fields.until(at_ms), options).await
-                }
+                _ if self.record.members.is_some() => self.put_members(&client, options).await,
+                (Some(_), _) => self.put_map(&client, options).await,
                 (None, Some(at_ms)) => {
                     let put = client.put_until((key, value), at_ms, &options);
                     put.await.map(drop)
@@ -117,6 +124,94 @@ impl PendingWrite {
         .boxed()
     }
 
+    /// Writes the remaining fields of a map, in as many writes as they need. With the default intent
+    /// (`Intent::Blind`), the first is an overwrite, because an imported record replaces the key's
+    /// existing value whatever its type.
+    async fn put_map(&mut self, client: &Client, mut options: WriteOptions) -> Result<(), Error> {
+        let mut remaining = self
+            .record
+            .fields
+            .iter()
+            .flatten()
+            .skip(self.stored_fields)
+            .peekable();
+        while remaining.peek().is_some() {
+            let (mut chunk, mut bytes) = (Vec::new(), 0);
+            while let Some((name, value)) =
+                remaining.next_if(|_| chunk.len() < WRITE_FIELDS_MAX && bytes <= WRITE_BYTES)
+            {
+                bytes += name.len() + value.len();
+                chunk.push((name, value));
+            }
+            if self.stored_fields > 0 {
+                options.intent = Intent::Context(Context::default());
+            } else if options.intent == Intent::Blind {
+                options.intent = Intent::Overwrite;
+            }
+            let fields: Fields = chunk.iter().copied().collect();
+            client
+                .change_fields(
+                    &self.record.key,
+                    fields.until(self.record.expires_at_ms),
+                    &options,
+                )
+                .await?;
+            self.stored_fields += chunk.len();
+            (self.op_id, options.op_id) = (None, None);
+        }
+        Ok(())
+    }
+
+    /// Like `put_map`, for the members of a set, a sorted set or a list.
+    async fn put_members(
+        &mut self,
+        client: &Client,
+        mut options: WriteOptions,
+    ) -> Result<(), Error> {
+        while let Some(part) = self
+            .record
+            .members
+            .as_ref()
+            .filter(|part| self.stored_fields < part.members.len())
+        {
+            let mut bytes = 0;
+            let fits = |member: &&Member| {
+                let has_room = bytes <= WRITE_BYTES;
+                bytes += member.value.len();
+                has_room
+            };
+            let chunk: Vec<Member> = part
+                .members
+                .iter()
+                .skip(self.stored_fields)
+                .take(WRITE_FIELDS_MAX)
+                .take_while(fits)
+                .cloned()
+                .collect();
+            if self.stored_fields > 0 {
+                options.intent = Intent::Context(Context::default());
+            } else if options.intent == Intent::Blind {
+                options.intent = Intent::Overwrite;
+            }
+            let (count, index) = (
+                chunk.len(),
+                part.index
+                    .saturating_add(u32::try_from(self.stored_fields).unwrap_or(u32::MAX)),
+            );
+            client
+                .change_members(
+                    &self.record.key,
+                    MemberOp::filling(part.collection, index, chunk),
+                    self.record.expires_at_ms,
+                    &options,
+                )
+                .await?;
+            self.stored_fields += count;
+            (self.op_id, options.op_id) = (None, None);
+        }
+        Ok(())
+    }
+
     /// Returns whether the write has attempts left and a retry may succeed after `error`.
     pub(super) fn can_retry(&self, error: &Error) -> bool {
         self.attempts < ATTEMPTS_MAX && is_congestion(error)
@@ -131,21 +226,6 @@ impl PendingWrite {
         self.backoff = error.retry_after().unwrap_or_default().max(backoff);
         self
     }
-}
-
-/// Writes an imported record whose value is a map. A write with the default intent
-/// (`Intent::Blind`) is sent as an overwrite, because an imported record replaces the key's
-/// existing value whatever its type.
-async fn put_map(
-    client: &Client,
-    key: Bytes,
-    fields: Fields,
-    mut options: WriteOptions,
-) -> Result<(), Error> {
-    if options.intent == Intent::Blind {
-        options.intent = Intent::Overwrite;
-    }
-    client.change_fields(key, fields, &options).await.map(drop)
 }
 
 /// Returns whether `error` is a congestion signal: the cluster is overloaded, the deadline passed,
@@ -165,6 +245,8 @@ pub(super) fn remaining_ttl(record: &Record) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use meridian_client::proto::kv::v1 as wire;
 
     use super::*;

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use meridian_client::collections::{CollectionType, Member};
 use serde_json::{Map, Value};
 
 use crate::args::ExportFormat;
 use crate::human_format;
-use crate::json::{set_bytes, set_fields, time};
+use crate::json::{set_bytes, set_fields, set_members, time};
 
 /// A key and one of its values, as read from an import file or written to an export file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,11 +18,27 @@ pub(super) struct Record {
     pub(super) value: Bytes,
     /// The map's fields, if the record is a map. In that case `value` holds the map as text.
     pub(super) fields: Option<BTreeMap<Bytes, Bytes>>,
+    /// The members, if the record is a set, a sorted set or a list. `value` then holds them as text.
+    pub(super) members: Option<RecordMembers>,
+    /// For a large collection that is split into several records, the 1-based number of this one. Otherwise 0.
+    pub(super) part: u32,
     /// The 1-based index of this record among the key's siblings, and the total number of siblings.
     pub(super) sibling: (u32, u32),
     /// The expiry time, in milliseconds since the Unix epoch.
     pub(super) expires_at_ms: Option<u64>,
 }
+
+/// The members of a collection, or of one part of a large one.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct RecordMembers {
+    pub(super) collection: CollectionType,
+    pub(super) members: Vec<Member>,
+    /// In a list, the index of the first of these elements.
+    pub(super) index: u32,
+}
+
+// A score is never NaN.
+impl Eq for RecordMembers {}
 
 impl Record {
     /// Creates a record without siblings or an expiry time. Fails if the key is empty.
@@ -33,6 +50,8 @@ impl Record {
             key,
             value,
             fields: None,
+            members: None,
+            part: 0,
             sibling: (1, 1),
             expires_at_ms: None,
         })
@@ -92,9 +111,16 @@ pub(super) fn write_record(
 fn record_to_json(record: &Record) -> Value {
     let mut object = Map::new();
     set_bytes(&mut object, "key", &record.key);
-    match &record.fields {
-        Some(fields) => set_fields(&mut object, fields),
-        None => set_bytes(&mut object, "value", &record.value),
+    match (&record.fields, &record.members) {
+        (Some(fields), _) => set_fields(&mut object, fields),
+        (None, Some(part)) => {
+            set_members(&mut object, part.collection, &part.members);
+            object.extend((part.index > 0).then(|| ("index".to_owned(), part.index.into())));
+        }
+        (None, None) => set_bytes(&mut object, "value", &record.value),
+    }
+    if record.part > 0 {
+        object.insert("part".to_owned(), record.part.into());
     }
     if let (sibling, siblings @ 2..) = record.sibling {
         object.insert("sibling".to_owned(), sibling.into());

@@ -35,7 +35,12 @@ impl SiblingTracker {
     /// that the write replaces. `is_resumed` means that an earlier run has already started to
     /// import this key.
     pub(super) fn intent(&mut self, record: &Record, is_resumed: bool) -> Intent {
-        let (index, siblings) = record.sibling;
+        // The parts of a large map are added to each other, as siblings are.
+        let (index, siblings) = match (record.part, record.sibling) {
+            (0, sibling) => sibling,
+            (1, (index, siblings)) => (index, siblings.max(2)),
+            (2.., _) => (2, 2),
+        };
         let is_first = index == 1 || self.first_expired.remove(&record.key);
         match (if is_first { 1 } else { index }, siblings) {
             (2.., _) if self.existing.contains(&record.key) => Intent::IfAbsent,

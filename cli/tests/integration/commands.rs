@@ -588,3 +588,26 @@ async fn local_health_check_fails_if_no_node_is_listening() {
     let arguments = ["health", "--local", "--endpoints", closed_port];
     fixture.expect(5, &arguments).await;
 }
+
+/// The mock node has no `Diagnostics` service, like a node of an earlier release.
+#[tokio::test]
+async fn debug_bundle_that_lacks_a_node_is_written_and_exits_with_5() {
+    let fixture = Fixture::new().await;
+    let output = fixture
+        .expect(5, &["debug", "bundle", "bundle.tar.gz", "--json"])
+        .await;
+    assert!(
+        output.contains("configuration, metrics and events of node"),
+        "{output}"
+    );
+    let file = std::fs::File::open(fixture.dir.path().join("bundle.tar.gz")).unwrap();
+    let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(file));
+    let entries = archive.entries().unwrap();
+    let paths: Vec<_> = entries
+        .map(|entry| entry.unwrap().path().unwrap().into_owned())
+        .collect();
+    for name in ["topology.txt", "missing.txt"] {
+        assert!(paths.iter().any(|path| path.ends_with(name)), "{paths:?}");
+    }
+    fixture.expect(2, &["debug", "bundle", "-", "--json"]).await;
+}

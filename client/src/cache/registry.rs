@@ -59,6 +59,7 @@ impl CacheRegistry {
             | Operation::Delete(wire::Delete { key, .. })
             | Operation::Add(wire::Add { key, .. })
             | Operation::Expire(wire::Expire { key, .. })
+            | Operation::ChangeMembers(wire::ChangeMembers { key, .. })
             | Operation::ChangeFields(wire::ChangeFields { key, .. }) => vec![key.clone()],
             Operation::Transact(transact) => {
                 let actions = transact.then.iter().chain(&transact.otherwise);
@@ -87,6 +88,7 @@ fn written_key(action: &wire::Action) -> Option<&Bytes> {
         | Action::Delete(wire::Delete { key, .. })
         | Action::Add(wire::Add { key, .. })
         | Action::Expire(wire::Expire { key, .. })
+        | Action::ChangeMembers(wire::ChangeMembers { key, .. })
         | Action::ChangeFields(wire::ChangeFields { key, .. }) => Some(key),
         Action::Get(_) => None,
     }

@@ -274,7 +274,15 @@ pub(crate) fn payload_size(operation: &Operation) -> usize {
         Operation::Add(add) => sum(&[&add.key, &add.session]),
         Operation::Expire(expire) => sum(&[&expire.key, &expire.session]),
         Operation::ChangeFields(change) => prost::Message::encoded_len(change),
-        Operation::Get(get) => sum(&[&get.key, &get.session, &get.view]),
+        Operation::ChangeMembers(change) => prost::Message::encoded_len(change),
+        Operation::Get(get) => {
+            sum(&[&get.key, &get.session, &get.view])
+                + get
+                    .members
+                    .iter()
+                    .map(prost::Message::encoded_len)
+                    .sum::<usize>()
+        }
         Operation::Scan(scan) => {
             let range = sum(&[&scan.prefix, &scan.from, &scan.to]);
             range + scan.page_token.len() + scan.session.len() + scan.view.len()

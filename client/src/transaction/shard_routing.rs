@@ -32,6 +32,7 @@ pub(crate) fn shard_for_compare(compare: &[wire::Compare]) -> Option<ShardRef<'_
         Compare::Absent(key) | Compare::Exists(key) => ShardRef::Key(key),
         Compare::Value(expected) => ShardRef::Key(&expected.key),
         Compare::Context(expected) => ShardRef::Key(&expected.key),
+        Compare::Members(expected) => ShardRef::Key(&expected.key),
     })
 }
 
@@ -50,6 +51,7 @@ fn shard_for_action(action: &wire::Action, reads: ReadActions) -> Option<ShardRe
         Action::Add(add) => Some(ShardRef::Key(&add.key)),
         Action::Expire(expire) => Some(ShardRef::Key(&expire.key)),
         Action::ChangeFields(change) => Some(ShardRef::Key(&change.key)),
+        Action::ChangeMembers(change) => Some(ShardRef::Key(&change.key)),
     }
 }
 

@@ -313,6 +313,7 @@ mod tests {
             wire::action::Action::Delete(delete) => delete.intent(),
             wire::action::Action::Add(_)
             | wire::action::Action::Expire(_)
+            | wire::action::Action::ChangeMembers(_)
             | wire::action::Action::ChangeFields(_) => panic!("no put"),
         }
     }

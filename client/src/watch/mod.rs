@@ -69,6 +69,7 @@ pub struct Watch {
     rotation: usize,
     reconnect: ReconnectBudget,
     outage_timeout: Duration,
+    large_maps: bool,
 }
 
 impl Client {
@@ -99,7 +100,15 @@ impl Watch {
             rotation,
             reconnect: ReconnectBudget::default(),
             outage_timeout: Duration::MAX,
+            large_maps: false,
         }
+    }
+
+    /// Sets whether a change to a map that is too large for one value is reported with a description as
+    /// its value, instead of failing the watch with `MAP_TOO_LARGE`.
+    #[must_use]
+    pub fn with_large_maps(self, large_maps: bool) -> Self {
+        Self { large_maps, ..self }
     }
 
     /// Makes [`Watch::next_batch`] return an error once the zone has been unavailable for
@@ -230,7 +239,11 @@ impl Watch {
             keys: Some(self.keys.to_wire()),
             from: self.revision.as_bytes().clone(),
         });
-        let request = crate::link::with_forwarding(request, self.inner.forward);
+        let mut request = crate::link::with_forwarding(request, self.inner.forward);
+        if self.large_maps {
+            let metadata = request.metadata_mut();
+            metadata.insert(meridian_proto::LARGE_MAPS_KEY, 1.into());
+        }
         match timeout(OPEN_TIME_MAX, client.watch(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(status_to_error(&node.addr, &status)),

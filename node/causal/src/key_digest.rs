@@ -25,7 +25,7 @@ impl SiblingSet {
             hasher.update(&sibling.dot.counter.to_be_bytes());
             match &sibling.content {
                 Content::Value(value) => update_sized(hasher.update(&[1]), value),
-                Content::Tombstone => {
+                Content::Tombstone | Content::Clear(_) => {
                     hasher.update(&[0]);
                 }
                 Content::ValueWithReset(value, record) => {
@@ -41,6 +41,7 @@ impl SiblingSet {
                 | Content::AddAndExpire(_)
                 | Content::SetExpiry
                 | Content::Fields(_)
+                | Content::Members(_)
                 | Content::Nothing => {}
             }
         }
@@ -74,6 +75,12 @@ fn update_counter(hasher: &mut blake3::Hasher, state: &CounterState) {
     let mut bytes = Vec::with_capacity(state.size_bytes());
     state.encode(&mut bytes);
     update_sized(hasher, &bytes);
+}
+
+/// Returns the digest of one field of a map that is too large to be hashed as one value.
+pub fn field_digest(key: &[u8], name: &[u8], value: &[u8]) -> u128 {
+    let kind = crate::SubkeyKind::Field(name);
+    content_digest(&crate::Subkey { key, kind }.name(), vec![(Some(value), 0)])
 }
 
 /// Hashes `bytes` with a length prefix, so that the boundaries between inputs are unambiguous.

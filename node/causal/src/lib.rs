@@ -26,7 +26,9 @@
 //! Replication" (2012), with the single dots of Almeida et al., "Scalable and Accurate Causality
 //! Tracking for Eventually Consistent Stores" (2014).
 
+mod clear;
 mod codec;
+mod collection;
 mod context;
 pub mod context_token;
 mod counter;
@@ -47,15 +49,21 @@ mod version_grouping;
 mod version_vector;
 mod write_context;
 
+pub use clear::Clear;
 pub use codec::DecodeError;
+pub use collection::{
+    AddCondition, CollectionKind, ListEnd, MEMBER_PREFIX, Member, MemberAction, MemberChange,
+    MemberFailure, MemberOp, MemberRange, MemberResult, RangeBounds, Score, ScoreState,
+    StoredMember, member_suffix, results_digest,
+};
 pub use context::CausalContext;
 pub use context_token::{TokenError, TokenKey, TokenScope};
 pub use counter::expiry::{CounterWrite, OverdueCounterMerge};
 pub use counter::{CounterState, parse_integer};
 pub use hlc::Hlc;
 pub use ids::{Dot, Incarnation, ZoneId};
-pub use key_digest::content_digest;
-pub use map::{FieldChange, FieldVersion, Map, MapBuilder, MapChange};
+pub use key_digest::{content_digest, field_digest};
+pub use map::{FieldChange, FieldVersion, Map, MapBuilder, MapChange, MapExtent};
 pub use op_id::{OP_ID_TEXT_BYTES_MAX, OpId, OpIdError};
 pub use rename_actor::{ActorRenaming, IncrementSplit};
 pub use resolve_write::UpdateError;

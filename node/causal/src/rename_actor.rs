@@ -9,7 +9,8 @@
 use crate::counter::lifetime::{ActorExpiry, ExpiryByActor};
 use crate::counter::{ActorTotal, ResetPoint};
 use crate::{
-    CausalContext, Content, CounterState, Dot, Incarnation, Sibling, SiblingSet, VersionVector,
+    CausalContext, Clear, Content, CounterState, Dot, Incarnation, Sibling, SiblingSet,
+    VersionVector,
 };
 
 /// A mapping that moves the later writes of one writer id (actor) to a new one, and renumbers them.
@@ -59,6 +60,14 @@ impl ActorRenaming {
         renamed
     }
 
+    /// Returns a clear that deletes the same versions as `clear`, under their new dots.
+    pub fn rename_clear(self, clear: &Clear) -> Clear {
+        Clear {
+            covered: self.rename_vector(&clear.covered),
+            before_ms: clear.before_ms,
+        }
+    }
+
     /// Returns a context that covers the same writes as `context`, under their new dots.
     pub fn rename_context(self, context: &CausalContext) -> CausalContext {
         let mut renamed = CausalContext::from_vector(self.rename_vector(context.vector()));
@@ -82,12 +91,14 @@ impl ActorRenaming {
                 Content::ValueWithReset(value.clone(), tally(record))
             }
             Content::TombstoneWithReset(record) => Content::TombstoneWithReset(tally(record)),
+            Content::Clear(clear) => Content::Clear(Box::new(self.rename_clear(clear))),
             Content::Value(_)
             | Content::Tombstone
             | Content::Add(_)
             | Content::AddAndExpire(_)
             | Content::SetExpiry
             | Content::Fields(_)
+            | Content::Members(_)
             | Content::Map(_)
             | Content::Nothing => content.clone(),
         }

@@ -33,9 +33,15 @@ pub enum UpdateError {
     Absent,
     /// A counter operation was applied to a map, or a map operation to a plain value.
     #[error(
-        "wrong type for this operation: map operations work only on maps, and value and counter operations do not work on maps"
+        "wrong type for this operation: the key holds a value, map, set, sorted set or list, and the operation is for another of them"
     )]
     WrongType,
+    /// A list has no element with the requested rank.
+    #[error("the list has no element with that index")]
+    NoSuchRank,
+    /// An increment would add two infinite scores with opposite signs.
+    #[error("the resulting score is not a number")]
+    UndefinedScore,
 }
 
 impl SiblingSet {
@@ -82,7 +88,9 @@ impl SiblingSet {
             | Content::ValueWithReset(..)
             | Content::TombstoneWithReset(_)
             | Content::Fields(_)
+            | Content::Members(_)
             | Content::Map(_)
+            | Content::Clear(_)
             | Content::Nothing => Ok(requested
                 .clone()
                 .with_reset_record(reset_record_for(covered))),

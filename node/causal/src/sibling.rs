@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{CounterState, Dot, Hlc, Map, MapChange, NEVER_MS, OpId};
+use crate::{
+    Clear, CounterState, Dot, Hlc, Map, MapChange, MemberChange, MemberOp, NEVER_MS, OpId,
+};
 
 /// The content of a write, as requested by a client, replicated to other zones or stored in a
 /// sibling.
@@ -43,6 +45,10 @@ pub enum Content {
     /// A map that was assembled for a read from its separately stored fields. Never written to
     /// storage.
     Map(Arc<Map>),
+    /// The deletion of a collection's members. It is a tombstone, and occurs only in a subkey of its own.
+    Clear(Box<Clear>),
+    /// A request to change a set, a sorted set or a list. Never stored as a sibling.
+    Members(Box<MemberChange>),
 }
 
 impl Content {
@@ -60,6 +66,8 @@ impl Content {
             | Self::AddAndExpire(_)
             | Self::SetExpiry
             | Self::Fields(_)
+            | Self::Members(_)
+            | Self::Clear(_)
             | Self::Nothing => None,
         }
     }
@@ -82,19 +90,34 @@ impl Content {
         }
     }
 
-    /// Returns whether the write increments a counter or a map field, and would therefore count
-    /// twice if applied twice.
+    /// Returns the requested operations, if the content is a change of a set, a sorted set or a list.
+    pub fn members(&self) -> Option<&MemberChange> {
+        if let Self::Members(change) = self {
+            Some(change)
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether the write increments a counter or a map field, or changes members, and could
+    /// therefore count twice if applied twice.
     pub fn is_increment(&self) -> bool {
         self.delta().is_some()
+            || self.members().is_some()
             || self
                 .fields()
                 .and_then(MapChange::last_incremented)
                 .is_some()
     }
 
-    /// Returns whether the write only deletes: the key, or fields of a map.
+    /// Returns whether the write only deletes: the key, fields of a map, or members.
     pub fn is_delete_only(&self) -> bool {
-        *self == Self::Tombstone || self.fields().is_some_and(MapChange::is_delete_only)
+        let only_removes = |change: &MemberChange| {
+            !change.renews && !change.ops.iter().any(MemberOp::is_insertion)
+        };
+        *self == Self::Tombstone
+            || self.members().is_some_and(only_removes)
+            || self.fields().is_some_and(MapChange::is_delete_only)
     }
 
     /// Returns the variant's rank in the sort order. Live stored variants come first.
@@ -112,6 +135,8 @@ impl Content {
             Self::Nothing => 9,
             Self::Fields(_) => 10,
             Self::Map(_) => 11,
+            Self::Clear(_) => 12,
+            Self::Members(_) => 13,
         }
     }
 
@@ -138,7 +163,9 @@ impl Content {
             | Self::AddAndExpire(_)
             | Self::SetExpiry
             | Self::Fields(_)
+            | Self::Members(_)
             | Self::Map(_)
+            | Self::Clear(_)
             | Self::Nothing => None,
         }
     }
@@ -165,7 +192,11 @@ impl Content {
     pub const fn is_update(&self) -> bool {
         matches!(
             self,
-            Self::Add(_) | Self::AddAndExpire(_) | Self::SetExpiry | Self::Fields(_)
+            Self::Add(_)
+                | Self::AddAndExpire(_)
+                | Self::SetExpiry
+                | Self::Fields(_)
+                | Self::Members(_)
         )
     }
 
@@ -189,7 +220,9 @@ impl Content {
     pub fn size_bytes(&self) -> usize {
         let fields = self.fields().map_or(0, MapChange::size_bytes);
         let fields = fields + self.map().map_or(0, Map::size_bytes);
+        let ops = self.members().into_iter().flat_map(|change| &change.ops);
         fields
+            + ops.map(MemberOp::size_bytes).sum::<usize>()
             + self.counter_state().map_or(0, CounterState::size_bytes)
             + self.value().map_or(0, Bytes::len)
     }
@@ -220,7 +253,9 @@ impl Content {
             | Self::AddAndExpire(_)
             | Self::SetExpiry
             | Self::Fields(_)
+            | Self::Members(_)
             | Self::Map(_)
+            | Self::Clear(_)
             | Self::Nothing => self,
         }
     }
@@ -239,6 +274,8 @@ impl Content {
             | Self::AddAndExpire(_)
             | Self::SetExpiry
             | Self::Fields(_)
+            | Self::Members(_)
+            | Self::Clear(_)
             | Self::Nothing => self,
         }
     }
@@ -268,6 +305,16 @@ impl Ord for Content {
             .then_with(by_counter)
             .then_with(by_delta)
             .then_with(|| (self.fields(), self.map()).cmp(&(other.fields(), other.map())))
+            .then_with(|| {
+                let parts =
+                    |clear: &Clear| (clear.before_ms, clear.covered.iter().collect::<Vec<_>>());
+                self.clear().map(parts).cmp(&other.clear().map(parts))
+            })
+            // These requests are never stored, so any order that agrees with equality will do.
+            .then_with(|| {
+                let text = |change: &MemberChange| format!("{change:?}");
+                self.members().map(text).cmp(&other.members().map(text))
+            })
     }
 }
 

@@ -272,8 +272,10 @@ impl SiblingSet {
     /// Removes the fields of a map, for a reader that needs only its type and its expiry.
     pub fn clear_map(&mut self) {
         for sibling in &mut self.siblings {
-            if let Content::Map(map) = &mut sibling.content {
-                *map = map.without_fields().into();
+            if let Content::Map(map) = &mut sibling.content
+                && map.extent().is_none()
+            {
+                *map = map.select(|_| false, None).into();
             }
         }
     }

@@ -87,6 +87,8 @@ fn put_sibling(out: &mut Vec<u8>, context: &CausalContext, sibling: &Sibling) {
     }
     if let Some(map) = sibling.content.map() {
         map.encode(out);
+    } else if let Some(clear) = sibling.content.clear() {
+        clear.encode(out);
     } else if let Some(value) = sibling.content.value() {
         put_len(out, value.len());
         out.extend_from_slice(value);
@@ -103,7 +105,10 @@ fn flags(sibling: &Sibling) -> u8 {
         | flag(sibling.op_id.is_some(), OPERATION)
         | flag(sibling.transaction.is_some(), TRANSACTION)
         | flag(sibling.content.counter_state().is_some(), COUNTER_STATE)
-        | flag(sibling.content.map().is_some(), MAP)
+        | flag(
+            matches!(sibling.content, Content::Map(_) | Content::Clear(_)),
+            MAP,
+        )
         | flag(
             matches!(
                 sibling.content,
@@ -150,8 +155,11 @@ fn read_sibling(
 fn read_content(reader: &mut CanonicalReader<'_>, flags: u8) -> Result<Content, DecodeError> {
     let has = |bit: u8| flags & bit != 0;
     if has(MAP) {
-        if has(TOMBSTONE | COUNTER_STATE | COUNTER) {
+        if has(COUNTER_STATE | COUNTER) {
             return Err(DecodeError::Malformed("unknown sibling flags"));
+        }
+        if has(TOMBSTONE) {
+            return Ok(Content::Clear(crate::Clear::read(reader)?.into()));
         }
         return Ok(Content::Map(Map::read(reader)?.into()));
     }

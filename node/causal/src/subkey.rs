@@ -7,12 +7,13 @@
 //! ```text
 //! name   ff ff "meridian/parts" ff, key length (u16 BE), key, kind
 //! kind   00         the key's expiry
+//!        00, id     a clear, which deletes many members at once
 //!        01, name   a map field
 //! ```
 //!
-//! Set members and other types with subkeys would take the next kind numbers.
+//! The members of sets, sorted sets and lists are [fields with reserved names](crate::CollectionKind).
 //!
-//! Invariant: the subkeys of one key are adjacent in key order, with the expiry first. All subkeys
+//! Invariant: the subkeys of one key are adjacent in key order, with the expiry and the clears first. All subkeys
 //! of a shard are also adjacent.
 
 use bytes::Bytes;
@@ -38,6 +39,8 @@ pub const SUBKEY_OVERHEAD_BYTES: usize = SUBKEY_PREFIX.len() + size_of::<u16>() 
 pub enum SubkeyKind<'a> {
     /// The expiry of the entire key.
     Expiry,
+    /// A [`Clear`](crate::Clear), with an id that is not empty.
+    Clear(&'a [u8]),
     /// A field of a map.
     Field(&'a [u8]),
 }
@@ -58,6 +61,7 @@ impl<'a> Subkey<'a> {
         let (key, kind) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
         let kind = match kind.split_first()? {
             (&EXPIRY, []) => SubkeyKind::Expiry,
+            (&EXPIRY, id) => SubkeyKind::Clear(id),
             (&FIELD, field) => SubkeyKind::Field(field),
             _ => return None,
         };
@@ -69,6 +73,10 @@ impl<'a> Subkey<'a> {
         let mut name = subkey_prefix(self.key);
         match self.kind {
             SubkeyKind::Expiry => name.push(EXPIRY),
+            SubkeyKind::Clear(id) => {
+                name.push(EXPIRY);
+                name.extend_from_slice(id);
+            }
             SubkeyKind::Field(field) => {
                 name.push(FIELD);
                 name.extend_from_slice(field);

@@ -16,6 +16,8 @@ pub struct ZoneSeed {
     pub id: ZoneId,
     /// The unique name of the zone.
     pub name: String,
+    /// Whether the zone is a witness, whose nodes vote but store no keys.
+    pub is_witness: bool,
 }
 
 /// A node, as listed in the cluster's configuration file.
@@ -110,7 +112,8 @@ pub struct ConfigurableLimits {
     /// longer available.
     pub watch_bytes: u64,
     /// The maximum bytes of Raft log that a group keeps for lagging followers. A follower that is
-    /// further behind gets a Raft snapshot.
+    /// further behind gets a Raft snapshot. A leader keeps up to eight times as much while a follower
+    /// needs it.
     pub log_bytes_max: u64,
     /// The maximum number of Raft log entries that a group keeps.
     pub log_entries_max: u64,
@@ -123,6 +126,12 @@ pub struct ConfigurableLimits {
     /// The size of each core's record cache, in bytes. The cache saves a disk lookup for keys that
     /// are written often.
     pub record_cache_bytes: u64,
+    /// The maximum bytes of large values that a core reads into one set of outputs, such as for the
+    /// requests of other nodes. Further reads fail with `OVERLOADED`.
+    pub output_value_bytes_max: usize,
+    /// The maximum bytes of Raft log that a witness stores for an unavailable zone. All shards that
+    /// have a witness get an equal share.
+    pub witness_log_bytes: u64,
 }
 
 impl Default for ConfigurableLimits {
@@ -135,6 +144,8 @@ impl Default for ConfigurableLimits {
             op_ids_max: 1_000_000,
             op_id_age_ms: 3_600_000,
             record_cache_bytes: 64 << 20,
+            output_value_bytes_max: usize::MAX,
+            witness_log_bytes: 1 << 30,
         }
     }
 }
@@ -297,6 +308,45 @@ pub struct InjectedBugs {
     pub ready_on_wrong_parent: BugSwitch,
     /// The bugs in follower commit, quorum reads and read leases.
     pub fast_path: FastPathBugs,
+    /// Not a bug: maps of a few fields count as large, so that the simulator's few fields exercise the
+    /// member index and clears.
+    pub tiny_collections: BugSwitch,
+    /// A clear also deletes the fields that its writer has not seen.
+    pub clear_deletes_unseen: BugSwitch,
+    /// The member index keeps a field only if it has never been deleted.
+    pub index_skips_readded: BugSwitch,
+    /// A retried pop returns no element.
+    pub pop_retry_forgets: BugSwitch,
+    /// The elements that zones push at the same position get the same name.
+    pub pushes_share_names: BugSwitch,
+    /// All zones add their increments of a score to one total.
+    pub scores_share_totals: BugSwitch,
+    /// The bugs in quorum recovery.
+    pub recovery: RecoveryBugs,
+    /// The bugs in groups with a witness.
+    pub witness: WitnessBugs,
+}
+
+/// The injected bugs in the recovery from the loss of a quorum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecoveryBugs {
+    /// A surviving replica discards the entries that it does not know to be committed.
+    pub drops_tail: BugSwitch,
+    /// The survivors keep accepting messages from the lost nodes.
+    pub without_fence: BugSwitch,
+    /// The survivors assign ids and epochs that the lost nodes may have used.
+    pub reuses_ids: BugSwitch,
+}
+
+/// The injected bugs in groups with a witness.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WitnessBugs {
+    /// A witness serves `eventual` reads from its empty store.
+    pub serves: BugSwitch,
+    /// A leader never sends entries to the witness.
+    pub starves: BugSwitch,
+    /// A witness discards entries that only one data zone has.
+    pub drops_early: BugSwitch,
 }
 
 /// The injected bugs in follower commit, quorum reads and read leases.

@@ -30,6 +30,7 @@ use crate::membership::bootstrap::StoreBootstrap;
 use crate::membership::node_condition::{is_logged_by_leader, is_stored_by_receiver};
 use crate::mirror::Mirrors;
 use crate::node_context::NodeContext;
+use crate::quorum_recovery::participant::RecoveryParticipant;
 use crate::reads::levels::MultiZoneReads;
 use crate::replica::Replica;
 use crate::replica::groups::Groups;
@@ -55,6 +56,7 @@ pub struct Core {
     /// and the copies of them that this core keeps in other zones.
     pub(crate) mirrors: Mirrors,
     pub(crate) members: Membership,
+    pub(crate) recovery: RecoveryParticipant,
     pub(crate) coordinations: CoordinatedAttempts,
     pub(crate) zone_reads: MultiZoneReads,
     /// The Raft snapshots that followers are fetching from this core.
@@ -101,6 +103,7 @@ impl Core {
             )?),
             _ => None,
         };
+        let recovery = RecoveryParticipant::load(&*engine)?;
         let record_cache = RecordCache::with_capacity(config.bounds.record_cache_bytes);
         let mut core = Self {
             node: NodeContext {
@@ -131,6 +134,7 @@ impl Core {
             coordinations: CoordinatedAttempts::default(),
             views: ViewTable::default(),
             members: Membership::new(bootstrap),
+            recovery,
         };
         core.open_groups()?;
         core.members.init_store_validity(&core.node)?;
@@ -241,6 +245,9 @@ impl Core {
 
     pub(crate) fn handle_peer_message(&mut self, from: NodeId, message: PeerMessage) {
         if self.poisoned
+            || self
+                .recovery
+                .is_fenced_off(&self.node, &self.groups, from, &message)
             || (self.members.is_disk_full(&self.node) && is_stored_by_receiver(&message))
         {
             return;
@@ -333,7 +340,12 @@ impl Core {
             .group(group)
             .is_some_and(Group::has_committed_in_term)
         {
-            if !(self.members.is_disk_full(&self.node) && is_logged_by_leader(&incoming.body)) {
+            let is_full = self.members.is_disk_full(&self.node)
+                || self
+                    .groups
+                    .group(group)
+                    .is_some_and(Group::is_blocked_by_witness_log);
+            if !(is_full && is_logged_by_leader(&incoming.body)) {
                 self.deliver_replication(group, incoming);
             }
             return;
@@ -368,7 +380,7 @@ impl Core {
             return;
         }
         let is_snapshot = message.msg_type == i32::from(raft::eraftpb::MessageType::MsgSnapshot);
-        if is_snapshot && !group.is_snapshot_obsolete(&message) {
+        if is_snapshot && !group.is_witness() && !group.is_snapshot_obsolete(&message) {
             self.tracker
                 .out
                 .messages

@@ -300,10 +300,14 @@ impl Error {
             Self::LevelUnsupported { .. } => "LEVEL_UNSUPPORTED",
             Self::RateLimited { .. } => "RATE_LIMITED",
             Self::NotHomeZone { .. } => "NOT_HOME_ZONE",
-            Self::InvalidUpdate(UpdateError::OutOfRange) => "OUT_OF_RANGE",
+            Self::InvalidUpdate(UpdateError::OutOfRange | UpdateError::NoSuchRank) => {
+                "OUT_OF_RANGE"
+            }
             Self::InvalidUpdate(UpdateError::WrongType) => "WRONG_TYPE",
             Self::InvalidUpdate(UpdateError::Absent) => "KEY_NOT_FOUND",
-            Self::InvalidUpdate(UpdateError::NotANumber | UpdateError::Conflict) => "NOT_A_NUMBER",
+            Self::InvalidUpdate(
+                UpdateError::NotANumber | UpdateError::Conflict | UpdateError::UndefinedScore,
+            ) => "NOT_A_NUMBER",
             Self::NodesBehind { .. } => "NODES_BEHIND",
         }
     }
@@ -398,7 +402,7 @@ impl Error {
 
 impl Error {
     /// Returns `Error::TooLarge` for a quantity `found` that exceeds `limit`.
-    pub(crate) fn too_large(quantity: &str, found: usize, limit: usize) -> Self {
+    pub fn too_large(quantity: &str, found: usize, limit: usize) -> Self {
         Self::TooLarge {
             what: quantity.to_owned(),
             found: u64::try_from(found).unwrap_or(u64::MAX),

@@ -29,6 +29,7 @@
 pub mod api;
 mod cancel_waiters;
 pub mod catalog;
+pub mod collections;
 pub mod config;
 mod consensus;
 mod control;
@@ -43,7 +44,9 @@ pub mod log;
 mod membership;
 pub mod mirror;
 mod node_context;
+pub mod quorum_recovery;
 pub mod reads;
+mod recovery_steps;
 mod replica;
 mod replication;
 mod requests;

@@ -8,13 +8,57 @@ pub const KEY_SIZE_BYTES_MAX: usize = 4096;
 /// value and its context.
 pub const VALUE_SIZE_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum number of fields in a map. A client write that would add more is rejected, because all
-/// fields are read together and are deleted by one log entry.
-pub const MAP_FIELDS_MAX: usize = 1000;
+/// Maximum number of fields in a map. A client write that would add more is rejected, because a map is
+/// stored in one shard, and an incremental backup copies it in full.
+pub const MAP_FIELDS_MAX: usize = 1_000_000;
 
-/// Maximum total size of the field names and values in a map, enforced like the number of fields.
-/// The map's text form then fits in a response even if every byte is escaped.
-pub const MAP_BYTES_MAX: usize = 256 << 10;
+/// Maximum number of fields in a small map, whose fields one log entry deletes individually. Below
+/// feature level 11, every map must be small.
+pub const SMALL_MAP_FIELDS_MAX: usize = 1000;
+
+/// Maximum total size of the field names and values in a small map.
+pub const SMALL_MAP_BYTES_MAX: usize = 256 << 10;
+
+/// Maximum number of fields in a map that a read returns as one value. Five zones can each have filled
+/// a small map concurrently, and earlier releases return the merged map.
+pub const WHOLE_MAP_FIELDS_MAX: usize = 5 * SMALL_MAP_FIELDS_MAX;
+
+/// Maximum total size of the field names and values in a map that a read returns as one value.
+pub const WHOLE_MAP_BYTES_MAX: usize = 5 * SMALL_MAP_BYTES_MAX;
+
+/// Maximum number of fields that one write changes. The record of its op id has 11 bits for that number.
+pub const MAP_UPDATE_FIELDS_MAX: usize = 2000;
+
+/// Maximum total size of the field names and values of one write. It must fit the largest field, and
+/// fit in a log entry.
+pub const MAP_UPDATE_BYTES_MAX: usize = 2 << 20;
+
+/// Maximum number of fields that one read selects, which bounds its time and memory.
+pub const FIELD_READ_FIELDS_MAX: usize = 65_536;
+
+/// Maximum total size of the field names and values that one read selects.
+pub const FIELD_READ_BYTES_MAX: usize = 8 << 20;
+
+/// Maximum number of records that a read visits for each field that it may return. It bounds the time
+/// spent on deleted fields where there is no member index, as in a mirror.
+pub const VISITS_PER_FIELD_MAX: usize = 16;
+
+/// Maximum number of operations on one set, sorted set or list in a request. The cost of each grows
+/// with the changes of the earlier ones.
+pub const MEMBER_OPERATIONS_MAX: usize = 4096;
+
+/// Maximum size of the results of a write to a set, a sorted set or a list. They are stored with its
+/// op id, for retries. It must fit the largest member.
+pub const MEMBER_RESULTS_BYTES_MAX: usize = VALUE_SIZE_BYTES_MAX + (256 << 10);
+
+/// Maximum number of subkeys of a map without a member index. A read of one field visits all of them.
+pub const UNINDEXED_SUBKEYS_MAX: usize = 64;
+
+/// Maximum number of entries in a page of a member index. Adding a member rewrites one page per level.
+pub const INDEX_PAGE_ENTRIES_MAX: usize = 48;
+
+/// Size of the names from which a page of a member index is split, however few entries it has.
+pub const INDEX_PAGE_BYTES_MAX: usize = 4 << 10;
 
 /// Maximum size of the name of a field in a map. The name is part of a storage key.
 pub const FIELD_SIZE_BYTES_MAX: usize = 4096;
@@ -24,9 +68,12 @@ pub const FIELD_SIZE_BYTES_MAX: usize = 4096;
 pub const SUBKEY_SIZE_BYTES_MAX: usize =
     KEY_SIZE_BYTES_MAX + FIELD_SIZE_BYTES_MAX + meridian_causal::SUBKEY_OVERHEAD_BYTES;
 
-/// Approximate maximum number of subkeys (stored fields) of expired maps that one garbage
-/// collection round deletes. This takes some tens of milliseconds.
+/// Approximate maximum number of subkeys (stored fields) of expired or deleted maps that one log
+/// entry deletes or counts. This takes some tens of milliseconds.
 pub const SUBKEYS_SWEPT_MAX: usize = 2048;
+
+/// Approximate maximum size of those subkeys, whose values the log entry must read.
+pub const SUBKEY_BYTES_SWEPT_MAX: usize = 8 << 20;
 
 /// Maximum size of an encoded causal context. It equals the maximum size of the token in which a
 /// client passes a context.
@@ -122,12 +169,29 @@ pub const REPLICATION_BATCH_BYTES_MAX: usize = 2 << 20;
 /// Covers 140 ms at 15 MB/s per shard.
 pub const REPLICATION_WINDOW_BYTES: usize = 4 << 20;
 
+/// Size up to which the value of a request or response does not count toward the memory budget. The
+/// limits on the number of requests bound those, and small requests keep working while large ones are
+/// rejected.
+pub const UNCOUNTED_VALUE_BYTES_MAX: usize = 1 << 10;
+
 /// Number of keys in a range whose hash anti-entropy compares.
 pub const ANTI_ENTROPY_RANGE_KEYS: usize = 256;
 
 /// Maximum number of consecutive differing ranges that anti-entropy fetches with one request. Each
-/// request costs a round trip, but joining the ranges in one log entry stalls the core.
+/// request costs a round trip, but hashing and reading the ranges occupies a core.
 pub const ANTI_ENTROPY_FETCH_RANGES: usize = 4;
+
+/// Number of keys or op ids that an anti-entropy round may have proposed and not applied before it
+/// waits. Applying them takes a few milliseconds, for which client requests are delayed.
+pub const ANTI_ENTROPY_WINDOW_RECORDS: usize = 256;
+
+/// Number of fetched and not yet proposed keys or op ids at which an anti-entropy round stops
+/// fetching. It is one page of keys, so that the next page travels while this one is applied.
+pub const ANTI_ENTROPY_QUEUE_RECORDS: usize = ANTI_ENTROPY_FETCH_RANGES * ANTI_ENTROPY_RANGE_KEYS;
+
+/// Bytes that count as one record toward the two limits above, so that they also bound the memory
+/// that large values use.
+pub const ANTI_ENTROPY_BYTES_PER_RECORD: usize = 4 << 10;
 
 /// Maximum number of range hashes in one anti-entropy message.
 pub const ANTI_ENTROPY_RANGES_MAX: usize = 64;

@@ -5,7 +5,7 @@
 //! transaction locks its keys, its data is damaged, or its result depends on the clock. The nodes'
 //! clocks differ slightly, so a key could otherwise expire in one zone and reappear in another.
 
-use crate::api::request::{Query, Read, Request, Response};
+use crate::api::request::{Query, Read, Request};
 use crate::api::request_origin::RequestOrigin;
 use crate::core::Core;
 use crate::error::Error;
@@ -119,7 +119,8 @@ impl Core {
                         .read_responders
                         .push((request, self.node.config.node));
                 }
-                self.tracker.respond(origin, Ok(Response::Read(result)));
+                self.tracker
+                    .respond_with_read(origin, result, &self.node.config.bounds);
             }
             Err(error) => self.handle_failed_read(origin, released, error),
         }

@@ -94,11 +94,27 @@ impl Core {
             return;
         };
         let group = &mut replica.group;
+        if group.download.is_request_due(self.node.transfer_time()) {
+            self.tracker
+                .out
+                .messages
+                .extend(group.download.request_page(id, now));
+        }
+        if self.recovery.is_frozen(&self.node, group) {
+            return;
+        }
         if group.recover_from_lost_voter(&self.node.catalog, &mut self.rng) {
             self.groups.active.insert(id);
         }
         if group.tick(now, &mut self.rng) {
             self.groups.active.insert(id);
+        }
+        group.tick_witness(&self.node.config.bounds);
+        if let Some(error) = group.log().take_read_error() {
+            self.tracker.out.report_read_error(&error);
+        }
+        if group.is_witness() {
+            return self.after_raft(id);
         }
         group.drop_completed_forwards(&self.tracker);
         if !target.voters.is_empty() {
@@ -108,12 +124,6 @@ impl Core {
         group.update_degraded_zones();
         group.transfer_to_preferred_zone();
         group.request_snapshot();
-        if group.download.is_request_due(self.node.transfer_time()) {
-            self.tracker
-                .out
-                .messages
-                .extend(group.download.request_page(id, now));
-        }
         self.after_raft(id);
         self.reroute_failed_reads(id);
         self.with_replication(id, Replicator::tick);
@@ -161,7 +171,7 @@ impl Core {
                 rng.random(),
             );
             match initial_catalog {
-                Ok(catalog) => ops.push(ControlOp::Bootstrap(Box::new(catalog))),
+                Ok(catalog) => ops.push(ControlOp::bootstrap(catalog)),
                 Err(error) => self.tracker.out.notices.push(OperatorNotice::Damaged {
                     detail: format!("cannot create the default keyspace during bootstrap: {error}"),
                 }),

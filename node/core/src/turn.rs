@@ -33,6 +33,7 @@ impl Core {
         if self.poisoned {
             return None;
         }
+        self.serve_recovery_requests();
         self.flush_due_replication();
         self.send_commit_notices();
         let result = self.build_turn();
@@ -82,6 +83,7 @@ impl Core {
             needs_sync = true;
         }
         needs_sync |= self.mirrors.write_pending(&self.node, &mut work)?;
+        needs_sync |= self.write_recovery_steps(&mut work)?;
         let mut catalog_changed = false;
         let merge_bytes = self.groups.merge_budget();
         let (groups, respond_only) = self.groups.groups_for_turn();
@@ -208,6 +210,7 @@ impl Core {
         self.flush_due_replication();
         self.views
             .resume_pins(&self.node, &mut self.tracker, &mut self.groups);
+        self.finish_recovery_steps();
         self.open_deferred_groups();
         let calls = self
             .mirrors

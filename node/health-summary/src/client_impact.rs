@@ -139,10 +139,11 @@ fn rejecting_locations<'a>(
     let zone_rejects = |node: &NodeWithStatus<'_>| {
         view.nodes_of(node.zone).any(reports_rejection) && !node.status.is_some_and(has_replica)
     };
+    let is_cut_off = |zone: &str| keyspace.mode == "sync" && down_zones.contains(&zone);
+    // Clients do not connect to a witness.
     view.names_matching(|node| {
-        reports_rejection(node)
-            || zone_rejects(node)
-            || (keyspace.mode == "sync" && down_zones.contains(&node.zone))
+        !view.is_witness(node.zone)
+            && (reports_rejection(node) || zone_rejects(node) || is_cut_off(node.zone))
     })
 }
 

@@ -103,6 +103,13 @@ impl<'a> ClusterView<'a> {
         format!("kv promote {keyspace} --zone {zone} --force")
     }
 
+    pub(crate) fn is_witness(&self, zone: &str) -> bool {
+        self.topology
+            .zones
+            .iter()
+            .any(|known| known.name == zone && known.witness)
+    }
+
     pub(crate) fn has_responded(&self, zone: &str) -> bool {
         self.nodes_of(zone).any(|node| node.status.is_some())
     }

@@ -25,9 +25,22 @@ pub struct Finding {
     pub advice: String,
     /// The command that performs the recommended action, if there is one.
     pub command: Option<String>,
+    /// Set if the command cannot be undone. The console then links to the runbook instead of
+    /// offering the command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub runbook: Option<Runbook>,
     /// The name of the zone or node that has the problem.
     #[serde(skip)]
     pub(crate) place: Option<String>,
+}
+
+/// A section of the disaster recovery page that must be read before an irreversible command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Runbook {
+    /// The advice to display instead of the finding's advice and command.
+    pub advice: &'static str,
+    /// The anchor of the section, such as `lost-zone`.
+    pub section: &'static str,
 }
 
 impl Finding {
@@ -37,6 +50,7 @@ impl Finding {
             what,
             advice: advice.to_owned(),
             command: None,
+            runbook: None,
             place: None,
         }
     }
@@ -51,6 +65,13 @@ impl Finding {
     pub(crate) fn with_command(self, command: impl Into<String>) -> Self {
         Self {
             command: Some(command.into()),
+            ..self
+        }
+    }
+
+    pub(crate) fn with_runbook(self, advice: &'static str, section: &'static str) -> Self {
+        Self {
+            runbook: Some(Runbook { advice, section }),
             ..self
         }
     }

@@ -7,6 +7,8 @@
 //! dead_nodes         findings about the replacement of a node that is down
 //! node_problems      findings about other problems: disks, clocks, replicas
 //! store_damage       findings of scrubs, and rebuilds
+//! witnesses          findings about witnesses and their logs
+//! quorum_recovery    the steps that remain after `kv cluster recover`
 //! client_impact      which requests are rejected where, and how many writes await replication
 //! recovery_commands  the arguments and preconditions of suggested commands
 //! ```
@@ -25,17 +27,19 @@ mod dead_nodes;
 mod finding;
 mod format;
 mod node_problems;
+mod quorum_recovery;
 mod recovery_commands;
 mod store_damage;
 #[cfg(test)]
 mod tests;
 mod unreachable;
+mod witnesses;
 
 use meridian_proto::admin::v1 as pb;
 use serde::Serialize;
 
 use cluster_view::ClusterView;
-pub use finding::{Finding, Severity};
+pub use finding::{Finding, Runbook, Severity};
 use format::pluralize;
 pub use recovery_commands::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
 
@@ -60,6 +64,8 @@ impl HealthSummary {
     ) -> Self {
         let view = ClusterView::new(topology, statuses, now_ms);
         let mut findings = unreachable::findings(&view);
+        findings.extend(quorum_recovery::findings(&view));
+        findings.extend(witnesses::log_findings(&view));
         findings.extend(node_problems::findings(&view));
         findings.extend(dead_nodes::returned_node_findings(&view));
         if findings

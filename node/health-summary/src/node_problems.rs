@@ -175,6 +175,7 @@ fn check_keyspace(
                 "To accept writes again, promote a zone that has a mirror (read-only copy) of the keyspace:",
             )
             .with_command(view.promote_command(name))
+            .with_runbook("To accept writes again, promote a mirror (read-only copy) of the keyspace as the runbook describes.", "promote-a-mirror")
             .with_location(lost),
         );
     }

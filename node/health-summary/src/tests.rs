@@ -94,6 +94,11 @@ impl ClusterStatuses {
 
     /// Returns the summary after `change` has been applied to the topology's record of node `a1`.
     fn summary(&self, change: impl Fn(&mut pb::Node)) -> HealthSummary {
+        self.summary_with(|topology| change(&mut topology.nodes[0]))
+    }
+
+    /// Returns the summary after `change` has been applied to the topology.
+    fn summary_with(&self, change: impl Fn(&mut pb::TopologyResponse)) -> HealthSummary {
         let keyspace = |(name, mode): (&str, &str)| pb::Keyspace {
             name: name.into(),
             mode: mode.into(),
@@ -126,7 +131,7 @@ impl ClusterStatuses {
             .into(),
             ..Default::default()
         };
-        topology.nodes.iter_mut().take(1).for_each(change);
+        change(&mut topology);
         HealthSummary::new(&topology, &self.0, (14 * 60 + 3) * 60_000)
     }
 }
@@ -172,6 +177,7 @@ fn unreachable_zone_gets_the_suggestion_to_retire_it() {
         summary.findings[0].command.as_deref(),
         Some("kv zone retire a")
     );
+    assert_eq!(summary.findings[0].runbook.unwrap().section, "lost-zone");
 }
 
 #[test]
@@ -390,4 +396,52 @@ fn scrub_findings_and_blocked_rebuilds_are_reported() {
         ..Default::default()
     });
     assert_eq!(overdue.unwrap().what, "The scrub of node b2 is overdue");
+}
+
+/// Makes zone `c` the witness of the keyspace `orders`.
+fn add_witness(topology: &mut pb::TopologyResponse) {
+    topology.zones[2].witness = true;
+    topology.keyspaces[1].policy = Some(pb::Policy {
+        witness: "c".into(),
+        ..Default::default()
+    });
+}
+
+#[test]
+fn unreachable_witness_is_reported_with_the_lost_fault_tolerance() {
+    let statuses =
+        ClusterStatuses::healthy().with("", |status| status.control_leader = "a1".into());
+    let summary = statuses
+        .partition("c", &["a", "b"])
+        .without("c")
+        .summary_with(add_witness);
+    assert!(
+        summary.text.starts_with("The witness c has been down"),
+        "{}",
+        summary.text
+    );
+    assert!(!summary.text.contains("rejects"), "{}", summary.text);
+    let advice = &summary.findings[0].advice;
+    assert!(advice.starts_with("Keyspace orders no longer survives the loss of another zone. The cluster metadata needs all of a and b."), "{advice}");
+}
+
+#[test]
+fn witness_log_is_reported_only_while_it_is_in_use() {
+    let reported = |witness_log_percent| {
+        let keyspace = pb::KeyspaceStatus {
+            keyspace: Some(pb::Keyspace::default()),
+            witness_log_percent,
+            ..Default::default()
+        };
+        let statuses =
+            ClusterStatuses::healthy().with("a1", |status| status.keyspaces.push(keyspace.clone()));
+        statuses
+            .summary_with(add_witness)
+            .findings
+            .iter()
+            .any(|finding| {
+                finding.what == "Keyspace orders commits with the witness c, whose log is 12 % full"
+            })
+    };
+    assert_eq!((reported(Some(12)), reported(None)), (true, false));
 }

@@ -46,6 +46,9 @@ fn check_zones(view: &ClusterView<'_>) -> Vec<Finding> {
 
 fn isolated_zone_finding(view: &ClusterView<'_>, zone: &str, ms: u64) -> Finding {
     let since = view.format_since(ms);
+    if view.is_witness(zone) && !view.is_quorum_lost() {
+        return crate::witnesses::unreachable_finding(view, zone, &since);
+    }
     if view.has_responded(zone) {
         return Finding::bad(
             format!("Zone {zone} has been partitioned from the other zones {since}"),
@@ -58,7 +61,9 @@ fn isolated_zone_finding(view: &ClusterView<'_>, zone: &str, ms: u64) -> Finding
     }
     let advice = "If the zone will come back, wait: its unreplicated writes are safe on its disks. If it is permanently lost, read \
         docs/operations/disaster-recovery.md first. Then remove the zone from the cluster:";
-    Finding::bad(problem, advice).with_command(format!("kv zone retire {zone}"))
+    Finding::bad(problem, advice).with_command(format!("kv zone retire {zone}")).with_runbook(
+        "If the zone will come back, wait: its unreplicated writes are safe on its disks. If it is permanently lost, follow the runbook.",
+        "lost-zone")
 }
 
 fn check_zone_link(view: &ClusterView<'_>, zone: &str, other: &str) -> Option<Finding> {

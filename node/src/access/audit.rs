@@ -63,6 +63,7 @@ audit_targets! {
     ZoneAddRequest: request => request.name;
     ZoneRemoveRequest: request => request.name;
     ZoneRetireRequest: request => request.name;
+    RecoverRequest: request => format!("lost {} plan {:?}", [request.lost_zones, request.lost_nodes].concat().join(" "), request.accepted_plan);
     NodeRestRequest: _request => "this node".to_owned();
     NodeHoldRequest: request => request.name;
     DeadAfterRequest: request => format!("{} ms", request.ms);
@@ -123,7 +124,7 @@ const fn audited_method<T: AuditTarget>(
     }
 }
 
-const AUDITED_METHODS: [AuditedMethod; 37] = [
+const AUDITED_METHODS: [AuditedMethod; 38] = [
     admin_method::<pb::KeyspaceCreateRequest>("KeyspaceCreate"),
     admin_method::<pb::KeyspaceAlterRequest>("KeyspaceAlter"),
     admin_method::<pb::KeyspaceDeleteRequest>("KeyspaceDelete"),
@@ -147,6 +148,7 @@ const AUDITED_METHODS: [AuditedMethod; 37] = [
     audited_method::<pb::ZoneBandwidthRequest>(NODES, "SetBandwidthCap"),
     audited_method::<pb::ZoneRemoveRequest>(NODES, "RemoveZone"),
     audited_method::<pb::ZoneRetireRequest>(NODES, "RetireZone"),
+    audited_method::<pb::RecoverRequest>(NODES, "Recover"),
     audited_method::<pb::NodeRestRequest>(NODES, "Rest"),
     audited_method::<pb::RestoreBeginRequest>(BACKUPS, "RestoreBegin"),
     audited_method::<pb::RestoreEndRequest>(BACKUPS, "RestoreEnd"),

@@ -8,7 +8,7 @@ use clap::Parser;
 use super::node_file::LogFormat;
 
 /// The release version, followed by the commit if `KV_COMMIT` was set at build time.
-static VERSION: LazyLock<String> = LazyLock::new(|| {
+pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
     let release = env!("CARGO_PKG_VERSION");
     match option_env!("KV_COMMIT") {
         None | Some("") => release.to_owned(),
@@ -18,8 +18,8 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
 
 /// Printed below the options in `--help`.
 const AFTER_HELP: &str = "\
-A node needs a name (--node), a data directory (--data), and either a cluster file (--cluster) or a
-running cluster to join (--join). Flags override environment variables, which override the
+A node needs a name (--node), a data directory (--data), and a cluster file (--cluster), a running
+cluster to join (--join), or both. Flags override environment variables, which override the
 configuration file. RUST_LOG sets the log level. For all settings, see docs/reference/configuration.md.
 
 Example:
@@ -48,33 +48,25 @@ pub struct Args {
     /// Name of this node. Unless --join is used, it must be listed in the cluster file.
     #[arg(long, env = "KV_NODE_NODE", value_name = "NAME")]
     pub node: Option<String>,
-    /// Join a running cluster through the peer address of one of its nodes, instead of reading a cluster file.
-    #[arg(
-        long,
-        env = "KV_NODE_JOIN",
-        value_name = "HOST:PORT",
-        conflicts_with = "cluster"
-    )]
+    /// Join a running cluster through any of these peer addresses. With --cluster, a node that the cluster file lists starts as an
+    /// initial member, and any other node joins.
+    #[arg(long, env = "KV_NODE_JOIN", value_name = "HOST:PORT,...")]
     pub join: Option<String>,
+    /// Never bootstrap a new cluster: with an empty data directory, join the running one, even if the cluster file lists this node.
+    #[arg(long, env = "KV_NODE_NO_BOOTSTRAP", value_parser = parse_bool)]
+    pub no_bootstrap: bool,
     /// Zone of this node, when it joins a cluster with its TLS certificate.
-    #[arg(long, env = "KV_NODE_ZONE", value_name = "NAME", requires = "join")]
+    #[arg(long, env = "KV_NODE_ZONE", value_name = "NAME")]
     pub zone: Option<String>,
     /// Address to advertise to clients, when this node joins a cluster with its TLS certificate.
-    #[arg(
-        long,
-        env = "KV_NODE_ADDR",
-        value_name = "HOST:PORT",
-        requires = "join"
-    )]
+    #[arg(long, env = "KV_NODE_ADDR", value_name = "HOST:PORT")]
     pub addr: Option<String>,
     /// Address to advertise to other nodes, when this node joins a cluster with its TLS certificate.
-    #[arg(
-        long,
-        env = "KV_NODE_PEER_ADDR",
-        value_name = "HOST:PORT",
-        requires = "join"
-    )]
+    #[arg(long, env = "KV_NODE_PEER_ADDR", value_name = "HOST:PORT")]
     pub peer_addr: Option<String>,
+    /// This node's TLS certificate. Its key and ca.crt must be in the same directory.
+    #[arg(long, env = "KV_NODE_CERT", value_name = "FILE")]
+    pub cert: Option<PathBuf>,
     /// Also listen for Redis clients on this address (disabled by default).
     #[arg(long, env = "KV_NODE_REDIS_ADDR", value_name = "HOST:PORT")]
     pub redis_addr: Option<String>,

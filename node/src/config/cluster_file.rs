@@ -34,6 +34,9 @@ struct ZoneEntry {
     /// The zone's id, if it differs from the zone's position in the file because earlier zones were
     /// removed.
     id: Option<u16>,
+    /// Whether the zone is a witness, whose nodes vote but store no keys.
+    #[serde(default)]
+    witness: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -129,6 +132,11 @@ fn parse_zones(file: &ClusterFile) -> Result<Vec<ZoneSeed>, ConfigError> {
     if file.zone.is_empty() {
         return Err(ConfigError::Empty { what: "zone" });
     }
+    if file.zone.iter().all(|zone| zone.witness) {
+        return Err(ConfigError::Empty {
+            what: "zone that is not a witness",
+        });
+    }
     check_unique("zone", file.zone.iter().map(|zone| zone.name.clone()))?;
     let ids = (1..).zip(&file.zone);
     let ids = ids.map(|(position, zone)| zone.id.unwrap_or(position).to_string());
@@ -139,6 +147,7 @@ fn parse_zones(file: &ClusterFile) -> Result<Vec<ZoneSeed>, ConfigError> {
         zones.push(ZoneSeed {
             id: ZoneId(zone.id.unwrap_or(position)),
             name: zone.name.clone(),
+            is_witness: zone.witness,
         });
     }
     Ok(zones)

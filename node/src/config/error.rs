@@ -38,12 +38,26 @@ pub enum ConfigError {
         /// The flag that specifies the setting.
         flag: &'static str,
     },
-    /// The configuration file sets both `join` and `cluster`, which are mutually exclusive.
+    /// A flag that describes a joining node was passed to a node that never joins.
     #[error(
-        "the configuration file sets both `cluster` and `join`: remove one. Use `join` to add this node to a running cluster, or \
-         `cluster` if it is an initial member"
+        "--zone, --addr and --peer-addr apply only to a node that joins a running cluster: add --join, or remove them"
     )]
-    JoinWithClusterFile,
+    JoinFlagsWithoutJoin,
+    /// The node is configured with another zone than the cluster file gives it.
+    #[error(
+        "this node is configured for zone {configured}, but the cluster file places it in zone {listed}: correct one of the two"
+    )]
+    ZoneMismatch {
+        /// The zone in the node's own settings.
+        configured: String,
+        /// The zone in the cluster file.
+        listed: String,
+    },
+    /// An entry of `console_hosts` is not a plain host name.
+    #[error(
+        "console_hosts contains {0:?}: use a host name such as \"console.example.com\", without a scheme, port or wildcard"
+    )]
+    BadConsoleHost(String),
     /// The node is not listed in the cluster file.
     #[error(
         "node {name} is not in the cluster file: set --node to one of {known}, or use --join to add this node to a running cluster"

@@ -1,29 +1,24 @@
-//! Configuration of a node that joins a running cluster: the peer to contact, and the settings that
-//! would otherwise come from the cluster file.
+//! Configuration of a node that may join a running cluster: the peers to contact, and the settings
+//! that would otherwise come from the cluster file.
 
 use std::path::{Path, PathBuf};
 
 use super::cluster_file::check_address;
 use super::error::ConfigError;
-use super::{Args, ConfigFile, TlsConfig, data_dir};
-
-/// Returns the address of the peer to join through, or `None` if the node uses a cluster file. Both
-/// `--join` and `--cluster` override the configuration file.
-fn join_address(args: &Args, file: &ConfigFile) -> Result<Option<String>, ConfigError> {
-    if args.join.is_some() || args.cluster.is_some() {
-        return Ok(args.join.clone());
-    }
-    if file.join.is_some() && file.cluster.is_some() {
-        return Err(ConfigError::JoinWithClusterFile);
-    }
-    Ok(file.join.clone())
-}
+use super::{Args, ConfigFile, TlsConfig, ValidatedClusterFile, data_dir, resolve_path};
 
 /// The settings that a node needs to join a running cluster.
 #[derive(Clone, Debug)]
 pub struct JoinConfig {
-    /// Peer address of a node that is already in the cluster.
-    pub join_addr: String,
+    /// Peer addresses of the nodes through which to join: the configured ones, and then the other
+    /// nodes of the cluster file.
+    pub peers: Vec<String>,
+    /// Name of the cluster, if there is a cluster file.
+    pub cluster: Option<String>,
+    /// Whether the cluster file lists this node.
+    pub is_initial_member: bool,
+    /// Whether an initial member with an empty data directory may bootstrap a cluster.
+    pub may_bootstrap: bool,
     /// Name of the joining node.
     pub node: String,
     /// Name of the joining node's zone.
@@ -40,7 +35,7 @@ pub struct JoinConfig {
 
 impl JoinConfig {
     /// Reads the join settings from the flags and the configuration file. Returns `None` if the
-    /// node uses a cluster file.
+    /// node only ever uses its cluster file.
     ///
     /// The advertised addresses may be omitted, because they are required only if the node is not
     /// registered in the cluster yet.
@@ -49,11 +44,16 @@ impl JoinConfig {
             Some(path) => ConfigFile::read(path)?,
             None => ConfigFile::default(),
         };
-        let Some(join_addr) = join_address(args, &file)? else {
-            return Ok(None);
-        };
-        check_address("join", &join_addr)?;
-        let config_dir = args.config.as_deref().and_then(Path::parent);
+        let (cluster_path, join) = cluster_and_join(args, &file);
+        let may_bootstrap = !args.no_bootstrap && !file.no_bootstrap;
+        if join.is_none() && (may_bootstrap || cluster_path.is_none()) {
+            let has_flags = args.zone.is_some() || args.addr.is_some() || args.peer_addr.is_some();
+            return if has_flags {
+                Err(ConfigError::JoinFlagsWithoutJoin)
+            } else {
+                Ok(None)
+            };
+        }
         let node = args.node.clone().or_else(|| file.node.clone());
         let node = node.ok_or(ConfigError::Missing {
             what: "node name",
@@ -69,14 +69,59 @@ impl JoinConfig {
             }
             Ok::<_, ConfigError>(address)
         };
-        Ok(Some(Self {
+        let peers = join.iter().flat_map(|list| list.split(',')).map(str::trim);
+        let peers = peers.map(|peer| check_address("join", peer).map(|()| peer.to_owned()));
+        let mut config = Self {
+            peers: peers.collect::<Result<_, _>>()?,
+            cluster: None,
+            is_initial_member: false,
+            may_bootstrap,
             zone: args.zone.clone().or(file.zone.clone()).unwrap_or_default(),
             addr: address("addr", &args.addr, &file.addr)?,
             peer_addr: address("peer_addr", &args.peer_addr, &file.peer_addr)?,
             data: data_dir(args, &file)?,
-            tls: TlsConfig::new(file.tls, file.cert.clone(), config_dir, &node),
-            join_addr,
+            tls: TlsConfig::new(args, &file, &node),
             node,
-        }))
+        };
+        if let Some(path) = cluster_path {
+            config.complete_from(&ValidatedClusterFile::read(&path)?)?;
+        }
+        Ok(Some(config))
     }
+
+    /// Adds the peers of the cluster file. If the file lists this node, takes its zone and addresses
+    /// from there.
+    fn complete_from(&mut self, cluster: &ValidatedClusterFile) -> Result<(), ConfigError> {
+        self.cluster = Some(cluster.seed.cluster.clone());
+        if let Ok(own) = cluster.node_named(&self.node) {
+            let listed = cluster.zone_name(own.zone).to_owned();
+            if !self.zone.is_empty() && self.zone != listed {
+                let configured = self.zone.clone();
+                return Err(ConfigError::ZoneMismatch { configured, listed });
+            }
+            (self.is_initial_member, self.zone) = (true, listed);
+            (self.addr, self.peer_addr) = (own.addr.clone(), own.peer_addr.clone());
+        }
+        for node in &cluster.seed.nodes {
+            if !self.peers.contains(&node.peer_addr) {
+                self.peers.push(node.peer_addr.clone());
+            }
+        }
+        self.peers.retain(|peer| *peer != self.peer_addr);
+        Ok(())
+    }
+}
+
+/// Returns the path of the cluster file and the list of peers to join through. Either of the two flags
+/// overrides both settings of the configuration file.
+fn cluster_and_join(args: &Args, file: &ConfigFile) -> (Option<PathBuf>, Option<String>) {
+    if args.join.is_some() || args.cluster.is_some() {
+        return (args.cluster.clone(), args.join.clone());
+    }
+    let config_dir = args.config.as_deref().and_then(Path::parent);
+    let path = file.cluster.as_ref();
+    (
+        path.map(|path| resolve_path(config_dir, path)),
+        file.join.clone(),
+    )
 }

@@ -30,12 +30,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::limits::DEADLINE_MAX;
+use crate::memory::{MemoryBudget, cgroup_limit_bytes};
 
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::config::{ClusterSeed, ConfigurableLimits, NodeSeed, TimingConfig};
 use meridian_core::limits::SHARDS_MAX;
 
 pub use args::Args;
+pub(crate) use args::VERSION;
 pub use cluster_file::ValidatedClusterFile;
 pub(crate) use cluster_file::check_address;
 pub use error::ConfigError;
@@ -91,6 +93,8 @@ pub struct NodeConfig {
     /// Listen addresses of the web console (empty if it is disabled), and whether the operator
     /// configured the address explicitly.
     pub listen_console: (Vec<SocketAddr>, bool),
+    /// Further host names under which browsers may open the web console.
+    pub console_hosts: Vec<String>,
     /// Listen addresses whose host name unexpectedly resolves only to loopback, so that other
     /// machines cannot connect.
     pub loopback_names: Vec<LoopbackName>,
@@ -107,6 +111,8 @@ pub struct NodeConfig {
     pub data: PathBuf,
     /// Number of core threads, which run the shards' Raft groups.
     pub core_threads: u32,
+    /// The memory limit, from which the sizes of the buffers follow.
+    pub(crate) memory: MemoryBudget,
     /// Whether faults may be injected into the links between zones.
     pub fault_injection: bool,
     /// Whether the node accepts plain-text connections on a non-loopback address.
@@ -141,10 +147,11 @@ impl NodeConfig {
 
     /// Like `load`, but resolves host names with `resolver`, which tests replace.
     fn load_with_resolver(args: &Args, resolver: AddressResolver<'_>) -> Result<Self, ConfigError> {
-        let file = match &args.config {
+        let mut file = match &args.config {
             Some(path) => ConfigFile::read(path)?,
             None => ConfigFile::default(),
         };
+        file.memory_limit_bytes = file.memory_limit_bytes.or_else(cgroup_limit_bytes);
         let config_dir = args.config.as_deref().and_then(Path::parent);
         let cluster_path = args
             .cluster
@@ -182,8 +189,8 @@ impl NodeConfig {
         let addrs = ListenAddrs::resolve(file, args, &cluster, &node, resolver)?;
         let insecure = args.insecure || file.insecure;
         let exposed = tls::check_exposure(file.tls, &addrs.all(), insecure)?;
-        let config_dir = args.config.as_deref().and_then(Path::parent);
-        let core_threads = core_threads(args.core_threads.or(file.core_threads))?;
+        let memory = MemoryBudget::new(file.memory_limit_bytes);
+        let core_threads = core_threads(args.core_threads.or(file.core_threads), memory)?;
         Ok(Self {
             zone_name: cluster.zone_name(node.zone).to_owned(),
             listen: addrs.clients,
@@ -195,6 +202,7 @@ impl NodeConfig {
                 addrs.console,
                 args.console_addr.is_some() || file.console_addr.is_some(),
             ),
+            console_hosts: console_hosts(&file.console_hosts)?,
             rehearse_command: file.rehearse_command.clone(),
             redis_databases: redis_databases(&file.redis_databases)?,
             redis_retry_timeout: Duration::from_millis(in_range(
@@ -211,19 +219,20 @@ impl NodeConfig {
             )?,
             data,
             core_threads,
+            memory,
             fault_injection: args.allow_fault_injection || file.allow_fault_injection,
             exposed,
-            tls: TlsConfig::new(file.tls, file.cert.clone(), config_dir, name),
+            tls: TlsConfig::new(args, file, name),
             default_shards: default_shards(file.default_shards, core_threads)?,
             timing: TimingConfig {
                 upgrade_wait_ms: file.upgrade.wait_ms()?,
                 ..file.timing.validate()?
             },
-            bounds: file.bounds.validate()?,
+            bounds: file.bounds.validate(memory.default_bounds(core_threads))?,
             manual_upgrade: file.upgrade.by_hand,
             store: meridian_storage::RocksOptions {
                 accept_torn_log: args.accept_torn_log,
-                ..file.store.validate()?
+                ..file.store.validate(&memory.default_store())?
             },
             drain_timeout: Duration::from_millis(in_range(
                 "drain_ms",
@@ -235,7 +244,7 @@ impl NodeConfig {
             scrub: validated_scrub(file.scrub)?,
             metrics_addrs: cluster.metrics_addrs,
             cluster: cluster.seed,
-            joins: args.join.is_some(),
+            joins: args.join.is_some() || args.no_bootstrap || file.no_bootstrap,
             node,
         })
     }
@@ -254,6 +263,16 @@ fn redis_databases(names: &[String]) -> Result<Vec<String>, ConfigError> {
     Ok(names.to_vec())
 }
 
+fn console_hosts(hosts: &[String]) -> Result<Vec<String>, ConfigError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let is_invalid = |host: &&String| host.is_empty() || !host.bytes().all(is_allowed);
+    let invalid = hosts.iter().find(is_invalid).cloned();
+    invalid.map_or_else(
+        || Ok(hosts.to_vec()),
+        |host| Err(ConfigError::BadConsoleHost(host)),
+    )
+}
+
 /// Returns the node's data directory, taken from the flags or else from the configuration file.
 fn data_dir(args: &Args, file: &ConfigFile) -> Result<PathBuf, ConfigError> {
     let config_dir = args.config.as_deref().and_then(Path::parent);
@@ -270,6 +289,14 @@ fn data_dir(args: &Args, file: &ConfigFile) -> Result<PathBuf, ConfigError> {
 }
 
 impl NodeConfig {
+    /// Describes all settings for a debug bundle. The arguments of the restore test command are left
+    /// out, because they may contain credentials.
+    pub(crate) fn describe_without_secrets(&self) -> String {
+        let mut shown = self.clone();
+        shown.rehearse_command.fill("(omitted)".to_owned());
+        format!("{shown:#?}\n")
+    }
+
     /// Returns the version information that this node announces to its peers, including whether
     /// upgrades must be finished manually.
     pub(crate) fn announcement(&self) -> VersionAnnouncement {
@@ -285,12 +312,11 @@ fn resolve_path(config_dir: Option<&Path>, path: &Path) -> PathBuf {
     config_dir.map_or_else(|| path.to_owned(), |dir| dir.join(path))
 }
 
-fn core_threads(configured: Option<u32>) -> Result<u32, ConfigError> {
+fn core_threads(configured: Option<u32>, memory: MemoryBudget) -> Result<u32, ConfigError> {
     let available = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let threads = configured.unwrap_or_else(|| {
-        u32::try_from(available())
-            .unwrap_or(1)
-            .min(CORE_THREADS_MAX)
+        let cpus = u32::try_from(available()).unwrap_or(1);
+        memory.core_threads(cpus).min(CORE_THREADS_MAX)
     });
     let validated = in_range(
         "core_threads",

@@ -33,8 +33,10 @@ pub enum LogFormat {
 pub struct ConfigFile {
     /// Path of the cluster file, relative to this file.
     pub cluster: Option<PathBuf>,
-    /// Peer address of a node in the cluster to join. It is an alternative to `cluster`.
+    /// Peer addresses of nodes in the cluster to join, separated by commas.
     pub join: Option<String>,
+    /// Forbids the node to bootstrap a new cluster, even if the cluster file lists it.
+    pub no_bootstrap: bool,
     /// This node's zone. It is needed only if the node joins a running cluster without having been
     /// added first, authorized by its TLS certificate.
     pub zone: Option<String>,
@@ -62,6 +64,9 @@ pub struct ConfigFile {
     pub allow_fault_injection: bool,
     /// Number of core threads, which run the shards' Raft groups. The default is one per CPU.
     pub core_threads: Option<u32>,
+    /// The memory to which the node sizes its caches and buffers, or 0 for no limit. The default is the
+    /// limit of its cgroup.
+    pub memory_limit_bytes: Option<u64>,
     /// Address to listen on for clients, if it differs from the one in the cluster file
     /// (containers, NAT).
     pub listen: Option<String>,
@@ -73,6 +78,8 @@ pub struct ConfigFile {
     pub redis_addr: Option<String>,
     /// Address of the web console, or `off` to disable it. The default is port 7404 on loopback.
     pub console_addr: Option<String>,
+    /// Further host names under which browsers may open the web console, such as that of a proxy.
+    pub console_hosts: Vec<String>,
     /// The program and arguments that the web console runs to test the restore of the newest
     /// backup. If empty, the console does not offer that button.
     pub rehearse_command: Vec<String>,
@@ -108,6 +115,7 @@ impl Default for ConfigFile {
         Self {
             cluster: None,
             join: None,
+            no_bootstrap: false,
             zone: None,
             addr: None,
             peer_addr: None,
@@ -119,11 +127,13 @@ impl Default for ConfigFile {
             grants: GrantPolicy::ByCertificate,
             allow_fault_injection: false,
             core_threads: None,
+            memory_limit_bytes: None,
             listen: None,
             listen_peer: None,
             listen_metrics: None,
             redis_addr: None,
             console_addr: None,
+            console_hosts: Vec::new(),
             rehearse_command: Vec::new(),
             redis_databases: vec!["default".to_owned()],
             redis_answer_ms: 1_800,
@@ -238,12 +248,12 @@ pub struct SizeLimitsSection {
     op_ids_max: Option<u64>,
     op_id_age_ms: Option<u64>,
     record_cache_bytes: Option<u64>,
+    witness_log_bytes: Option<u64>,
 }
 
 impl SizeLimitsSection {
     /// Validates the section and fills in the defaults.
-    pub fn validate(self) -> Result<ConfigurableLimits, ConfigError> {
-        let defaults = ConfigurableLimits::default();
+    pub fn validate(self, defaults: ConfigurableLimits) -> Result<ConfigurableLimits, ConfigError> {
         let mib = 1_u64 << 20;
         let check = |field, configured: Option<u64>, defaults, min| {
             in_range(field, configured.unwrap_or(defaults), min, u64::MAX >> 8)
@@ -286,6 +296,13 @@ impl SizeLimitsSection {
                 defaults.record_cache_bytes,
                 0,
             )?,
+            witness_log_bytes: check(
+                "bounds.witness_log_bytes",
+                self.witness_log_bytes,
+                defaults.witness_log_bytes,
+                mib,
+            )?,
+            ..defaults
         })
     }
 }
@@ -303,8 +320,7 @@ pub struct StoreSection {
 
 impl StoreSection {
     /// Validates the section and fills in the defaults.
-    pub fn validate(self) -> Result<RocksOptions, ConfigError> {
-        let defaults = RocksOptions::default();
+    pub fn validate(self, defaults: &RocksOptions) -> Result<RocksOptions, ConfigError> {
         let mib = 1_u64 << 20;
         let check = |field, configured: Option<u64>, defaults, min| {
             in_range(field, configured.unwrap_or(defaults), min, u64::MAX >> 8)
@@ -337,7 +353,7 @@ impl StoreSection {
                 defaults.reserve_bytes,
                 0,
             )?,
-            ..defaults
+            ..defaults.clone()
         })
     }
 }

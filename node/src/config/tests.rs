@@ -309,22 +309,100 @@ fn join_setting_in_the_file_applies_unless_a_flag_overrides_it() {
         JoinConfig::from_args(&args)
     };
     let by_file = join_config(JOIN, |_| ()).unwrap().unwrap();
-    assert_eq!(by_file.join_addr, "127.77.1.1:7401");
+    assert_eq!(by_file.peers, ["127.77.1.1:7401"]);
     assert_eq!(
         (by_file.node.as_str(), by_file.zone.as_str()),
         ("n4", "eu-west")
     );
     let by_flag = join_config(JOIN, |args| args.join = Some("127.77.1.2:7401".into()));
-    assert_eq!(by_flag.unwrap().unwrap().join_addr, "127.77.1.2:7401");
+    assert_eq!(by_flag.unwrap().unwrap().peers, ["127.77.1.2:7401"]);
     let bootstraps = join_config(JOIN, |args| args.cluster = Some("cluster.toml".into()));
     assert!(bootstraps.unwrap().is_none());
     assert!(join_config(CONFIG, |_| ()).unwrap().is_none());
-    let both = join_config(&format!("cluster = 'cluster.toml'\n{JOIN}"), |_| ());
-    assert!(
-        both.unwrap_err()
-            .to_string()
-            .contains("both `cluster` and `join`")
+    let stray = join_config(CONFIG, |args| args.zone = Some("eu-west".into()));
+    assert!(stray.unwrap_err().to_string().contains("add --join"));
+    let malformed = join_config(JOIN, |args| args.join = Some("127.77.1.2:7401,".into()));
+    assert!(malformed.unwrap_err().to_string().contains("has no port"));
+}
+
+#[test]
+fn shared_configuration_joins_through_all_other_listed_peers() {
+    let join_config = |node: &str, zone: &str| {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("cluster.toml"), CLUSTER).unwrap();
+        let args = Args {
+            cluster: Some(dir.path().join("cluster.toml")),
+            join: Some("127.77.1.9:7401, 127.77.1.1:7401".into()),
+            node: Some(node.into()),
+            zone: Some(zone.into()),
+            data: Some("data".into()),
+            ..Args::default()
+        };
+        JoinConfig::from_args(&args).map(Option::unwrap)
+    };
+    let (listed, new) = (
+        join_config("n1", "us-east").unwrap(),
+        join_config("n3", "us-east").unwrap(),
     );
+    assert!(listed.is_initial_member && !new.is_initial_member);
+    assert_eq!(listed.peers, ["127.77.1.9:7401", "127.77.1.2:7401"]);
+    assert_eq!(new.peers.len(), 3);
+    let mismatch = join_config("n1", "eu-west").unwrap_err().to_string();
+    assert!(mismatch.contains("places it in zone us-east"), "{mismatch}");
+}
+
+#[test]
+fn memory_limit_lowers_the_defaults_but_not_explicit_settings() {
+    let limited = |settings: &str| {
+        load(CLUSTER, &format!("memory_limit_bytes = 536870912\nnode = 'n1'\ncluster = 'cluster.toml'\ndata = 'data'\n{settings}"), |_| ()).unwrap()
+    };
+    let by_default = limited("core_threads = 4");
+    assert_eq!(
+        (
+            by_default.store.block_cache_bytes,
+            by_default.bounds.record_cache_bytes
+        ),
+        (64 << 20, 8 << 20)
+    );
+    let explicit = limited(
+        "core_threads = 4\nbounds.record_cache_bytes = 67108864\nstore.block_cache_bytes = 268435456",
+    );
+    assert_eq!(
+        (
+            explicit.store.block_cache_bytes,
+            explicit.bounds.record_cache_bytes
+        ),
+        (256 << 20, 64 << 20)
+    );
+}
+
+#[test]
+fn console_hosts_must_be_plain_host_names() {
+    let with_host = |host: &str| {
+        load(
+            CLUSTER,
+            &format!("console_hosts = ['{host}']\n{CONFIG}"),
+            |_| (),
+        )
+    };
+    assert!(with_host("console.example.com").is_ok());
+    for invalid in [
+        "",
+        "https://console.example.com",
+        "console:443",
+        "*.example.com",
+    ] {
+        assert!(with_host(invalid).is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn description_for_a_debug_bundle_omits_the_restore_test_command() {
+    let config = format!("rehearse_command = ['env', 'KEY=hunter2']\n{CONFIG}");
+    let text = load(CLUSTER, &config, |_| ())
+        .unwrap()
+        .describe_without_secrets();
+    assert!(text.contains("block_cache_bytes") && !text.contains("hunter2"));
 }
 
 /// Returns a stub resolver that maps each host name to the given IP addresses and keeps the port.

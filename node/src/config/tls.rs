@@ -8,6 +8,7 @@ use meridian_tls::CertFiles;
 use serde::Deserialize;
 
 use super::error::ConfigError;
+use super::{Args, ConfigFile};
 
 /// Whether a node uses TLS on its ports and for its connections to other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -50,19 +51,16 @@ pub struct TlsConfig {
 
 impl TlsConfig {
     /// Creates the TLS settings. `cert` defaults to `certs/NODE.crt`, and is relative to the
-    /// directory of the configuration file.
-    pub(super) fn new(
-        mode: TlsMode,
-        cert: Option<PathBuf>,
-        config_dir: Option<&Path>,
-        node: &str,
-    ) -> Self {
-        let cert = cert.unwrap_or_else(|| format!("certs/{node}.crt").into());
+    /// directory of the configuration file unless it is a flag.
+    pub(super) fn new(args: &Args, file: &ConfigFile, node: &str) -> Self {
+        let (mode, config_dir) = (file.tls, args.config.as_deref().and_then(Path::parent));
+        let cert = args.cert.clone().unwrap_or_else(|| {
+            let default = PathBuf::from(format!("certs/{node}.crt"));
+            super::resolve_path(config_dir, file.cert.as_ref().unwrap_or(&default))
+        });
         let files = match mode {
             TlsMode::Off => None,
-            TlsMode::Both | TlsMode::Required => {
-                Some(CertFiles::from_cert(super::resolve_path(config_dir, &cert)))
-            }
+            TlsMode::Both | TlsMode::Required => Some(CertFiles::from_cert(cert)),
         };
         Self { mode, files }
     }

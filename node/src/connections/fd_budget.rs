@@ -14,8 +14,8 @@ const MISC_FILES: usize = 128;
 /// ones that this node has not yet detected as closed.
 const LINKS_PER_NODE: usize = 10;
 
-/// Outgoing connections per peer: one for each traffic class.
-const OUTGOING_LINKS_PER_NODE: usize = 3;
+/// Outgoing connections per peer: one for each traffic class and one for RPCs.
+const OUTGOING_LINKS_PER_NODE: usize = 4;
 
 /// The maximum numbers of client and peer connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,6 +9,8 @@ use meridian_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 use tonic::Status;
 
+use super::operations;
+use super::shard_summary::ShardSummary;
 use super::status_cache::{ReportsByNode, decode_reports};
 use super::user::ConsoleUser;
 use super::zone_link::link_to_json;
@@ -42,14 +44,16 @@ pub(super) async fn overview(user: &ConsoleUser<'_>) -> Result<Value, Status> {
         })
         .collect();
     let now_ms = user.console.calls.shared.clock.times().wall_ms;
+    let statuses: Vec<_> = reported.values().map(|reported| &reported.status).collect();
     Ok(json!({
-        "headline": HealthSummary::new(&topology, reported.values().map(|reported| &reported.status), now_ms),
+        "headline": HealthSummary::new(&topology, statuses.iter().copied(), now_ms),
+        "shards": ShardSummary::new(&statuses),
+        "operations": operations::running(&topology, &statuses),
         "now_ms": now_ms,
         "backups": last_backup_times(&topology, &reported),
         "cluster": topology.cluster,
         "zone": topology.zone,
         "node": topology.node,
-        "moving": topology.moving,
         "zones": zones,
         "links": links,
         "nodes": nodes,
@@ -83,6 +87,10 @@ fn node_to_json(node: &pb::Node, reported: &ReportsByNode<'_>) -> Value {
     let mut object = json!({
         "name": node.name,
         "zone": node.zone,
+        "addr": node.addr,
+        "peer_addr": node.peer_addr,
+        "dead": node.replacement.is_some(),
+        "held_until_ms": node.held_until_ms,
         "draining": node.draining,
         "awaited": node.awaited,
         "copies": node.replicas,
@@ -119,10 +127,33 @@ fn node_to_json(node: &pb::Node, reported: &ReportsByNode<'_>) -> Value {
         "copies_told": status.copies.is_some(),
         "only_here": status.only_here.iter().map(|name| format!("{} = {}", name.setting, name.address)).collect::<Vec<_>>(),
     });
-    if let (Value::Object(object), Value::Object(details)) = (&mut object, details) {
-        object.extend(details);
+    for part in [details, node_page_fields(status)] {
+        if let (Value::Object(object), Value::Object(part)) = (&mut object, part) {
+            object.extend(part);
+        }
     }
     object
+}
+
+/// Returns the resources, replicas and peers of a node, for its own page.
+fn node_page_fields(status: &pb::StatusResponse) -> Value {
+    let replicas = status.keyspaces.iter().filter(|one| one.groups > 0).map(|one| {
+        let name = one.keyspace.as_ref().map(|keyspace| &keyspace.name);
+        json!({ "keyspace": name, "replicas": one.groups, "led": one.led, "with_leader": one.with_leader })
+    });
+    let unreachable = status.peers.iter().filter(|peer| peer.silent_ms > 0);
+    let unreachable = unreachable
+        .map(|peer| json!({ "node": peer.node, "zone": peer.zone, "silent_ms": peer.silent_ms }));
+    json!({
+        "disk_free_bytes": status.disk_free_bytes,
+        "disk_total_bytes": status.disk_total_bytes,
+        "memory_bytes": status.memory_bytes,
+        "memory_limit_bytes": status.memory_limit_bytes,
+        "tls": status.tls,
+        "scrubbed_ms": status.scrub.as_ref().map(|scrub| scrub.completed_ms),
+        "keyspaces": replicas.collect::<Vec<_>>(),
+        "unreachable": unreachable.collect::<Vec<_>>(),
+    })
 }
 
 fn keyspace_to_json(keyspace: &pb::Keyspace, counts: Value) -> Value {

@@ -66,7 +66,7 @@ fn check_request(
     let host = text(header::HOST).unwrap_or_default();
     if !is_known_host(host, names) {
         return Err(
-            "the host name in the URL is not a name of this node: open the console by the node's IP address",
+            "the host name in the URL is not a name of this node: open the console by the node's IP address, or add the name to console_hosts in the node's configuration",
         );
     }
     if *method == Method::GET {

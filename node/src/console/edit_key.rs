@@ -132,7 +132,8 @@ fn version_to_replace<'a>(
             "the key has conflicting versions, so it was not modified: resolve the conflict first",
         ));
     }
-    Ok(live)
+    live.map_or(Ok(()), super::resolved_value::require_editable)
+        .map(|()| live)
 }
 
 fn remaining_ttl_ms(user: &ConsoleUser<'_>, expires_at_ms: u64) -> Result<u64, Status> {

@@ -4,6 +4,7 @@
 use crate::service::CallContext;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::{GrantScope, Permission};
 use meridian_proto::kv::v1 as kv;
@@ -18,6 +19,9 @@ use super::user::ConsoleUser;
 const PAGE_ENTRIES: u32 = 50;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The number of values that are read concurrently to measure their sizes. Each may be a megabyte.
+const SIZE_READS_MAX: usize = 4;
 
 /// Lists one page of the keys that start with a prefix. Keys that have another separator after the
 /// prefix are grouped into directories.
@@ -59,24 +63,101 @@ pub(super) async fn list_keys(user: &ConsoleUser<'_>, params: &Value) -> Result<
         )
     };
     match page_at(Kind::Linearizable).await {
-        Ok(page) => Ok(page_to_json(&page, false)),
+        Ok(page) => Ok(page_to_json(user, &keyspace, &page, false).await),
         Err(denied) if denied.reason() == "PERMISSION_DENIED" => {
             readable_prefixes(user, &keyspace, &scan.prefix).ok_or_else(|| denied.to_status())
         }
-        Err(_) => page_at(Kind::Eventual)
-            .await
-            .map(|page| page_to_json(&page, true))
-            .map_err(|error| error.to_status()),
+        Err(_) => {
+            let page = page_at(Kind::Eventual).await;
+            let page = page.map_err(|error| error.to_status())?;
+            Ok(page_to_json(user, &keyspace, &page, true).await)
+        }
     }
 }
 
-fn page_to_json(page: &kv::ScanResponse, may_be_stale: bool) -> Value {
-    let names: Vec<Value> = page
+async fn page_to_json(
+    user: &ConsoleUser<'_>,
+    keyspace: &str,
+    page: &kv::ScanResponse,
+    may_be_stale: bool,
+) -> Value {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    let described = page
         .entries
         .iter()
-        .map(|entry| entry_to_json(&entry.key, entry.siblings.len()))
-        .collect();
+        .map(|entry| describe_entry(user, keyspace, entry, deadline));
+    let described = futures::stream::iter(described.collect::<Vec<_>>());
+    let names: Vec<Value> = described.buffered(SIZE_READS_MAX).collect().await;
     json!({ "names": names, "next": encoding::to_base64(&page.next_page_token), "may_be_old": may_be_stale })
+}
+
+/// Describes a directory, or a key with its type, size and TTL. A listing has no values, so the type and
+/// the size take a read, and are `null` if that does not succeed by `deadline`.
+async fn describe_entry(
+    user: &ConsoleUser<'_>,
+    keyspace: &str,
+    entry: &kv::Entry,
+    deadline: tokio::time::Instant,
+) -> Value {
+    let live = || entry.siblings.iter().filter(|sibling| !sibling.deleted);
+    if live().next().is_none() {
+        return entry_to_json(&entry.key, entry.siblings.len());
+    }
+    let expires = live().all(|sibling| sibling.expires_at_ms > 0);
+    let read = tokio::time::timeout_at(deadline, type_and_size(user, keyspace, entry)).await;
+    let (kind, bytes) = read.ok().flatten().unzip();
+    json!({
+        "id": encoding::to_base64(&entry.key),
+        "versions": entry.siblings.len(),
+        "type": kind,
+        "bytes": bytes,
+        "expires_in_ms": live().map(|sibling| sibling.expires_in_ms).max().filter(|_| expires),
+    })
+}
+
+/// Returns the type and the total size of the values that the nearest replica has for the key of `entry`.
+async fn type_and_size(
+    user: &ConsoleUser<'_>,
+    keyspace: &str,
+    entry: &kv::Entry,
+) -> Option<(&'static str, usize)> {
+    let level = kv::ReadLevel {
+        kind: Kind::Eventual.into(),
+        ..kv::ReadLevel::default()
+    };
+    let get = kv::Get {
+        key: entry.key.clone(),
+        level: Some(level),
+        fields: Some(kv::FieldSelection::default()),
+        ..kv::Get::default()
+    };
+    let request = kv::GetRequest {
+        keyspace: keyspace.to_owned(),
+        get: Some(get),
+    };
+    let siblings = user.kv().get(request).await.ok()?.into_inner().siblings;
+    let first = siblings.iter().find(|sibling| !sibling.deleted)?;
+    let kind = match (&first.map, first.count) {
+        (Some(_), _) => "map",
+        (None, _) if first.collection.is_some() => first
+            .collection
+            .as_ref()
+            .map_or("", super::conflicts::collection_name),
+        (None, true) => "counter",
+        (None, false) => "value",
+    };
+    Some((
+        kind,
+        siblings
+            .iter()
+            .map(|sibling| {
+                let extent = sibling.map.as_ref().and_then(|map| map.extent.as_ref());
+                extent.map_or(sibling.value.len(), |extent| {
+                    usize::try_from(extent.bytes).unwrap_or(usize::MAX)
+                })
+            })
+            .sum(),
+    ))
 }
 
 /// Encodes one entry of the key browser's listing: a key with its number of versions, or a

@@ -14,6 +14,9 @@ use super::{edit_key, encoding};
 /// Maximum total size of the displayed values. It fits four values of the maximum size.
 const PREVIEW_BYTES_MAX: usize = 4 << 20;
 
+/// Number of fields that are shown of a map that is too large for one value.
+const LARGE_MAP_FIELDS: u32 = 100;
+
 /// Timeout for reading a key at one consistency level, after which the next weaker level is tried.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -37,19 +40,30 @@ pub(super) async fn read_versions(user: &ConsoleUser<'_>, params: &Value) -> Res
             zones,
             ..kv::ReadLevel::default()
         });
-        let get = Some(kv::Get {
-            key: key.clone(),
-            level,
-            ..kv::Get::default()
-        });
-        let mut request = Request::new(kv::GetRequest {
-            keyspace: keyspace.clone(),
-            get,
-        });
-        request.set_timeout(LEVEL_TIMEOUT);
-        match user.kv().get(request).await {
-            Ok(found) => return Ok(response_to_json(found.get_ref(), kind)),
-            Err(status) => last_error = status,
+        // Of a map that is too large for one value, the first fields are shown.
+        let first_page = kv::FieldSelection {
+            limit: LARGE_MAP_FIELDS,
+            ..kv::FieldSelection::default()
+        };
+        for fields in [None, Some(first_page)] {
+            let get = Some(kv::Get {
+                key: key.clone(),
+                level,
+                fields,
+                ..kv::Get::default()
+            });
+            let mut request = Request::new(kv::GetRequest {
+                keyspace: keyspace.clone(),
+                get,
+            });
+            request.set_timeout(LEVEL_TIMEOUT);
+            match user.kv().get(request).await {
+                Ok(found) => return Ok(response_to_json(found.get_ref(), kind)),
+                Err(status) => last_error = status,
+            }
+            if last_error.code() != tonic::Code::FailedPrecondition {
+                break;
+            }
         }
     }
     Err(last_error)

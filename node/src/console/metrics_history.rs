@@ -33,6 +33,7 @@ pub(super) async fn last_hour(user: &ConsoleUser<'_>, params: &Value) -> Result<
     let keyspace = selected_keyspace(&topology, &encoding::string_field(params, "keyspace"))?;
     let now_ms = user.console.calls.shared.clock.times().wall_ms;
     let history = fetch_histories(&user.console.calls, keyspace.map(|one| one.id)).await;
+    let copies = copies_of_unreachable(user, &topology, &history, keyspace.is_none());
     let members = topology.nodes.iter().filter(|node| !node.awaited);
     let nodes: Vec<_> = members
         .map(|node| (node, history.get(&NodeId(node.id))))
@@ -43,10 +44,17 @@ pub(super) async fn last_hour(user: &ConsoleUser<'_>, params: &Value) -> Result<
     replica_zones.retain(|zone, _| policy.is_none_or(|policy| policy.zones.contains(zone)));
     let zones = topology.zones.iter().map(|zone| {
         let zone_nodes = nodes.iter().filter(|(node, _)| node.zone == zone.name);
-        ZoneTimeSeries::new(zone_nodes.filter_map(|(_, history)| *history), &steps)
-            .to_json(&zone.name, &replica_zones)
+        let histories = zone_nodes.filter_map(|(node, history)| history.or(copies.get(&node.id)));
+        ZoneTimeSeries::new(histories, &steps).to_json(&zone.name, &replica_zones)
     });
-    let started = nodes.iter().map(|(node, history)| json!({ "name": node.name, "started_ms": history.map(|history| now_ms.saturating_sub(history.uptime_ms)) }));
+    let started = nodes.iter().map(|(node, history)| {
+        let last_copied = copies.get(&node.id).and_then(|copy| copy.samples.last());
+        json!({
+            "name": node.name,
+            "started_ms": history.map(|history| now_ms.saturating_sub(history.uptime_ms)),
+            "copied_until_ms": last_copied.map(|sample| (sample.step + 1) * STEP_MS),
+        })
+    });
     Ok(json!({
         "from_ms": steps.start * STEP_MS,
         "length_ms": (steps.end - steps.start) * STEP_MS,
@@ -55,6 +63,30 @@ pub(super) async fn last_hour(user: &ConsoleUser<'_>, params: &Value) -> Result<
         "nodes": started.collect::<Vec<_>>(),
         "events": event_timeline::merge_events(&nodes, steps.start * STEP_MS),
     }))
+}
+
+/// Returns this node's copies of the samples of the nodes that did not respond, by node id. There are
+/// copies only of the totals of all keyspaces.
+fn copies_of_unreachable(
+    user: &ConsoleUser<'_>,
+    topology: &pb::TopologyResponse,
+    fetched: &BTreeMap<NodeId, HistoryResponse>,
+    is_total: bool,
+) -> BTreeMap<u64, HistoryResponse> {
+    let mut copies = BTreeMap::new();
+    let peer_samples = &user.console.peer_samples;
+    for id in topology
+        .nodes
+        .iter()
+        .map(|node| NodeId(node.id))
+        .filter(|_| is_total)
+    {
+        match fetched.get(&id) {
+            Some(history) => peer_samples.record(id, &history.samples),
+            None => copies.extend(peer_samples.history_of(id).map(|copy| (id.0, copy))),
+        }
+    }
+    copies
 }
 
 /// Looks up the keyspace selected by `name`. An empty name selects all keyspaces together, and
@@ -83,7 +115,11 @@ async fn fetch_histories(
     let from_peers = calls
         .links
         .call_all_peers(PEER_TIMEOUT, |mut peer| async move {
-            peer.history(HistoryRequest { keyspace }).await
+            peer.history(HistoryRequest {
+                keyspace,
+                from_step: 0,
+            })
+            .await
         });
     let (mut histories, shared) = (from_peers.await, &calls.shared);
     histories.insert(

@@ -3,13 +3,14 @@
 //! ```text
 //! page/          static HTML, JavaScript and CSS, served unchanged
 //! server         the HTTP server and the login endpoints
+//! runbook        sections of the disaster recovery page
 //! csrf           Host and Origin checks that every request must pass
 //! sessions       login sessions and one-time login links
 //! user           the logged-in user of a request
 //! status_cache   the status of all nodes, fetched at most once a second
 //! routes         dispatches API requests to these handlers:
-//!                  cluster_overview (zone_link, key_counts),
-//!                  metrics_history (time_series, event_timeline),
+//!                  cluster_overview (zone_link, key_counts, shard_summary, operations),
+//!                  metrics_history (time_series, event_timeline, peer_samples),
 //!                  key_browser, key_versions, edit_key, conflicts,
 //!                  resolve_conflicts (resolved_value), admin_actions, backup_rehearsal
 //! ```
@@ -35,11 +36,15 @@ mod key_browser;
 mod key_counts;
 mod key_versions;
 mod metrics_history;
+mod operations;
+mod peer_samples;
 mod resolve_conflicts;
 mod resolved_value;
 mod routes;
+mod runbook;
 mod server;
 mod sessions;
+mod shard_summary;
 mod status_cache;
 mod time_series;
 mod user;
@@ -57,6 +62,7 @@ use crate::links::StatusProvider;
 use crate::service::KvService;
 use backup_rehearsal::BackupRehearsal;
 use key_counts::KeyCountCache;
+use peer_samples::PeerSamples;
 use status_cache::StatusCache;
 
 pub(crate) use server::serve;
@@ -69,6 +75,7 @@ pub(crate) struct Console {
     sessions: Arc<ConsoleSessions>,
     status_cache: StatusCache,
     key_counts: KeyCountCache,
+    peer_samples: PeerSamples,
     calls: Arc<CoreClient>,
     /// The key-value service. The console calls it directly to list keys grouped by prefix, which
     /// the gRPC API does not offer.
@@ -91,6 +98,7 @@ impl Console {
             sessions,
             status_cache: StatusCache::new(&service.calls, status_provider),
             key_counts: KeyCountCache::default(),
+            peer_samples: PeerSamples::default(),
             calls: Arc::clone(&service.calls),
             service,
             rehearsal: BackupRehearsal::from_config(config),

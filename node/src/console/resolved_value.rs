@@ -63,6 +63,7 @@ impl ConflictResolution {
                 let kept = kept.filter(|version| dots(version).all(was_displayed));
                 let kept = kept
                     .ok_or_else(|| key_changed_error("the version that you chose to keep was changed or replaced by another write"))?;
+                require_editable(kept)?;
                 Ok(ResolvedValue {
                     value: (!kept.deleted).then(|| kept.value.clone()),
                     fields: map_fields(kept),
@@ -97,6 +98,14 @@ pub(super) fn map_fields(version: &kv::Sibling) -> Vec<(Bytes, Bytes)> {
     fields
         .map(|field| (field.name.clone(), field.value.clone()))
         .collect()
+}
+
+/// Fails for a set, a sorted set or a list, which the console could write back only as its JSON text.
+pub(super) fn require_editable(version: &kv::Sibling) -> Result<(), Status> {
+    version.collection.as_ref().map_or(Ok(()), |collection| {
+        let name = super::conflicts::collection_name(collection);
+        Err(Status::failed_precondition(format!("the console cannot write this type, so the key was not modified: use `kv {name}`, `kv delete` or `kv resolve`")))
+    })
 }
 
 fn key_changed_error(problem: &str) -> Status {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::error::ConsoleError;
 use super::sessions::ConsoleSession;
 use super::user::ConsoleUser;
-use super::{Console, csrf};
+use super::{Console, csrf, runbook};
 use crate::access::{Caller, log_in_with_password};
 use crate::connections::{LimitedListener, RemoteInfo};
 
@@ -24,7 +24,9 @@ const SCRIPT: &str = concat!(
     include_str!("page/chart.js"),
     include_str!("page/session.js"),
     include_str!("page/headline.js"),
+    include_str!("page/summary.js"),
     include_str!("page/zones.js"),
+    include_str!("page/node.js"),
     include_str!("page/hour.js"),
     include_str!("page/json.js"),
     include_str!("page/values.js"),
@@ -33,6 +35,7 @@ const SCRIPT: &str = concat!(
     include_str!("page/browse.js"),
     include_str!("page/keyspaces.js"),
     include_str!("page/backups.js"),
+    include_str!("page/address.js"),
     include_str!("page/console.js"),
 );
 
@@ -61,16 +64,18 @@ pub(crate) async fn serve(
             get(|| static_file("image/svg+xml", include_str!("page/icon.svg"))),
         )
         .route("/console.css", get(|| static_file("text/css", STYLE)))
+        .route("/runbook/{section}", get(runbook::serve_section))
         .route("/api/{what}", post(handle_api))
         .layer(axum::middleware::from_fn_with_state(
             Arc::clone(&console),
             csrf::protect,
         ))
-        .with_state(console)
+        .with_state(Arc::clone(&console))
         .into_make_service_with_connect_info::<RemoteInfo>();
-    axum::serve(listener, router)
-        .with_graceful_shutdown(stop)
-        .await
+    tokio::select! {
+        served = axum::serve(listener, router).with_graceful_shutdown(stop) => served,
+        () = console.peer_samples.poll(&console.calls) => Ok(()),
+    }
 }
 
 fn static_file(content_type: &str, text: &'static str) -> std::future::Ready<Response> {

@@ -101,10 +101,13 @@ impl ConsoleSessions {
         };
         Arc::new(Self {
             base_url: format!("{scheme}://{host}:{port}"),
-            host_names: vec![
+            host_names: [
                 host_of(&config.node.addr).to_owned(),
                 config.node.name.clone(),
-            ],
+            ]
+            .into_iter()
+            .chain(config.console_hosts.iter().cloned())
+            .collect(),
             // Browsers share cookies between all ports of a host, so the cookie name includes the
             // port.
             cookie_name: format!("meridian-console-{port}"),

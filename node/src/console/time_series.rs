@@ -13,6 +13,8 @@ use crate::history::{STEP_MS, traffic};
 
 type SeriesValues = Vec<Option<f64>>;
 
+type ServedAndFailed<'a> = (Option<&'a Histogram>, Option<&'a Histogram>);
+
 /// The metric samples of one zone's nodes, grouped by sampling interval.
 pub(super) struct ZoneTimeSeries<'a>(Vec<StepSamples<'a>>);
 
@@ -49,8 +51,9 @@ impl<'a> ZoneTimeSeries<'a> {
         let lags: BTreeMap<_, _> = others.map(|(name, id)| (name, self.lag_ms(*id))).collect();
         json!({
             "zone": zone,
-            "reads": self.request_stats(|traffic| traffic.reads.as_ref()),
-            "writes": self.request_stats(|traffic| traffic.writes.as_ref()),
+            "reads": self.request_stats(|traffic| (traffic.reads.as_ref(), traffic.failed_reads.as_ref())),
+            "writes": self.request_stats(|traffic| (traffic.writes.as_ref(), traffic.failed_writes.as_ref())),
+            "retries": self.per_second(|traffic| traffic.retries as f64),
             "errors": self.error_rates(),
             "behind_ms": lags,
             "store_bytes": self.max_per_step(|sample| sample.store_bytes),
@@ -72,10 +75,15 @@ impl<'a> ZoneTimeSeries<'a> {
         self.map_steps(|step| Some(step.samples.iter().map(rate).sum()))
     }
 
-    fn request_stats(&self, kind: fn(&Traffic) -> Option<&Histogram>) -> Value {
-        let percentile =
-            |quantile| self.map_steps(|step| traffic::percentile(kind(&step.sum)?, quantile));
-        let per_second = self.per_second(|total| kind(total).map_or(0.0, traffic::count));
+    /// Returns the rate of served requests, and the latency of served and failed ones together.
+    fn request_stats(&self, kind: fn(&Traffic) -> ServedAndFailed<'_>) -> Value {
+        let percentile = |quantile| {
+            self.map_steps(|step| {
+                let (served, failed) = kind(&step.sum);
+                traffic::percentile(&traffic::merged(served, failed), quantile)
+            })
+        };
+        let per_second = self.per_second(|total| kind(total).0.map_or(0.0, traffic::count));
         json!({ "per_second": per_second, "p50_ms": percentile(0.5), "p99_ms": percentile(0.99) })
     }
 

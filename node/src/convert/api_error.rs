@@ -142,6 +142,52 @@ impl ApiError {
         Self::new("ANSWER_TOO_LARGE", Code::ResourceExhausted, message).with_effect(effect)
     }
 
+    /// Creates the error for a request that would return the large map at `key` as one value.
+    pub(crate) fn map_too_large(
+        key: &[u8],
+        extent: &meridian_causal::MapExtent,
+        effect: EffectStatus,
+    ) -> Self {
+        let (key, fields, bytes) = (key.escape_ascii(), extent.fields, extent.bytes);
+        let (size, command) = match extent.members {
+            Some((kind, count)) => (
+                format!("{} of {count} members", kind.name()),
+                format!("{} get", kind.name().replace(' ', "-")),
+            ),
+            None => (format!("map of {fields} fields"), "map get".to_owned()),
+        };
+        let message = format!(
+            "key {key} is a {size} and {bytes} bytes, which is too large to be returned as one value; read it in \
+             pages, as `kv {command}` does. A scan or watch can list it without its fields (--large-maps), and backups and \
+             exports need a current kv"
+        );
+        Self::new("MAP_TOO_LARGE", Code::FailedPrecondition, message)
+            .with("fields", fields)
+            .with("bytes", bytes)
+            .with_effect(effect)
+    }
+
+    /// Creates the error for a pop from a list in a zone, `here`, other than the keyspace's popping zone.
+    pub(crate) fn pop_not_allowed(
+        keyspace: &str,
+        popping_zone: Option<String>,
+        here: &str,
+    ) -> Self {
+        let message = match &popping_zone {
+            Some(zone) => format!(
+                "keyspace {keyspace} allows pops from lists only in zone {zone}; connect to a node there"
+            ),
+            None => format!(
+                "keyspace {keyspace} is async, so two zones could pop the same element. Use a sync keyspace, allow pops in one zone \
+                 (kv keyspace alter {keyspace} --pops zone:{here}), or accept duplicates (--pops anywhere)"
+            ),
+        };
+        let error = Self::new("POP_NOT_ALLOWED", Code::FailedPrecondition, message);
+        popping_zone
+            .into_iter()
+            .fold(error, |error, zone| error.with("zone", zone))
+    }
+
     fn with_effect(mut self, effect: EffectStatus) -> Self {
         self.0.effect = effect;
         self
@@ -185,6 +231,17 @@ impl ApiError {
             format!("this node does not support the value {intent} in the write's `intent` field; the client may be newer than the node"),
         )
         .with("intent", intent)
+    }
+
+    /// Creates the error for an unknown value in `field` of an operation on a collection.
+    pub(crate) fn operation_unsupported(field: &str, value: i32) -> Self {
+        Self::new(
+            "OPERATION_UNSUPPORTED",
+            Code::FailedPrecondition,
+            format!(
+                "this node does not support the value {value} in the `{field}` field of an operation on a collection; the client may be newer than the node"
+            ),
+        )
     }
 
     /// Creates the error for an unknown value in a backup request's `want` field, which selects the
@@ -582,6 +639,8 @@ const fn grpc_code(error: &Error) -> Code {
             UpdateError::NotANumber
             | UpdateError::OutOfRange
             | UpdateError::Conflict
+            | UpdateError::NoSuchRank
+            | UpdateError::UndefinedScore
             | UpdateError::WrongType,
         )
         | Error::LevelUnsupported { .. } => Code::FailedPrecondition,

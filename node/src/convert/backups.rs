@@ -63,6 +63,7 @@ fn entry_to_wire(catalog: &Catalog, entry: ChangedKey) -> pb::BackupEntry {
         Vec::new()
     };
     pb::BackupEntry {
+        continues: entry.map_part().is_some(),
         versions: visible
             .iter()
             .map(|version| version_to_wire(catalog, version))
@@ -86,6 +87,8 @@ fn version_to_wire(catalog: &Catalog, version: &GroupedVersion<'_>) -> pb::Backu
         written_at_order: newest.map_or(0, |newest| newest.written_at.logical().into()),
         fields: fields.map(|field| field_to_wire(catalog, field)).collect(),
         part: None,
+        large_map: map.is_some_and(|map| map.extent().is_some()),
+        collection: map.is_some_and(|map| map.kind().is_some()),
     }
 }
 
@@ -166,7 +169,25 @@ pub(crate) fn keyspace_id_from_wire(id: u64) -> Result<KeyspaceId, ApiError> {
 fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, ApiError> {
     check_key(&restored.key)?;
     let version = restored.version.unwrap_or_default();
-    check_value(&version.value)?;
+    match &version.part {
+        // The field of a sorted set's largest member also has its score.
+        Some(pb::backup_version::Part::Field(name))
+            if name.starts_with(meridian_causal::MEMBER_PREFIX) =>
+        {
+            let member = meridian_causal::StoredMember::decode(name, [&version.value].into_iter());
+            check_value(
+                &member
+                    .ok_or_else(|| {
+                        invalid(
+                            "invalid restore request: a member of a collection is malformed"
+                                .to_owned(),
+                        )
+                    })?
+                    .value,
+            )?;
+        }
+        Some(_) | None => check_value(&version.value)?,
+    }
     let order = u16::try_from(version.written_at_order).unwrap_or(u16::MAX);
     if version.deleted && !version.value.is_empty() {
         return Err(invalid(

@@ -36,10 +36,9 @@ pub(crate) fn from_wire(
         "" => Mode::default(),
         name => Mode::from_name(name).ok_or_else(|| ApiError::mode_unsupported(name))?,
     };
-    let zone = |name: &String| zone_id_by_name(catalog, name);
     Ok(Policy {
         mode,
-        zones: policy.zones.iter().map(zone).collect::<Result<_, _>>()?,
+        zones: zones_from_wire(catalog, &policy, catalog.data_zones())?,
         ack: parse_choice("ack", &policy.ack, &ACKS)?,
         on_zone_loss: parse_choice("on_zone_loss", &policy.on_zone_loss, &ON_ZONE_LOSS)?,
         home: match policy.home.as_str() {
@@ -51,7 +50,37 @@ pub(crate) fn from_wire(
         on_breach: parse_choice("on_breach", &policy.on_breach, &ON_BREACH)?,
         read_level: default_level_from_wire(&policy)?.unwrap_or_default(),
         epoch: 0,
+        witness: None,
     })
+}
+
+/// Returns the zones that a request names, followed by its witness. If it names only a witness, the
+/// zones are `implied`.
+fn zones_from_wire(
+    catalog: &Catalog,
+    policy: &pb::Policy,
+    implied: impl Iterator<Item = ZoneId>,
+) -> Result<Vec<ZoneId>, ApiError> {
+    let zones = policy
+        .zones
+        .iter()
+        .map(|name| zone_id_by_name(catalog, name));
+    let mut zones: Vec<ZoneId> = zones.collect::<Result<_, _>>()?;
+    if policy.witness.is_empty() {
+        return Ok(zones);
+    }
+    let witness = zone_id_by_name(catalog, &policy.witness)?;
+    if !catalog.zone_states.witnesses.contains(&witness) {
+        return Err(invalid(format!(
+            "zone {} is not a witness; to create one: kv zone add NAME --witness",
+            policy.witness
+        )));
+    }
+    if zones.is_empty() {
+        zones.extend(implied);
+    }
+    zones.push(witness);
+    Ok(zones)
 }
 
 /// Converts the policy changes in a request to alter a keyspace. A field that is empty or 0 leaves
@@ -61,8 +90,7 @@ pub(crate) fn change_from_wire(
     policy: &pb::Policy,
     no_max_lag: bool,
 ) -> Result<PolicyChange, ApiError> {
-    let zone = |name: &String| zone_id_by_name(catalog, name);
-    let zones: Vec<ZoneId> = policy.zones.iter().map(zone).collect::<Result<_, _>>()?;
+    let zones = zones_from_wire(catalog, policy, std::iter::empty())?;
     let mode = match policy.mode.as_str() {
         "" => None,
         name => Some(Mode::from_name(name).ok_or_else(|| ApiError::mode_unsupported(name))?),
@@ -133,13 +161,20 @@ pub(crate) fn alter_from_wire(
     catalog: &Catalog,
     request: &pb::KeyspaceAlterRequest,
 ) -> Result<AlterAction, ApiError> {
-    let policy = request.policy.clone().unwrap_or_default();
+    let mut policy = request.policy.clone().unwrap_or_default();
+    if let Some(keyspace) = catalog
+        .keyspace_named(&request.name)
+        .filter(|_| policy.zones.is_empty() && !policy.witness.is_empty())
+    {
+        policy.zones = to_wire(catalog, &keyspace.policy).zones;
+    }
     let change = change_from_wire(catalog, &policy, request.no_max_lag)?;
     let promote = !request.promote.is_empty();
     let actions = [
         change != PolicyChange::default()
             || !policy.conflicts.is_empty()
             || !policy.read_leases.is_empty()
+            || !policy.pops.is_empty()
             || policy.keep_losers_ms.is_some(),
         request.cancel,
         promote,
@@ -243,9 +278,11 @@ pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Ke
         id: u64::from(keyspace.lineage.0),
         mode: keyspace.policy.mode.name().to_owned(),
         shards: u32::from(keyspace.shards),
+        recovered: catalog.is_recovered(keyspace.id),
         policy: Some(with_conflicts(
             pb::Policy {
-                read_leases: super::read_leases::to_wire(catalog, keyspace),
+                read_leases: super::keyspace_options::leases_to_wire(catalog, keyspace),
+                pops: super::keyspace_options::pops_to_wire(catalog, keyspace),
                 ..to_wire(catalog, &keyspace.policy)
             },
             catalog.conflict_policy(keyspace),
@@ -350,7 +387,7 @@ const WAITS_FOR_MAX: usize = 8;
 fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
     let name = |zone: &ZoneId| catalog.zones.get(zone).cloned().unwrap_or_default();
     let sync = policy.mode == Mode::Sync;
-    let acks_all = sync && policy.ack == AckRequirement::All;
+    let can_degrade = sync && (policy.ack == AckRequirement::All || policy.witness.is_some());
     let bounded = policy.max_lag_ms.is_some();
     let (read_level, read_max_age_ms, read_zones) = read_level_to_wire(policy.read_level);
     let label = |applies: bool, label: &'static str| {
@@ -364,7 +401,7 @@ fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
         mode: policy.mode.name().to_owned(),
         zones: policy.zones.iter().map(name).collect(),
         ack: label(sync, choice_name(policy.ack, &ACKS)),
-        on_zone_loss: label(acks_all, choice_name(policy.on_zone_loss, &ON_ZONE_LOSS)),
+        on_zone_loss: label(can_degrade, choice_name(policy.on_zone_loss, &ON_ZONE_LOSS)),
         home: policy.home.as_ref().map(name).unwrap_or_default(),
         interval_ms: policy.interval_ms,
         max_lag_ms: policy.max_lag_ms.unwrap_or_default(),
@@ -376,6 +413,8 @@ fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
         conflicts: String::new(),
         keep_losers_ms: None,
         read_leases: String::new(),
+        pops: String::new(),
+        witness: policy.witness.as_ref().map(name).unwrap_or_default(),
     }
 }
 

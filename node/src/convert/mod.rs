@@ -14,13 +14,14 @@
 pub(crate) mod api_error;
 pub(crate) mod backups;
 pub(crate) mod clocks;
+pub(crate) mod keyspace_options;
 pub(crate) mod keyspace_policy;
 pub(crate) mod leases;
-mod maps;
+pub(crate) mod maps;
+pub(crate) mod members;
 pub(crate) mod operations;
 pub(crate) mod peer;
 mod raft;
-pub(crate) mod read_leases;
 mod replication;
 pub(crate) mod request_scope;
 pub(crate) mod responses;

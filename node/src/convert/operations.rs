@@ -15,6 +15,7 @@ use super::api_error::ApiError;
 use super::request_scope::{PreparedRequest, RequestScope};
 use super::{leases, maps, view_tokens};
 use crate::limits::{OP_ID_AHEAD_MS_MAX, SESSION_SIZE_BYTES_MAX};
+use meridian_core::catalog::feature_level::FeatureLevel;
 
 impl RequestScope<'_> {
     /// Validates and authorizes a read of one key.
@@ -25,10 +26,34 @@ impl RequestScope<'_> {
         let level = self.level_for_get(&get, shard)?;
         let session = self.session_for_read(&get.session, get.level.as_ref(), level, shard)?;
         let key = get.key.clone();
-        let query = if get.stamped {
-            Query::StampedGet { key }
+        let member_ops = if get.members.is_empty() {
+            Vec::new()
         } else {
-            Query::Get { key }
+            self.member_ops_from_wire(get.members)?
+        };
+        let selection = match (get.fields, member_ops.is_empty()) {
+            (fields, true) => fields.map(maps::selection_from_wire).transpose()?,
+            (None, false) => Some(
+                meridian_core::api::field_selection::FieldSelection::Members(member_ops.clone()),
+            ),
+            (Some(_), false) => {
+                return Err(ApiError::invalid(
+                    "INVALID_ARGUMENT",
+                    "a read has either `fields` or `members`, not both",
+                ));
+            }
+        };
+        // Only whole maps can be merged across zones.
+        let can_select = self.catalog.level >= FeatureLevel::LARGE_COLLECTIONS
+            && !matches!(level, ReadLevel::Zones { .. });
+        let query = match selection.filter(|_| can_select) {
+            Some(selection) => Query::Fields {
+                key,
+                selection,
+                is_stamped: get.stamped,
+            },
+            None if get.stamped => Query::StampedGet { key },
+            None => Query::Get { key },
         };
         Ok(PreparedRequest {
             shard,
@@ -44,6 +69,7 @@ impl RequestScope<'_> {
             all_versions: get.every_version,
             op_id: None,
             action_keys: None,
+            member_ops,
             authorized,
         })
     }
@@ -80,7 +106,15 @@ impl RequestScope<'_> {
         if get.view.is_empty() {
             let level = self.resolve_read_level(get.level, get.stamped)?;
             check_stamped(get.stamped, level)?;
-            return Ok(level);
+            // Two zones would be all that have the data, so the read would fail while one is down. A
+            // linearizable read returns every acknowledged write too.
+            let needs_both_sites =
+                self.keyspace.policy.witness.is_some() && level == ReadLevel::Zones { count: 2 };
+            return Ok(if needs_both_sites {
+                ReadLevel::Linearizable
+            } else {
+                level
+            });
         }
         let level = view_tokens::read_level_for(&self.open_view_token(&get.view)?, shard)?;
         check_stamped(get.stamped, level)?;
@@ -205,6 +239,28 @@ impl RequestScope<'_> {
         self.prepare_write(args, new_id)
     }
 
+    /// Validates and authorizes a change of a set, a sorted set or a list. Its results reveal members, so
+    /// the caller also needs the read permission.
+    pub(crate) fn prepare_change_members(
+        &self,
+        mut change: kv::ChangeMembers,
+        new_id: impl FnOnce() -> u128,
+    ) -> Result<PreparedRequest, ApiError> {
+        self.authorize_key(Permission::Read, &change.key)?;
+        let args = WriteArgs {
+            content: self.member_content_from_wire(&mut change)?.0,
+            key: change.key,
+            intent: change.intent,
+            context: change.context,
+            level: change.level,
+            op_id: change.op_id,
+            session: change.session,
+            expires_at_ms: self.resolve_expiry(change.expires_at_ms, change.ttl_ms),
+            ..WriteArgs::default()
+        };
+        self.prepare_write(args, new_id)
+    }
+
     fn prepare_write(
         &self,
         args: WriteArgs,
@@ -240,6 +296,7 @@ impl RequestScope<'_> {
             all_versions: false,
             op_id: Some(op_id),
             action_keys: None,
+            member_ops: Vec::new(),
             authorized,
         })
     }

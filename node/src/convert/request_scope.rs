@@ -43,6 +43,8 @@ pub(crate) struct PreparedRequest {
     pub(crate) op_id: Option<OpId>,
     /// If the operation is a transaction, the keys that its actions read or write.
     pub(crate) action_keys: Option<Box<ActionKeys>>,
+    /// The operations of a read of a set, a sorted set or a list.
+    pub(crate) member_ops: Vec<meridian_causal::MemberOp>,
     /// Proof that the caller is allowed to perform the operation.
     pub(crate) authorized: Authorized,
 }

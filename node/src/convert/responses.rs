@@ -75,6 +75,7 @@ impl RequestScope<'_> {
             staleness_unknown: false,
             mirror: meta.mirror.map(mirror_to_wire),
             mirrors: Vec::new(),
+            results: Vec::new(),
         }
     }
 
@@ -98,6 +99,7 @@ impl RequestScope<'_> {
             served_by: meta.served_by,
             stamp_ms: meta.stamp_ms,
             number: receipt.number,
+            results: super::members::results_to_wire(&receipt.results),
         }
     }
 
@@ -178,9 +180,12 @@ impl RequestScope<'_> {
         let written_at_ms = newest.written_at.wall_ms();
         let expires_at_ms = version.expires_at_ms().unwrap_or(0);
         Some(kv::Sibling {
-            value: version.value().unwrap_or_default(),
+            value: super::maps::describe_oversized(&newest.content)
+                .or_else(|| version.value())
+                .unwrap_or_default(),
             count: version.is_counter(),
             map: self.map_to_wire(&newest.content),
+            collection: super::members::collection_to_wire(&newest.content),
             deleted: !version.is_live(),
             dot: Some(self.dot_to_wire(first)),
             zone: self.zone_name(first.zone()),
@@ -203,8 +208,11 @@ impl RequestScope<'_> {
     pub(crate) fn watch_event(&self, change: WatchedChange, revision: Bytes) -> kv::WatchEvent {
         kv::WatchEvent {
             deleted: !change.content.is_live(),
-            value: change.content.visible_value().unwrap_or_default(),
+            value: super::maps::describe_oversized(&change.content)
+                .or_else(|| change.content.visible_value())
+                .unwrap_or_default(),
             map: self.map_to_wire(&change.content),
+            collection: super::members::collection_to_wire(&change.content),
             key: change.key,
             expired: change.expired,
             dot: Some(self.dot_to_wire(change.dot)),

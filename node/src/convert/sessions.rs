@@ -161,7 +161,10 @@ impl RequestScope<'_> {
             {
                 session.join(shard.0, &self.surviving_writes(set.context(), seen));
             } else {
-                session.join(shard.0, seen);
+                session.join(
+                    shard.0,
+                    &self.catalog.without_lost_writes(self.keyspace, seen),
+                );
             }
         })
     }
@@ -182,7 +185,7 @@ impl RequestScope<'_> {
             }
             surviving.advance(incarnation, counter);
         }
-        surviving
+        self.catalog.without_lost_writes(self.keyspace, &surviving)
     }
 
     /// Returns the session token after a read of several shards.
@@ -193,7 +196,10 @@ impl RequestScope<'_> {
     ) -> Bytes {
         self.update_session(token, |session| {
             for (shard, seen) in seen {
-                session.join(shard.0, seen);
+                session.join(
+                    shard.0,
+                    &self.catalog.without_lost_writes(self.keyspace, seen),
+                );
             }
         })
     }
@@ -325,6 +331,7 @@ mod tests {
 
     fn receipt(counter: u64) -> Receipt {
         Receipt {
+            results: Vec::new(),
             dot: dot(counter),
             context: CausalContext::from_dot(dot(counter)),
             zones: vec![ZoneId(1)],
@@ -428,6 +435,33 @@ mod tests {
             scope.decode_session(&token).unwrap().unwrap().for_shard(0),
             seen
         );
+    }
+
+    #[test]
+    fn reads_add_no_write_that_a_recovery_may_have_lost_and_remove_none() {
+        let mut catalog = catalog();
+        let incarnation = dot(1).incarnation;
+        let before = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let (lineage, old) = (
+            before.keyspace.lineage,
+            before.session_after_write(&NEW_SESSION, ShardId(0), &receipt(7)),
+        );
+        catalog
+            .recovery
+            .final_counters
+            .insert(lineage, [(incarnation, 5)].into());
+        let scope = RequestScope::find(&catalog, "", ZoneId(1), 0).unwrap();
+        let seen = [(ShardId(0), [(incarnation, 8)].into_iter().collect())];
+        let counters = [&NEW_SESSION[..], &old].map(|token| {
+            let token = scope.session_after_scan(token, &seen);
+            scope
+                .decode_session(&token)
+                .unwrap()
+                .unwrap()
+                .for_shard(0)
+                .get(incarnation)
+        });
+        assert_eq!(counters, [5, 7]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 use meridian_core::api::peer_message::PeerMessage;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use meridian_proto::admin::v1 as admin;
@@ -159,11 +160,33 @@ fn convert_requests(
     ]
 }
 
+/// Converts operations on collections that contain an unknown enum value.
+fn convert_member_ops(
+    scope: &RequestScope<'_>,
+) -> [(&'static str, Result<PreparedRequest, ApiError>); 2] {
+    let read = |r#type, action| {
+        let op = kv::MemberOp {
+            r#type,
+            action,
+            ..kv::MemberOp::default()
+        };
+        scope.prepare_get(kv::Get {
+            members: vec![op],
+            ..get_at_level(kv::ReadLevel::default())
+        })
+    };
+    [
+        ("kv.v1.CollectionType", read(UNKNOWN_VALUE, 1)),
+        ("kv.v1.MemberOp.Action", read(1, UNKNOWN_VALUE)),
+    ]
+}
+
 #[test]
 fn unknown_enum_value_is_rejected_in_every_request_field() {
     let keyspace = Keyspace::new(KeyspaceId(1), "default", 4, Policy::default());
     let catalog = Catalog {
         revision: 1,
+        level: FeatureLevel::LARGE_COLLECTIONS,
         keyspaces: [(KeyspaceId(1), keyspace)].into(),
         ..Catalog::default()
     };
@@ -171,7 +194,10 @@ fn unknown_enum_value_is_rejected_in_every_request_field() {
         .unwrap()
         .with_permissions(Permissions::all());
     let mut covered = BTreeSet::from([EFFECT, STANDING, FITNESS].map(str::to_owned));
-    for (enum_name, outcome) in convert_requests(&scope) {
+    for (enum_name, outcome) in convert_requests(&scope)
+        .into_iter()
+        .chain(convert_member_ops(&scope))
+    {
         let error = outcome.unwrap_err().into_wire();
         assert!(
             error.reason.ends_with("_UNSUPPORTED"),

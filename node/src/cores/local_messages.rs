@@ -10,7 +10,6 @@ use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::catalog::Catalog;
 
 use super::{Cores, Inbox, InboxItem};
-use crate::limits::CORE_PEER_BYTES_MAX;
 use meridian_core::api::message_size::estimate_size;
 
 impl Cores {
@@ -27,7 +26,7 @@ impl Cores {
             return;
         }
         let queued_bytes = &inbox.depth.peer_bytes;
-        if queued_bytes.load(Ordering::Relaxed) > CORE_PEER_BYTES_MAX {
+        if queued_bytes.load(Ordering::Relaxed) > self.shared.memory.core_inbox_bytes() {
             self.shared.metrics.record_dropped_in(messages.len());
             return;
         }

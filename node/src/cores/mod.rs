@@ -16,6 +16,7 @@ mod disk_full;
 mod event_loop;
 mod local_messages;
 mod output_dispatch;
+mod request_memory;
 pub(crate) mod response_queue;
 
 use std::sync::Arc;
@@ -36,10 +37,11 @@ use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::ids::{NodeId, ShardId};
 
-use crate::limits::{CORE_PEER_BYTES_MAX, CORE_REQUESTS_MAX, TURN_BYTES_MAX};
+use crate::limits::{CORE_REQUESTS_MAX, TURN_BYTES_MAX};
 use crate::node_state::NodeState;
 
 pub(crate) use event_loop::{CoreStartError, start};
+pub(crate) use request_memory::RequestMemory;
 pub(crate) use response_queue::{CompletedRequest, RequestKind, ResponseQueue, ResponseTicket};
 
 /// How long peer messages may wait for capacity in a core's inbox before they are dropped.
@@ -80,6 +82,7 @@ fn value_bytes(request: &Request) -> usize {
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
         | Request::SetWan(_)
+        | Request::Recovery(_)
         | Request::Reincarnate { .. }
         | Request::Lag { .. }
         | Request::ViewOpen { .. }
@@ -212,6 +215,7 @@ impl Cores {
         let Some(inbox) = self.inboxes.get(index) else {
             return;
         };
+        let submissions = self.shared.request_memory.admit(submissions);
         if submissions.is_empty() {
             return;
         }
@@ -278,7 +282,7 @@ impl Cores {
         }
         let queued_bytes = &inbox.depth.peer_bytes;
         let mut waited = Duration::ZERO;
-        while queued_bytes.load(Ordering::Relaxed) > CORE_PEER_BYTES_MAX {
+        while queued_bytes.load(Ordering::Relaxed) > self.shared.memory.core_inbox_bytes() {
             if waited >= PEER_TIMEOUT {
                 self.shared.metrics.record_dropped_in(messages.len());
                 return;

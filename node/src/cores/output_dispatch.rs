@@ -165,7 +165,10 @@ impl CoreThread {
         let (engine, shared) = (Arc::clone(&self.engine), Arc::clone(&self.shared));
         let (cores, index) = (Weak::clone(&self.cores), self.index);
         let serve = move || {
-            let (ticket, result) = match (released.serve(&*engine, shards), cores.upgrade()) {
+            let (ticket, result) = match (
+                released.serve_concurrently(&*engine, shards),
+                cores.upgrade(),
+            ) {
                 (Err(error), Some(cores)) => {
                     let read = released;
                     let failed = Box::new(FailedRead {
@@ -196,8 +199,11 @@ impl CoreThread {
     pub(super) fn complete(
         &self,
         to_wake: &mut Vec<Arc<ResponseQueue>>,
-        completion: CompletedRequest,
+        mut completion: CompletedRequest,
     ) {
+        self.shared
+            .request_memory
+            .record_completion(&mut completion);
         self.shared.remove_in_flight(1);
         let replies = Arc::clone(&completion.ticket.responses);
         if replies.push(completion) {
@@ -244,7 +250,9 @@ impl CoreThread {
                 | Response::ViewClosed
                 | Response::Internal(_)
                 | Response::CounterWritten(..)
+                | Response::MembersWritten(..)
                 | Response::LeasesFreed(_)
+                | Response::Surveyed(_)
                 | Response::LeaseHeld(_)
                 | Response::LeaseEnded
                 | Response::Mirror(_)
@@ -314,6 +322,7 @@ fn is_small_query(query: &Query) -> bool {
         | Query::Metadata { .. }
         | Query::Changes(_)
         | Query::Leases { .. } => true,
+        Query::Fields { selection, .. } => selection.is_point_read(),
         Query::Validate { compare, .. } => {
             compare.len() <= INLINE_COMPARISONS_MAX
                 && compare.iter().all(|comparison| comparison.key().is_some())

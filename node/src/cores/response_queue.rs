@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use crate::access::Authorized;
 use crate::convert::request_scope::ActionKeys;
+use crate::memory::{BytePool, Reservation};
 
 /// The kind of a request, which determines how its response is encoded and how it is labeled in
 /// metrics.
@@ -72,6 +73,10 @@ pub(crate) struct ResponseTicket {
     pub(crate) op_id: Option<OpId>,
     /// If the request is a transaction, the keys that its actions read or write.
     pub(crate) action_keys: Option<Box<ActionKeys>>,
+    /// The operations of a read of a set, a sorted set or a list.
+    pub(crate) member_ops: Vec<meridian_causal::MemberOp>,
+    /// The memory that is reserved for the value of the request, and later of its response.
+    pub(crate) memory: Vec<Reservation>,
     /// Proof that the request was authorized. No request can be submitted to a core without it.
     #[expect(dead_code, reason = "that there is one says all")]
     pub(crate) authorized: Authorized,
@@ -91,6 +96,8 @@ pub(crate) struct CompletedRequest {
 pub(crate) struct ResponseQueue {
     ready: Mutex<Vec<CompletedRequest>>,
     notify: Notify,
+    /// The size of the large values in `ready`, if the node has a memory limit.
+    pub(super) unsent: BytePool,
 }
 
 impl ResponseQueue {

@@ -70,7 +70,7 @@ impl EventLog {
         }
     }
 
-    pub(super) fn to_vec(&self) -> Vec<Event> {
+    pub(crate) fn to_vec(&self) -> Vec<Event> {
         self.0.iter().cloned().collect()
     }
 }

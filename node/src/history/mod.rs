@@ -1,8 +1,9 @@
 //! The last hour of this node's metrics and events, kept in memory for the web console's charts.
 //!
 //! ```text
-//! traffic   request statistics of one step, and their aggregation across nodes
-//! events    faults and cluster changes
+//! request_stats   counts the requests of the current step, using pending_failures
+//! traffic         request statistics of one step, and their aggregation across nodes
+//! events          faults and cluster changes
 //! ```
 //!
 //! The history is lost on restart. Monitoring and alerts use `metrics` instead. `run/history_sampler.rs`
@@ -12,19 +13,22 @@
 //! bounded.
 
 mod events;
+mod pending_failures;
+mod request_stats;
 pub(crate) mod traffic;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::Instant;
 
 use meridian_core::ids::KeyspaceId;
 use meridian_proto::peer::v1::{HistoryResponse, Sample, Traffic};
 use prost::Message as _;
 
-use crate::cores::RequestKind;
 use crate::limits::HISTORY_BYTES_MAX;
 pub(crate) use events::EventLog;
+use request_stats::RequestStats;
+pub(crate) use request_stats::{Attempt, AttemptOutcome};
 
 pub(crate) const STEP_MS: u64 = 10_000;
 
@@ -35,7 +39,7 @@ pub(crate) const STEPS: u64 = 360;
 /// sampling intervals, and the recent events.
 #[derive(Debug, Default)]
 pub(crate) struct ConsoleHistory {
-    current: Mutex<BTreeMap<KeyspaceId, Traffic>>,
+    current: Mutex<RequestStats>,
     completed: Mutex<VecDeque<IntervalSample>>,
     events: Mutex<EventLog>,
 }
@@ -62,42 +66,13 @@ impl IntervalSample {
 }
 
 impl ConsoleHistory {
-    /// Records a completed client request. `outcome` is `ok` or an error reason.
-    pub(crate) fn record_request(
-        &self,
-        keyspace: KeyspaceId,
-        kind: RequestKind,
-        outcome: &str,
-        latency: Duration,
-    ) {
-        let is_write = match kind {
-            RequestKind::Get | RequestKind::Scan => false,
-            RequestKind::Put
-            | RequestKind::Delete
-            | RequestKind::Add
-            | RequestKind::Expire
-            | RequestKind::Fields
-            | RequestKind::Transact => true,
-            RequestKind::Validate
-            | RequestKind::View
-            | RequestKind::Lease
-            | RequestKind::Digest
-            | RequestKind::Invalidation
-            | RequestKind::Watch
-            | RequestKind::Admin => return,
-        };
-        let mut current = lock(&self.current);
-        let current = current.entry(keyspace).or_default();
-        match (outcome, is_write) {
-            ("ok", true) => traffic::observe(current.writes.get_or_insert_default(), latency),
-            ("ok", false) => traffic::observe(current.reads.get_or_insert_default(), latency),
-            (reason, _) => traffic::record_errors(current, reason, 1),
-        }
+    pub(crate) fn record_attempt(&self, attempt: &Attempt<'_>) {
+        lock(&self.current).record(attempt);
     }
 
     /// Returns each keyspace's request statistics since the previous call, and resets them.
     pub(crate) fn take_current(&self) -> BTreeMap<KeyspaceId, Traffic> {
-        std::mem::take(&mut lock(&self.current))
+        lock(&self.current).take(Instant::now())
     }
 
     /// Stores the sample of a completed sampling interval, and evicts samples beyond the age and

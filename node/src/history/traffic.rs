@@ -44,6 +44,15 @@ fn buckets(histogram: &Histogram) -> impl Iterator<Item = (u32, u32)> {
     (histogram.first..=LAST_BUCKET).zip(histogram.counts.iter().copied())
 }
 
+/// Returns the histogram of the served and the failed requests together.
+pub(crate) fn merged(served: Option<&Histogram>, failed: Option<&Histogram>) -> Histogram {
+    let mut all = served.cloned().unwrap_or_default();
+    for (bucket, count) in failed.into_iter().flat_map(buckets) {
+        add_to_bucket(&mut all, bucket, count);
+    }
+    all
+}
+
 pub(crate) fn count(histogram: &Histogram) -> f64 {
     buckets(histogram).map(|(_, count)| f64::from(count)).sum()
 }
@@ -96,11 +105,14 @@ pub(crate) fn add(sum: &mut Traffic, part: &Traffic) {
     for (sum, part) in [
         (&mut sum.reads, &part.reads),
         (&mut sum.writes, &part.writes),
+        (&mut sum.failed_reads, &part.failed_reads),
+        (&mut sum.failed_writes, &part.failed_writes),
     ] {
         for (bucket, count) in part.iter().flat_map(buckets) {
             add_to_bucket(sum.get_or_insert_default(), bucket, count);
         }
     }
+    sum.retries = sum.retries.saturating_add(part.retries);
     for errors in &part.errors {
         record_errors(sum, &errors.reason, errors.count);
     }

@@ -73,7 +73,7 @@ impl DataLink {
         Arc::new(Self {
             class,
             zone,
-            queue: SendQueue::default(),
+            queue: SendQueue::new(context.node.memory.link_queue_bytes()),
             tracker: Mutex::default(),
             context: context.clone(),
             log_limiter: LogLimiter::default(),

@@ -404,12 +404,14 @@ impl Peer for PeerService {
         &self,
         request: Request<HistoryRequest>,
     ) -> Result<Response<HistoryResponse>, Status> {
-        let keyspace = request.into_inner().keyspace;
-        Ok(Response::new(
-            self.shared
-                .history
-                .to_response(keyspace, self.shared.uptime_ms()),
-        ))
+        let (request, shared) = (request.into_inner(), &self.shared);
+        let mut history = shared
+            .history
+            .to_response(request.keyspace, shared.uptime_ms());
+        history
+            .samples
+            .retain(|sample| sample.step >= request.from_step);
+        Ok(Response::new(history))
     }
 
     async fn link(

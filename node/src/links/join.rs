@@ -55,6 +55,11 @@ impl PeerService {
             return Err(Status::failed_precondition(message));
         }
         let catalog = self.shared.catalog();
+        if catalog.revision == 0 {
+            return Err(Status::unavailable(
+                "that node is not a member of a running cluster yet",
+            ));
+        }
         let is_registered = |catalog: &Catalog| {
             let mut nodes = catalog.nodes.values();
             nodes.any(|record| record.name == request.node)

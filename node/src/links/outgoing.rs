@@ -86,7 +86,7 @@ impl OutgoingLink {
             data: (address.zone != shared.zone).then(|| PeerDataLinks::new(address.zone, context)),
             pacer: Arc::clone(pacer),
             address: Mutex::new(address),
-            queue: SendQueue::default(),
+            queue: SendQueue::new(shared.memory.link_queue_bytes()),
             published: PubSubMailbox::default(),
             connected: AtomicBool::new(false),
             closed: AtomicBool::new(false),

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use meridian_core::api::peer_message::PeerMessage;
 use tokio::sync::Notify;
 
-use crate::limits::{FRAME_MESSAGES_MAX, LINK_BYTES_MAX, LINK_MESSAGES_MAX};
+use crate::limits::{FRAME_MESSAGES_MAX, LINK_MESSAGES_MAX};
 use meridian_core::api::message_size::estimate_size;
 
 #[derive(Debug, Default)]
@@ -17,13 +17,22 @@ struct SendQueueState {
 }
 
 /// The send queue of one link.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct SendQueue {
+    bytes_max: usize,
     state: Mutex<SendQueueState>,
     notify: Notify,
 }
 
 impl SendQueue {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self {
+            bytes_max,
+            state: Mutex::default(),
+            notify: Notify::new(),
+        }
+    }
+
     /// Adds messages, and returns the number that were dropped because the queue was full.
     pub(super) fn push(&self, messages: Vec<PeerMessage>) -> usize {
         let mut dropped = 0;
@@ -32,7 +41,7 @@ impl SendQueue {
             let bytes = estimate_size(&message);
             // One message of any size may exceed the byte limit. Otherwise a large message would
             // never fit on a busy link.
-            let full = state.messages.len() >= LINK_MESSAGES_MAX || state.bytes >= LINK_BYTES_MAX;
+            let full = state.messages.len() >= LINK_MESSAGES_MAX || state.bytes >= self.bytes_max;
             if full {
                 dropped += 1;
             } else {
@@ -94,6 +103,7 @@ impl SendQueue {
 mod tests {
     use super::*;
     use crate::limits::FRAME_BYTES_MAX;
+    use crate::limits::LINK_BYTES_MAX;
     use bytes::Bytes;
     use meridian_core::api::peer_message::RaftSnapshotMessage;
     use meridian_core::ids::GroupId;
@@ -114,7 +124,7 @@ mod tests {
 
     #[test]
     fn full_queue_drops_and_counts_the_newest_messages() {
-        let queue = SendQueue::default();
+        let queue = SendQueue::new(LINK_BYTES_MAX);
         let pages = LINK_BYTES_MAX / (1 << 20);
         let dropped = queue.push((0..pages + 3).map(|_| page(1 << 20)).collect());
         assert!(dropped >= 3, "{dropped}");
@@ -123,7 +133,7 @@ mod tests {
 
     #[test]
     fn frame_is_bounded_and_holds_at_least_one_message() {
-        let queue = SendQueue::default();
+        let queue = SendQueue::new(LINK_BYTES_MAX);
         queue.push(vec![page(FRAME_BYTES_MAX * 2), page(1)]);
         assert_eq!(queue.take_frame(FRAME_BYTES_MAX).0.len(), 1);
         assert_eq!(queue.take_frame(FRAME_BYTES_MAX).0.len(), 1);
@@ -137,7 +147,7 @@ mod tests {
 
     #[test]
     fn message_larger_than_the_queue_is_accepted_and_later_ones_are_dropped() {
-        let queue = SendQueue::default();
+        let queue = SendQueue::new(LINK_BYTES_MAX);
         let dropped = queue.push(vec![page(1), page(LINK_BYTES_MAX + 1), page(1)]);
         assert_eq!((dropped, queue.len()), (1, 2));
     }

@@ -1,4 +1,4 @@
-//! Serves the read-only `/metrics` page over HTTP.
+//! Serves the read-only `/metrics` page and the probes over HTTP.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use meridian_core::catalog::users::Permission;
 
+use super::probes;
 use super::scrape::Scraper;
 use crate::access::{AccessLayer, Caller, ProtectedResource, log_in};
 use crate::connections::{LimitedListener, RemoteInfo};
@@ -22,6 +23,8 @@ pub(crate) async fn serve(
 ) -> std::io::Result<()> {
     let router = Router::new()
         .route("/metrics", get(get_metrics))
+        .route("/livez", get(probes::livez))
+        .route("/readyz", get(probes::readyz))
         .with_state(scraper)
         .into_make_service_with_connect_info::<RemoteInfo>();
     axum::serve(port, router).with_graceful_shutdown(stop).await

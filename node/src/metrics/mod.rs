@@ -6,6 +6,7 @@
 
 mod http;
 mod links;
+mod probes;
 mod rejections;
 mod scrape;
 mod scrub;
@@ -117,6 +118,7 @@ pub(crate) struct Metrics {
     store_bytes: Gauge,
     groups_led: Gauge,
     degraded: Gauge,
+    witness_log_ratio: Gauge<f64, std::sync::atomic::AtomicU64>,
     disk_lost: Gauge,
     replicas_missing: Gauge,
     dead_nodes: Gauge,
@@ -172,6 +174,7 @@ impl Metrics {
             store_bytes: Gauge::default(),
             groups_led: Gauge::default(),
             degraded: Gauge::default(),
+            witness_log_ratio: Gauge::default(),
             disk_lost: Gauge::default(),
             replicas_missing: Gauge::default(),
             dead_nodes: Gauge::default(),
@@ -357,6 +360,7 @@ impl Metrics {
              because a zone is unreachable",
             self.degraded.clone(),
         );
+        all.register("witness_log_ratio", "How full the fullest witness log is among the Raft groups that this node leads, from 0 to 1", self.witness_log_ratio.clone());
         all.register(
             "groups_disk_lost",
             "Raft groups led by this node that lost acknowledged writes in a disk failure and have not yet recovered them",
@@ -486,6 +490,12 @@ impl Metrics {
         let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
         self.disk_free_bytes.set(signed(free));
         self.disk_size_bytes.set(signed(total));
+    }
+
+    /// Returns the free and the total disk space of the last measurement, or zeros before the first.
+    pub(crate) fn disk_space(&self) -> (u64, u64) {
+        let (free, total) = (self.disk_free_bytes.get(), self.disk_size_bytes.get());
+        (free.unsigned_abs(), total.unsigned_abs())
     }
 
     pub(crate) fn record_damage(&self) {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use meridian_causal::ZoneId;
 use meridian_core::api::node_condition::NodeCondition;
-use meridian_core::api::request::{GroupStatus, ZoneLag};
+use meridian_core::api::request::{GroupStatus, WitnessLogUsage, ZoneLag};
 use meridian_core::catalog::Mode;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_storage::Engine;
@@ -31,7 +31,7 @@ pub(crate) struct Scraper {
 
 impl Scraper {
     /// Updates the gauges and returns all metrics in the OpenMetrics text format.
-    pub(super) async fn render(&self) -> Result<String, std::fmt::Error> {
+    pub(crate) async fn render(&self) -> Result<String, std::fmt::Error> {
         let mut last_response = self.calls.shared.metrics.last_core_response.lock().await;
         if self.update_from_cores().await.is_some() {
             *last_response = Instant::now();
@@ -107,6 +107,14 @@ impl Scraper {
         let degraded =
             |group: &GroupStatus| u64::from(group.is_leader && !group.degraded.is_empty());
         metrics.degraded.set(sum(degraded));
+        let fullest = groups
+            .iter()
+            .filter_map(|group| group.witness_log)
+            .map(WitnessLogUsage::percent)
+            .max();
+        metrics
+            .witness_log_ratio
+            .set(f64::from(fullest.unwrap_or(0)) / 100.0);
         let disk_lost = |group: &GroupStatus| u64::from(group.is_leader && group.disk_lost);
         metrics.disk_lost.set(sum(disk_lost));
     }

@@ -21,7 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DAMAGE_DELAY: Duration = Duration::from_secs(10);
 
 /// How long a transient obstacle may block a rebuild before the node repairs its values in place. A
-/// restart or an election ends sooner.
+/// restart or an election ends sooner. A node with one of only two copies tries that repair for this
+/// long before it is rebuilt.
 const VALUE_REPAIR_DELAY: Duration = Duration::from_mins(1);
 
 /// Starts the task. Without `is_automatic`, only an operator starts a rebuild.
@@ -59,7 +60,8 @@ async fn poll(is_automatic: bool, calls: Arc<CoreClient>, engine: Arc<dyn Engine
         }
         let cause = state.cause(shared.damaged_records() > 0);
         damaged_since = cause.map(|_| damaged_since.unwrap_or_else(Instant::now));
-        let obstacle = match cause {
+        let is_overdue = damaged_since.is_some_and(|since| since.elapsed() >= VALUE_REPAIR_DELAY);
+        let obstacle = match cause.map(|cause| cause.when_overdue(is_overdue)) {
             None => String::new(),
             Some(cause) if cause != RebuildCause::Operator && !is_automatic => {
                 format!(
@@ -78,8 +80,6 @@ async fn poll(is_automatic: bool, calls: Arc<CoreClient>, engine: Arc<dyn Engine
                     Err(obstacle) => obstacle,
                 },
                 Err(obstacle) => {
-                    let is_overdue =
-                        damaged_since.is_some_and(|since| since.elapsed() >= VALUE_REPAIR_DELAY);
                     if obstacle.calls_for_value_repair(is_overdue)
                         && let Err(error) = value_repair::repair_values(&calls, &engine).await
                     {

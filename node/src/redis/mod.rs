@@ -27,6 +27,7 @@ mod introspection;
 mod overlay;
 mod protocol;
 mod pubsub;
+mod random_seed;
 mod scripts;
 mod transactions;
 
@@ -61,14 +62,16 @@ pub(crate) struct RedisFrontend {
     scripts: ScriptEngine,
     times: UniqueTimestamps,
     latches: KeyLatches,
+    pop_queues: connection::blocked_pop::PopQueues,
     script_batcher: Arc<ScriptBatcher>,
     next_client_id: AtomicU64,
     open_connections: AtomicUsize,
     commands_processed: AtomicUsize,
-    /// The number of connections that are blocked in `WAIT`.
+    /// The number of connections that are blocked in `WAIT` or in a pop.
     blocked_clients: AtomicUsize,
     /// The total size of the reply queues of all clients.
     unsent_bytes: Arc<AtomicUsize>,
+    memory: crate::memory::MemoryBudget,
     /// The cached key counts, indexed by database number.
     key_counts: Vec<Arc<KeyCountCache>>,
     started: Instant,
@@ -86,6 +89,7 @@ impl RedisFrontend {
         command_timeout: Duration,
         entropy: u64,
     ) -> Arc<Self> {
+        let memory = service.calls.shared.memory;
         Arc::new(Self {
             service,
             users,
@@ -95,11 +99,13 @@ impl RedisFrontend {
             commands_processed: AtomicUsize::new(0),
             blocked_clients: AtomicUsize::new(0),
             unsent_bytes: Arc::default(),
+            memory,
             started: Instant::now(),
             cursors: ScanCursors::new(entropy),
             scripts: ScriptEngine::default(),
             times: UniqueTimestamps::default(),
             latches: KeyLatches::new(),
+            pop_queues: connection::blocked_pop::PopQueues::default(),
             script_batcher: Arc::default(),
             next_client_id: AtomicU64::new(1),
             open_connections: AtomicUsize::new(0),

@@ -11,6 +11,7 @@
 //! ```
 
 mod bootstrap;
+mod catch_up;
 mod clock_monitor;
 mod corruption_monitor;
 mod damage_recovery;
@@ -155,7 +156,7 @@ struct RunningNode {
 /// Fails if the node cannot start, or if a write to its store fails.
 pub fn run(config: NodeConfig) -> Result<(), RunError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(io_thread_count())
+        .worker_threads(io_thread_count(&config))
         .enable_all()
         .max_blocking_threads(16)
         .thread_name("shell")
@@ -172,11 +173,15 @@ pub fn run(config: NodeConfig) -> Result<(), RunError> {
     }
 }
 
-/// Returns the number of threads that handle connections, which is half the number of CPUs. They do
+/// Returns the number of threads that handle connections, which is half the default number of core threads. They do
 /// between a third and a half as much work as the core threads, which run the replicas, and each
 /// additional thread causes more wakeups.
-fn io_thread_count() -> usize {
-    std::thread::available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2))
+fn io_thread_count(config: &NodeConfig) -> usize {
+    let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let usable = config
+        .memory
+        .core_threads(u32::try_from(cpus).unwrap_or(u32::MAX));
+    usize::try_from(usable.div_ceil(2)).unwrap_or(1)
 }
 
 async fn serve(config: NodeConfig) -> Result<AfterStop, RunError> {
@@ -191,6 +196,9 @@ async fn serve(config: NodeConfig) -> Result<AfterStop, RunError> {
             "fault injection is enabled: clients of the admin.v1 API can block, delay or drop traffic between zones"
         );
     }
+    config
+        .memory
+        .log(&config.store, &config.bounds, config.core_threads);
     let tls = NodeTls::open(&config)?;
     let dir = DataDir::open(
         &config.data,

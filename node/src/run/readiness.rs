@@ -17,8 +17,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use super::bootstrap;
 use super::servers::{CLIENT_SERVICES, READS, READY_SERVICES, ServerHandles, set_health};
+use super::{bootstrap, catch_up};
 use crate::availability::NodeLiveness;
 use crate::config::NodeConfig;
 use crate::core_client::CoreClient;
@@ -42,6 +42,7 @@ pub(super) fn announce(
     servers: &ServerHandles,
 ) -> JoinHandle<()> {
     let (calls, health) = (Arc::clone(calls), servers.health.clone());
+    let status = servers.status.clone();
     let line = format!(
         "READY zone={} node={} addr={}",
         config.zone_name, config.node.name, config.node.addr
@@ -70,7 +71,10 @@ pub(super) fn announce(
         }
         set_health(&health, &READY_SERVICES, ServingStatus::Serving).await;
         print_ready_line(&line);
-        monitor_health(&calls, &health).await;
+        tokio::join!(
+            monitor_health(&calls, &health),
+            catch_up::wait(&calls, &status)
+        );
     })
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use meridian_proto::admin::v1::admin_server::AdminServer;
 use meridian_proto::admin::v1::backups_server::BackupsServer;
+use meridian_proto::admin::v1::diagnostics_server::DiagnosticsServer;
 use meridian_proto::admin::v1::nodes_server::NodesServer;
 use meridian_proto::admin::v1::users_server::UsersServer;
 use meridian_proto::kv::v1::kv_server::KvServer;
@@ -30,6 +31,7 @@ use crate::limits::{LINK_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MA
 use crate::links::{PeerService, StatusProvider};
 use crate::metrics::{self, Scraper};
 use crate::redis::RedisFrontend;
+use crate::service::diagnostics::DiagnosticsService;
 use crate::service::{AdminService, KvService, ReadersService, StorageHandle};
 
 /// The service name that grpc.health.v1 uses for the entire node.
@@ -59,6 +61,7 @@ const KEEPALIVE: Duration = Duration::from_secs(10);
 /// The handles of the running servers.
 pub(super) struct ServerHandles {
     pub(super) health: HealthReporter,
+    pub(super) status: StatusProvider,
     pub(super) clients: JoinHandle<()>,
     others: Vec<JoinHandle<()>>,
     stop_clients: watch::Sender<bool>,
@@ -102,7 +105,12 @@ pub(super) async fn start(
         .map(|_| ConsoleSessions::from_config(config));
     let admin = admin_service(config, node, &access, sessions.clone());
     let redis = redis_server(config, node, &access, listeners.redis, clients_stop.clone())?;
-    let (health, services) = client_services(config, node, &admin);
+    let scraper = Arc::new(Scraper {
+        calls: Arc::clone(&node.calls),
+        engine: Arc::clone(&node.engine),
+        access: access.clone(),
+    });
+    let (health, services) = client_services(config, node, &admin, &scraper);
     let clients = client_server(&access, listeners.clients, services.clone(), clients_stop)?;
     let clients = tokio::spawn(async move {
         tokio::join!(clients, redis);
@@ -126,7 +134,7 @@ pub(super) async fn start(
             kv_service(node),
             &access,
             services,
-            status,
+            status.clone(),
             sessions,
         );
         let shutdown = wait_for_shutdown(others_stop.clone());
@@ -138,19 +146,14 @@ pub(super) async fn start(
         }));
     }
     if let Some(listener) = listeners.metrics {
-        let scraper = Scraper {
-            calls: Arc::clone(&node.calls),
-            engine: Arc::clone(&node.engine),
-            access,
-        };
         others.push(tokio::spawn(async move {
-            let served =
-                metrics::serve(listener, Arc::new(scraper), wait_for_shutdown(others_stop)).await;
+            let served = metrics::serve(listener, scraper, wait_for_shutdown(others_stop)).await;
             log_server_error("metrics", served.err());
         }));
     }
     Ok(ServerHandles {
         health,
+        status,
         clients,
         others,
         stop_clients,
@@ -188,6 +191,7 @@ fn client_services(
     config: &NodeConfig,
     node: &RunningNode,
     admin: &AdminService,
+    scraper: &Arc<Scraper>,
 ) -> (HealthReporter, Routes) {
     let kv = KvServer::new(kv_service(node))
         .max_decoding_message_size(REQUEST_BYTES_MAX)
@@ -204,6 +208,9 @@ fn client_services(
         .add_service(NodesServer::new(admin.clone()))
         .add_service(backups)
         .add_service(UsersServer::new(admin.clone()))
+        .add_service(DiagnosticsServer::new(DiagnosticsService::new(
+            config, scraper,
+        )))
         .add_service(health_service);
     (health, services)
 }

@@ -83,7 +83,7 @@ impl Scrubber {
         } else {
             Vec::new()
         };
-        let mut peers: Vec<NodeId> = group.voters.iter().map(|voter| voter.node()).collect();
+        let mut peers: Vec<NodeId> = catalog.data_nodes(group).collect();
         peers.retain(|node| *node != shared.node && catalog.level >= FeatureLevel::REBUILDS);
         peers.retain(|node| shared.reachability.unreachable_for(*node, None).is_none());
         peers.sort_by_key(|node| (*node < shared.node, *node));

@@ -116,7 +116,8 @@ pub(super) fn replicated_groups(catalog: &Catalog, node: NodeId) -> Vec<&GroupRe
     let keyspaces = catalog.keyspaces.values();
     let groups = keyspaces.flat_map(|keyspace| &keyspace.groups);
     let is_shared = |group: &&GroupRecord| {
-        group.voters.len() > 1 && group.voters.iter().any(|voter| voter.node() == node)
+        catalog.data_nodes(group).count() > 1
+            && catalog.data_nodes(group).any(|holder| holder == node)
     };
     groups.filter(is_shared).collect()
 }

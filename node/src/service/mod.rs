@@ -14,6 +14,7 @@
 pub(crate) mod admin_api;
 mod client_api;
 mod deadline;
+pub(crate) mod diagnostics;
 mod measurements;
 mod readers;
 mod size_limit;

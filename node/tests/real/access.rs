@@ -32,7 +32,7 @@ const ALL: &str = "none node user operator";
 const ROWS: &[(&str, &str, &str)] = &[
     (
         "kv.v1.Kv",
-        "Hello Get Put Delete Add Expire ChangeFields BatchGet BatchWrite Scan Operate Transact ViewOpen ViewClose LeaseAcquire LeaseRenew LeaseEnd LeaseGet Watch",
+        "Hello Get Put Delete Add Expire ChangeFields ChangeMembers BatchGet BatchWrite Scan Operate Transact ViewOpen ViewClose LeaseAcquire LeaseRenew LeaseEnd LeaseGet Watch",
         USERS,
     ),
     (
@@ -52,7 +52,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "admin.v1.Nodes",
-        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone SetRegion SetBandwidthCap Hold SetDeadAfter Scrub Rebuild Rest",
+        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone Recover SetRegion SetBandwidthCap Hold SetDeadAfter Scrub Rebuild Rest",
         OPERATORS,
     ),
     (
@@ -60,6 +60,7 @@ const ROWS: &[(&str, &str, &str)] = &[
         "Changed BackupBegin BackupDone RestoreBegin RestoreWrite RestoreEnd",
         OPERATORS,
     ),
+    ("admin.v1.Diagnostics", "Diagnose", OPERATORS),
     ("admin.v1.Users", "Whoami", USERS),
     (
         "admin.v1.Users",

@@ -232,18 +232,19 @@ impl Cluster {
         child.wait().unwrap()
     }
 
+    pub(crate) fn url(&self, index: usize) -> String {
+        format!("http://{}:7400", self.nodes[index].ip)
+    }
+
     pub(crate) async fn kv(&self, index: usize) -> KvClient<Channel> {
-        let address = format!("http://{}:7400", self.nodes[index].ip);
-        KvClient::connect(address)
+        KvClient::connect(self.url(index))
             .await
             .unwrap()
             .max_decoding_message_size(16 << 20)
     }
 
     pub(crate) async fn admin(&self, index: usize) -> AdminClient<Channel> {
-        AdminClient::connect(format!("http://{}:7400", self.nodes[index].ip))
-            .await
-            .unwrap()
+        AdminClient::connect(self.url(index)).await.unwrap()
     }
 
     pub(crate) async fn put(

@@ -110,3 +110,73 @@ fn without_certificates_an_operator_must_add_the_node_first() {
     assert_ne!(code, Some(0));
     assert!(stderr.contains("kv node add n2 --in ZONE"), "{stderr}");
 }
+
+/// Returns the command that every node of a cluster can share, given the peer addresses of two nodes.
+fn shared_command(cluster: &Cluster, index: usize) -> Command {
+    let (ip, mut command) = (&cluster.nodes[index].ip, cluster.command(index));
+    let peers = format!("{}:7401,{}:7401", cluster.nodes[0].ip, cluster.nodes[1].ip);
+    command.args(["--join", &peers, "--zone", "a"]).args([
+        "--addr",
+        &format!("{ip}:7400"),
+        "--peer-addr",
+        &format!("{ip}:7401"),
+    ]);
+    command
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shared_configuration_bootstraps_once_and_a_wiped_initial_member_rejoins() {
+    let mut cluster = Cluster::prepare(&[1], &[]);
+    let certs = TestCa::for_cluster(cluster.dir.path());
+    certs.issue_for_nodes(3);
+    cluster.set_tls("required");
+    let others = [cluster.reserve_node(), cluster.reserve_node()];
+    for index in [2, 1, 0] {
+        cluster.spawn_with(index, shared_command(&cluster, index));
+    }
+    (0..3).for_each(|index| cluster.wait_ready(index));
+    let operator = certs.issue(Role::Operator, "root", Duration::ZERO);
+    let admin = AdminClient::new(connect(&format!("{}:7400", cluster.nodes[0].ip), operator));
+    let settled_id = async || {
+        let topology = admin.clone().topology(TopologyRequest {}).await;
+        let topology = topology.map_err(|status| status.to_string())?.into_inner();
+        let is_settled = topology.moving == 0
+            && topology
+                .nodes
+                .iter()
+                .filter(|node| node.replicas > 0)
+                .count()
+                == 3;
+        is_settled
+            .then(|| topology.cluster_id.clone())
+            .ok_or(format!("{topology:?}"))
+    };
+    let cluster_id = eventually(settled_id).await.unwrap();
+
+    // The only initial member starts empty and alone, where it could bootstrap by itself.
+    (0..3).for_each(|index| cluster.kill(index));
+    cluster.wipe(0);
+    cluster.flags.push("--no-bootstrap");
+    cluster.spawn_with(0, shared_command(&cluster, 0));
+    let is_waiting = async || {
+        cluster
+            .log(0)
+            .contains("waiting to join")
+            .then_some(())
+            .ok_or(())
+    };
+    eventually(is_waiting).await.unwrap();
+    for index in others {
+        cluster.spawn_with(index, shared_command(&cluster, index));
+    }
+    cluster.wait_ready(0);
+    assert_eq!(eventually(settled_id).await.unwrap(), cluster_id);
+}
+
+#[test]
+fn empty_node_that_may_not_bootstrap_and_has_no_peers_exits() {
+    let cluster = Cluster::prepare(&[1], &["--no-bootstrap"]);
+    let (code, stderr) = run_to_exit(cluster.command(0));
+    assert_ne!(code, Some(0));
+    assert!(stderr.contains("knows no other node"), "{stderr}");
+}

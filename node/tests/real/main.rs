@@ -46,13 +46,19 @@ mod lww;
 #[cfg(test)]
 mod manual;
 #[cfg(test)]
+mod memory_limit;
+#[cfg(test)]
 mod one_zone;
 #[cfg(test)]
 mod op_id_stamps;
 #[cfg(test)]
 mod partitions;
 #[cfg(test)]
+mod probes;
+#[cfg(test)]
 mod promotion;
+#[cfg(test)]
+mod quorum_recovery;
 #[cfg(test)]
 mod readers;
 #[cfg(test)]

@@ -57,6 +57,7 @@ async fn both_reflection_versions_list_exactly_the_client_facing_services() {
     let expected = [
         "admin.v1.Admin",
         "admin.v1.Backups",
+        "admin.v1.Diagnostics",
         "admin.v1.Nodes",
         "admin.v1.Users",
         "grpc.health.v1.Health",

@@ -23,8 +23,8 @@ use crate::sim::node::zone_id;
 use crate::sim::rng::{MS, SEC};
 use crate::sim::run::run_scenario;
 use crate::sim::scenario::{
-    DiskProfile, FaultProfile, NetworkProfile, OperationMix, RunOptions, Scenario, ScenarioToggle,
-    Topology, WorkloadProfile,
+    DiskProfile, FaultProfile, NetworkProfile, OperationMix, RunOptions, Scenario, ScenarioKind,
+    ScenarioToggle, Topology, WorkloadProfile,
 };
 use crate::sim::trace::TraceWriter;
 use client_operations::{collect_operations, count_keys_in_conflict};
@@ -68,6 +68,7 @@ impl SimulatedTrial<'_> {
             deaths: ScenarioToggle::Never,
             splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
+            kind: ScenarioKind::Ordinary,
             injected_bugs: self.injected_bugs,
         };
         let report = run_scenario(options, self.build_scenario(&options), trace);

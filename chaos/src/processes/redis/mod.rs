@@ -4,7 +4,7 @@
 //! The simulator does not run the Redis front end, so this workload tests it. Clients in every zone
 //! send increments, `MULTI` transfers and script transfers. An acknowledged command must take
 //! effect exactly once. A command that fails with `UNAVAILABLE` or `CONTENDED` must have no effect,
-//! and any other command must take effect at most once.
+//! and any other command must take effect at most once. Further clients use job queues (`queues`).
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -12,6 +12,7 @@
 
 mod checker;
 mod connection;
+mod queues;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -148,30 +149,26 @@ async fn run(args: &RedisArgs, dir: &Path) -> Result<RedisReport, String> {
             Arc::clone(&stop),
         ));
     }
-    let kills = (0..args.kills).map(|_| LeaderFault::Kill);
-    let mut faults: Vec<LeaderFault> = kills
-        .chain((0..args.partitions).map(|_| LeaderFault::Partition))
-        .collect();
-    faults.shuffle(&mut rng);
-    for fault in faults {
-        sleep(Duration::from_millis(rng.random_range(FAULT_PAUSE_MS))).await;
-        Box::pin(inject_fault(
-            &mut zones,
-            fault,
-            &format!("probe-{}", rng.random::<u8>()),
-        ))
-        .await?;
+    let mut workers = JoinSet::new();
+    for (client, node) in (0..u64::from(args.clients.div_ceil(4))).zip(nodes.iter().cycle()) {
+        workers.spawn(queues::run_client(
+            node.redis_addr(),
+            client,
+            rng.random(),
+            Arc::clone(&stop),
+        ));
     }
-    sleep(Duration::from_millis(FAULT_PAUSE_MS.end)).await;
+    inject_faults(args, &mut zones, &mut rng).await?;
     stop.store(true, Ordering::Relaxed);
     let operations: Vec<RedisOperation> = clients.join_all().await.into_iter().flatten().collect();
+    let queue_operations = workers.join_all().await.concat();
     // An attempt that timed out may still be in flight.
     sleep(PARTITION_TIME).await;
-    let values = read_values(
-        nodes.first().ok_or("the cluster has no nodes")?,
-        &operations,
-    )
-    .await?;
+    let node = nodes.first().ok_or("the cluster has no nodes")?;
+    let (values, lists) = (
+        read_values(node, &operations).await?,
+        read_lists(node).await?,
+    );
     let mut report = RedisReport {
         kills: args.kills,
         partitions: args.partitions,
@@ -179,19 +176,50 @@ async fn run(args: &RedisArgs, dir: &Path) -> Result<RedisReport, String> {
         wrong: ExperimentFailures::default(),
     };
     report.wrong.broken = checker::check(&operations, &values);
+    report
+        .wrong
+        .broken
+        .extend(queues::check(&queue_operations, &lists));
     let exited = zones.cluster.exited_nodes().into_iter();
     report
         .wrong
         .broken
         .extend(exited.map(|node| format!("node {node} exited unexpectedly")));
-    for operation in &operations {
-        *report.operations.entry(operation.outcome()).or_default() += 1;
+    for outcome in operations
+        .iter()
+        .map(RedisOperation::outcome)
+        .chain(queue_operations.iter().map(|operation| operation.outcome))
+    {
+        *report.operations.entry(outcome).or_default() += 1;
     }
     let has_progress = report.operations.contains_key(&ReplyOutcome::Acknowledged);
     report
         .wrong
         .check_target(has_progress, || "no operation was acknowledged".to_owned());
     Ok(report)
+}
+
+async fn inject_faults(
+    args: &RedisArgs,
+    zones: &mut ThreeZoneCluster,
+    rng: &mut SmallRng,
+) -> Result<(), String> {
+    let kills = (0..args.kills).map(|_| LeaderFault::Kill);
+    let mut faults: Vec<LeaderFault> = kills
+        .chain((0..args.partitions).map(|_| LeaderFault::Partition))
+        .collect();
+    faults.shuffle(rng);
+    for fault in faults {
+        sleep(Duration::from_millis(rng.random_range(FAULT_PAUSE_MS))).await;
+        Box::pin(inject_fault(
+            zones,
+            fault,
+            &format!("probe-{}", rng.random::<u8>()),
+        ))
+        .await?;
+    }
+    sleep(Duration::from_millis(FAULT_PAUSE_MS.end)).await;
+    Ok(())
 }
 
 async fn start_cluster(args: &RedisArgs, dir: &Path) -> Result<ThreeZoneCluster, String> {
@@ -279,6 +307,39 @@ async fn read_values(
         values.extend(found.filter_map(|(key, element)| Some((key, element.parse().ok()?))));
     }
     Ok(values)
+}
+
+/// Reads the lists of the job queues, in pages that are within the limits of one read.
+async fn read_lists(node: &TopologyNode) -> Result<[Vec<String>; 3], String> {
+    let mut lists: [Vec<String>; 3] = Default::default();
+    for (key, jobs) in queues::LISTS.into_iter().zip(&mut lists) {
+        while jobs.len() % READ_KEYS_MAX == 0 {
+            let command = [vec![
+                "LRANGE".to_owned(),
+                key.to_owned(),
+                jobs.len().to_string(),
+                (jobs.len() + READ_KEYS_MAX - 1).to_string(),
+            ]];
+            let page = with_retries(async || {
+                let mut connection = NonRetryingConnection::open(&node.redis_addr())
+                    .await
+                    .map_err(error_text)?;
+                let elements = connection.call(&command).await.map_err(error_text)?;
+                let is_valid = !elements.iter().any(|element| element.starts_with('-'));
+                if is_valid {
+                    Ok(elements)
+                } else {
+                    Err(format!("unexpected reply to LRANGE: {elements:?}"))
+                }
+            });
+            let page = page.await?;
+            if page.is_empty() {
+                break;
+            }
+            jobs.extend(page);
+        }
+    }
+    Ok(lists)
 }
 
 async fn with_retries<T>(step: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {

@@ -7,11 +7,13 @@
 //! active in many seeds and absent in many others.
 
 mod cluster_changes;
+mod disaster;
 mod environment;
 mod node_deaths;
 mod options;
 mod profiles;
 mod topology;
+mod witness;
 mod zone_retirement;
 
 use std::collections::BTreeSet;
@@ -21,7 +23,7 @@ use meridian_core::catalog::{Mode, Policy};
 use meridian_core::config::{ConfigurableLimits, InjectedBugs};
 
 pub use node_deaths::NodeDeaths;
-pub use options::{RunOptions, ScenarioToggle};
+pub use options::{RunOptions, ScenarioKind, ScenarioToggle};
 pub use profiles::{DiskProfile, FaultProfile, NetworkProfile, OperationMix, WorkloadProfile};
 pub use topology::Topology;
 pub use zone_retirement::{ZoneFailure, ZoneRetirement};
@@ -84,6 +86,8 @@ pub struct Scenario {
     pub seed: u64,
     /// The size of the cluster.
     pub topology: Topology,
+    /// The index of the zone that is a witness, if there is one. It is the last zone.
+    pub witness_zone: Option<usize>,
     /// The number of cores (state machines that each run a share of the replicas) per node.
     pub cores: u32,
     /// The number of shards of the default keyspace.
@@ -163,9 +167,38 @@ impl Scenario {
         self.policy.mode == Mode::Sync && self.alters == 0
     }
 
+    /// Returns whether `node` is in the witness zone.
+    pub fn is_witness(&self, node: usize) -> bool {
+        self.witness_zone == Some(self.topology.zone_of(node))
+    }
+
+    /// Returns the topology without the witness zone.
+    pub fn data_topology(&self) -> Topology {
+        Topology {
+            zones: self.topology.zones - u16::from(self.witness_zone.is_some()),
+            ..self.topology
+        }
+    }
+
     /// Generates the scenario for `options.seed`.
-    #[expect(clippy::too_many_lines, reason = "each part of a world is drawn once")]
     pub fn draw(options: &RunOptions) -> Self {
+        match options.kind {
+            ScenarioKind::Ordinary => Self::draw_ordinary(options),
+            ScenarioKind::Witness => witness::with_witness(Self::draw_ordinary(&RunOptions {
+                mode: Mode::Sync,
+                ..*options
+            })),
+            ScenarioKind::Disaster => disaster::draw(options),
+            ScenarioKind::Collections => {
+                let mut scenario = Self::draw_ordinary(options);
+                scenario.injected_bugs.tiny_collections = meridian_storage::BugSwitch::ON;
+                scenario
+            }
+        }
+    }
+
+    #[expect(clippy::too_many_lines, reason = "each part of a world is drawn once")]
+    fn draw_ordinary(options: &RunOptions) -> Self {
         let streams = RngStreams::new(options.seed);
         let mut rng = streams.stream("scenario", 0);
         let seed_topology = draw_topology(&mut rng).for_mode(options.mode);
@@ -255,6 +288,7 @@ impl Scenario {
         }
         Self {
             seed: options.seed,
+            witness_zone: None,
             has_wan_faults,
             read_leases: read_leases.unwrap_or_default(),
             topology,
@@ -329,6 +363,7 @@ mod tests {
             deaths: ScenarioToggle::Never,
             splits: ScenarioToggle::Never,
             wan: ScenarioToggle::Never,
+            kind: ScenarioKind::Ordinary,
             injected_bugs: InjectedBugs::default(),
         }
     }

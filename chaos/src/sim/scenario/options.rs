@@ -1,5 +1,6 @@
 //! The options that the caller specifies for a run.
 
+use clap::ValueEnum;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
 
@@ -36,8 +37,36 @@ pub struct RunOptions {
     pub splits: ScenarioToggle,
     /// Whether the run has read leases, regions, fast clocks and the faults that they are sensitive to.
     pub wan: ScenarioToggle,
+    /// The kind of run.
+    pub kind: ScenarioKind,
     /// The deliberate bugs that are enabled on every node, to verify that the checkers detect them.
     pub injected_bugs: InjectedBugs,
+}
+
+/// The kind of cluster that a run simulates, and what happens to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum ScenarioKind {
+    /// Every zone stores data, and a majority of the zones survives.
+    #[default]
+    Ordinary,
+    /// Two zones store a sync keyspace, and the third zone is its witness.
+    Witness,
+    /// Most zones are lost, and an operator recovers the cluster from the others.
+    Disaster,
+    /// Like `ordinary`, with sets, sorted sets and lists, and with maps that count as large from a few fields on.
+    Collections,
+}
+
+impl ScenarioKind {
+    /// Returns the name of this value on the command line.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ordinary => "ordinary",
+            Self::Witness => "witness",
+            Self::Disaster => "disaster",
+            Self::Collections => "collections",
+        }
+    }
 }
 
 /// Whether an optional part of a scenario occurs in a run: always, never, or as the seed decides.

@@ -37,6 +37,11 @@ impl Topology {
         zones: 3,
         nodes_per_zone: 4,
     };
+    /// Five zones with one node each.
+    pub const FIVE_BY_ONE: Self = Self {
+        zones: 5,
+        nodes_per_zone: 1,
+    };
     /// One zone with five nodes.
     pub const ONE_BY_FIVE: Self = Self {
         zones: 1,
@@ -85,10 +90,11 @@ impl std::str::FromStr for Topology {
             "3x3" => Ok(Self::THREE_BY_THREE),
             "3x4" => Ok(Self::THREE_BY_FOUR),
             "3x5" => Ok(Self::THREE_BY_FIVE),
+            "5x1" => Ok(Self::FIVE_BY_ONE),
             "1x3" => Ok(Self::ONE_BY_THREE),
             "1x5" => Ok(Self::ONE_BY_FIVE),
             other => Err(format!(
-                "unknown topology {other:?}, expected 3x1, 3x3, 3x4, 3x5, 1x3 or 1x5"
+                "unknown topology {other:?}, expected 3x1, 3x3, 3x4, 3x5, 5x1, 1x3 or 1x5"
             )),
         }
     }

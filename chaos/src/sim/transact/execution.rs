@@ -377,7 +377,9 @@ impl TxnExecution {
             | Response::Mirror(_)
             | Response::MirrorGeneration(_)
             | Response::CounterWritten(..)
+            | Response::MembersWritten(..)
             | Response::LeasesFreed(_)
+            | Response::Surveyed(_)
             | Response::Internal(_) => NextTxnStep::Done(OperationStatus::Info),
         }
     }
@@ -464,6 +466,7 @@ impl TxnExecution {
                 | TransactionComparison::Absent { key }
                 | TransactionComparison::Exists { key }
                 | TransactionComparison::Value { key, .. }
+                | TransactionComparison::Members { key, .. }
                 | TransactionComparison::Context { key, .. } => program::shard(key, self.shards),
             };
             by_shard.entry(shard).or_default().push(compare);

@@ -102,6 +102,7 @@ impl ShardLogIds {
             TransactionComparison::Absent { .. }
             | TransactionComparison::Exists { .. }
             | TransactionComparison::Value { .. }
+            | TransactionComparison::Members { .. }
             | TransactionComparison::Context { .. } => {}
         }
     }

@@ -3,6 +3,7 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::api::core_routing;
+use meridian_core::api::fast_path::LogPosition;
 use meridian_core::api::inputs_outputs::{Observation, OperatorNotice, ReleasedRead};
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::Response;
@@ -44,11 +45,11 @@ fn acknowledgements(own: NodeId, out: &Outputs) -> Vec<WriteAck> {
     let messages = out.messages.iter();
     let forwarded = messages.filter_map(|(_, message)| response_in(message, own));
     let written = replies.chain(forwarded).filter_map(|result| match result {
-        Ok(Response::Written(receipt) | Response::CounterWritten(receipt, _))
-            if !receipt.repeated =>
-        {
-            Some(receipt)
-        }
+        Ok(
+            Response::Written(receipt)
+            | Response::CounterWritten(receipt, _)
+            | Response::MembersWritten(receipt, _),
+        ) if !receipt.repeated => Some(receipt),
         Ok(_) | Err(_) => None,
     });
     let multi_zone = written.filter(|receipt| receipt.dot.zone() == ZoneId::GLOBAL);
@@ -73,6 +74,10 @@ impl World {
         }
         let acked = acknowledgements(self.node_id_of(node), &out);
         self.check_stale_disk(node, &out)?;
+        if self.scenario.is_witness(node) && !out.reads.is_empty() {
+            let message = format!("the witness n{} has served a read", node + 1);
+            return Err(Violation::new("witness", self.queue.now(), message));
+        }
         for (to, message) in out.messages.drain(..) {
             self.send_message(node, core, node_index(to), message);
         }
@@ -220,6 +225,17 @@ impl World {
                     if let Some(arrivals) = &mut self.arrivals {
                         arrivals.record(now, zone, *group, *dot);
                     }
+                }
+                Observation::WitnessDiscarded { group, index, term } => {
+                    let topology = self.scenario.topology;
+                    let entry = LogPosition {
+                        term: *term,
+                        index: *index,
+                    };
+                    self.observer
+                        .check_witness_discard(now, (node, *group), entry, |node| {
+                            zone_id(topology.zone_of(node))
+                        })?;
                 }
                 Observation::Applied { .. }
                 | Observation::Committed { .. }

@@ -6,7 +6,7 @@
 //! Some runs add clients that implement the usual rate limiter: each request increments a counter,
 //! and the client that receives the value 1 sets the counter's TTL. `checkers::expiry` requires
 //! that counter to expire, however often zones are partitioned in the meantime. Some runs also add
-//! clients that write maps (`map_workload`).
+//! clients that write maps (`map_workload`) and other collections (`member_workload`).
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
@@ -56,6 +56,8 @@ struct CounterClient {
     pending: Option<PendingCounterWrite>,
     limiter: Option<RateLimiterStep>,
     writes_maps: bool,
+    /// Whether the maps that it writes are sets, sorted sets and lists.
+    writes_members: bool,
 }
 
 /// The next operation of a rate-limiter client.
@@ -93,30 +95,42 @@ pub(super) struct CounterClients {
 }
 
 impl CounterClients {
-    pub(super) fn new(zones: usize, streams: RngStreams) -> Self {
+    pub(super) fn new(zones: usize, streams: RngStreams, needs_maps: bool) -> Self {
         let client = |zone, step| CounterClient {
             zone,
             sent: 0,
             pending: None,
             limiter: step,
             writes_maps: false,
+            writes_members: false,
         };
         let has_limiters = streams.stream("limiting", 0).chance(LIMITER_SHARE);
         let limiters = (0..zones).filter(|_| has_limiters);
         let counters =
             (0..zones * CLIENTS_PER_ZONE).map(|index| client(index / CLIENTS_PER_ZONE, None));
         let limiters = limiters.map(|zone| client(zone, Some(RateLimiterStep::Increment)));
-        let has_maps = streams.stream("mapping", 0).chance(MAPS_SHARE);
+        let has_maps = needs_maps || streams.stream("mapping", 0).chance(MAPS_SHARE);
         let map_writers = (0..zones).filter(|_| has_maps).map(|zone| CounterClient {
             writes_maps: true,
             ..client(zone, None)
         });
+        let member_writers = (0..zones * CLIENTS_PER_ZONE)
+            .filter(|_| needs_maps)
+            .map(|index| CounterClient {
+                writes_maps: true,
+                writes_members: true,
+                ..client(index / CLIENTS_PER_ZONE, None)
+            });
         let mut rng = streams.stream("counting", 0);
         let keep_ms = rng.pick(&[3_600_000, 5_000, 500]).copied().unwrap_or(500);
         Self {
             rng,
             keep_ms,
-            clients: counters.chain(limiters).chain(map_writers).collect(),
+            clients: counters
+                .chain(limiters)
+                .chain(map_writers)
+                .chain(member_writers)
+                .collect(),
             conflicts: ConflictPolicy::Siblings,
             used_lww: false,
         }
@@ -271,6 +285,7 @@ impl World {
         let client = self.counters.clients.get(index);
         let (step, writes_maps) =
             client.map_or((None, false), |entry| (entry.limiter, entry.writes_maps));
+        let writes_members = client.is_some_and(|entry| entry.writes_members);
         let blind = |(key, content, ttl_ms)| MapWrite {
             key,
             content,
@@ -279,7 +294,13 @@ impl World {
         };
         let planned = match step {
             Some(step) => blind(self.counters.limiter_write(step)),
-            None if writes_maps => map_workload::draw_write(&mut self.counters.rng),
+            None if writes_members => {
+                crate::sim::member_workload::draw_write(&mut self.counters.rng)
+            }
+            None if writes_maps => map_workload::draw_write(
+                &mut self.counters.rng,
+                self.scenario.injected_bugs.tiny_collections.is_on(),
+            ),
             None => blind(self.counters.random_write()),
         };
         let machine = self.nodes.get(self.first_node_in(zone));
@@ -407,10 +428,11 @@ impl World {
             .scenario
             .retirement
             .is_some_and(|entry| entry.zone == client.zone);
-        if let Some(Ok(Response::Written(_))) = result
+        if let Some(Ok(Response::Written(receipt))) = &result
             && !in_lost_zone
         {
-            self.observer.record_update_ack(pending.op_id);
+            self.observer
+                .record_update_ack(pending.op_id, &receipt.results);
         }
         if !again || now >= pending.deadline_ns {
             let done = pending.clone();

@@ -362,7 +362,7 @@ impl World {
     /// Returns the zero-based indexes of the zones that store the keyspace.
     pub(super) fn keyspace_zones(&self) -> Vec<usize> {
         let policy = self.observer.lineage().serving_policy();
-        let all = 0..usize::from(self.scenario.topology.zones);
+        let all = 0..usize::from(self.scenario.data_topology().zones);
         let holds =
             |zone: &usize| policy.zones.is_empty() || policy.zones.contains(&zone_id(*zone));
         all.filter(holds).collect()
@@ -439,7 +439,9 @@ impl World {
     ) -> Option<String> {
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
         let zone = self.scenario.topology.zone_of(node);
-        let has_groups = self.keyspace_zones().contains(&zone) && !self.is_mirror_zone(zone);
+        let is_witness = self.observer.lineage().serving_policy().witness == Some(zone_id(zone));
+        let has_groups =
+            is_witness || self.keyspace_zones().contains(&zone) && !self.is_mirror_zone(zone);
         let holds = |shard: &u16| has_groups && self.replica_node(node, ShardId(*shard)) == node;
         let expected = (0..self.shards())
             .filter(|shard| usize::from(*shard) % cores == core && holds(shard))
@@ -469,6 +471,10 @@ impl World {
                     "n{} has not discarded its expired op ids (idempotency keys): {status:?}",
                     node + 1
                 ));
+            }
+            // A witness gets no entries while both data zones are available.
+            if status.is_witness {
+                continue;
             }
             let (first, seen) = groups
                 .entry(status.group)

@@ -63,6 +63,7 @@ use meridian_core::{Input, Outputs};
 use crate::checkers::RunObserver;
 use crate::sim::backup::BackupCounts;
 use crate::sim::client::{KeyValueClient, WorkloadKeys};
+use crate::sim::disaster::RecoveryCounts;
 use crate::sim::event_queue::EventQueue;
 use crate::sim::forward_deliveries::ForwardDeliveries;
 use crate::sim::history::{ClientAction, OperationHistory, level_name};
@@ -143,6 +144,8 @@ pub struct RunStats {
     pub values_repaired: u64,
     /// Number of nodes that died and never returned.
     pub permanent_deaths: u64,
+    /// The results of recoveries from the loss of a quorum.
+    pub recoveries: RecoveryCounts,
     /// The number of times that a valid read lease was checked.
     pub read_leases: u64,
     /// The simulated duration of the run in nanoseconds, including the time to converge after the
@@ -296,7 +299,11 @@ impl World {
             liveness: liveness::LivenessState::default(),
             operator: operators::OperatorState::new(streams),
             users: users::UserWorkload::new(streams),
-            counters: counter_clients::CounterClients::new(usize::from(topology.zones), streams),
+            counters: counter_clients::CounterClients::new(
+                usize::from(topology.zones),
+                streams,
+                scenario.injected_bugs.tiny_collections.is_on(),
+            ),
             locks: lock_clients::LockClients::new(usize::from(topology.zones), streams),
             corruption: corruption::CorruptionFault::new(streams),
             caches: cache_clients::CacheClients::new(&scenario, streams),

@@ -78,7 +78,8 @@ impl World {
         let policy = self.policy_in(zone);
         let change = match action {
             OperatorAction::Alter(_) => AlterAction::Change(operator_plan::draw_policy_change(
-                topology,
+                self.scenario.data_topology(),
+                self.scenario.witness_zone.is_some(),
                 &policy,
                 &mut self.operator.rng,
             )),

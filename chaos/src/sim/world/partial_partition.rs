@@ -61,18 +61,22 @@ impl World {
     ///
     /// Relaying messages through other nodes requires feature level (cluster version) 10
     /// (`docs/internals/membership.md`). Below that level a partitioned voter is unavailable, and
-    /// so is a voter that has lost its disk and waits to be readmitted.
+    /// so is a voter that has lost its disk, until it is readmitted and its replica is replaced.
     fn can_keep_control_quorum(&self) -> bool {
-        let is_admitted = |node| {
-            self.catalog_of(node)
-                .is_some_and(|catalog| catalog.revision > 0)
+        let is_available = |node| {
+            self.catalog_of(node).is_some_and(|catalog| {
+                let has_original_disks =
+                    catalog.nodes.values().all(|record| record.generation == 0);
+                catalog.revision > 0
+                    && (catalog.level >= FeatureLevel::AGREED_TIME || has_original_disks)
+            })
         };
         let mut present = (0..self.nodes.len()).filter(|node| self.is_member(*node));
-        self.latest_catalog.level >= FeatureLevel::AGREED_TIME || present.all(is_admitted)
+        self.latest_catalog.level >= FeatureLevel::AGREED_TIME || present.all(is_available)
     }
 
     /// Returns whether `node` is a member or is joining, and knows another member in its own zone
-    /// that can relay its messages to other zones.
+    /// that can relay its messages to other zones. The receivers must know that member too.
     ///
     /// Other nodes are not guaranteed to stay reachable in a partial partition
     /// (`docs/internals/membership.md`).
@@ -84,7 +88,12 @@ impl World {
         };
         let neighbors = self.nodes_in(self.scenario.topology.zone_of(node));
         let mut neighbors = neighbors.into_iter().filter(|other| *other != node);
-        neighbors.any(|other| catalog(other).is_some() && knows(other))
+        let is_known_to_all = |other: usize| {
+            let members = (0..self.nodes.len()).filter(|member| self.is_member(*member));
+            let mut catalogs = members.filter_map(catalog);
+            catalogs.all(|found| found.nodes.contains_key(&self.node_id_of(other)))
+        };
+        neighbors.any(|other| catalog(other).is_some() && knows(other) && is_known_to_all(other))
     }
 
     /// Randomly chooses the links between `node` and other zones to cut: outgoing, incoming or

@@ -15,7 +15,7 @@ use meridian_core::scrub::checksums::verify_slice;
 use meridian_core::scrub::comparison::{PageComparison, ReplicaSide, read_page};
 use meridian_core::scrub::rebuild_policy::{NodeReport, NodeReports, RebuildCause, check_rebuild};
 use meridian_core::scrub::value_repair::{first_damaged_value, read_value, value_sources};
-use meridian_storage::Engine as _;
+use meridian_storage::{Engine as _, Read as _};
 use rand::rngs::SmallRng;
 
 use super::World;
@@ -208,13 +208,18 @@ impl World {
         );
         let is_needed =
             self.corruption.is_reported_by(node) || catalog.rebuilding_node() == Some(id);
-        if !is_needed || self.scrub.nodes.entry(node).or_default().requested_in == Some(boot) {
+        let scrub = self.scrub.nodes.entry(node).or_default();
+        if !is_needed {
+            scrub.blocked_steps = 0;
+        }
+        if !is_needed || scrub.requested_in == Some(boot) {
             return;
         }
+        let blocked_steps = scrub.blocked_steps;
         if let Err(obstacle) = check_rebuild(
             &catalog,
             id,
-            RebuildCause::Damage,
+            RebuildCause::Damage.when_overdue(blocked_steps >= VALUE_REPAIR_STEPS),
             &self.node_reports(),
             at_ms,
         ) {
@@ -300,9 +305,24 @@ impl World {
         let granted = self.latest_catalog.rebuilding_node().map(node_index);
         let node = (0..self.nodes.len()).find(is_damaged).or(granted)?;
         Some(format!(
-            "n{} has not been rebuilt: {}",
+            "n{} has not been rebuilt: {}{}",
             node + 1,
-            self.scrub.obstacle
+            self.scrub.obstacle,
+            self.describe_damage(node).unwrap_or_default()
+        ))
+    }
+
+    /// Describes the first damaged record of `node`, and lists the machines that store the same key.
+    fn describe_damage(&self, node: usize) -> Option<String> {
+        let records = self.nodes.get(node)?.disk.engine().damaged_records().ok()?;
+        let key = &records.first()?.key;
+        let copies = self.nodes.iter().filter_map(|machine| {
+            let record = machine.disk.engine().get_partial(key).ok()??;
+            Some((machine.id, record.damaged.len()))
+        });
+        let copies: Vec<_> = copies.collect();
+        Some(format!(
+            "; record {key:?} is stored as (node, damaged values): {copies:?}"
         ))
     }
 }

@@ -205,6 +205,7 @@ fn needs_home_zone(request: &Request) -> bool {
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
         | Request::SetWan(_)
+        | Request::Recovery(_)
         | Request::Internal(_)
         | Request::Mirrors { .. } => false,
     }
@@ -238,6 +239,7 @@ fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
         | Request::Users(_)
         | Request::SetConflictPolicy(_)
         | Request::SetWan(_)
+        | Request::Recovery(_)
         | Request::Groups
         | Request::Backup(
             BackupRequest::RestoreBegin(_)

@@ -40,6 +40,7 @@ impl World {
                 | Observation::WriteChecked { .. }
                 | Observation::Effect { .. }
                 | Observation::Durable { .. }
+                | Observation::WitnessDiscarded { .. }
                 | Observation::SyncRead { .. }
                 | Observation::Stored { .. }
                 | Observation::Pinned { .. }

@@ -156,9 +156,10 @@ impl World {
         let leases = self.wan.read_leases.supported_by(&keyspace.policy);
         if leases != catalog.wan.read_leases(keyspace.lineage, &keyspace.policy) {
             let name = KEYSPACE_NAME.to_owned();
-            self.request_wan_change(WanChange::ReadLeases {
+            self.request_wan_change(WanChange::Keyspace {
                 name,
-                leases,
+                leases: Some(leases),
+                pops: None,
                 combined_with: None,
                 conflicts: None,
             });

@@ -1,7 +1,7 @@
 //! Whole simulations with the WAN faults, at seeds that reach rare combinations of events.
 
 use meridian_chaos::sim::run::run;
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
@@ -22,6 +22,7 @@ fn swarm_options(seed: u64) -> RunOptions {
         deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Never,
         wan: ScenarioToggle::Always,
+        kind: ScenarioKind::Ordinary,
         injected_bugs: InjectedBugs::default(),
     }
 }

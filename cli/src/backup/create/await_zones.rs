@@ -52,6 +52,13 @@ async fn wait_for_zone(
     }
 }
 
+/// Checks that every shard of the client's keyspace has a quorum.
+pub(super) async fn check_quorum(client: &Client) -> Result<(), Error> {
+    fetch_session_token(client, ReadLevel::Linearizable, SessionToken::default())
+        .await
+        .map(|_token| ())
+}
+
 /// Returns a session token that covers all writes that the keyspace's shards in the client's zone
 /// have received. The token is obtained by scanning the first key of every shard.
 async fn fetch_session_token(

@@ -12,6 +12,7 @@ use meridian_backup::{BackupId, ShardManifest};
 use meridian_client::Client;
 use meridian_client::proto::admin::v1 as wire;
 
+use super::layer_merging::LAYERS_PER_INCREMENT;
 use super::shard_copier::{ShardCopier, ShardCopyError};
 use crate::backup::SHARD_CONCURRENCY;
 use crate::backup::cluster::ClusterOverview;
@@ -38,6 +39,8 @@ pub(super) struct CutCopier<'a> {
 
 pub(super) struct CopiedCut {
     pub(super) time_ms: u64,
+    /// A time after the snapshot was taken.
+    pub(super) end_ms: u64,
     pub(super) shards: Vec<ShardManifest>,
 }
 
@@ -52,12 +55,17 @@ impl CutCopier<'_> {
         for attempt in 0..VIEWS_MAX {
             let time_ms = self.client.time_ms().await?;
             let view = self.client.view().await?;
+            let end_ms = self.client.time_ms().await?;
             let shards = self.current_shard_count().await?;
             bases.resize(usize::try_from(shards).unwrap_or(usize::MAX), None);
+            // Only a shard that an earlier attempt has extended can be out of room here.
+            for base in &mut bases {
+                base.take_if(|base| base.first_layer_to_merge(LAYERS_PER_INCREMENT).is_some());
+            }
             let reader = ViewReader {
                 nodes: &nodes,
                 keyspace: &self.keyspace.name,
-                view: view.token(),
+                view: Some(view.token()),
             };
             let copier = ShardCopier {
                 dest: self.dest,
@@ -85,7 +93,11 @@ impl CutCopier<'_> {
             }
             if is_complete {
                 let shards = bases.into_iter().flatten().collect();
-                return Ok(CopiedCut { time_ms, shards });
+                return Ok(CopiedCut {
+                    time_ms,
+                    end_ms,
+                    shards,
+                });
             }
         }
         Err(Failure::other(format!(
@@ -93,6 +105,43 @@ impl CutCopier<'_> {
              that it was reading; check `kv status` for nodes that are restarting, down or low on disk space",
             self.keyspace.name
         )))
+    }
+
+    /// Copies whatever the replicas or mirrors in the client's zone have, without a view.
+    pub(super) async fn run_stale(&self) -> Result<CopiedCut, Failure> {
+        let nodes = ZoneNodes::new(&self.client.admin(), &self.client.zone());
+        let time_ms = self.client.time_ms().await?;
+        let reader = ViewReader {
+            nodes: &nodes,
+            keyspace: &self.keyspace.name,
+            view: None,
+        };
+        let copier = ShardCopier {
+            dest: self.dest,
+            bar: self.bar,
+            reader,
+            id: self.id,
+            attempt: 0,
+        };
+        let count = self.current_shard_count().await?;
+        let bases: Vec<_> = (0..count).map(|_| None).collect();
+        let copied: Result<Vec<_>, _> = self
+            .copy_shards(&copier, &bases)
+            .await
+            .into_iter()
+            .collect();
+        match copied {
+            Ok(shards) if self.current_shard_count().await? == count => Ok(CopiedCut {
+                time_ms,
+                end_ms: self.client.time_ms().await?,
+                shards,
+            }),
+            Err(ShardCopyError::Failed(failure)) => Err(failure),
+            Ok(_) | Err(ShardCopyError::ViewLost) => Err(Failure::other(format!(
+                "the replicas of keyspace {} changed while they were read; run the command again",
+                self.keyspace.name
+            ))),
+        }
     }
 
     /// Returns the keyspace's shard count, which a split may have raised since the backup started.

@@ -1,18 +1,23 @@
 //! Backs up one keyspace.
 
+use futures::{StreamExt as _, stream};
 use indicatif::ProgressBar;
-use meridian_backup::{KeyspaceManifest, Settings as KeyspaceSettings};
+use meridian_backup::{KeyspaceManifest, Settings as KeyspaceSettings, ShardManifest, paths};
 use meridian_client::proto::admin::v1 as wire;
-use meridian_client::{Client, NodeAdmin};
+use meridian_client::{Client, ErrorKind, NodeAdmin};
 
 use super::super::cluster;
 use super::super::dest::BackupDestination;
 use super::await_zones::{self, UnconfirmedZone};
 use super::cut_copier::CutCopier;
+use super::layer_merging::make_room;
 use super::start_backup::StartedBackup;
 use crate::app::App;
+use crate::backup::SHARD_CONCURRENCY;
+use crate::backup::show::stale_warning;
 use crate::backup::zone_nodes::{self, ZoneNodes};
 use crate::exit::Failure;
+use crate::human_format;
 
 /// The state shared by the copies of all keyspaces in one backup.
 pub(super) struct BackupContext<'a> {
@@ -24,6 +29,8 @@ pub(super) struct BackupContext<'a> {
     /// The zones in which no node responds.
     pub(super) unreachable: &'a [String],
     pub(super) check: bool,
+    /// Whether a keyspace without a quorum is read from its surviving replicas.
+    pub(super) allow_stale: bool,
 }
 
 impl BackupContext<'_> {
@@ -37,10 +44,16 @@ impl BackupContext<'_> {
         self.bar.set_message(name.clone());
         let policy = keyspace.policy.clone().unwrap_or_default();
         let zone = cluster::reachable_zone(&policy, &self.nearest.zone(), self.unreachable);
-        let zone = zone.map_err(|zone| zone_nodes::unreachable_error(&zone))?;
+        let (zone, has_lost_home) = match zone {
+            Ok(zone) => (zone, false),
+            Err(home) => (
+                self.surviving_mirror(&policy)
+                    .ok_or_else(|| zone_nodes::unreachable_error(&home))?,
+                true,
+            ),
+        };
         let client = cluster::zone_client(app, &zone, name).await?;
-        send_backup_begin(app, &client, name).await;
-        let unconfirmed = await_other_zones(app, &client, name, &policy).await;
+        let stale = has_lost_home || self.allow_stale && lacks_quorum(&client).await?;
         let copier = CutCopier {
             dest: self.dest,
             bar: self.bar,
@@ -49,15 +62,81 @@ impl BackupContext<'_> {
             id: self.backup.id,
             check: self.check,
         };
-        let cut = copier.run(self.backup.base_shards(name)).await?;
-        Ok(KeyspaceManifest {
+        let (cut, zones_not_heard) = if stale {
+            (
+                copier.run_stale().await?,
+                policy
+                    .zones
+                    .iter()
+                    .filter(|other| **other != zone)
+                    .cloned()
+                    .collect(),
+            )
+        } else {
+            let bases = self.bases_with_room(app, name).await;
+            send_backup_begin(app, &client, name).await;
+            let unconfirmed = await_other_zones(app, &client, name, &policy).await;
+            (
+                copier.run(bases).await?,
+                unconfirmed.into_iter().map(|(zone, _)| zone).collect(),
+            )
+        };
+        let manifest = KeyspaceManifest {
             name: name.clone(),
             settings: KeyspaceSettings::from(policy),
             cut_time_ms: cut.time_ms,
+            cut_end_ms: Some(cut.end_ms),
+            stale,
             zone,
-            zones_not_heard: unconfirmed.into_iter().map(|(zone, _)| zone).collect(),
+            zones_not_heard,
             shards: cut.shards,
-        })
+        };
+        if let Some(warning) = stale_warning(&manifest) {
+            app.out.note(&warning);
+        }
+        Ok(manifest)
+    }
+
+    /// Returns a reachable zone of a keyspace whose home zone is not, if stale data is acceptable.
+    fn surviving_mirror(&self, policy: &wire::Policy) -> Option<String> {
+        let nearest = self.nearest.zone();
+        let reachable = policy
+            .zones
+            .iter()
+            .filter(|zone| self.allow_stale && !self.unreachable.contains(zone));
+        reachable.min_by_key(|zone| **zone != nearest).cloned()
+    }
+
+    /// Returns the base of each shard, with room for an increment. A shard whose layers cannot be
+    /// merged has none, and is copied in full.
+    async fn bases_with_room(&self, app: &mut App<'_>, name: &str) -> Vec<Option<ShardManifest>> {
+        let merged = (0..)
+            .zip(self.backup.base_shards(name))
+            .map(|(shard, base)| {
+                make_room(
+                    self.dest,
+                    base,
+                    paths::layer(self.backup.id, name, shard, 0),
+                )
+            });
+        let merged: Vec<_> = stream::iter(merged)
+            .buffered(SHARD_CONCURRENCY)
+            .collect()
+            .await;
+        for failure in merged.iter().filter_map(|base| base.as_ref().err()) {
+            let reason = human_format::failure_reason(failure);
+            app.out.note(&format!("a shard of keyspace {name} is copied in full, because its earlier backups cannot be merged: {reason}"));
+        }
+        merged.into_iter().map(Result::ok).collect()
+    }
+}
+
+/// Returns whether a shard of the client's keyspace is unavailable.
+async fn lacks_quorum(client: &Client) -> Result<bool, Failure> {
+    match await_zones::check_quorum(client).await {
+        Ok(()) => Ok(false),
+        Err(error) if error.kind() == ErrorKind::Unavailable => Ok(true),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -42,7 +42,9 @@ impl<'a> LayerWriter<'a> {
                 self.store(full).await?;
             }
         }
-        self.bar.inc(u64::try_from(entries.len()).unwrap_or(0));
+        self.bar.inc(
+            u64::try_from(entries.iter().filter(|entry| !entry.continues).count()).unwrap_or(0),
+        );
         Ok(())
     }
 
@@ -63,6 +65,7 @@ impl<'a> LayerWriter<'a> {
     }
 
     async fn store(&mut self, encoded: EncodedObject) -> Result<(), Failure> {
+        let encoded = EncodedObject::new(self.dest.encrypt(encoded.bytes)?);
         let path = format!("{}{}", self.path_prefix, self.objects.len());
         self.dest.put(&path, encoded.bytes.clone()).await?;
         self.objects.push(encoded.stored_at(path));

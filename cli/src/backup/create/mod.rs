@@ -12,9 +12,11 @@ mod all_keyspaces;
 mod await_zones;
 mod cut_copier;
 mod keyspace;
+mod layer_merging;
 mod layer_writer;
 mod new_destination;
 mod report;
+mod schedule;
 mod shard_copier;
 mod start_backup;
 
@@ -37,14 +39,25 @@ use crate::commands::signals::SignalListener;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 
 pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> CommandResult {
-    let started_at = Instant::now();
     let mut signals = SignalListener::listen()?;
+    match args.every {
+        Some(interval) => Box::pin(schedule::repeat(app, &args, interval, &mut signals)).await,
+        None => create_one(app, &args, &mut signals).await,
+    }
+}
+
+async fn create_one(
+    app: &mut App<'_>,
+    args: &BackupCreateArgs,
+    signals: &mut SignalListener,
+) -> CommandResult {
+    let started_at = Instant::now();
     let client = app.client().await?;
     let cluster = ClusterOverview::fetch(&client.admin()).await?;
     let keyspaces = cluster.select_keyspaces(&args.keyspaces)?;
     let location = &args.dest.place;
     let last_ms = known_destinations::last_backup_ms(location).filter(|_| !args.anew);
-    let dest = BackupDestination::open_for_write(location, last_ms.is_some()).await?;
+    let dest = BackupDestination::open_for_write(&args.dest, last_ms.is_some()).await?;
     let spec = BackupSpec {
         cluster: &cluster.name,
         incremental: if args.full { &[] } else { &keyspaces },
@@ -64,6 +77,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> CommandRes
         nearest: &client,
         unreachable: &unreachable,
         check: args.check,
+        allow_stale: args.allow_stale,
     };
     let copied = tokio::select! {
         copied = all_keyspaces::copy(app, &ctx, &keyspaces) => copied,
@@ -88,7 +102,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> CommandRes
         return Err(Failure::some_failed());
     }
     let mut copied = manifest.keyspaces.iter();
-    if copied.any(|keyspace| !keyspace.zones_not_heard.is_empty()) {
+    if copied.any(|keyspace| keyspace.stale || !keyspace.zones_not_heard.is_empty()) {
         return Err(Failure::incomplete());
     }
     Ok(CommandStatus::Success)
@@ -101,8 +115,7 @@ async fn commit(
     dest: &BackupDestination,
     manifest: &Manifest,
 ) -> Result<(), Failure> {
-    let bytes = manifest.to_bytes().into();
-    if let Err(failure) = dest.put(&paths::manifest(manifest.id), bytes).await {
+    if let Err(failure) = dest.put_manifest(manifest).await {
         let (id, location) = (manifest.id, dest.name());
         app.out.hint(&format!(
             "writing the manifest failed, so backup {id} may or may not be complete; run `kv backup list {location}`: the backup \
@@ -136,7 +149,7 @@ fn record_destination(app: &mut App<'_>, location: &str, manifest: &Manifest) {
 /// Sends `BackupDone` for each keyspace, so that the nodes can report the backup's age and stop
 /// tracking the keys deleted before it.
 async fn send_backup_done(app: &mut App<'_>, client: &Client, manifest: &Manifest) {
-    for keyspace in &manifest.keyspaces {
+    for keyspace in manifest.keyspaces.iter().filter(|keyspace| !keyspace.stale) {
         let positions = keyspace.shards.iter();
         let positions = positions.map(|shard| shard.place.to_wire().unwrap_or_default());
         let request = wire::BackupDoneRequest {

@@ -84,6 +84,7 @@ impl<'a> KeyspaceReport<'a> {
 
     fn cells(&self) -> [String; 5] {
         let kind = match (self.full, self.incremental) {
+            _ if self.keyspace.stale => "full, possibly stale".to_owned(),
             (_, 0) => "full".to_owned(),
             (0, _) => "incremental".to_owned(),
             (full, _) => format!(
@@ -105,6 +106,7 @@ impl<'a> KeyspaceReport<'a> {
             "keyspace": self.keyspace.name,
             "zone": self.keyspace.zone,
             "zones_not_heard": self.keyspace.zones_not_heard,
+            "stale": self.keyspace.stale,
             "cut_at": json::time(self.keyspace.cut_time_ms),
             "shards": self.keyspace.shards.len(),
             "shards_in_full": self.full,

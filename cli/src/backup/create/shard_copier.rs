@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use meridian_backup::{BackupId, LAYERS_MAX, LogPosition, ShardManifest, paths};
+use meridian_backup::{BackupId, LogPosition, ShardManifest, paths};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, reason};
 
@@ -59,8 +59,6 @@ impl ShardCopier<'_> {
         shard: u32,
         base: Option<&ShardManifest>,
     ) -> Result<ShardManifest, ShardCopyError> {
-        // An incremental copy adds up to two layers: one of deleted keys and one of changed keys.
-        let base = base.filter(|base| base.layers.len() + 2 <= LAYERS_MAX);
         let since = base.and_then(|base| base.place.to_wire());
         let deleted = match since {
             Some(_) => self.deleted_keys(shard, since).await?,
@@ -82,7 +80,12 @@ impl ShardCopier<'_> {
         };
         let (changed, stats) = changed.finish().await?;
         let mut copied = ShardManifest {
-            place: LogPosition::from(&position),
+            // Without a view, the pages have no common position on which a later backup could build.
+            place: self
+                .reader
+                .view
+                .map(|_| LogPosition::from(&position))
+                .unwrap_or_default(),
             digest: Some(stats.digest),
             layers: Vec::new(),
         };
@@ -141,7 +144,8 @@ impl ShardCopier<'_> {
     }
 
     fn layer_writer(&self, shard: u32, offset: u32) -> LayerWriter<'_> {
-        let number = 2 * self.attempt + offset;
+        // Layer 0 is that of `layer_merging`.
+        let number = 1 + 2 * self.attempt + offset;
         let path = paths::layer(self.id, self.reader.keyspace, shard, number);
         LayerWriter::new(self.dest, self.bar, path)
     }

@@ -91,10 +91,10 @@ impl StartedBackup {
 
     /// Returns the shards of the earlier backup that the backup of `keyspace` builds on, indexed by
     /// shard number. The list is empty if there is no such backup.
-    pub(super) fn base_shards(&self, keyspace: &str) -> Vec<Option<ShardManifest>> {
+    pub(super) fn base_shards(&self, keyspace: &str) -> Vec<ShardManifest> {
         let base = self.bases.get(keyspace);
-        let shards = base.map_or(&[][..], |(_, _, shards)| shards);
-        shards.iter().cloned().map(Some).collect()
+        base.map(|(_, _, shards)| shards.clone())
+            .unwrap_or_default()
     }
 }
 

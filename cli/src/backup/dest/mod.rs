@@ -7,6 +7,7 @@
 
 mod addressing;
 mod claim_backup_id;
+mod encrypted_files;
 mod errors;
 mod location;
 mod open;
@@ -33,6 +34,7 @@ use reqwest::header::HeaderValue;
 
 pub(super) use self::s3_client::endpoint;
 use self::s3_transport::{ContentMd5, root_cause};
+use super::encryption::EncryptionKey;
 use crate::exit::Failure;
 
 /// Maximum number of concurrent deletes.
@@ -71,6 +73,8 @@ pub(crate) struct BackupDestination {
     /// The destination as the user specified it.
     name: String,
     dir: Option<PathBuf>,
+    /// The key, if the manifests and data files are encrypted.
+    key: Option<Arc<EncryptionKey>>,
 }
 
 /// The metadata of a file in a destination.

@@ -4,13 +4,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::TryStreamExt as _;
-use meridian_backup::{FORMAT, paths};
+use meridian_backup::{FORMAT, FORMAT_ENCRYPTED_DESTINATION, paths};
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 
 use super::location::DestinationLocation;
 use super::s3_client::{self, BucketClients};
 use super::{BackupDestination, RetryPolicy, errors};
+use crate::args::DestArgs;
+use crate::backup::encryption::EncryptionKey;
 use crate::backup::known_destinations;
 use crate::exit::Failure;
 
@@ -41,10 +43,19 @@ fn env_var(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
+fn read_key(args: &DestArgs) -> Result<Option<Arc<EncryptionKey>>, Failure> {
+    let file = args.encryption_key.as_deref();
+    file.map(|file| EncryptionKey::read(file).map(Arc::new))
+        .transpose()
+}
+
 impl BackupDestination {
     /// Opens an existing backup destination for reading.
-    pub(in crate::backup) async fn open_for_read(text: &str) -> Result<Self, Failure> {
-        let dest = Self::from_location(text)?;
+    pub(in crate::backup) async fn open_for_read(args: &DestArgs) -> Result<Self, Failure> {
+        let dest = Self {
+            key: read_key(args)?,
+            ..Self::from_location(&args.place)?
+        };
         if dest.has_format_marker().await? {
             return Ok(dest);
         }
@@ -57,9 +68,10 @@ impl BackupDestination {
     /// An empty location is initialized as a new destination, unless `expect_backups` indicates
     /// that it is known to have contained backups.
     pub(in crate::backup) async fn open_for_write(
-        text: &str,
+        args: &DestArgs,
         expect_backups: bool,
     ) -> Result<Self, Failure> {
+        let (text, key) = (args.place.as_str(), read_key(args)?);
         if let DestinationLocation::Directory(dir) = DestinationLocation::parse(text)? {
             if expect_backups && !dir.is_dir() {
                 return Err(known_destinations::missing_backup_error(text));
@@ -71,7 +83,10 @@ impl BackupDestination {
                 ))
             })?;
         }
-        let dest = Self::from_location(text)?;
+        let dest = Self {
+            key,
+            ..Self::from_location(text)?
+        };
         if dest.has_format_marker().await? {
             return Ok(dest);
         }
@@ -83,7 +98,7 @@ impl BackupDestination {
                 "the destination contains files that are not backups, such as {other}; use an empty directory or bucket prefix"
             )));
         }
-        dest.put(paths::FORMAT_MARKER, format!("{FORMAT}\n").into())
+        dest.put(paths::FORMAT_MARKER, format!("{}\n", dest.format()).into())
             .await?;
         Ok(dest)
     }
@@ -109,6 +124,7 @@ impl BackupDestination {
             retry: RetryPolicy::default(),
             name: name.to_owned(),
             dir: Some(dir),
+            key: None,
         })
     }
 
@@ -130,21 +146,22 @@ impl BackupDestination {
             retry,
             name: name.to_owned(),
             dir: None,
+            key: None,
         })
     }
 
     /// Returns whether the location has the marker file that identifies a backup destination and
-    /// states its format version. Fails if that version is not supported.
+    /// states its format version. Fails if that version is not supported, or the key does not fit.
     pub(super) async fn has_format_marker(&self) -> Result<bool, Failure> {
         let Some(marker) = self.find(paths::FORMAT_MARKER).await? else {
             return Ok(false);
         };
         let text = String::from_utf8_lossy(&marker);
-        if text.trim() == FORMAT.to_string() {
-            return Ok(true);
+        if let Ok(format @ (FORMAT | FORMAT_ENCRYPTED_DESTINATION)) = text.trim().parse() {
+            return self.check_key(format).await.map(|()| true);
         }
         Err(self.failure(&format!(
-            "the backups have format version {:?}, but this release supports version {FORMAT}; use a newer kv",
+            "the backups have format version {:?}, but this release supports versions up to {FORMAT_ENCRYPTED_DESTINATION}; use a newer kv",
             text.trim()
         )))
     }

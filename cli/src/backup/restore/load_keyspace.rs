@@ -47,6 +47,31 @@ pub(in crate::backup) struct LoadStats {
 }
 
 impl LoadStats {
+    /// Returns the versions of `entry` that are restored, and adds them to the counts and digests.
+    fn filter_entry(
+        &mut self,
+        filter: &VersionFilter,
+        entry: wire::BackupEntry,
+    ) -> Vec<wire::BackupVersion> {
+        let key = entry.key.clone();
+        if entry.continues {
+            // The map's first entry has counted it, if it has expired.
+            let versions = filter.apply(entry, &mut FilterStats::default());
+            self.digest = self
+                .digest
+                .combine(ContentDigest::for_fields(&key, &versions));
+            return versions;
+        }
+        let versions = filter.apply(entry, &mut self.filtered);
+        if !versions.is_empty() {
+            self.digest = self.digest.combine(ContentDigest::for_key(&key, &versions));
+            let visible = filter.visible(&versions);
+            self.keys += u64::from(!visible.is_empty());
+            self.visible_digest = self.visible_digest.combine(visible_digest(&key, &visible));
+        }
+        versions
+    }
+
     fn combine(mut self, other: Self) -> Self {
         self.source = self.source.combine(other.source);
         self.keys += other.keys;
@@ -176,18 +201,9 @@ impl KeyspaceLoader<'_> {
         let mut senders = ZoneSender::for_each_zone(self.target, number);
         while let Some(entry) = reader.next().await? {
             stats.source.add(&entry);
-            self.bar.inc(1);
+            self.bar.inc(u64::from(!entry.continues));
             let key = entry.key.clone();
-            let versions = self.filter.apply(entry, &mut stats.filtered);
-            if versions.is_empty() {
-                continue;
-            }
-            stats.digest = stats
-                .digest
-                .combine(ContentDigest::for_key(&key, &versions));
-            let visible = self.filter.visible(&versions);
-            stats.keys += u64::from(!visible.is_empty());
-            stats.visible_digest = stats.visible_digest.combine(visible_digest(&key, &visible));
+            let versions = stats.filter_entry(self.filter, entry);
             for sender in &mut senders {
                 sender.push(&key, &versions);
             }

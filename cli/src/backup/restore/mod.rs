@@ -36,7 +36,7 @@ use crate::exit::{CommandResult, CommandStatus, Failure};
 pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
     let started_at = Instant::now();
     let mut signals = SignalListener::listen()?;
-    let dest = BackupDestination::open_for_read(&args.dest.place).await?;
+    let dest = BackupDestination::open_for_read(&args.dest).await?;
     let manifest = plans::select_backup(app.out, &dest, &args).await?;
     let target = TargetCluster::connect(app).await?;
     let plans = plans::build(&args, &manifest, &target)?;
@@ -70,7 +70,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
             return Err(failure);
         }
     };
-    report::print(app, &manifest, &restored, started_at.elapsed())?;
+    report::print(app, &manifest, args.at.at, &restored, started_at.elapsed())?;
     if !grants_kept {
         return Err(Failure::some_failed());
     }

@@ -50,7 +50,7 @@ pub(super) async fn select_backup(
             None => manifest.all || !args.all,
         }
     };
-    let found = find_backups::find(dest, args.at.at, is_match).await?;
+    let found = find_backups::find(dest, args.at.at, keyspace, is_match).await?;
     if let Some(manifest) = found {
         reject_partial(&manifest, dest.name(), args)?;
         for newer in skipped {

@@ -57,7 +57,7 @@ pub(in crate::backup) fn applicable_args(args: &PolicyArgs, original_mode: &str)
         (args.max_lag, args.on_breach) = (None, None);
     }
     if mode != "sync" {
-        (args.ack, args.on_zone_loss) = (None, None);
+        (args.ack, args.on_zone_loss, args.witness) = (None, None, None);
     }
     if mode != "snapshot" {
         args.interval = None;
@@ -149,6 +149,9 @@ fn apply_overrides(original: Policy, overrides: Policy) -> Policy {
         epoch: 0,
         // Leases depend on the clocks of the target cluster, so a backup does not record them.
         read_leases: overrides.read_leases,
+        // The keyspace that was backed up may still hand out the same elements.
+        pops: overrides.pops,
+        witness: overrides.witness,
         keep_losers_ms: match overrides.conflicts.as_str() {
             "siblings" => overrides.keep_losers_ms,
             _ => overrides.keep_losers_ms.or(original.keep_losers_ms),

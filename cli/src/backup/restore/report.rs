@@ -7,6 +7,8 @@ use serde_json::json;
 
 use super::{LoadedKeyspace, RestorePlan};
 use crate::app::App;
+use crate::backup::BackupSelector;
+use crate::backup::show::stale_warning;
 use crate::exit::Failure;
 use crate::{human_format, json};
 
@@ -14,9 +16,17 @@ use crate::{human_format, json};
 pub(super) fn print(
     app: &mut App<'_>,
     manifest: &Manifest,
+    at: Option<BackupSelector>,
     restored: &[LoadedKeyspace<'_>],
     elapsed: Duration,
 ) -> Result<(), Failure> {
+    for warning in restored
+        .iter()
+        .filter_map(|loaded| stale_warning(loaded.from))
+    {
+        app.out.note(&warning);
+    }
+    let gap = |loaded: &LoadedKeyspace<'_>| at.and_then(|at| at.gap(loaded.from));
     if app.out.json {
         for loaded in restored {
             let from = loaded.from;
@@ -25,6 +35,8 @@ pub(super) fn print(
                 "from": from.name,
                 "backup": manifest.id.to_string(),
                 "cut_at": json::time(from.cut_time_ms),
+                "gap_seconds": gap(loaded).map(|gap| gap.as_secs_f64()),
+                "stale": from.stale,
                 "keys": loaded.stats.keys,
                 "expired": loaded.stats.filtered.expired,
                 "lost": loaded.stats.filtered.lww_losers,
@@ -50,6 +62,10 @@ pub(super) fn print(
         &rows,
     ))?;
     for loaded in restored {
+        if let Some(gap) = gap(loaded) {
+            let (name, gap) = (&loaded.name, human_format::age(gap));
+            app.out.line(&format!("keyspace {name} has the state of {gap} before the requested time; later writes are not restored"))?;
+        }
         for hint in difference_hints(loaded) {
             app.out.hint(&hint);
         }

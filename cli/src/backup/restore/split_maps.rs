@@ -14,10 +14,12 @@ pub(super) fn restore_versions(key: &Bytes, version: &BackupVersion) -> Vec<Rest
         key: key.clone(),
         version: Some(BackupVersion { part, ..version }),
     };
-    if version.fields.is_empty() {
+    if version.fields.is_empty() && !version.large_map {
         return vec![to_message(version.clone(), None)];
     }
-    let expiry = (version.expires_at_ms > 0).then(|| BackupVersion {
+    // A large map's expiry is restored from its first entry, which has no fields.
+    let is_first = !version.large_map || version.fields.is_empty();
+    let expiry = (version.expires_at_ms > 0 && is_first).then(|| BackupVersion {
         zone: version.zone.clone(),
         written_at_ms: version.written_at_ms,
         expires_at_ms: version.expires_at_ms,

@@ -50,6 +50,9 @@ impl TargetCluster {
         keyspace: &str,
         policy: &wire::Policy,
     ) -> Result<(), Failure> {
+        if self.cluster.has_witness && policy.mode == "sync" && policy.zones.len() == 2 {
+            return Ok(());
+        }
         replication_policy::validate(keyspace, policy, &self.unreachable_zones)
     }
 

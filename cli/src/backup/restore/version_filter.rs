@@ -145,6 +145,8 @@ impl VersionFilter {
                 (version.value, version.deleted) = (Bytes::new(), true);
                 version.expires_at_ms = 0;
                 version.fields.clear();
+                version.large_map = false;
+                version.collection = false;
             }
             TtlPolicy::SkipExpired if has_expired => return None,
             TtlPolicy::KeepExpiringWithin(ms) if expiry_ms <= self.now_ms + ms => {
@@ -193,7 +195,7 @@ fn deduplicate(versions: impl Iterator<Item = BackupVersion>) -> Vec<BackupVersi
             value,
             version.deleted,
             version.expires_at_ms,
-            version.fields.len(),
+            (version.fields.len(), version.large_map),
         )
     };
     let mut distinct: Vec<BackupVersion> = Vec::new();

@@ -37,7 +37,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(10);
 /// not ready, and a description of each problem.
 type RemainingWork = (u32, Vec<String>);
 
-pub(super) async fn request_drain(
+pub(in crate::commands) async fn request_drain(
     app: &mut App<'_>,
     admin: &Admin,
     name: &str,
@@ -117,7 +117,7 @@ fn replica_loss_warning(
 }
 
 /// Waits until every replica of every shard is complete and any disk can safely be replaced.
-pub(super) async fn settle(
+pub(in crate::commands) async fn settle(
     app: &mut App<'_>,
     admin: &Admin,
     wait: Duration,
@@ -134,7 +134,7 @@ pub(super) async fn settle(
 /// Prepares a node for a restart. Waits until the other replicas of its shards have all their data,
 /// then has the node transfer the leadership of every Raft group that another node can lead.
 /// Also waits until the replicas that `--ack all` writes need have moved to other nodes of the zone.
-async fn prepare_restart(
+pub(in crate::commands) async fn prepare_restart(
     app: &mut App<'_>,
     admin: &Admin,
     name: &str,

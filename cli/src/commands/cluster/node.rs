@@ -83,13 +83,23 @@ pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> CommandResul
     }
 }
 
-async fn add(app: &mut App<'_>, admin: &Admin, request: wire::NodeAddRequest) -> CommandResult {
+/// Registers a node, and waits until the other nodes know it.
+pub(in crate::commands) async fn register(
+    app: &mut App<'_>,
+    admin: &Admin,
+    request: &wire::NodeAddRequest,
+) -> Result<(), Failure> {
     let response = control::change(admin, ResendPolicy::Safe, |node| {
         let request = request.clone();
         async move { node.node_add(request).await }
     });
     response.await?;
     control::await_propagation(app, admin).await;
+    Ok(())
+}
+
+async fn add(app: &mut App<'_>, admin: &Admin, request: wire::NodeAddRequest) -> CommandResult {
+    register(app, admin, &request).await?;
     let name = &request.name;
     let next = format!(
         "node {name} was added. Start it with: kv-node --join PEER_ADDRESS --node {name} --data DIRECTORY"
@@ -116,7 +126,11 @@ async fn change_address(
     )
 }
 
-async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> CommandResult {
+pub(in crate::commands) async fn remove(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: String,
+) -> CommandResult {
     let request = wire::NodeRemoveRequest { name };
     let response = control::change(admin, ResendPolicy::Safe, |node| {
         let request = request.clone();

@@ -18,7 +18,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> CommandResult
         conflicts_only: true,
         ..args.range.query(read)
     };
-    let mut scan = app.client().await?.scan(query);
+    let mut scan = app.client().await?.scan(query).with_large_maps(true);
     let mut count: u64 = 0;
     while let Some(page) = scan.next_page().await? {
         for versions in &page.entries {

@@ -3,12 +3,17 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 
-use meridian_client::{Fields, FieldsChanged, Intent, Map, ReadLevel, WriteOptions};
+use meridian_client::{
+    FieldSelection, Fields, FieldsChanged, Intent, Map, ReadLevel, WriteOptions,
+};
 
 use crate::app::{App, CommandSession};
 use crate::args::{KeyArgs, MapCommand, MapWriteArgs};
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human_format, json};
+
+/// The number of fields in a page. Every map of an earlier release fits in one, and so in one JSON object.
+const PAGE_FIELDS: u32 = 5000;
 
 pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> CommandResult {
     match command {
@@ -56,6 +61,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> CommandResult
             lost,
             level,
         } => get(app, &key, field, lost, level).await,
+        MapCommand::Count { key, level } => count(app, &key, level).await,
     }
 }
 
@@ -123,27 +129,61 @@ async fn get(
 ) -> CommandResult {
     let session = CommandSession::from_settings(&app.settings)?;
     let options = app.read_options(level, &session)?;
-    let entry = app.client().await?.entry(key.bytes()?, &options).await?;
-    session.save_token(&entry.session)?;
-    let mut map = entry.only_map()?.cloned().unwrap_or_default();
-    if let Some(field) = &field {
-        map.fields.retain(|name, _| name == field.as_bytes());
-        map.lost.retain(|lost| lost.name == field.as_bytes());
+    let (client, key) = (app.client().await?, key.bytes()?);
+    let mut selection = Some(field.as_ref().map_or_else(
+        || FieldSelection::page("", PAGE_FIELDS),
+        |field| FieldSelection::names([field.as_bytes()]),
+    ));
+    let (mut is_found, mut has_losers) = (false, false);
+    while let Some(current) = selection {
+        let page = client.read_fields(&key, &current, &options).await?;
+        session.save_token(&page.session)?;
+        selection = page
+            .next
+            .map(|next| FieldSelection::page(next, PAGE_FIELDS));
+        let map = &page.map;
+        if map.fields.is_empty() && (is_found || selection.is_some()) {
+            continue;
+        }
+        (is_found, has_losers) = (!map.fields.is_empty(), has_losers || !map.lost.is_empty());
+        if app.out.json {
+            app.out.object(&json::map(&key, map))?;
+        } else if !is_found {
+            app.out.hint("not found");
+        } else if lost {
+            print_lines(app, lww_loser_lines(map))?;
+        } else {
+            print_fields(app, map, field.is_some())?;
+        }
     }
-    if app.out.json {
-        app.out.object(&json::map(&entry.key, &map))?;
-    } else if map.fields.is_empty() {
-        app.out.hint("not found");
-    } else if lost {
-        print_lines(app, lww_loser_lines(&map))?;
-    } else {
-        print_fields(app, &map, field.is_some())?;
+    if has_losers && !lost && !app.out.json {
+        app.out
+            .hint("some fields were written concurrently in several zones, and only the newest value of each is shown. To \
+             print the values that lost these conflicts, add --lost");
     }
-    Ok(if map.fields.is_empty() {
-        CommandStatus::NotFound
-    } else {
+    Ok(if is_found {
         CommandStatus::Success
+    } else {
+        CommandStatus::NotFound
     })
+}
+
+async fn count(app: &mut App<'_>, key: &KeyArgs, level: Option<ReadLevel>) -> CommandResult {
+    let session = CommandSession::from_settings(&app.settings)?;
+    let options = app.read_options(level, &session)?;
+    let page = app
+        .client()
+        .await?
+        .read_fields(key.bytes()?, &FieldSelection::none(), &options)
+        .await?;
+    session.save_token(&page.session)?;
+    let count = page.map.field_count();
+    if app.out.json {
+        app.out.object(&serde_json::json!({ "count": count }))?;
+    } else {
+        app.out.line(&count.to_string())?;
+    }
+    Ok(CommandStatus::Success)
 }
 
 fn print_fields(app: &mut App<'_>, map: &Map, is_single_field: bool) -> std::io::Result<()> {
@@ -162,11 +202,6 @@ fn print_fields(app: &mut App<'_>, map: &Map, is_single_field: bool) -> std::io:
                 )
             }),
         )?,
-    }
-    if !map.lost.is_empty() {
-        app.out
-            .hint("some fields were written concurrently in several zones, and only the newest value of each is shown. To \
-             print the values that lost these conflicts, add --lost");
     }
     Ok(())
 }

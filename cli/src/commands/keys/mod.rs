@@ -6,6 +6,7 @@
 //!   with one value.
 //! * `counter` and `map` operate on the data types of the same names.
 
+pub(super) mod collections;
 pub(super) mod conflicts;
 pub(super) mod counter;
 mod delete_many;

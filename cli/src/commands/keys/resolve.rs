@@ -167,6 +167,22 @@ async fn resolve(
                 let write = client.change_fields(key, map.fields.iter().collect(), &options);
                 return Ok(write.await?.written);
             }
+            if let Some(collection) = versions.collection(index) {
+                // Members are replaced as a whole, so the write fails if another has arrived since the read.
+                options.intent =
+                    meridian_client::Intent::IfContext(Context::clone(&versions.context));
+                let fill = meridian_client::collections::MemberOp::filling(
+                    collection.r#type(),
+                    0,
+                    collection.members.clone(),
+                );
+                let written = client
+                    .change_members(key, fill, None, &options)
+                    .await?
+                    .written;
+                return written
+                    .ok_or_else(|| Failure::other("the node did not acknowledge the write"));
+            }
             Ok(client.put(key, chosen.value.clone(), &options).await?)
         }
     }

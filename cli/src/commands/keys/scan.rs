@@ -27,7 +27,11 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
         // Appending a zero byte gives the smallest key that sorts after `after`.
         query.from = [after.as_bytes(), &[0]].concat().into();
     }
-    let mut scan = app.client().await?.scan(query);
+    let mut scan = app
+        .client()
+        .await?
+        .scan(query)
+        .with_large_maps(args.large_maps);
     let mut in_conflict: u64 = 0;
     while let Some(page) = scan.next_entries().await? {
         let mut lines = Vec::new();

@@ -38,7 +38,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> CommandResult {
         }
     };
     let mut printer = WatchPrinter {
-        watch: client.watch(query),
+        watch: client.watch(query).with_large_maps(args.large_maps),
         remaining: args.limit.unwrap_or(u64::MAX),
         revision,
         has_started: false,

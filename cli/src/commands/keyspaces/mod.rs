@@ -227,10 +227,12 @@ fn format_options(keyspace: &wire::Keyspace) -> String {
     let conflicts = Some(policy.conflicts.clone()).filter(|name| name != "siblings");
     let flags = [
         ("zones", policy.zones.join(",")),
+        ("witness", policy.witness),
         ("ack", policy.ack),
         ("on-zone-loss", policy.on_zone_loss),
         ("home", policy.home),
         ("read-leases", policy.read_leases),
+        ("pops", policy.pops),
         ("interval", duration(policy.interval_ms)),
         ("max-lag", duration(policy.max_lag_ms)),
         ("on-breach", policy.on_breach),

@@ -33,7 +33,7 @@ use node_problems::{
 };
 use replica_health::ReplicaHealth;
 
-type NodeStatusResult = (NodeAdmin, Result<wire::StatusResponse, Error>);
+pub(super) type NodeStatusResult = (NodeAdmin, Result<wire::StatusResponse, Error>);
 
 pub(crate) async fn run(app: &mut App<'_>) -> CommandResult {
     let status = |node: NodeAdmin| async move { node.status(wire::StatusRequest {}).await };
@@ -63,7 +63,7 @@ fn revisions_differ<'a>(statuses: impl Iterator<Item = &'a wire::StatusResponse>
     revisions.any(|revision| Some(revision) != first)
 }
 
-fn status_json(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) -> Value {
+pub(super) fn status_json(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) -> Value {
     let replicas = check_replicas(nodes);
     let zones: Vec<_> = topology
         .zones
@@ -73,7 +73,7 @@ fn status_json(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) ->
             let listed: Vec<_> = zone_nodes.map(|node| node_json(node, &replicas)).collect();
             let retiring = zone.retiring.as_ref();
             let retiring = retiring.map(|one| json!({"stage": one.stage, "waits_for": one.waits_for}));
-            json!({"zone": zone.name, "nodes": listed, "witness": zone.witness, "retiring": retiring})
+            json!({"zone": zone.name, "nodes": listed, "witness": zone.witness, "lost": zone.lost, "retiring": retiring})
         })
         .collect();
     let keyspaces: Vec<_> = topology.keyspaces.iter().map(json::keyspace).collect();
@@ -177,12 +177,19 @@ fn keyspace_line(keyspace: &wire::Keyspace) -> String {
         level => format!(", read level {level}"),
     };
     let shards = human_format::pluralize(shards, "shard", "shards");
-    format!("  {name} ({mode}, {shards}{read_level})")
+    let witness = match policy.witness.as_str() {
+        "" => String::new(),
+        witness => format!(", witness {witness}"),
+    };
+    format!("  {name} ({mode}, {shards}{read_level}{witness})")
 }
 
-fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) -> String {
+pub(super) fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatusResult]) -> String {
     let contacts = connectivity(nodes);
-    let rows: Vec<_> = nodes.iter().map(|node| node_row(node, &contacts)).collect();
+    let rows: Vec<_> = nodes
+        .iter()
+        .map(|node| node_row(node, topology, &contacts))
+        .collect();
     let header = [
         "zone",
         "node",
@@ -258,7 +265,11 @@ fn connectivity(nodes: &[NodeStatusResult]) -> Vec<NodeConnectivity<'_>> {
 /// Table cell for a value that the node did not report.
 const UNKNOWN: &str = "unknown";
 
-fn node_row((node, response): &NodeStatusResult, contacts: &[NodeConnectivity<'_>]) -> [String; 7] {
+fn node_row(
+    (node, response): &NodeStatusResult,
+    topology: &wire::TopologyResponse,
+    contacts: &[NodeConnectivity<'_>],
+) -> [String; 7] {
     let identity = [node.zone.clone(), node.node.clone(), node.addr.clone()];
     let rest = match response {
         Ok(status) => {
@@ -294,6 +305,15 @@ fn node_row((node, response): &NodeStatusResult, contacts: &[NodeConnectivity<'_
     };
     let [zone, name, addr] = identity;
     let [state, leads, store, uptime] = rest;
+    let is_witness = topology
+        .zones
+        .iter()
+        .any(|zone| zone.witness && zone.name == node.zone);
+    let state = if is_witness {
+        format!("witness, {state}")
+    } else {
+        state
+    };
     [zone, name, addr, state, leads, store, uptime]
 }
 

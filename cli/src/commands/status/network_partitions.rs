@@ -88,7 +88,12 @@ pub(super) fn report_lines(nodes: &[NodeConnectivity<'_>]) -> Vec<String> {
     });
     let statuses: Vec<_> = nodes.iter().filter_map(|node| node.status).collect();
     let is_leaderless = is_quorum_lost(&statuses);
-    let lost = lost_zones(&nodes, &zone_links).map(|zone| lost_zone_advice(zone, is_leaderless));
+    // A keyspace's witness has no unreplicated writes, and cannot be retired. The summary has its advice.
+    let keyspaces = statuses.iter().flat_map(|status| &status.keyspaces);
+    let policies = keyspaces.filter_map(|status| status.keyspace.as_ref()?.policy.as_ref());
+    let witnesses: BTreeSet<&str> = policies.map(|policy| policy.witness.as_str()).collect();
+    let lost = lost_zones(&nodes, &zone_links).filter(|zone| !witnesses.contains(zone));
+    let lost = lost.map(|zone| lost_zone_advice(zone, is_leaderless));
     zones.chain(by_node).chain(backlogs).chain(lost).collect()
 }
 

@@ -1,7 +1,10 @@
 //! Recognizes which program wrote an import file (etcd, Consul, a Redis dump tool or `kv` itself)
 //! by its field names, and determines the meaning of each known field.
 
+use meridian_client::collections::CollectionType;
+
 use crate::args::Base64Fields;
+use crate::json::COLLECTION_NAMES;
 
 /// The program that wrote a record of an import file, which determines what the record's fields
 /// mean.
@@ -12,6 +15,8 @@ pub(super) enum ExporterDialect {
     /// The record is a map value written by `kv export`, which has `fields` instead of `value`.
     /// Recognized only in JSON: in CSV or TSV, `fields` is an ordinary column name.
     Map,
+    /// The record is a set, a sorted set or a list written by `kv export`. Recognized only in JSON.
+    Collection(CollectionType),
     /// The record is a change that `kv watch --json` printed.
     Watch,
     /// The record was written by `etcdctl get -w json`.
@@ -37,6 +42,10 @@ pub(super) enum FieldRole {
     IsBase64,
     Sibling,
     Siblings,
+    /// The number of a record among those of one large map.
+    Part,
+    /// The index of the first element in a part of a large list.
+    Index,
     ExpiresAt,
     ExpiresAtMs,
     Ttl,
@@ -112,18 +121,25 @@ impl ExporterDialect {
     /// that `kv export` writes.
     pub(super) fn detect_object<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
         let has = |expected: [&str; 2]| names.clone().any(|name| expected.contains(&name));
-        let is_map = has(["key", "key_base64"]) && has(["fields", "fields_base64"]);
-        if is_map
-            && !names.clone().any(|name| {
-                matches!(
-                    common_role(name),
-                    Some(FieldRole::Value | FieldRole::ValueBase64)
-                )
-            })
-        {
-            return Self::Map;
+        let has_value = names.clone().any(|name| {
+            matches!(
+                common_role(name),
+                Some(FieldRole::Value | FieldRole::ValueBase64)
+            )
+        });
+        let collection = COLLECTION_NAMES
+            .into_iter()
+            .find(|(name, _)| has([name, name]));
+        if has_value || !has(["key", "key_base64"]) {
+            Self::detect(names)
+        } else if has(["fields", "fields_base64"]) {
+            Self::Map
+        } else {
+            collection.map_or_else(
+                || Self::detect(names),
+                |(_, collection)| Self::Collection(collection),
+            )
         }
-        Self::detect(names)
     }
 
     /// Returns the meaning of a field that only this exporting program writes, or `None` if `name`
@@ -142,6 +158,11 @@ impl ExporterDialect {
                 | "Namespace" | "Partition",
             ) => FieldRole::Nothing,
             (Self::Map, "fields") => FieldRole::Value,
+            (Self::Map | Self::Collection(_), "part") => FieldRole::Part,
+            (Self::Collection(CollectionType::List), "index") => FieldRole::Index,
+            (Self::Collection(collection), _) if COLLECTION_NAMES.contains(&(name, collection)) => {
+                FieldRole::Value
+            }
             (Self::Map, "fields_base64") => FieldRole::ValueBase64,
             (Self::Redis, "type") => FieldRole::Type,
             (
@@ -159,7 +180,9 @@ impl ExporterDialect {
         match self {
             Self::Etcd => Base64Fields::Both,
             Self::Consul => Base64Fields::Value,
-            Self::Plain | Self::Map | Self::Watch | Self::Redis => Base64Fields::None,
+            Self::Plain | Self::Map | Self::Collection(_) | Self::Watch | Self::Redis => {
+                Base64Fields::None
+            }
         }
     }
 

@@ -21,6 +21,7 @@
 mod alternating_lines;
 mod ambiguous_format;
 mod byte_stats;
+mod collection_members;
 mod csv;
 mod decode;
 mod detect_format;

@@ -14,9 +14,9 @@ use super::ambiguous_format::Ambiguity;
 use super::exporter_dialect::{ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES};
 use super::field_content::{FieldContent, minify_json};
 use super::field_mapping::Rules;
-use super::{expiry, map_fields};
+use super::{collection_members, expiry, map_fields};
 use crate::args::{Base64Fields, Nulls, TtlUnit};
-use crate::transfer::records::Record;
+use crate::transfer::records::{Record, RecordMembers};
 
 /// Collects the fields of one record and converts them into a `Record`.
 pub(super) struct RecordBuilder<'a> {
@@ -27,6 +27,8 @@ pub(super) struct RecordBuilder<'a> {
     redis_type: Option<Cow<'a, str>>,
     is_base64: bool,
     sibling: (u32, u32),
+    part: u32,
+    index: u32,
     expiry: Option<(FieldRole, String, FieldContent<'a>)>,
     deletion_marker: Option<String>,
 }
@@ -41,6 +43,8 @@ impl<'a> RecordBuilder<'a> {
             redis_type: None,
             is_base64: false,
             sibling: (1, 1),
+            part: 0,
+            index: 0,
             expiry: None,
             deletion_marker: None,
         }
@@ -81,6 +85,8 @@ impl<'a> RecordBuilder<'a> {
                 "the record is output of `kv get` or `kv scan`, which cannot be imported; create the file with `kv export`"
                     .into(),
             ),
+            FieldRole::Part => parse_number(name, &content).map(|number| self.part = number),
+            FieldRole::Index => parse_number(name, &content).map(|number| self.index = number),
             FieldRole::Sibling => parse_number(name, &content).map(|number| self.sibling.0 = number),
             FieldRole::Siblings => parse_number(name, &content).map(|number| self.sibling.1 = number),
             FieldRole::Deleted => {
@@ -132,17 +138,42 @@ impl<'a> RecordBuilder<'a> {
             ),
             Some(_) | None => None,
         };
+        let members = self.members()?;
+        let is_collection = fields.is_some() || members.is_some();
+        if (self.part > 0 || self.index > 0) && !is_collection {
+            return Err(
+                "the record is a part of a large collection, which cannot be imported as a plain value".into(),
+            );
+        }
         let value = match &self.value {
-            Some((FieldContent::Nested(json), _)) if fields.is_some() => minify_json(json).into(),
+            Some((FieldContent::Nested(json), _)) if is_collection => minify_json(json).into(),
             Some((value, is_base64)) => self.decode_value(value, *is_base64 || value_is_base64)?,
             None => Bytes::new(),
         };
         Ok(Some(Record {
             expires_at_ms,
             fields,
+            members,
             sibling: self.sibling,
+            part: self.part,
             ..Record::new(key, value)?
         }))
+    }
+
+    /// Returns the members, if the record is a set, a sorted set or a list from `kv export`.
+    fn members(&self) -> Result<Option<RecordMembers>, Ambiguity> {
+        match (self.dialect, &self.value) {
+            (ExporterDialect::Collection(collection), Some((FieldContent::Nested(json), _)))
+                if !self.rules.json_values =>
+            {
+                Ok(Some(RecordMembers {
+                    collection,
+                    members: collection_members::parse_members(json, collection)?,
+                    index: self.index,
+                }))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Returns whether the value is imported as a map with separate fields. This is the case if the

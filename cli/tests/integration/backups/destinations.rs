@@ -13,7 +13,7 @@ async fn directory_with_unrelated_files_is_not_modified() {
     let error = stderr_text(&fixture.kv(1, "backup list b").await);
     assert!(error.contains("no backups"), "{error}");
     assert_eq!(fixture.files("").len(), 1);
-    std::fs::write(fixture.dir.path().join("b/meridian-backup"), "2\n").unwrap();
+    std::fs::write(fixture.dir.path().join("b/meridian-backup"), "3\n").unwrap();
     let error = stderr_text(&fixture.kv(1, "backup list b").await);
     assert!(error.contains("newer kv"), "{error}");
 }

@@ -4,8 +4,10 @@
 mod buckets;
 mod damaged;
 mod destinations;
+mod encryption;
 mod ordering;
 mod partial;
+mod point_in_time;
 mod s3_server;
 
 use std::path::{Path, PathBuf};

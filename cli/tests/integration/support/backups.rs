@@ -115,6 +115,7 @@ impl MockNodeState {
             .filter(|key| shard_of(key, SHARDS) == params.shard);
         page.entries = shard_keys
             .map(|key| admin::BackupEntry {
+                continues: false,
                 versions: self
                     .keys
                     .get(&key)

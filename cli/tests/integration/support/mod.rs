@@ -139,7 +139,7 @@ impl MockNode {
                 kv::outcome::Outcome::Write(kv::WriteResponse::default())
             }
             Operation::Add(add) => state.add(&add),
-            Operation::Expire(_) | Operation::ChangeFields(_) => {
+            Operation::Expire(_) | Operation::ChangeFields(_) | Operation::ChangeMembers(_) => {
                 transactions::error_outcome("UNSUPPORTED", kv::Effect::None, 12)
             }
             Operation::Scan(scan) => kv::outcome::Outcome::Scan(state.scan(&scan)),
@@ -431,6 +431,7 @@ impl Kv for MockNode {
         add: kv::AddRequest => kv::WriteResponse;
         expire: kv::ExpireRequest => kv::WriteResponse;
         change_fields: kv::ChangeFieldsRequest => kv::WriteResponse;
+        change_members: kv::ChangeMembersRequest => kv::WriteResponse;
         batch_get: kv::BatchGetRequest => kv::BatchGetResponse;
         batch_write: kv::BatchWriteRequest => kv::BatchWriteResponse;
         scan: kv::ScanRequest => kv::ScanResponse;

@@ -75,6 +75,7 @@ impl MockNodeState {
             Compare::Absent(key) => self.siblings(key).is_empty(),
             Compare::Exists(key) => !self.siblings(key).is_empty(),
             Compare::Value(expected) => self.has_value(&expected.key, &expected.value),
+            Compare::Members(_) => false,
             Compare::Context(expected) => {
                 super::context_of(self.siblings(&expected.key)) == expected.context
             }
@@ -148,6 +149,7 @@ impl MockNodeState {
             // The mock does not implement these actions in transactions.
             Action::Add(kv::Add { key, .. })
             | Action::Expire(kv::Expire { key, .. })
+            | Action::ChangeMembers(kv::ChangeMembers { key, .. })
             | Action::ChangeFields(kv::ChangeFields { key, .. }) => (key, None),
         };
         kv::ActionResult { key, result }

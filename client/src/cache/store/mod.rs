@@ -211,7 +211,14 @@ pub(super) fn copy_response(key: Bytes, get: &wire::GetResponse) -> Result<(Entr
         .siblings
         .iter()
         .filter_map(|sibling| sibling.map.as_ref());
-    let fields: usize = maps.map(|map| map.fields.len() + map.lost.len()).sum();
+    let collections = get
+        .siblings
+        .iter()
+        .filter_map(|sibling| sibling.collection.as_ref());
+    let fields: usize = maps
+        .map(|map| map.fields.len() + map.lost.len())
+        .chain(collections.map(|collection| collection.members.len()))
+        .sum();
     let bytes = copy.len() + get.siblings.len() * SIBLING_BYTES + fields * FIELD_BYTES;
     let get =
         wire::GetResponse::decode(copy).map_err(|error| Error::bad_response(error.to_string()))?;

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use meridian_client::proto::kv::v1 as kv;
 use meridian_client::{Client, Effect, Error, Intent, ReadOptions, ScanQuery, WriteOptions};
-use tokio::net::TcpListener;
 
 use crate::support::{MockNode, ScriptedReaction, cluster, error, transient_rejections};
 
@@ -56,6 +55,7 @@ fn op_id(operation: kv::operation::Operation) -> Option<kv::OpId> {
         Operation::Add(add) => add.op_id,
         Operation::Expire(expire) => expire.op_id,
         Operation::ChangeFields(change) => change.op_id,
+        Operation::ChangeMembers(change) => change.op_id,
         Operation::Transact(transact) => transact.op_id,
         Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => None,
     }
@@ -287,7 +287,7 @@ async fn connect_fails_as_unreachable_when_no_endpoint_listens() {
 #[tokio::test]
 async fn connect_succeeds_when_an_endpoint_starts_before_the_deadline() {
     let [a1, _a2, _b1] = cluster(&["a1"]).await;
-    let listener = TcpListener::bind(a1.addr).await.unwrap();
+    let listener = a1.listen();
     let serving = async {
         for _ in 0..3 {
             // Accept the connection and close it, like a node that is shutting down.

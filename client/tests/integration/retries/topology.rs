@@ -42,7 +42,7 @@ async fn node_of_another_cluster_receives_nothing_and_its_topology_is_ignored() 
     let client = connect_with_timeout(&b1, SHORT_TIMEOUT).await;
     let [foreign, ..] = cluster(&[]).await;
     edit_topology(&foreign, |topology| topology.cluster_id = "theirs".into());
-    foreign.serve(TcpListener::bind(a1.addr).await.unwrap());
+    foreign.serve(a1.listen());
 
     client.admin().refresh().await.unwrap();
     assert_eq!(client.admin().nodes()[0].addr, a1.addr.to_string());
@@ -62,7 +62,7 @@ async fn node_of_another_cluster_receives_nothing_and_its_topology_is_ignored() 
 #[tokio::test]
 async fn node_that_reuses_an_address_is_not_mistaken_for_its_previous_owner() {
     let [a1, _, b1] = cluster(&["a1", "a2"]).await;
-    b1.serve(TcpListener::bind(a1.addr).await.unwrap());
+    b1.serve(a1.listen());
     let client = connect_with_timeout(&b1, SHORT_TIMEOUT).await;
     assert_eq!(
         put_if_absent(&client).await.unwrap_err().effect(),

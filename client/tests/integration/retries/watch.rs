@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use meridian_client::proto::kv::v1 as kv;
 use meridian_client::{Followed, Revision, WatchQuery, WriteOptions};
-use tokio::net::TcpListener;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
@@ -121,7 +120,7 @@ async fn watch_waits_for_a_zone_that_is_down_unless_its_patience_is_zero() {
     assert_eq!(error.reason(), "UNREACHABLE");
 
     let mut watch = client.watch(WatchQuery::key("k"));
-    let listener = TcpListener::bind(nodes[0].addr).await.unwrap();
+    let listener = nodes[0].listen();
     let serving = async {
         // Accept the connection and close it, like a node that is shutting down.
         drop(listener.accept().await.unwrap());

@@ -13,7 +13,7 @@ use meridian_client::proto::admin::v1 as admin;
 use meridian_client::proto::admin::v1::admin_server::{Admin, AdminServer};
 use meridian_client::proto::kv::v1 as kv;
 use meridian_client::proto::kv::v1::kv_server::{Kv, KvServer};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -109,6 +109,9 @@ pub(crate) struct MockNode {
     pub(crate) zone: &'static str,
     pub(crate) name: &'static str,
     pub(crate) addr: SocketAddr,
+    /// The bound socket of a node that is down. It rejects connections, and keeps other processes
+    /// from taking the port.
+    socket: Arc<Mutex<Option<TcpSocket>>>,
     pub(crate) script: Arc<Mutex<NodeScript>>,
     pub(crate) topology: Arc<Mutex<admin::TopologyResponse>>,
 }
@@ -120,6 +123,12 @@ impl MockNode {
 
     pub(crate) fn received(&self) -> Vec<kv::Operation> {
         self.script.lock().unwrap().received.clone()
+    }
+
+    /// Starts accepting connections at the address of a node that is down.
+    pub(crate) fn listen(&self) -> TcpListener {
+        let socket = self.socket.lock().unwrap().take().unwrap();
+        socket.listen(128).unwrap()
     }
 
     /// Starts serving the `Kv` and `Admin` gRPC services on `listener` in a background task.
@@ -215,7 +224,8 @@ fn serve(operation: &kv::Operation, node: Option<&str>) -> kv::outcome::Outcome 
         | Operation::Delete(_)
         | Operation::Add(_)
         | Operation::Expire(_)
-        | Operation::ChangeFields(_) => kv::outcome::Outcome::Write(kv::WriteResponse {
+        | Operation::ChangeFields(_)
+        | Operation::ChangeMembers(_) => kv::outcome::Outcome::Write(kv::WriteResponse {
             served_by,
             ..kv::WriteResponse::default()
         }),
@@ -335,6 +345,7 @@ impl Kv for MockNode {
         add: kv::AddRequest => kv::WriteResponse;
         expire: kv::ExpireRequest => kv::WriteResponse;
         change_fields: kv::ChangeFieldsRequest => kv::WriteResponse;
+        change_members: kv::ChangeMembersRequest => kv::WriteResponse;
         batch_get: kv::BatchGetRequest => kv::BatchGetResponse;
         batch_write: kv::BatchWriteRequest => kv::BatchWriteResponse;
         scan: kv::ScanRequest => kv::ScanResponse;
@@ -402,11 +413,13 @@ pub(crate) async fn cluster(down: &[&str]) -> [MockNode; 3] {
         .into_iter()
         .enumerate()
     {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let node = MockNode {
             zone,
             name,
-            addr: listener.local_addr().unwrap(),
+            addr: socket.local_addr().unwrap(),
+            socket: Arc::new(Mutex::new(Some(socket))),
             script: Arc::default(),
             topology: Arc::clone(&topology),
         };
@@ -418,7 +431,7 @@ pub(crate) async fn cluster(down: &[&str]) -> [MockNode; 3] {
             ..admin::Node::default()
         });
         if !down.contains(&name) {
-            node.serve(listener);
+            node.serve(node.listen());
         }
         nodes.push(node);
     }

@@ -76,7 +76,10 @@ impl MockStore {
                 self.set(delete.key.clone(), None);
                 Outcome::Write(kv::WriteResponse::default())
             }
-            Operation::Add(_) | Operation::Expire(_) | Operation::ChangeFields(_) => {
+            Operation::Add(_)
+            | Operation::Expire(_)
+            | Operation::ChangeFields(_)
+            | Operation::ChangeMembers(_) => {
                 Outcome::Error(error("UNSUPPORTED", kv::Effect::None, false))
             }
         }
@@ -154,7 +157,7 @@ impl MockStore {
             Compare::Exists(key) => value(key).is_some(),
             Compare::Value(expected) => value(&expected.key) == Some(&expected.value),
             // This store does not track causal contexts.
-            Compare::Context(_) => false,
+            Compare::Context(_) | Compare::Members(_) => false,
         }
     }
 
@@ -215,6 +218,7 @@ impl MockStore {
             }
             Action::Expire(expire) => (expire.key, written()),
             Action::ChangeFields(change) => (change.key, written()),
+            Action::ChangeMembers(change) => (change.key, written()),
         };
         kv::ActionResult { key, result }
     }

@@ -77,6 +77,7 @@ impl TransactionFixture {
             | kv::operation::Operation::Add(_)
             | kv::operation::Operation::Expire(_)
             | kv::operation::Operation::ChangeFields(_)
+            | kv::operation::Operation::ChangeMembers(_)
             | kv::operation::Operation::Scan(_)
             | kv::operation::Operation::Validate(_) => None,
         };
@@ -92,7 +93,9 @@ fn operation_name(operation: &kv::Operation) -> &'static str {
         kv::operation::Operation::Delete(_) => "delete",
         kv::operation::Operation::Add(_) => "add",
         kv::operation::Operation::Expire(_) => "expire",
-        kv::operation::Operation::ChangeFields(_) => "fields",
+        kv::operation::Operation::ChangeFields(_) | kv::operation::Operation::ChangeMembers(_) => {
+            "fields"
+        }
         kv::operation::Operation::Scan(_) => "scan",
         kv::operation::Operation::Transact(_) => "transact",
         kv::operation::Operation::Validate(_) => "validate",

@@ -104,7 +104,9 @@ fn own_expiries(sibling: &Sibling) -> ExpiryByActor {
         | Content::AddAndExpire(_)
         | Content::SetExpiry
         | Content::Fields(_)
+        | Content::Members(_)
         | Content::Map(_)
+        | Content::Clear(_)
         | Content::Nothing => {
             ExpiryByActor::from_write(sibling.dot, written_ms, sibling.expires_at_ms)
         }
@@ -124,7 +126,9 @@ fn reset_record(sibling: &Sibling) -> Option<&CounterState> {
         | Content::AddAndExpire(_)
         | Content::SetExpiry
         | Content::Fields(_)
+        | Content::Members(_)
         | Content::Map(_)
+        | Content::Clear(_)
         | Content::Nothing => None,
     }
 }
@@ -195,7 +199,9 @@ pub(crate) fn live_expiries<'a>(
             | Content::AddAndExpire(_)
             | Content::SetExpiry
             | Content::Fields(_)
+            | Content::Members(_)
             | Content::Map(_)
+            | Content::Clear(_)
             | Content::Nothing => own_expiries(sibling),
         });
     }
@@ -256,7 +262,9 @@ impl SiblingSet {
             | Content::AddAndExpire(_)
             | Content::SetExpiry
             | Content::Fields(_)
+            | Content::Members(_)
             | Content::Map(_)
+            | Content::Clear(_)
             | Content::Nothing) => (other, write.expires_at_ms),
         }
     }
@@ -328,7 +336,9 @@ fn lifetime_after_write<'a>(
         | Content::AddAndExpire(_)
         | Content::SetExpiry
         | Content::Fields(_)
+        | Content::Members(_)
         | Content::Map(_)
+        | Content::Clear(_)
         | Content::Nothing => {
             let mut counters =
                 live.filter(|sibling| matches!(sibling.content, Content::Counter(_)));

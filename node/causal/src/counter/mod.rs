@@ -132,7 +132,9 @@ impl CounterState {
                 | Content::AddAndExpire(_)
                 | Content::SetExpiry
                 | Content::Fields(_)
+                | Content::Members(_)
                 | Content::Map(_)
+                | Content::Clear(_)
                 | Content::Nothing => joined.join_sibling(sibling, latest_expiry_ms),
             }
         }
@@ -167,7 +169,9 @@ impl CounterState {
             | Content::AddAndExpire(_)
             | Content::SetExpiry
             | Content::Fields(_)
+            | Content::Members(_)
             | Content::Map(_)
+            | Content::Clear(_)
             | Content::Nothing => {}
         }
     }

@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{FieldVersion, Map};
+use super::{FieldVersion, Map, MapExtent};
 use crate::version_grouping::{GroupedVersion, SiblingDedup};
-use crate::{CausalContext, Content, Dot, Sibling, SiblingSet, SubkeyKind, VersionVector};
+use crate::{CausalContext, Content, Dot, Hlc, Sibling, SiblingSet, SubkeyKind, VersionVector};
 
 impl SiblingSet {
     /// For the record that stores a map's TTL, returns the cutoff in Unix milliseconds: fields
@@ -99,9 +99,19 @@ impl SiblingSet {
     /// Returns the set with `map` added as a sibling. The key's tombstones had not seen the map's
     /// fields, so they are omitted rather than reported as a conflict.
     fn with_map(&self, map: Map, expires_at_ms: Option<u64>) -> Self {
+        let newest = map.newest().map(|field| (field.dot, field.written_at));
+        self.with_map_at(map, newest, expires_at_ms)
+    }
+
+    /// Like `with_map`, for a map whose sibling gets the dot and the timestamp in `newest`.
+    fn with_map_at(
+        &self,
+        map: Map,
+        newest: Option<(Dot, Hlc)>,
+        expires_at_ms: Option<u64>,
+    ) -> Self {
         let mut context = self.context().clone();
         context.join(&map.context());
-        let newest = map.newest().map(|field| (field.dot, field.written_at));
         let is_kept =
             |sibling: &&Sibling| sibling.content.map().is_none() && self.has_live_non_map();
         let mut siblings: Vec<Sibling> = self.siblings().iter().filter(is_kept).cloned().collect();
@@ -122,6 +132,43 @@ impl SiblingSet {
         Self::from_valid_parts(context, siblings)
     }
 
+    /// Returns the description of the whole map, if the set has a partial one.
+    pub fn map_extent(&self) -> Option<&MapExtent> {
+        self.map()?.extent()
+    }
+
+    /// Returns whether the set has a map that is too large for the read that has produced the set.
+    pub fn has_oversized_map(&self) -> bool {
+        self.map_extent().is_some_and(|extent| extent.is_too_large)
+    }
+
+    /// Reduces a complete map to the fields that `is_selected` accepts. `next` becomes the name at which
+    /// its next page starts.
+    #[must_use]
+    pub fn with_selected_fields(
+        &self,
+        is_selected: impl Fn(&Bytes) -> bool,
+        next: Option<&Bytes>,
+    ) -> Self {
+        let mut siblings = self.siblings().to_vec();
+        for sibling in &mut siblings {
+            if let Content::Map(map) = &mut sibling.content {
+                *map = map.select(&is_selected, next.cloned()).into();
+            }
+        }
+        Self::from_valid_parts(self.context().clone(), siblings)
+    }
+
+    /// Returns the set with only its map.
+    #[must_use]
+    pub fn only_map(&self) -> Self {
+        let maps = self
+            .siblings()
+            .iter()
+            .filter(|sibling| sibling.content.map().is_some());
+        Self::from_valid_parts(self.context().clone(), maps.cloned().collect())
+    }
+
     /// Returns whether the set has a live sibling that is not a map.
     pub fn has_live_non_map(&self) -> bool {
         let mut live = self.siblings().iter().filter(|sibling| sibling.is_live());
@@ -134,6 +181,12 @@ impl SiblingSet {
     /// If both zones have incremented a field, the result has the sum from the zone that
     /// incremented it last.
     pub(crate) fn merge_maps(&mut self, other: &Self) {
+        // The fields that a partial map omits are indistinguishable from deleted ones.
+        if other.map_extent().is_some() {
+            return self.clone_from(other);
+        } else if self.map_extent().is_some() {
+            return;
+        }
         let sides = [(&*self, other), (other, &*self)];
         let mut versions: Vec<FieldVersion> = sides
             .iter()
@@ -190,6 +243,14 @@ impl SiblingSet {
 }
 
 impl Sibling {
+    /// For a version of a field, returns the time of its write or, for a counter, of its first increment.
+    pub fn start_time_ms(&self) -> u64 {
+        match (self.content.counter_state(), self.content.value()) {
+            (Some(state), None) if state.lifetime.is_known() => state.lifetime.started_ms,
+            _ => self.written_at.wall_ms(),
+        }
+    }
+
     /// For one version of the record that stores a map's TTL, returns the cutoff: fields written
     /// before that time expire with the map. The cutoff also covers every field that this write had
     /// seen, even one written by a clock that is far ahead.
@@ -209,12 +270,9 @@ fn start_time_ms(version: &GroupedVersion<'_>) -> u64 {
         .siblings()
         .iter()
         .filter(|sibling| sibling.is_live());
-    let start_ms =
-        |sibling: &&Sibling| match (sibling.content.counter_state(), sibling.content.value()) {
-            (Some(state), None) if state.lifetime.is_known() => state.lifetime.started_ms,
-            _ => sibling.written_at.wall_ms(),
-        };
-    live.map(start_ms).max().unwrap_or(0)
+    live.map(|sibling| sibling.start_time_ms())
+        .max()
+        .unwrap_or(0)
 }
 
 /// Builds a map from the separate records (subkeys) that store its expiry and its fields. They must
@@ -247,8 +305,44 @@ impl MapBuilder {
                     .filter_map(|version| to_field(&name, version));
                 self.versions.extend(live);
             }
-            SubkeyKind::Field(_) => {}
+            SubkeyKind::Field(_) | SubkeyKind::Clear(_) => {}
         }
+    }
+
+    /// Extends the map's causal context to the writes in `seen`, whose records need not be added.
+    pub fn add_context(&mut self, seen: &VersionVector) {
+        self.seen.join(seen);
+    }
+
+    /// Returns the time before which fields have expired, according to the records added so far.
+    pub const fn cutoff_ms(&self) -> u64 {
+        self.cutoff_ms
+    }
+
+    /// Removes the fields that have been added.
+    pub fn remove_fields(&mut self) {
+        self.versions.clear();
+    }
+
+    /// Like [`MapBuilder::finish`], for a map of which only some fields were added. `newest` is its latest
+    /// write. Under last-writer-wins, such a map wins over the siblings in `own`, because the
+    /// timestamp of its newest remaining field is unknown.
+    pub fn finish_partial(
+        self,
+        own: &SiblingSet,
+        extent: MapExtent,
+        (dot, written_at): (Dot, Hlc),
+    ) -> SiblingSet {
+        let after_own = own
+            .last_written_at()
+            .filter(|_| own.has_live())
+            .map(|last| last.tick(0));
+        let newest = (dot, written_at.max(after_own.unwrap_or(written_at)));
+        own.with_map_at(
+            Map::with_extent(self.versions, self.seen, Some(extent)),
+            Some(newest),
+            self.expires_at_ms,
+        )
     }
 
     /// Returns the key as readers see it: the key's own sibling set `own`, plus the map if it has

@@ -58,6 +58,13 @@ impl MapChange {
         !self.renews && changes.all(|(_, change)| *change == FieldChange::Delete)
     }
 
+    /// Returns whether the update changes only members of a set, a sorted set or a list. It may change none.
+    pub fn has_only_members(&self) -> bool {
+        self.fields
+            .iter()
+            .all(|(name, _)| name.starts_with(crate::MEMBER_PREFIX))
+    }
+
     /// Returns the total size of the field names and values.
     pub fn size_bytes(&self) -> usize {
         let bytes = |(name, change): &(Bytes, FieldChange)| {

@@ -7,9 +7,35 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 
-use super::FieldVersion;
+use super::{FieldVersion, Map};
 
-pub(super) fn to_json(fields: &[FieldVersion]) -> Bytes {
+pub(super) fn to_json(map: &Map) -> Bytes {
+    map.kind()
+        .map_or_else(|| fields_to_json(map.fields()), |_| members_to_json(map))
+}
+
+/// Formats a set or a list as an array, and a sorted set as an array of pairs of member and score.
+fn members_to_json(map: &Map) -> Bytes {
+    let mut text = String::from("[");
+    for (index, member) in map.members().iter().enumerate() {
+        if index > 0 {
+            text.push(',');
+        }
+        let Some(score) = member.score.as_ref().map(|state| state.score().get()) else {
+            push_value(&member.value, &mut text);
+            continue;
+        };
+        text.push('[');
+        push_value(&member.value, &mut text);
+        let quote = if score.is_finite() { "" } else { "\"" };
+        // Writing to a `String` cannot fail.
+        let _written = write!(text, ",{quote}{score}{quote}]");
+    }
+    text.push(']');
+    text.into()
+}
+
+fn fields_to_json(fields: &[FieldVersion]) -> Bytes {
     let mut text = String::from("{");
     for (index, field) in fields.iter().enumerate() {
         if index > 0 {
@@ -71,7 +97,7 @@ mod tests {
             value: Bytes::from_static(value),
             is_counter: false,
         };
-        to_json(&fields.iter().map(field).collect::<Vec<_>>())
+        fields_to_json(&fields.iter().map(field).collect::<Vec<_>>())
     }
 
     #[test]

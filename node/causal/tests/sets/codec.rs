@@ -79,7 +79,7 @@ fn unknown_flags_and_incarnations_are_rejected() {
     context([dot(1, 1)]).encode(&mut header);
     let set = |index: u8, flags: u8| [header.as_slice(), &[1, index, 1, flags], &[0; 8]].concat();
     assert!(SiblingSet::decode(&set(0, 1)).is_ok());
-    for bad in [set(1, 1), set(0, 0x41), set(0, 0x21)] {
+    for bad in [set(1, 1), set(0, 0x51), set(0, 0x21)] {
         assert!(
             matches!(SiblingSet::decode(&bad), Err(DecodeError::Malformed(_))),
             "{bad:?}"

@@ -1,7 +1,7 @@
 //! Requests and responses with which a backup reads shards and a restore writes them.
 
 use bytes::Bytes;
-use meridian_causal::{Incarnation, SiblingSet, Subkey};
+use meridian_causal::{CollectionKind, Incarnation, SiblingSet, Subkey, SubkeyKind};
 use serde::{Deserialize, Serialize};
 
 use crate::api::request::KeyspaceCreate;
@@ -78,6 +78,15 @@ pub struct ChangedKey {
     pub leased: u32,
 }
 
+impl ChangedKey {
+    /// Returns the fields, if this entry continues a map that is too large for the key's first entry.
+    pub fn map_part(&self) -> Option<&meridian_causal::Map> {
+        self.set
+            .map()
+            .filter(|map| map.extent().is_some_and(|extent| !extent.is_too_large))
+    }
+}
+
 /// A request that a backup or a restore sends to a group's leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum BackupRequest {
@@ -150,7 +159,11 @@ impl BackupRequest {
     /// Returns the lowest feature level (cluster-wide format version) that supports this request.
     pub(crate) fn required_level(&self) -> FeatureLevel {
         let is_subkey = |effect: &Effect| Subkey::parse(&effect.key).is_some();
+        let is_member = |effect: &Effect| matches!(Subkey::parse(&effect.key), Some(Subkey { kind: SubkeyKind::Field(name), .. }) if CollectionKind::of_field(name).is_some());
         match self {
+            Self::RestoreWrite(batch) if batch.effects.iter().any(is_member) => {
+                FeatureLevel::LARGE_COLLECTIONS
+            }
             Self::RestoreWrite(batch) if batch.effects.iter().any(is_subkey) => FeatureLevel::MAPS,
             Self::Started { .. }
             | Self::Completed { .. }

@@ -13,7 +13,7 @@ use crate::api::mirror::MirrorReadInfo;
 use crate::api::node_condition::NodeCondition;
 use crate::api::peer_message::PeerMessage;
 use crate::api::read_levels::{ReadMetadata, ShardSession};
-use crate::api::request::{Query, ReadLevel, Request, Response};
+use crate::api::request::{Query, ReadLevel, ReadResult, Request, Response};
 use crate::api::store_validity::StoreValidity;
 use crate::api::transaction::TransactionId;
 use crate::catalog::Catalog;
@@ -111,9 +111,27 @@ pub struct Outputs {
     pub notices: Vec<OperatorNotice>,
     /// The groups that have new changes for watchers once the current storage batch is written.
     pub changed: Vec<GroupId>,
+    /// The total size of the large values that the core has read into these outputs.
+    pub value_bytes: usize,
 }
 
 impl Outputs {
+    /// Returns the response to a read that the core has served itself, or `OVERLOADED` if it has a large
+    /// value and these outputs already hold `bytes_max` of such values.
+    pub(crate) fn admit_read(
+        &mut self,
+        result: ReadResult,
+        bytes_max: usize,
+    ) -> Result<Response, Error> {
+        let bytes = result.large_value_bytes();
+        if bytes > 0 && self.value_bytes >= bytes_max {
+            let what = "the memory for unsent responses".to_owned();
+            return Err(Error::Overloaded { what });
+        }
+        self.value_bytes = self.value_bytes.saturating_add(bytes);
+        Ok(Response::Read(result))
+    }
+
     /// Returns the result of a background task's read, or reports its error and returns `None`. The
     /// task retries later.
     pub(crate) fn ok_or_report<T>(&mut self, read: Result<T, Error>) -> Option<T> {
@@ -244,6 +262,15 @@ pub enum Observation {
     },
     /// An entry is durable in the log of this replica of a multi-zone group.
     Durable {
+        /// The group.
+        group: GroupId,
+        /// The entry's index.
+        index: u64,
+        /// The entry's term.
+        term: u64,
+    },
+    /// A witness no longer stores the entries up to this one, or has skipped them.
+    WitnessDiscarded {
         /// The group.
         group: GroupId,
         /// The entry's index.

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use meridian_causal::{Content, MapChange, SUBKEY_PREFIX};
 
 use crate::error::Error;
-use crate::limits::{FIELD_SIZE_BYTES_MAX, MAP_BYTES_MAX, MAP_FIELDS_MAX};
+use crate::limits::{
+    FIELD_SIZE_BYTES_MAX, MAP_UPDATE_BYTES_MAX, MAP_UPDATE_FIELDS_MAX, VALUE_SIZE_BYTES_MAX,
+};
 
 /// Rejects a key that starts with the prefix reserved for subkeys, the internal keys that store the
 /// fields of maps.
@@ -32,25 +34,35 @@ fn check_change(change: &MapChange) -> Result<(), Error> {
             "a map update must specify at least one field".to_owned(),
         ));
     }
-    // The limits are doubled because one update may delete all fields of a full map and add as
-    // many.
     check_limit(
         "the number of fields in the map update",
         change.fields.len(),
-        2 * MAP_FIELDS_MAX,
+        MAP_UPDATE_FIELDS_MAX,
     )?;
     check_limit(
         "the size of the map update in bytes",
         change.size_bytes(),
-        2 * MAP_BYTES_MAX,
+        MAP_UPDATE_BYTES_MAX,
     )?;
     let mut names = BTreeSet::new();
-    for (name, _) in &change.fields {
+    for (name, change) in &change.fields {
+        let value_bytes = change.value().map_or(0, bytes::Bytes::len);
+        check_limit(
+            "the size of a field's value in bytes",
+            value_bytes,
+            VALUE_SIZE_BYTES_MAX,
+        )?;
         check_limit(
             "the length of a field name in bytes",
             name.len(),
             FIELD_SIZE_BYTES_MAX,
         )?;
+        if name.starts_with(meridian_causal::MEMBER_PREFIX) {
+            let prefix = meridian_causal::MEMBER_PREFIX.escape_ascii();
+            return Err(invalid(format!(
+                "field names that start with {prefix} are reserved for internal use"
+            )));
+        }
         if !names.insert(name) {
             return Err(invalid(format!(
                 "field {} appears twice in the same map update",

@@ -93,6 +93,7 @@ pub(super) fn request_size(request: &Request) -> usize {
         Request::Transact(transaction) => transaction_size(transaction) + OVERHEAD,
         Request::Read(read) => match &read.query {
             Query::Validate { compare, .. } => compare_bytes(compare) + OVERHEAD,
+            Query::Fields { selection, .. } => selection.size_bytes() + OVERHEAD,
             Query::Get { .. }
             | Query::Scan { .. }
             | Query::Digest { .. }
@@ -125,6 +126,7 @@ pub(super) fn request_size(request: &Request) -> usize {
         | Request::Mirrors { .. }
         | Request::UpgradeFinish
         | Request::Groups
+        | Request::Recovery(_)
         | Request::ReplicaHealth => OVERHEAD,
         Request::Backup(backup) => backup_size(backup) + OVERHEAD,
         Request::ForwardToHome(inner) => request_size(inner),
@@ -174,8 +176,15 @@ fn response_size(response: &Response) -> usize {
         Response::Read(result) => read_result_size(result),
         Response::Mirror(status) => status.zones.len() * OVERHEAD,
         Response::Transacted(transacted) => transacted.results.iter().map(action_result_size).sum(),
-        Response::Written(_)
-        | Response::CounterWritten(..)
+        Response::Written(crate::api::request::Receipt { results, .. })
+        | Response::MembersWritten(_, results) => {
+            results
+                .iter()
+                .map(meridian_causal::MemberResult::size_bytes)
+                .sum::<usize>()
+                + OVERHEAD
+        }
+        Response::CounterWritten(..)
         | Response::LeasesFreed(_)
         | Response::KeyspaceCreated(_)
         | Response::KeyspaceDeleted(_)
@@ -191,6 +200,7 @@ fn response_size(response: &Response) -> usize {
         | Response::MirrorGeneration(_)
         | Response::Groups(_)
         | Response::Backup(_)
+        | Response::Surveyed(_)
         | Response::ReplicaHealth(_) => OVERHEAD,
         Response::Internal(inner) => match &**inner {
             InternalResponse::Voted(vote) => {
@@ -304,6 +314,13 @@ fn compare_bytes(compare: &[TransactionComparison]) -> usize {
         | TransactionComparison::Exists { key }
         | TransactionComparison::Context { key, .. } => key.len(),
         TransactionComparison::RangeUnchanged { from, to, .. } => from.len() + to.len(),
+        TransactionComparison::Members { key, ops, .. } => {
+            key.len()
+                + ops
+                    .iter()
+                    .map(meridian_causal::MemberOp::size_bytes)
+                    .sum::<usize>()
+        }
         TransactionComparison::Value { key, value } => key.len() + value.len(),
     };
     compare.iter().map(size).sum()

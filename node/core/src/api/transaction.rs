@@ -108,6 +108,15 @@ pub enum TransactionComparison {
         /// The causal context, which identifies the versions that the client has seen.
         context: CausalContext,
     },
+    /// Operations on a set, a sorted set or a list have the same results as in an earlier read.
+    Members {
+        /// The key.
+        key: Bytes,
+        /// The operations, whose changes are not stored.
+        ops: Vec<meridian_causal::MemberOp>,
+        /// The [digest](meridian_causal::results_digest) of the results.
+        digest: u128,
+    },
 }
 
 /// An operation that a transaction executes on one key.
@@ -184,6 +193,7 @@ impl TransactionComparison {
             | Self::Absent { key }
             | Self::Exists { key }
             | Self::Value { key, .. }
+            | Self::Members { key, .. }
             | Self::Context { key, .. } => Some(key),
             Self::RangeUnchanged { .. } => None,
         }
@@ -223,6 +233,7 @@ impl Transaction {
             | TransactionComparison::Absent { key }
             | TransactionComparison::Exists { key }
             | TransactionComparison::Value { key, .. }
+            | TransactionComparison::Members { key, .. }
             | TransactionComparison::Context { key, .. } => shard_of(key),
         });
         compared

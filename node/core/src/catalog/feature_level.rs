@@ -116,6 +116,15 @@ impl FeatureLevel {
     /// The shards of a keyspace can be split. Same level as `HANDOVER`.
     pub const SPLITS: Self = Self::HANDOVER;
 
+    /// Maps can be large, and reads can select their fields. Same level as `HANDOVER`.
+    pub const LARGE_COLLECTIONS: Self = Self::HANDOVER;
+
+    /// A cluster can be recovered from the loss of a quorum. Same level as `HANDOVER`.
+    pub const QUORUM_RECOVERY: Self = Self::HANDOVER;
+
+    /// A `sync` keyspace can have two zones and a witness. Same level as `HANDOVER`.
+    pub const WITNESS_REPLICAS: Self = Self::HANDOVER;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::HANDOVER;
 

@@ -176,6 +176,11 @@ pub enum GroupReport {
         /// The catalog revision at which the completed retirement stage started.
         since: u64,
     },
+    /// A `sync` group has resumed after the loss of its quorum, and has no unresolved transaction.
+    Recovered {
+        /// The round of the recovery.
+        round: u64,
+    },
 }
 
 /// A group's report that updates [`LeaseGraceState`](super::lease_grace_period::LeaseGraceState),

@@ -67,13 +67,14 @@ impl Catalog {
                 && policy.on_zone_loss == OnZoneLoss::Refuse
         });
         let groups = keyspaces.flat_map(|keyspace| &keyspace.groups);
+        let stores_keys = !self.is_witness_node(node);
         groups.filter(move |group| {
             let mut replicas = group
                 .voters
                 .iter()
                 .copied()
                 .chain(self.leaving_replicas(group.id));
-            group.id.spans_zones() && replicas.any(|replica| replica.node() == node)
+            stores_keys && group.id.spans_zones() && replicas.any(|replica| replica.node() == node)
         })
     }
 

@@ -12,6 +12,8 @@ pub mod lease_transfer;
 pub mod membership;
 pub mod mirror_placement;
 pub mod node_failures;
+pub mod pop_policy;
+pub mod quorum_recovery;
 pub mod rebuilds;
 pub(crate) mod replication_peers;
 pub mod replication_policy;
@@ -30,6 +32,7 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
 use crate::catalog::node_failures::NodeFailures;
+use crate::catalog::quorum_recovery::RecoveryState;
 use crate::catalog::rebuilds::Rebuilds;
 use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zones::ZoneStates;
@@ -107,6 +110,13 @@ pub struct Catalog {
     /// Not part of the stored formats below [`FeatureLevel::SPLITS`].
     #[serde(skip)]
     pub original_shards: BTreeMap<KeyspaceId, u16>,
+    /// The setting of each keyspace that allows pops from lists in `async` mode, keyed by its lineage.
+    #[serde(skip)]
+    pub pop_policies: BTreeMap<KeyspaceId, pop_policy::PopPolicy>,
+    /// The results of recoveries from the loss of a quorum. Not part of the stored formats below
+    /// [`FeatureLevel::QUORUM_RECOVERY`].
+    #[serde(skip)]
+    pub recovery: RecoveryState,
 }
 
 /// The catalog's record of a node.

@@ -12,11 +12,12 @@ use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::{MAX_LAG_MS_MIN, MIRROR_INTERVAL_MS_MAX, MIRROR_INTERVAL_MS_MIN};
 
-/// The minimum number of zones of a `sync` keyspace. With fewer, one zone would have at least half
-/// of the voters, and some majority would lie within one zone (protocol rule 19).
+/// The minimum number of zones of a `sync` keyspace, including a witness. With fewer, one zone would
+/// have at least half of the voters, and some majority would lie within one zone (protocol rule 19).
 pub(crate) const SYNC_ZONES_MIN: usize = 3;
 
 /// The default interval at which the home zone of a `snapshot` keyspace takes snapshots for its
@@ -64,7 +65,8 @@ pub enum AckRequirement {
     All,
 }
 
-/// Specifies how writes with [`AckRequirement::All`] are handled while a zone is unavailable.
+/// Specifies how writes are handled while a zone is unavailable, if they need every zone
+/// ([`AckRequirement::All`]) or if the witness's log is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnZoneLoss {
     /// Writes are rejected with `ZONES_SHORT`.
@@ -120,7 +122,7 @@ pub struct Policy {
     /// The replicas that a write waits for. Applies only to `sync` keyspaces.
     pub ack: AckRequirement,
     /// The behavior while a zone is unavailable. Applies only to `sync` keyspaces with
-    /// [`AckRequirement::All`].
+    /// [`AckRequirement::All`] or a witness.
     pub on_zone_loss: OnZoneLoss,
     /// In a `snapshot` keyspace, the zone that accepts writes. In a `sync` keyspace, the preferred
     /// zone for leaders, if any.
@@ -140,6 +142,10 @@ pub struct Policy {
     /// The version number of the policy, which increases with each alter, failover and promotion.
     /// Write receipts, tokens and watch revisions are compared by this number first.
     pub epoch: u64,
+    /// The witness zone of a `sync` keyspace with two zones. A request names it among `zones`, and
+    /// the catalog stores it separately (`store::keys::catalog`).
+    #[serde(skip)]
+    pub witness: Option<ZoneId>,
 }
 
 impl Policy {
@@ -160,13 +166,7 @@ impl Policy {
                 "the cluster has no zone with id {unknown}"
             )));
         }
-        let witnesses = &catalog.zone_states.witnesses;
-        if let Some(witness) = self.zones.iter().find(|zone| witnesses.contains(zone)) {
-            let name = catalog.zones.get(witness).map_or("", String::as_str);
-            return Err(invalid_policy(format!(
-                "zone {name} is a witness (a tiebreaker zone that only votes) and cannot store keys; remove it from --zones"
-            )));
-        }
+        self.resolve_witness(catalog)?;
         let data_zones: Vec<ZoneId> = catalog.data_zones().collect();
         if let Some(empty) = self.zones.iter().find(|zone| !data_zones.contains(zone)) {
             let empty = catalog.zones.get(empty).map_or("", String::as_str);
@@ -187,6 +187,54 @@ impl Policy {
             Mode::Snapshot => self.resolve_snapshot(local_zone)?,
         }
         Ok(self)
+    }
+
+    /// Moves a witness that `zones` names to `witness`. A `sync` keyspace with two zones that names
+    /// none keeps its witness, or gets the cluster's only one.
+    fn resolve_witness(&mut self, catalog: &Catalog) -> Result<(), Error> {
+        let witnesses = &catalog.zone_states.witnesses;
+        let named: Vec<ZoneId> = self
+            .zones
+            .extract_if(.., |zone| witnesses.contains(zone))
+            .collect();
+        let name = |zone: &ZoneId| catalog.zones.get(zone).map_or("", String::as_str);
+        let needs_witness = self.mode == Mode::Sync && self.zones.len() + 1 == SYNC_ZONES_MIN;
+        let is_supported = catalog.level >= FeatureLevel::WITNESS_REPLICAS;
+        if !needs_witness || !is_supported {
+            self.witness = None;
+            let remedy = if needs_witness {
+                "it can vote for a sync keyspace once the upgrade is finished: kv upgrade finish"
+            } else {
+                "remove it from --zones. Only a sync keyspace with two zones takes --witness"
+            };
+            return named.first().map_or(Ok(()), |witness| {
+                Err(invalid_policy(format!(
+                    "zone {} is a witness (a tiebreaker zone that only votes) and cannot store keys; {remedy}",
+                    name(witness)
+                )))
+            });
+        }
+        let has_node = |zone: &ZoneId| catalog.eligible_nodes(*zone).next().is_some();
+        let candidates = match self.witness.filter(has_node) {
+            _ if !named.is_empty() => named,
+            Some(current) => vec![current],
+            None => witnesses.iter().copied().filter(has_node).collect(),
+        };
+        self.witness = candidates.first().copied();
+        if candidates.len() > 1 {
+            let names: Vec<&str> = candidates.iter().map(name).collect();
+            return Err(invalid_policy(format!(
+                "a keyspace has only one witness; choose one of {} with --witness",
+                names.join(", ")
+            )));
+        }
+        match self.witness.filter(|zone| !has_node(zone)) {
+            Some(empty) => Err(invalid_policy(format!(
+                "the witness {} has no node; add one first: kv node add",
+                name(&empty)
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn check_read_level(&self) -> Result<(), Error> {
@@ -230,15 +278,18 @@ impl Policy {
     fn validate_sync(&self) -> Result<(), Error> {
         self.reject_async_options()?;
         self.reject_snapshot_options()?;
-        if self.zones.len() < SYNC_ZONES_MIN {
+        if self.voting_zones().count() < SYNC_ZONES_MIN {
             return Err(invalid_policy(format!(
                 "a sync keyspace needs at least {SYNC_ZONES_MIN} zones, but this one would have {}; with fewer zones, a single zone \
-                 could form a quorum",
+                 could form a quorum. Two zones are enough with a witness (kv zone add NAME --witness) that has a node",
                 self.zones.len()
             )));
         }
-        if self.on_zone_loss == OnZoneLoss::Degrade && self.ack != AckRequirement::All {
-            return Err(invalid_policy("--on-zone-loss degrade requires --ack all"));
+        let can_degrade = self.ack == AckRequirement::All || self.witness.is_some();
+        if self.on_zone_loss == OnZoneLoss::Degrade && !can_degrade {
+            return Err(invalid_policy(
+                "--on-zone-loss degrade requires --ack all or a witness",
+            ));
         }
         Ok(())
     }
@@ -300,7 +351,14 @@ impl Policy {
     /// one to the other moves no group.
     pub(crate) fn has_same_placement(&self, other: &Self) -> bool {
         let home = |policy: &Self| policy.home.filter(|_| policy.mode == Mode::Snapshot);
-        self.mode == other.mode && self.zones == other.zones && home(self) == home(other)
+        self.mode == other.mode
+            && self.voting_zones().eq(other.voting_zones())
+            && home(self) == home(other)
+    }
+
+    /// Returns the zones that store the keyspace, followed by its witness.
+    pub fn voting_zones(&self) -> impl Iterator<Item = ZoneId> + '_ {
+        self.zones.iter().copied().chain(self.witness)
     }
 
     /// Returns the zones that accept writes independently of other zones. A keyspace alter needs
@@ -379,6 +437,7 @@ impl PolicyChange {
             on_breach: self.on_breach.unwrap_or(kept.on_breach),
             read_level: self.read_level.unwrap_or(kept.read_level),
             epoch: old.epoch.saturating_add(1),
+            witness: kept.witness,
         };
         policy.resolve(catalog, local_zone)
     }

@@ -13,7 +13,7 @@ use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, GroupRecord, Keyspace};
-use crate::ids::GroupId;
+use crate::ids::{GroupId, NodeId};
 
 /// The vote-only (witness) zones, the lost zones that are being removed, and the last assigned zone
 /// id. Stored from
@@ -70,13 +70,25 @@ impl Keyspace {
 }
 
 impl Catalog {
+    /// Returns whether `node` is in a witness zone, so that its replicas have a log but no keys.
+    pub fn is_witness_node(&self, node: NodeId) -> bool {
+        let record = self.nodes.get(&node);
+        record.is_some_and(|record| self.zone_states.witnesses.contains(&record.zone))
+    }
+
+    /// Returns the nodes of the voters of `group` that store its keys.
+    pub fn data_nodes<'a>(&'a self, group: &'a GroupRecord) -> impl Iterator<Item = NodeId> + 'a {
+        let nodes = group.voters.iter().map(|voter| voter.node());
+        nodes.filter(|node| !self.is_witness_node(*node))
+    }
+
     /// Returns the zones that must complete the retirement stages before `zone` can be removed.
     pub fn surviving_zones(&self, zone: ZoneId) -> BTreeSet<ZoneId> {
         let keyspaces = self.keyspaces.values();
         let shared = keyspaces.filter(|keyspace| keyspace.has_groups_in(zone));
         let zones = shared.flat_map(|keyspace| &keyspace.groups);
         let zones = zones.map(|group| group.id.zone);
-        zones.filter(|zone| !self.is_retiring(*zone)).collect()
+        zones.filter(|zone| !self.is_zone_lost(*zone)).collect()
     }
 
     /// Returns the command that promotes the first mirror of a snapshot keyspace, for use in error

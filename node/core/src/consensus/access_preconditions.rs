@@ -50,6 +50,8 @@ pub(crate) enum RejectReason {
     /// The group lost its disk and has not yet logged which operations it may have forgotten, so it
     /// could execute a retried operation twice.
     LossMarkerPending,
+    /// The group has lost its quorum, and continues from one replica until its keyspace is altered.
+    QuorumLost,
     /// The group has stopped serving because an alter is replacing its keyspace. The replacement
     /// keyspace may already be accepting writes elsewhere.
     Sealed,
@@ -63,21 +65,25 @@ pub(crate) enum RejectReason {
     DiskFull,
     /// Writes must reach all zones, and some zones are unreachable.
     ZonesUnreachable,
+    /// The witness cannot store more entries for the data zone that lags.
+    WitnessLogFull,
 }
 
 /// The order in which the reasons to reject a request are checked. Reasons that reject the most
 /// kinds of access come first. Among the reasons that reject only writes, transient ones come
 /// first. A client that retries therefore receives a persistent reason once it is the only one
 /// left.
-const CHECK_ORDER: [RejectReason; 8] = [
+const CHECK_ORDER: [RejectReason; 10] = [
     RejectReason::DiskLost,
     RejectReason::LossMarkerPending,
+    RejectReason::QuorumLost,
     RejectReason::Sealed,
     RejectReason::Quarantined,
     RejectReason::LeaderTransfer,
     RejectReason::Throttled,
     RejectReason::DiskFull,
     RejectReason::ZonesUnreachable,
+    RejectReason::WitnessLogFull,
 ];
 
 impl AccessKind {
@@ -94,9 +100,10 @@ impl AccessKind {
                     ..
                 }
             ),
-            RejectReason::Sealed => !matches!(self, Self::LocalRead),
+            RejectReason::Sealed | RejectReason::QuorumLost => !matches!(self, Self::LocalRead),
             RejectReason::LossMarkerPending
             | RejectReason::Quarantined
+            | RejectReason::WitnessLogFull
             | RejectReason::DiskFull => is_write,
             // A transfer is not reported as an outage, because a client that retries reaches the
             // new leader.
@@ -125,6 +132,8 @@ impl Group {
         applicable.find(|reason| match reason {
             RejectReason::DiskLost => self.disk_lost,
             RejectReason::LossMarkerPending => self.is_loss_marker_pending(),
+            RejectReason::QuorumLost => self.is_recovered,
+            RejectReason::WitnessLogFull => self.is_blocked_by_witness_log(),
             RejectReason::Sealed => self.is_sealed(),
             RejectReason::Quarantined => self.is_quarantined(),
             RejectReason::LeaderTransfer => self.transfer_target().is_some(),
@@ -155,14 +164,19 @@ impl Group {
                 lag_ms: 0,
             },
             Some(RejectReason::DiskFull) => Error::DiskFull,
-            Some(RejectReason::ZonesUnreachable) => node.zones_short_error(self),
+            Some(RejectReason::QuorumLost) => Error::NoQuorum,
+            Some(RejectReason::ZonesUnreachable | RejectReason::WitnessLogFull) => {
+                node.zones_short_error(self)
+            }
         })
     }
 }
 
 impl NodeContext {
     fn zones_short_error(&self, group: &Group) -> Error {
-        let missing = group.zones_blocking_writes().unwrap_or_default();
+        let missing = group
+            .zones_blocking_writes()
+            .unwrap_or_else(|| group.lagging_data_zones());
         let keyspace = self.catalog.keyspaces.get(&group.id.keyspace);
         let zones = keyspace.map_or(&[][..], |keyspace| &keyspace.policy.zones);
         let reachable = zones.iter().filter(|zone| !missing.contains(zone));

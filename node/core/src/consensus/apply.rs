@@ -67,7 +67,7 @@ impl Group {
             }
             self.apply_entry(context, index, content, turn)?;
             self.rollback_detector.record_applied(&self.machine);
-            if context.observe {
+            if context.observe && !self.is_witness() {
                 let writes_hash = context.work.entry_hash();
                 context.out.observations.push(Observation::Applied {
                     group: self.id,
@@ -92,6 +92,7 @@ impl Group {
             EntryType::EntryNormal if entry.data.is_empty() => EntryContent::Empty,
             EntryType::EntryNormal => match self.machine {
                 StateMachine::Data(_) => EntryContent::Data(Command::decode(&entry.data)?),
+                StateMachine::Witness { .. } => EntryContent::Empty,
                 StateMachine::Control(_) => {
                     EntryContent::Control(ControlCommand::decode(&entry.data)?)
                 }
@@ -114,7 +115,7 @@ impl Group {
         turn: &mut PendingTurn,
     ) -> Result<(), Error> {
         match content {
-            EntryContent::Empty => self.apply_empty_entry(index),
+            EntryContent::Empty => self.machine.skip_to(index),
             EntryContent::Data(command) => {
                 let applied = self.apply_command(context, index, command)?;
                 turn.events.push(GroupEvent::Applied(applied));
@@ -160,7 +161,7 @@ impl Group {
         }
         self.assign_commit_groups();
         self.reset_fast_reads();
-        self.apply_empty_entry(index);
+        self.machine.skip_to(index);
         if let StateMachine::Data(shard) = &mut self.machine {
             shard.record_membership_change(revision);
         }
@@ -182,13 +183,6 @@ impl Group {
         Ok(())
     }
 
-    fn apply_empty_entry(&mut self, index: u64) {
-        match &mut self.machine {
-            StateMachine::Data(shard) => shard.apply_empty(index),
-            StateMachine::Control(control) => control.apply_empty(index),
-        }
-    }
-
     fn apply_command(
         &mut self,
         context: &mut TurnContext<'_, '_>,
@@ -200,6 +194,7 @@ impl Group {
         };
         let old_incarnation = shard.meta().incarnation;
         let observed = context.observe.then(|| command.clone());
+        let anti_entropy_ops = command.ops.iter().filter(|op| op.is_paced()).count();
         let applied = shard.apply(index, command, context.work)?;
         let own = shard.meta().incarnation;
         if let Some(command) = observed {
@@ -231,6 +226,7 @@ impl Group {
         Ok(AppliedCommand {
             effects: applied.effects,
             rewind: applied.rewind_incarnations,
+            anti_entropy_ops,
             lease_changes: applied.lease_changes,
             incarnation: own,
             previous_incarnation: previous,
@@ -278,7 +274,7 @@ fn observe_stored(
         let live = match reader.load(key) {
             // No intact replica may ever apply this entry, because it can install a snapshot instead.
             Err(Error::Corruption { .. }) if work.has_read_damage() => {
-                LiveVersions::without_values(&reader.load_stamped_without_values(key)?.1)
+                LiveVersions::without_values(&reader.load_stamped_without_values(key, None)?.1)
             }
             set => LiveVersions::new(key, &set?),
         };

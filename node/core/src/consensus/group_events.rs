@@ -39,6 +39,8 @@ pub(crate) struct AppliedCommand {
     /// The remote writers (incarnations) whose replicated writes were rejected and must be
     /// requested again.
     pub(crate) rewind: Vec<Incarnation>,
+    /// The number of operations that carry the data of an anti-entropy round, or end one.
+    pub(crate) anti_entropy_ops: usize,
     /// Leases that were granted or ended, in order.
     pub(crate) lease_changes: Vec<LeaseChange>,
     /// The group's incarnation: the id under which it numbers its writes.

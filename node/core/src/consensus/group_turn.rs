@@ -21,10 +21,11 @@ use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::config::ConfigurableLimits;
 use crate::error::Error;
-use crate::ids::RequestId;
+use crate::ids::{ReplicaId, RequestId};
 use crate::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX, MERGE_BYTES_PER_WRITE_BYTE};
 use crate::log::command::{Command, Op};
 use crate::shard::{ResolvedTxnPart, Shard};
+use crate::store::keys::WitnessIndexKey;
 use crate::store::write_workspace::WriteWorkspace;
 use crate::time::Now;
 
@@ -38,6 +39,13 @@ const COMPACT_EARLY_BYTES: u64 = 128 << 10;
 /// Minimum number of entries that one log compaction removes once the log has reached
 /// `COMPACT_EARLY_BYTES`.
 const COMPACT_EARLY_ENTRIES_MIN: u64 = 8;
+/// The multiple of `log_bytes_max` that a leader keeps for a follower that still needs the entries.
+/// With large values, a healthy follower trails the quorum by all the writes in flight, and must not
+/// be sent a Raft snapshot for that.
+const LEADER_LOG_FACTOR: u64 = 8;
+/// The bytes of applied entries that a replica may keep under any limit, so that a follower that
+/// lacks a single value of the maximum size needs no Raft snapshot.
+const RETAINED_LOG_BYTES_MIN: u64 = 2 << 20;
 
 /// The result of `begin_turn`: what a group did in the current event loop turn, whose write batch
 /// is not written yet.
@@ -127,6 +135,7 @@ impl Group {
             self.save_machine(context.work);
             needs_save = true;
         }
+        needs_save |= self.compact_spilled(context);
         if needs_save {
             self.raft.mut_store().save(context.work);
             turn.active = true;
@@ -251,6 +260,7 @@ impl Group {
         let mut ready = self.raft.ready();
         // A replica that has just become leader may still have acknowledgments to send.
         let mut messages = ready.take_messages();
+        self.attach_discard_index(&mut messages);
         self.attach_lease_holders(&mut messages);
         self.notified_commits
             .send_messages(self.id, messages, context.out);
@@ -260,6 +270,7 @@ impl Group {
         if !ready.snapshot().is_empty() {
             let snapshot = ready.snapshot().clone();
             self.raft.mut_store().reset_to(&snapshot, context.work);
+            self.install_empty_snapshot(context);
             self.apply_to = self.apply_to.max(snapshot.get_metadata().index);
             needs_save = true;
         }
@@ -291,18 +302,35 @@ impl Group {
         }
     }
 
-    fn save_machine(&mut self, work: &mut WriteWorkspace<'_>) {
+    pub(super) fn save_machine(&mut self, work: &mut WriteWorkspace<'_>) {
         match &mut self.machine {
+            StateMachine::Witness { applied } => {
+                work.put(
+                    WitnessIndexKey::encode(self.id),
+                    WitnessIndexKey::encode_record(*applied),
+                );
+            }
             StateMachine::Data(shard) => shard.save(work),
             StateMachine::Control(control) => control.save(work),
         }
     }
 
+    /// Returns how many bytes of applied entries this replica may keep for lagging members.
+    fn retained_bytes_max(&self, bounds: &ConfigurableLimits) -> u64 {
+        let factor = if self.is_leader() {
+            LEADER_LOG_FACTOR
+        } else {
+            1
+        };
+        let bytes = bounds.log_bytes_max.saturating_mul(factor);
+        bytes.max(RETAINED_LOG_BYTES_MIN)
+    }
+
     /// Removes the applied entries that every member has. If the log exceeds its bounds, also
     /// removes entries that lagging members still need.
     fn compact_log(&mut self, bounds: &ConfigurableLimits, work: &mut WriteWorkspace<'_>) {
-        if self.log().is_unlogged(self.machine.applied()) {
-            // Unlogged entries already count as compacted.
+        if self.log().is_unlogged(self.machine.applied()) || self.is_witness() {
+            // Unlogged entries already count as compacted, and a witness spills its entries.
             return;
         }
         let applied = self.machine.applied();
@@ -314,6 +342,7 @@ impl Group {
                 .raft
                 .prs()
                 .iter()
+                .filter(|(id, _)| !self.is_parked(ReplicaId(**id)))
                 .map(|(_, progress)| progress.matched);
             matched.min().unwrap_or(applied).min(applied)
         } else if self.is_only_voter() {
@@ -328,10 +357,12 @@ impl Group {
             applied
                 .saturating_sub(bounds.log_entries_max / 4)
                 .max(replicated)
+                .max(log.last_index_beyond(self.retained_bytes_max(bounds), applied))
         } else {
             replicated
         };
-        let compact_to = compact_to.min(applied);
+        let unneeded = compact_to.min(applied);
+        let compact_to = unneeded.min(self.discardable_index());
         let entries_min = if log.bytes() < COMPACT_EARLY_BYTES {
             COMPACT_ENTRIES_MIN
         } else {
@@ -340,6 +371,9 @@ impl Group {
         let entries_min = entries_min.min(bounds.log_entries_max / 2).max(1);
         if compact_to >= first.saturating_add(entries_min) || (over_limit && compact_to > first) {
             self.raft.mut_store().compact(compact_to, work);
+        }
+        if over_limit {
+            self.raft.mut_store().spill(unneeded);
         }
     }
 

@@ -2,7 +2,8 @@
 //! stored as one record in the engine.
 //!
 //! The uncompacted log is bounded ([`ConfigurableLimits::log_bytes_max`](crate::config::Bounds)), so it fits in
-//! memory and the engine is read only at startup. This module never writes to the engine: it adds
+//! memory and the engine is read only at startup. Only a group with a witness also keeps older
+//! entries on disk (`spilled_entries`). This module never writes to the engine: it adds
 //! its writes to the turn's [`WriteWorkspace`].
 //!
 //! An entry that is applied in the same batch that would store it needs no record. Such an
@@ -13,59 +14,34 @@
 //! (`restore_unlogged_position`).
 //!
 //! Invariants:
-//! * `entries` are contiguous and begin at `truncated.index + 1`;
+//! * the spilled entries and `entries` are contiguous and begin at `truncated.index + 1`;
 //! * every entry from `first_unlogged` on is applied in the turn that appends it;
 //! * `hard_state.commit` is at least `truncated.index`, and at least the applied index of any batch
 //!   that stores it (otherwise raft-rs does not start: protocol rule 31);
 //! * a compacted entry was applied in the same batch or an earlier one.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
-use std::ops::RangeInclusive;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
-use bytes::Bytes;
-use meridian_storage::Read;
+use meridian_storage::{Engine, Read};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
-use serde::{Deserialize, Serialize};
 
 use super::conf_change::can_bypass_voters;
+pub(crate) use super::log_records::EntryPosition;
+use super::log_records::{
+    RaftStateRecord, STATE_FORMAT, corruption_error, decode_entry, decode_state, encode,
+    encode_entry,
+};
+use super::spilled_entries::SpilledEntries;
 use crate::error::Error;
-use crate::ids::{GroupId, ReplicaId};
-use crate::log::entry::{ENTRY_FORMAT, RaftEntryRecord};
+use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
 use crate::store::write_workspace::WriteWorkspace;
 
-/// Format version of `RaftStateRecord`. In version 1 the record always held the exact start of the
-/// log, regardless of the applied index. Both versions are decoded the same way.
-const STATE_FORMAT: u8 = 2;
-const STATE_FORMAT_FIRST: u8 = 1;
-
-/// The index and term of a Raft log entry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct EntryPosition {
-    pub index: u64,
-    pub term: u64,
-}
-
 /// The position after which the log of an initial member begins.
 const BOOTSTRAP_POSITION: EntryPosition = EntryPosition { index: 1, term: 1 };
-
-/// The stored Raft state of a group, except for its entries.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct RaftStateRecord {
-    format: u8,
-    term: u64,
-    vote: u64,
-    commit: u64,
-    voters: Vec<u64>,
-    learners: Vec<u64>,
-    voters_outgoing: Vec<u64>,
-    learners_next: Vec<u64>,
-    auto_leave: bool,
-    truncated: EntryPosition,
-    installing: bool,
-}
 
 /// The log, hard state and configuration of one group. Implements `Storage` for raft-rs.
 pub(crate) struct GroupLog {
@@ -73,6 +49,9 @@ pub(crate) struct GroupLog {
     hard_state: HardState,
     conf: ConfState,
     truncated: EntryPosition,
+    spilled: SpilledEntries,
+    /// The engine from which spilled entries are read. `None` in a group without a witness.
+    engine: Option<Arc<dyn Engine>>,
     entries: VecDeque<Entry>,
     bytes: u64,
     /// The index of the first unlogged entry (one that is applied without being stored), until the
@@ -90,6 +69,8 @@ pub(crate) struct GroupLog {
     installing: bool,
     snapshot: Option<Snapshot>,
     snapshot_requested: Cell<bool>,
+    /// In a group with a witness, the only nodes to which Raft may send a snapshot of the state.
+    pub(super) snapshot_targets: Option<BTreeSet<NodeId>>,
 }
 
 impl GroupLog {
@@ -112,6 +93,9 @@ impl GroupLog {
             hard_state,
             conf,
             truncated,
+            spilled: SpilledEntries::default(),
+            engine: None,
+            snapshot_targets: None,
             entries: VecDeque::new(),
             bytes: 0,
             first_unlogged: None,
@@ -124,8 +108,33 @@ impl GroupLog {
         }
     }
 
-    /// Loads a group's log from storage. Returns `None` if the group has no stored log.
-    pub(crate) fn load(group: GroupId, read: &dyn Read) -> Result<Option<Self>, Error> {
+    /// Replaces a group's stored log with an empty one that begins after `start`.
+    pub(super) fn replace_stored(
+        group: GroupId,
+        conf: ConfState,
+        start: EntryPosition,
+        work: &mut WriteWorkspace<'_>,
+    ) {
+        let (from, to) = RaftEntryKey::all(group);
+        work.delete_range(from, to);
+        let mut log = Self::create(group, conf);
+        log.truncated = start;
+        (log.hard_state.term, log.hard_state.commit) = (start.term, start.index);
+        log.save(work);
+    }
+
+    /// Allows entries to be spilled, and read back from `engine`.
+    pub(crate) fn enable_spilling(&mut self, engine: Arc<dyn Engine>) {
+        self.engine = Some(engine);
+    }
+
+    /// Loads a group's log from storage. The entries up to `spill_through`, which must be applied,
+    /// stay on disk. Returns `None` if the group has no stored log.
+    pub(crate) fn load(
+        group: GroupId,
+        read: &dyn Read,
+        spill_through: u64,
+    ) -> Result<Option<Self>, Error> {
         let Some(bytes) = read
             .get(&RaftStateKey::encode(group))
             .map_err(Error::from)?
@@ -137,7 +146,12 @@ impl GroupLog {
         log.hard_state = record.hard_state();
         log.truncated = record.truncated;
         log.installing = record.installing;
-        log.load_entries(read)?;
+        let spill_through = if log.installing {
+            0
+        } else {
+            spill_through.min(log.hard_state.commit)
+        };
+        log.load_entries(read, spill_through)?;
         if log.hard_state.commit > log.last_entry_index() {
             return Err(corruption_error(
                 group,
@@ -158,7 +172,7 @@ impl GroupLog {
         Ok(record.is_none_or(|record| !record.installing && !record.voters.is_empty()))
     }
 
-    fn load_entries(&mut self, read: &dyn Read) -> Result<(), Error> {
+    fn load_entries(&mut self, read: &dyn Read, spill_through: u64) -> Result<(), Error> {
         let (from, to) =
             RaftEntryKey::range(self.group, self.truncated.index.saturating_add(1), u64::MAX);
         let mut failure = None;
@@ -172,6 +186,7 @@ impl GroupLog {
                 Ok(entry) if key == RaftEntryKey::encode(self.group, next) => {
                     self.bytes = self.bytes.saturating_add(entry_size(&entry));
                     self.entries.push_back(entry);
+                    self.spill(spill_through);
                     std::ops::ControlFlow::Continue(())
                 }
                 Ok(_) => {
@@ -204,9 +219,77 @@ impl GroupLog {
     }
 
     pub(crate) fn last_entry_index(&self) -> u64 {
-        self.entries
-            .back()
-            .map_or(self.truncated.index, |entry| entry.index)
+        self.last_position().index
+    }
+
+    /// Returns the position after which the entries in memory begin.
+    fn memory_start(&self) -> EntryPosition {
+        self.spilled
+            .last()
+            .map_or(self.truncated, |chunk| EntryPosition {
+                index: chunk.last_index,
+                term: chunk.term,
+            })
+    }
+
+    /// Returns the term of the entry at `index`, which may be the last compacted one.
+    pub(super) fn term_at(&self, index: u64) -> Option<u64> {
+        if index <= self.truncated.index {
+            return (index == self.truncated.index).then_some(self.truncated.term);
+        }
+        let in_memory = self.entry(index).map(|entry| entry.term);
+        in_memory.or_else(|| Some(self.spilled.chunk_of(index)?.term))
+    }
+
+    /// Drops the entries up to `index` from memory, but keeps them in the log. They must be applied.
+    pub(super) fn spill(&mut self, index: u64) {
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= index) {
+            self.bytes = self.bytes.saturating_sub(entry_size(&entry));
+            self.spilled
+                .push(entry.index, entry.term, entry_size(&entry));
+        }
+    }
+
+    /// Returns the index of the last spilled entry, if there is one.
+    pub(super) fn last_spilled(&self) -> Option<u64> {
+        self.spilled.last().map(|chunk| chunk.last_index)
+    }
+
+    /// Returns the size of the entries after `index`, rounded up to whole chunks of spilled entries.
+    pub(super) fn bytes_after(&self, index: u64) -> u64 {
+        let later = self
+            .entries
+            .iter()
+            .rev()
+            .take_while(|entry| entry.index > index);
+        later
+            .map(entry_size)
+            .sum::<u64>()
+            .saturating_add(self.spilled.bytes_after(index))
+    }
+
+    /// Reads spilled entries from `first`, up to `end` (exclusive) or to the end of their chunk.
+    /// Returns `None` if `first` is not spilled or the read fails.
+    pub(super) fn read_spilled(&self, first: u64, end: u64) -> Option<Vec<Entry>> {
+        let (chunk, engine) = self.spilled.chunk_of(first).zip(self.engine.as_ref())?;
+        let read = |index| {
+            let record = engine.get(&RaftEntryKey::encode(self.group, index))?;
+            let record =
+                record.ok_or_else(|| corruption_error(self.group, "an entry is missing"))?;
+            decode_entry(self.group, index, &record)
+        };
+        let entries: Result<Vec<Entry>, Error> = (first
+            ..end.min(chunk.last_index.saturating_add(1)))
+            .map(read)
+            .collect();
+        entries
+            .map_err(|error| self.spilled.read_error.set(Some(error)))
+            .ok()
+    }
+
+    /// Returns the error of the last failed read of a spilled entry, once.
+    pub(crate) fn take_read_error(&self) -> Option<Error> {
+        self.spilled.read_error.take()
     }
 
     /// Whether an entry after `index` is a membership change that could allow other replicas to
@@ -231,6 +314,22 @@ impl GroupLog {
         self.bytes
     }
 
+    /// Returns the index through which the log must be compacted so that its entries up to `applied`
+    /// take at most `bytes_max`.
+    pub(crate) fn last_index_beyond(&self, bytes_max: u64, applied: u64) -> u64 {
+        let newest = self.entries.iter().rev();
+        let unapplied = newest.take_while(|entry| entry.index > applied);
+        let mut bytes = self.bytes.saturating_sub(unapplied.map(entry_size).sum());
+        let excess = self.entries.iter().take_while(|entry| {
+            let is_excess = bytes > bytes_max;
+            bytes = bytes.saturating_sub(entry_size(entry));
+            is_excess
+        });
+        excess
+            .last()
+            .map_or(self.truncated.index, |entry| entry.index)
+    }
+
     pub(crate) const fn hard_state(&self) -> &HardState {
         &self.hard_state
     }
@@ -250,8 +349,11 @@ impl GroupLog {
         !self.installing && !self.conf.voters.is_empty()
     }
 
+    /// Returns the entry at `index`, if it is in memory.
     pub(crate) fn entry(&self, index: u64) -> Option<&Entry> {
-        let offset = index.checked_sub(self.truncated.index)?.checked_sub(1)?;
+        let offset = index
+            .checked_sub(self.memory_start().index)?
+            .checked_sub(1)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
@@ -262,7 +364,7 @@ impl GroupLog {
         };
         self.stored_term_and_vote = None;
         assert!(
-            first > self.truncated.index,
+            first > self.memory_start().index,
             "internal error: attempted to overwrite a Raft log entry that was already applied and compacted"
         );
         assert!(
@@ -330,10 +432,13 @@ impl GroupLog {
     /// Returns the index and term of the last entry.
     fn last_position(&self) -> EntryPosition {
         let last = self.entries.back();
-        last.map_or(self.truncated, |entry| EntryPosition {
-            index: entry.index,
-            term: entry.term,
-        })
+        last.map_or_else(
+            || self.memory_start(),
+            |entry| EntryPosition {
+                index: entry.index,
+                term: entry.term,
+            },
+        )
     }
 
     pub(crate) fn set_hard_state(&mut self, hard_state: HardState) {
@@ -427,8 +532,9 @@ impl GroupLog {
     /// Removes the entries up to `index` from memory only. Returns the index of the first removed
     /// entry.
     fn compact_in_memory(&mut self, index: u64) -> Option<u64> {
-        let term = self.entry(index)?.term;
         let first = self.truncated.index.saturating_add(1);
+        let term = self.term_at(index).filter(|_| index >= first)?;
+        self.spilled.drop_through(index);
         while self
             .entries
             .front()
@@ -449,6 +555,7 @@ impl GroupLog {
         let metadata = snapshot.get_metadata();
         let (from, to) = RaftEntryKey::all(self.group);
         work.delete_range(from, to);
+        self.spilled = SpilledEntries::default();
         self.entries.clear();
         self.bytes = 0;
         self.stored_term_and_vote = None;
@@ -472,26 +579,6 @@ impl GroupLog {
     }
 }
 
-impl RaftStateRecord {
-    fn hard_state(&self) -> HardState {
-        HardState {
-            term: self.term,
-            vote: self.vote,
-            commit: self.commit,
-        }
-    }
-
-    fn conf(&self) -> ConfState {
-        ConfState {
-            voters: self.voters.clone(),
-            learners: self.learners.clone(),
-            voters_outgoing: self.voters_outgoing.clone(),
-            learners_next: self.learners_next.clone(),
-            auto_leave: self.auto_leave,
-        }
-    }
-}
-
 impl Storage for GroupLog {
     fn initial_state(&self) -> raft::Result<RaftState> {
         Ok(RaftState::new(self.hard_state.clone(), self.conf.clone()))
@@ -506,6 +593,12 @@ impl Storage for GroupLog {
     ) -> raft::Result<Vec<Entry>> {
         if low <= self.truncated.index {
             return Err(raft::Error::Store(StorageError::Compacted));
+        }
+        if low <= self.memory_start().index {
+            // After a failed read, Raft falls back to a snapshot.
+            return self
+                .read_spilled(low, high)
+                .ok_or(raft::Error::Store(StorageError::Compacted));
         }
         let max = max_size.into().unwrap_or(u64::MAX);
         let mut total_bytes = 0_u64;
@@ -524,14 +617,10 @@ impl Storage for GroupLog {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index == self.truncated.index {
-            return Ok(self.truncated.term);
-        }
         if index < self.truncated.index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
-        self.entry(index)
-            .map(|entry| entry.term)
+        self.term_at(index)
             .ok_or(raft::Error::Store(StorageError::Unavailable))
     }
 
@@ -546,6 +635,12 @@ impl Storage for GroupLog {
     /// Returns the snapshot that was set with `offer_snapshot`, if it is recent enough and lists
     /// the replica `to` as a member. A replica cannot install a snapshot from before it joined.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
+        let targets = self.snapshot_targets.as_ref();
+        if targets.is_some_and(|targets| !targets.contains(&ReplicaId(to).node())) {
+            return Err(raft::Error::Store(
+                StorageError::SnapshotTemporarilyUnavailable,
+            ));
+        }
         match &self.snapshot {
             Some(snapshot)
                 if snapshot.get_metadata().index >= request_index.max(self.truncated.index)
@@ -582,65 +677,9 @@ fn entry_size(entry: &Entry) -> u64 {
     .unwrap_or(u64::MAX)
 }
 
-fn encode<T: Serialize>(record: &T) -> Bytes {
-    match postcard::to_stdvec(record) {
-        Ok(bytes) => Bytes::from(bytes),
-        Err(error) => unreachable!("cannot encode a Raft log record: {error}"),
-    }
-}
-
-fn decode_state(group: GroupId, bytes: &[u8]) -> Result<RaftStateRecord, Error> {
-    decode(group, bytes, STATE_FORMAT_FIRST..=STATE_FORMAT)
-}
-
-fn decode<'a, T: Deserialize<'a>>(
-    group: GroupId,
-    bytes: &'a [u8],
-    formats: RangeInclusive<u8>,
-) -> Result<T, Error> {
-    match bytes.first() {
-        Some(format) if formats.contains(format) => {
-            postcard::from_bytes(bytes).map_err(|error| corruption_error(group, &error.to_string()))
-        }
-        Some(other) => Err(corruption_error(
-            group,
-            &format!("unsupported record format {other}"),
-        )),
-        None => Err(corruption_error(group, "a record is empty")),
-    }
-}
-
-fn encode_entry(entry: &Entry) -> Bytes {
-    encode(&RaftEntryRecord {
-        format: ENTRY_FORMAT,
-        kind: entry.entry_type,
-        term: entry.term,
-        data: &entry.data,
-        context: &entry.context,
-    })
-}
-
-fn decode_entry(group: GroupId, index: u64, bytes: &[u8]) -> Result<Entry, Error> {
-    let record: RaftEntryRecord<'_> = decode(group, bytes, ENTRY_FORMAT..=ENTRY_FORMAT)?;
-    Ok(Entry {
-        entry_type: record.kind,
-        term: record.term,
-        index,
-        data: record.data.to_vec(),
-        context: record.context.to_vec(),
-        ..Entry::default()
-    })
-}
-
-fn corruption_error(group: GroupId, detail: &str) -> Error {
-    Error::Corruption {
-        detail: format!("Raft log of group {group}: {detail}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use meridian_storage::{Batch, Durability, Engine, MemoryEngine};
+    use meridian_storage::{Batch, Durability, MemoryEngine};
 
     use super::*;
 

@@ -20,7 +20,7 @@
 //! `group_events`.
 //!
 //! The main path:
-//! * `log`: the Raft log and hard state, as Raft's `Storage`.
+//! * `log`: the Raft log and hard state, as Raft's `Storage`, with `log_records` and `spilled_entries`.
 //! * `access_preconditions`: the checks that reject a request.
 //! * `proposals`: the operations that wait to be proposed.
 //! * `group_turn`: the group's part of a turn.
@@ -34,7 +34,8 @@
 //! * `raft_snapshot`: sends and installs Raft snapshots.
 //! * `multi_zone`: groups that span zones.
 //! * `fast_path`: follower commit, quorum reads and read leases in those groups.
-//! * `recovery`: damaged, lost and rolled-back stores.
+//! * `witness`: groups with two data zones and a witness.
+//! * `recovery`: damaged, lost and rolled-back stores, and lost quorums.
 //! * `single_replica` and `quiescence`: optimizations for groups with one replica.
 //! * `catalog_settings`: copies settings from the catalog into the log.
 //! * `applied_index_history`: the applied index at earlier times, for op id eviction.
@@ -50,6 +51,7 @@ pub(crate) mod group_events;
 mod group_turn;
 mod leadership;
 pub(crate) mod log;
+mod log_records;
 mod multi_zone;
 mod proposals;
 mod quiescence;
@@ -57,8 +59,10 @@ pub(crate) mod raft_snapshot;
 mod read_index;
 mod recovery;
 mod single_replica;
+mod spilled_entries;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -82,6 +86,7 @@ use rand::rngs::StdRng;
 use read_index::ReadIndexQueue;
 use recovery::damaged_store::StoreDamageState;
 use recovery::rollback_detection::RollbackDetector;
+use witness::WitnessState;
 
 use crate::api::inputs_outputs::{Observation, OperatorNotice};
 use crate::api::node_condition::UnhealthyNodes;
@@ -113,6 +118,8 @@ pub(crate) enum StateMachine {
     Data(Box<Shard>),
     /// The cluster's metadata (the catalog).
     Control(Box<ControlState>),
+    /// No state: the replica is a witness, which applies only membership changes.
+    Witness { applied: u64 },
 }
 
 impl StateMachine {
@@ -120,6 +127,7 @@ impl StateMachine {
         match self {
             Self::Data(shard) => shard.meta().applied,
             Self::Control(control) => control.applied(),
+            Self::Witness { applied } => *applied,
         }
     }
 
@@ -128,7 +136,7 @@ impl StateMachine {
     fn hlc(&self) -> Hlc {
         match self {
             Self::Data(shard) => shard.meta().hlc,
-            Self::Control(_) => Hlc::default(),
+            Self::Control(_) | Self::Witness { .. } => Hlc::default(),
         }
     }
 
@@ -140,6 +148,7 @@ impl StateMachine {
         match self {
             Self::Data(shard) => shard.apply_empty(index),
             Self::Control(control) => control.apply_empty(index),
+            Self::Witness { applied } => *applied = index,
         }
     }
 }
@@ -157,6 +166,8 @@ pub(crate) struct Group {
     /// operations, which the group no longer remembers, get an unknown outcome
     /// (`recovery::lost_op_ids`).
     pub(crate) needs_loss_marker: bool,
+    /// Whether the catalog marks the group as recovered from the loss of its quorum.
+    pub(crate) is_recovered: bool,
     /// The monotonic time at which this process opened the group.
     pub(crate) opened_ns: u64,
     /// The monotonic time until which ticks skip this group because it is idle (see `quiescence`).
@@ -187,6 +198,8 @@ pub(crate) struct Group {
     resolved: Vec<ResolvedTxnPart>,
     /// The state of a group that spans zones. `None` in a zone-local group.
     multi_zone: Option<MultiZoneState>,
+    /// `None` unless the group has a witness.
+    witness: Option<WitnessState>,
     fast_path: FastPathState,
     /// The ticks since the last message from each replica. Meaningful only while this replica
     /// leads.
@@ -279,6 +292,7 @@ impl Group {
             rollback_detector,
             disk_lost: false,
             needs_loss_marker: false,
+            is_recovered: false,
             opened_ns: 0,
             quiescent_until_ns: 0,
             raft,
@@ -294,6 +308,7 @@ impl Group {
             download: SnapshotDownload::default(),
             resolved: Vec::new(),
             multi_zone: None,
+            witness: None,
             fast_path: FastPathState::new(config.injected_bugs.fast_path, may_have_granted),
             activity: PeerActivity::default(),
             ineligible_nodes: Arc::default(),
@@ -337,7 +352,7 @@ impl Group {
     pub(crate) fn shard(&self) -> Option<&Shard> {
         match &self.machine {
             StateMachine::Data(shard) => Some(shard),
-            StateMachine::Control(_) => None,
+            StateMachine::Control(_) | StateMachine::Witness { .. } => None,
         }
     }
 
@@ -433,7 +448,12 @@ impl Group {
             message.commit = 0;
         }
         self.limit_ack(&mut message);
+        self.record_discard_index(&message);
+        let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
         ignore_raft_error(&self.raft.step(message));
+        if is_snapshot {
+            self.assign_commit_groups();
+        }
         self.release_limited_acks();
         self.override_election_timeout(rng);
     }
@@ -492,6 +512,7 @@ impl Group {
             (true, true) | (false, false) => None,
         };
         if change.is_some() {
+            self.reset_witness_feed();
             self.activity = PeerActivity::new(self.voters());
             self.notified_commits.clear();
             self.blocked_writes.clear();
@@ -559,6 +580,8 @@ impl Group {
             }),
             rejections: RejectReasons::default(),
             lease_grace_until_ms: None,
+            is_witness: self.is_witness(),
+            witness_log: self.witness_log(),
         }
     }
 }

@@ -3,7 +3,8 @@
 use super::replica_balancing::GroupMovePlan;
 use super::{
     ControlOp, keyspace_alter, keyspace_restore, lease_grace, lost_stores, mirror_moves,
-    node_failures, nodes, replica_placement, replica_replacement, wan_settings, zone_retirement,
+    node_failures, nodes, quorum_recovery, replica_placement, replica_replacement, wan_settings,
+    zone_retirement,
 };
 use crate::api::request::{
     ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Response, WanChange,
@@ -13,6 +14,7 @@ use crate::catalog::{Catalog, GroupReport};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
 use crate::limits::{KEYSPACE_NAME_BYTES_MAX, KEYSPACES_MAX, SHARDS_MAX};
+use crate::store::keys::CatalogKey;
 
 /// Placeholder response for internal commands such as progress reports, whose senders ignore the
 /// response. An existing variant is reused because nodes of earlier releases would not understand a
@@ -26,6 +28,10 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
                 *catalog = *initial;
             }
             return Ok(Response::KeyspaceCreated(KeyspaceId::DEFAULT));
+        }
+        ControlOp::BootstrapRecord(record) => {
+            let (_, initial) = CatalogKey::decode_record(&CatalogKey::encode(), &record)?;
+            return apply(catalog, ControlOp::Bootstrap(Box::new(initial)));
         }
         ControlOp::KeyspaceCreate { create, nonce } => {
             return create_keyspace(catalog, *create, nonce);
@@ -92,6 +98,8 @@ fn dispatch_report(catalog: &mut Catalog, group: GroupId, report: GroupReport) {
         nodes::finish_move(catalog, group, voters, *revision);
     } else if let GroupReport::MirrorMove { zone, round, step } = report {
         mirror_moves::apply_report(catalog, (group.keyspace, zone), round, step);
+    } else if let GroupReport::Recovered { round } = report {
+        quorum_recovery::record_settled(catalog, group, round);
     } else if let GroupReport::Leases(report) = report {
         lease_grace::apply_report(catalog, group, report);
     } else {
@@ -200,9 +208,10 @@ fn change_wan_settings(
     nonce: u64,
 ) -> Result<Response, Error> {
     match change {
-        WanChange::ReadLeases {
+        WanChange::Keyspace {
             name,
             leases,
+            pops,
             combined_with,
             conflicts,
         } => {
@@ -220,11 +229,16 @@ fn change_wan_settings(
                 response
             else {
                 let message =
-                    "--read-leases can be combined only with a change of the keyspace's settings"
+                    "--read-leases and --pops can be combined only with a change of the keyspace's settings"
                         .to_owned();
                 return Err(Error::InvalidArgument { message });
             };
-            wan_settings::set_read_leases(&mut changed, id, leases)?;
+            leases.map_or(Ok(()), |leases| {
+                wan_settings::set_read_leases(&mut changed, id, leases)
+            })?;
+            pops.map_or(Ok(()), |pops| {
+                wan_settings::set_pop_policy(&mut changed, id, pops)
+            })?;
             *catalog = changed;
             return Ok(response);
         }
@@ -251,6 +265,7 @@ fn delete_keyspace(catalog: &mut Catalog, name: &str) -> Result<Response, Error>
         .retain(|_, keyspace| keyspace.lineage != lineage);
     catalog.wan.read_leases.remove(&lineage);
     catalog.original_shards.remove(&lineage);
+    catalog.pop_policies.remove(&lineage);
     catalog.conflict_policies.remove(&lineage);
     Ok(Response::KeyspaceDeleted(id))
 }

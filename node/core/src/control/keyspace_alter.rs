@@ -60,7 +60,7 @@ pub(super) fn alter_keyspace(
     }
     check_alterable(&old)?;
     let policy = change.apply(&old.policy, catalog, request.local_zone)?;
-    if policy.has_same_placement(&old.policy) {
+    if policy.has_same_placement(&old.policy) && !catalog.is_recovered(old.id) {
         if let Some(keyspace) = catalog.keyspaces.get_mut(&old.id) {
             keyspace.policy = policy;
         }
@@ -84,6 +84,12 @@ fn split(
         return Ok(altered_response(old.id, Some(in_progress)));
     }
     check_alterable(old)?;
+    if catalog.is_recovered(old.id) {
+        return Err(invalid_argument(format!(
+            "keyspace {} has lost its quorum; choose its mode and zones before you split it: kv keyspace alter",
+            old.name
+        )));
+    }
     if shards == old.shards {
         return Ok(altered_response(old.id, None));
     }
@@ -120,6 +126,17 @@ fn check_alterable(old: &Keyspace) -> Result<(), Error> {
 
 /// Checks that the groups of `old` have, or will recover, the data that a successor needs.
 fn check_copyable(catalog: &Catalog, old: &Keyspace) -> Result<(), Error> {
+    let lost = old
+        .policy
+        .writable_zones()
+        .find(|zone| catalog.is_zone_lost(*zone));
+    if let Some(lost) = lost.filter(|_| catalog.level >= FeatureLevel::QUORUM_RECOVERY) {
+        let zone = catalog.zones.get(&lost).map_or("ZONE", String::as_str);
+        return Err(invalid_argument(format!(
+            "cannot move keyspace {} until the lost zone {zone} is retired: kv zone retire {zone}",
+            old.name
+        )));
+    }
     if old.policy.mode == Mode::Snapshot && old.groups.iter().any(|group| group.disk_lost) {
         let (name, promote) = (&old.name, catalog.promote_hint(old));
         return Err(invalid_argument(format!(
@@ -179,7 +196,9 @@ pub(super) fn create_successor(
     // Fencing tokens are ordered by epoch first, so a higher epoch makes the successor's tokens
     // greater than all earlier ones.
     let epochs = old.groups.iter().map(|group| group.id.epoch);
-    let epoch = epochs.max().unwrap_or(0).saturating_add(1);
+    let epoch = epochs
+        .fold(catalog.recovery.epoch_floor, u32::max)
+        .saturating_add(1);
     for group in &mut keyspace.groups {
         group.id.epoch = epoch;
     }
@@ -210,7 +229,7 @@ fn cancel(catalog: &mut Catalog, old: &Keyspace) -> Result<Response, Error> {
 }
 
 /// Abandons the alter or promotion in progress, and deletes its successor keyspace.
-fn abandon_alter(catalog: &mut Catalog, old: KeyspaceId) {
+pub(super) fn abandon_alter(catalog: &mut Catalog, old: KeyspaceId) {
     let keyspace = catalog.keyspaces.get_mut(&old);
     if let Some(alter) = keyspace.and_then(|keyspace| keyspace.alter.take()) {
         catalog.keyspaces.remove(&alter.successor);
@@ -287,6 +306,7 @@ pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: GroupR
         | GroupReport::MirrorMove { .. }
         | GroupReport::Leases(_)
         | GroupReport::EmptyReplica { .. }
+        | GroupReport::Recovered { .. }
         | GroupReport::RetirementStageDone { .. } => {}
     }
 }
@@ -479,6 +499,7 @@ pub(super) mod tests {
 
     pub(in crate::control) fn catalog() -> Catalog {
         let zones = (1..=3).map(|id| ZoneSeed {
+            is_witness: false,
             id: ZoneId(id),
             name: format!("z{id}"),
         });

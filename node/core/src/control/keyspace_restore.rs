@@ -49,11 +49,12 @@ pub(super) fn begin(
     Ok(response)
 }
 
-fn drop_keyspace(catalog: &mut Catalog, id: KeyspaceId) {
+pub(super) fn drop_keyspace(catalog: &mut Catalog, id: KeyspaceId) {
     catalog.keyspaces.remove(&id);
     // A keyspace that is being restored has no predecessor, so its id is also its lineage.
     catalog.conflict_policies.remove(&id);
     catalog.wan.read_leases.remove(&id);
+    catalog.pop_policies.remove(&id);
 }
 
 fn end(catalog: &mut Catalog, id: KeyspaceId, abort: bool) -> Result<Response, Error> {

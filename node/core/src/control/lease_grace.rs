@@ -81,6 +81,7 @@ mod tests {
     /// leases.
     fn catalog() -> Catalog {
         let zone = |id| ZoneSeed {
+            is_witness: false,
             id: ZoneId(id),
             name: format!("z{id}"),
         };

@@ -157,6 +157,7 @@ mod tests {
     /// Builds a catalog with three nodes per zone and one keyspace of one shard.
     fn catalog(zones: u16) -> Catalog {
         let zone = |id| ZoneSeed {
+            is_witness: false,
             id: ZoneId(id),
             name: format!("z{id}"),
         };

@@ -18,11 +18,13 @@ mod mirror_moves;
 mod node_failures;
 mod nodes;
 mod promote;
+mod quorum_recovery;
 mod replica_balancing;
 mod replica_placement;
 mod replica_replacement;
 mod shard_split;
 mod users;
+mod validation;
 mod wan_settings;
 mod zone_retirement;
 mod zones;
@@ -35,6 +37,7 @@ use meridian_storage::Read;
 use serde::{Deserialize, Serialize};
 
 use crate::api::node_requests::NodeRequest;
+use crate::api::quorum_recovery::RecoveryDecision;
 use crate::api::request::{
     ConflictPolicyRequest, KeyspaceAlter, KeyspaceCreate, Response, WanChange,
 };
@@ -174,6 +177,18 @@ pub(crate) enum ControlOp {
     Verdict(FailureVerdict),
     /// Replaces a replica on a dead node.
     ReplaceReplica(ReplacementPlan),
+    /// Like `Bootstrap`, with the catalog in its stored form, which has the fields of all levels.
+    BootstrapRecord(Vec<u8>),
+}
+
+impl ControlOp {
+    /// Returns the command that installs `catalog` as the initial catalog.
+    pub(crate) fn bootstrap(catalog: Catalog) -> Self {
+        if catalog.level == FeatureLevel::FIRST {
+            return Self::Bootstrap(Box::new(catalog));
+        }
+        Self::BootstrapRecord(CatalogKey::encode_record(RecordHeader::default(), &catalog).into())
+    }
 }
 
 impl ControlCommand {
@@ -274,6 +289,36 @@ impl ControlState {
         }
         let mut catalog = Catalog::clone(&self.catalog);
         let result = apply::apply(&mut catalog, command.op);
+        self.set_catalog(catalog);
+        Ok((command.waiter, result))
+    }
+
+    /// Applies a recovery from the loss of a quorum as the entry at `index`, with `leader` as the
+    /// only voter.
+    pub(crate) fn recover(
+        &mut self,
+        index: u64,
+        decision: &RecoveryDecision,
+        leader: ReplicaId,
+        nonce: u64,
+    ) {
+        self.applied = index;
+        let mut catalog = Catalog::clone(&self.catalog);
+        if !self.injected_bugs.recovery.reuses_ids.is_on() {
+            quorum_recovery::skip_ids(&mut catalog);
+        }
+        quorum_recovery::recover(&mut catalog, decision, leader, nonce);
+        self.set_catalog(catalog);
+        // Revision 0 means that users were never configured.
+        if self.users.revision > 0 {
+            let users = Arc::make_mut(&mut self.users);
+            users.revision = users
+                .revision
+                .saturating_add(quorum_recovery::REVISION_STEP);
+        }
+    }
+
+    fn set_catalog(&mut self, mut catalog: Catalog) {
         if catalog.supports_membership_changes() {
             nodes::reconcile(&mut catalog);
         }
@@ -285,11 +330,13 @@ impl ControlState {
             catalog.rebuilds.grant = None;
         }
         if catalog != *self.catalog {
-            catalog.revision = self.catalog.revision.saturating_add(1);
+            catalog.revision = catalog
+                .revision
+                .max(self.catalog.revision)
+                .saturating_add(1);
             self.catalog = Arc::new(catalog);
             self.drop_stale_grants();
         }
-        Ok((command.waiter, result))
     }
 
     fn change_users(&mut self, request: UsersRequest) -> Result<Response, Error> {

@@ -5,7 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::nodes::{invalid_argument, update_control_voters};
+use super::nodes::update_control_voters;
+use super::validation::invalid_argument;
 use crate::catalog::Catalog;
 use crate::catalog::node_failures::MaintenanceHold;
 use crate::error::Error;

@@ -10,22 +10,20 @@ use meridian_causal::ZoneId;
 
 use super::apply::ACK;
 use super::replica_balancing::{GroupMovePlan, replica_count};
-use super::{mirror_moves, node_failures, replica_placement, zone_retirement, zones};
+use super::validation::{check_name, invalid_argument};
+use super::{
+    mirror_moves, node_failures, quorum_recovery, replica_placement, zone_retirement, zones,
+};
 use crate::api::node_requests::{NodeAdd, NodeRequest};
 use crate::api::request::Response;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord, NodeRecord};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
-use crate::limits::{NODE_NAME_BYTES_MAX, NODES_MAX};
+use crate::limits::NODES_MAX;
 
 /// Maximum number of groups that an error message lists.
 const LISTED_GROUPS_MAX: usize = 3;
-
-pub(super) fn invalid_argument(message: impl Into<String>) -> Error {
-    Error::InvalidArgument {
-        message: message.into(),
-    }
-}
 
 /// Applies an operator's request to change the nodes or zones.
 pub(super) fn apply_request(
@@ -123,6 +121,12 @@ fn add(catalog: &mut Catalog, node: NodeAdd) -> Result<Response, Error> {
             zone.0
         )));
     }
+    if catalog.is_zone_lost(zone) && catalog.level >= FeatureLevel::QUORUM_RECOVERY {
+        let zone = catalog.zones.get(&zone).map_or("ZONE", String::as_str);
+        return Err(invalid_argument(format!(
+            "zone {zone} is lost. Finish its retirement with `kv zone retire {zone}`, and then add it again"
+        )));
+    }
     if catalog.nodes.len() >= NODES_MAX {
         return Err(invalid_argument(format!(
             "the cluster has reached its limit of {NODES_MAX} nodes"
@@ -147,16 +151,6 @@ fn add(catalog: &mut Catalog, node: NodeAdd) -> Result<Response, Error> {
     };
     catalog.nodes.insert(id, record);
     Ok(Response::NodeChanged(id))
-}
-
-pub(super) fn check_name(kind: &str, name: &str) -> Result<(), Error> {
-    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    if name.is_empty() || name.len() > NODE_NAME_BYTES_MAX || !name.chars().all(allowed) {
-        return Err(invalid_argument(format!(
-            "invalid {kind} name {name:?}: use 1 to {NODE_NAME_BYTES_MAX} letters, digits, '-' or '_'"
-        )));
-    }
-    Ok(())
 }
 
 /// Rejects any address that belongs to a node other than `except`. Two nodes cannot share an
@@ -376,6 +370,7 @@ pub(super) fn reconcile(catalog: &mut Catalog) {
         let exists = |id: &GroupId| *id == GroupId::CONTROL || groups.contains(id);
         catalog.members.reconfigurations.retain(|id, _| exists(id));
     }
+    quorum_recovery::reconcile(catalog);
     node_failures::reconcile(catalog);
     catalog.reconcile_rebuilds();
     mirror_moves::reconcile(catalog);

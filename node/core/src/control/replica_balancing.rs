@@ -184,7 +184,7 @@ impl<'a> ReplicaMovePlanner<'a> {
             return vec![group.id.zone];
         }
         let keyspace = self.catalog.keyspaces.get(&group.id.keyspace);
-        keyspace.map_or_else(Vec::new, |record| record.policy.zones.clone())
+        keyspace.map_or_else(Vec::new, |record| record.policy.voting_zones().collect())
     }
 
     /// Returns the group's nodes with its placement in `zone` corrected, or `None` if that
@@ -203,7 +203,8 @@ impl<'a> ReplicaMovePlanner<'a> {
             .collect();
         let in_zone = |node: &&NodeId| {
             let record = self.catalog.nodes.get(*node);
-            record.is_none_or(|record| record.zone == zone)
+            // In a group that spans zones, a node without a record was in a lost zone.
+            record.map_or(!spans_zones, |record| record.zone == zone)
         };
         let current: BTreeSet<NodeId> = nodes.iter().filter(in_zone).copied().collect();
         let mut kept: BTreeSet<NodeId> = current.intersection(&eligible).copied().collect();
@@ -355,6 +356,7 @@ mod tests {
             cluster: "test".to_owned(),
             zones: (1..=3)
                 .map(|id| ZoneSeed {
+                    is_witness: false,
                     id: ZoneId(id),
                     name: format!("z{id}"),
                 })

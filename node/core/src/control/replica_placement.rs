@@ -12,6 +12,7 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
 use crate::catalog::node_failures::NodeFailures;
+use crate::catalog::quorum_recovery::RecoveryState;
 use crate::catalog::rebuilds::Rebuilds;
 use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zones::ZoneStates;
@@ -38,6 +39,8 @@ pub(crate) fn initial_catalog(
         failures: NodeFailures::default(),
         rebuilds: Rebuilds::default(),
         original_shards: BTreeMap::new(),
+        pop_policies: BTreeMap::new(),
+        recovery: RecoveryState::default(),
         revision: 0,
         cluster_id,
         cluster: seed.cluster.clone(),
@@ -71,6 +74,11 @@ pub(crate) fn initial_catalog(
         lease_grace: LeaseGraceState::default(),
         zone_states: ZoneStates::default(),
     };
+    for zone in seed.zones.iter().filter(|zone| zone.is_witness) {
+        catalog.zone_states.witnesses.insert(zone.id);
+        // Earlier releases reject a cluster file with a witness, so every node supports this level.
+        catalog.level = FeatureLevel::WITNESS_REPLICAS;
+    }
     let near = catalog.zones.keys().next().copied().unwrap_or_default();
     let policy = policy.resolve(&catalog, near)?;
     let keyspace = new_keyspace(
@@ -147,6 +155,7 @@ fn multi_zone_replicas(catalog: &Catalog, shard: ShardId, policy: &Policy) -> Ve
     order.sort_by_key(|zone| Some(*zone) != policy.home);
     order
         .into_iter()
+        .chain(policy.witness)
         .filter_map(|zone| zone_replicas(catalog, shard, zone).first().copied())
         .collect()
 }
@@ -346,6 +355,7 @@ mod tests {
             cluster: "test".to_owned(),
             zones: (1..=zones)
                 .map(|id| ZoneSeed {
+                    is_witness: false,
                     id: ZoneId(id),
                     name: format!("z{id}"),
                 })

@@ -1,9 +1,10 @@
-//! Validates and applies changes to read leases, regions and bandwidth caps.
+//! Validates and applies changes to read leases, pop policies, regions and bandwidth caps.
 
 use meridian_causal::ZoneId;
 
-use super::nodes::{check_name, invalid_argument};
+use super::validation::{check_name, invalid_argument};
 use crate::catalog::Catalog;
+use crate::catalog::pop_policy::PopPolicy;
 use crate::catalog::wan_settings::{ALL_LEASES_ZONES, ReadLeases};
 use crate::error::Error;
 use crate::ids::KeyspaceId;
@@ -42,6 +43,30 @@ pub(super) fn set_read_leases(
     } else {
         catalog.wan.read_leases.insert(lineage, leases);
     }
+    Ok(())
+}
+
+/// Sets where the lists of a keyspace may be popped while its mode is `async`.
+pub(super) fn set_pop_policy(
+    catalog: &mut Catalog,
+    id: KeyspaceId,
+    pops: PopPolicy,
+) -> Result<(), Error> {
+    let keyspace = catalog.keyspaces.get(&id).ok_or(Error::KeyspaceNotFound)?;
+    let successor = keyspace
+        .alter
+        .as_ref()
+        .and_then(|alter| catalog.keyspaces.get(&alter.successor));
+    let (lineage, policy) = (keyspace.lineage, &successor.unwrap_or(keyspace).policy);
+    match pops {
+        PopPolicy::Reject => catalog.pop_policies.remove(&lineage),
+        PopPolicy::Zone(zone) if !policy.zones.contains(&zone) => {
+            return Err(invalid_argument(
+                "--pops names a zone that does not store the keyspace; choose one of its zones",
+            ));
+        }
+        PopPolicy::Zone(_) | PopPolicy::Anywhere => catalog.pop_policies.insert(lineage, pops),
+    };
     Ok(())
 }
 
@@ -95,6 +120,9 @@ pub(super) fn set_bandwidth_cap(
 pub(super) fn drop_removed_zones(catalog: &mut Catalog) {
     let exists = |zone: &ZoneId| catalog.zones.contains_key(zone);
     catalog.wan.regions.retain(|zone, _| exists(zone));
+    catalog
+        .pop_policies
+        .retain(|_, pops| !matches!(pops, PopPolicy::Zone(zone) if !exists(zone)));
     catalog
         .wan
         .bandwidth_caps

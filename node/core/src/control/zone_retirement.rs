@@ -22,8 +22,10 @@ use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 
-use super::nodes::{invalid_argument, update_control_voters};
+use super::nodes::update_control_voters;
+use super::validation::invalid_argument;
 use crate::api::request::Response;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_policy::SYNC_ZONES_MIN;
 use crate::catalog::zones::{RetirementProgress, RetirementStage};
 use crate::catalog::{Catalog, DefaultReadLevel, Keyspace, Mode};
@@ -41,9 +43,7 @@ pub(super) fn begin(catalog: &mut Catalog, name: &str) -> Result<Response, Error
             "cannot retire zone {name}: it is the only zone that has nodes"
         )));
     }
-    let blockers = catalog.keyspaces.values();
-    let blockers = blockers.filter_map(|keyspace| blocker_message(catalog, keyspace, zone, name));
-    let blockers: BTreeSet<String> = blockers.collect();
+    let blockers = blockers(catalog, zone);
     if !blockers.is_empty() {
         let blockers: Vec<String> = blockers.into_iter().collect();
         return Err(invalid_argument(format!(
@@ -51,15 +51,38 @@ pub(super) fn begin(catalog: &mut Catalog, name: &str) -> Result<Response, Error
             blockers.join("\n  ")
         )));
     }
+    start(catalog, zone);
+    Ok(Response::ZoneAdded(zone))
+}
+
+/// Returns a message for each keyspace that prevents retiring `zone`.
+pub(super) fn blockers(catalog: &Catalog, zone: ZoneId) -> BTreeSet<String> {
+    let name = catalog.zones.get(&zone).map_or("", String::as_str);
+    let keyspaces = catalog.keyspaces.values();
+    keyspaces
+        .filter_map(|keyspace| blocker_message(catalog, keyspace, zone, name))
+        .collect()
+}
+
+/// Starts retiring a zone that has no blockers.
+pub(super) fn start(catalog: &mut Catalog, zone: ZoneId) {
     remove_zone_nodes(catalog, zone);
+    catalog.recovery.lost_zones.remove(&zone);
     let since = catalog.revision.saturating_add(1);
     let retiring = RetirementProgress {
         since,
         ..RetirementProgress::default()
     };
     catalog.zone_states.retiring.insert(zone, retiring);
-    advance_stage(catalog, zone);
-    Ok(Response::ZoneAdded(zone))
+    advance_all(catalog);
+}
+
+/// Advances every retirement, after a zone for which they may have been waiting was declared lost.
+pub(super) fn advance_all(catalog: &mut Catalog) {
+    let zones: Vec<ZoneId> = catalog.zone_states.retiring.keys().copied().collect();
+    for zone in zones {
+        advance_stage(catalog, zone);
+    }
 }
 
 /// If `keyspace` prevents retiring the zone, returns a message that explains why and gives the
@@ -71,7 +94,8 @@ fn blocker_message(
     lost: &str,
 ) -> Option<String> {
     let (policy, name) = (&keyspace.policy, keyspace.name.as_str());
-    let uses_zone = policy.zones.contains(&zone) || keyspace.has_groups_in(zone);
+    let uses_zone =
+        policy.voting_zones().any(|other| other == zone) || keyspace.has_groups_in(zone);
     if !uses_zone || (keyspace.moved && !keyspace.is_deposed()) {
         return None;
     }
@@ -97,9 +121,12 @@ fn blocker_message(
             format!("keyspace {name} is being altered. Wait for that to finish, or cancel it: kv keyspace alter {name} --cancel")
         });
     }
-    let is_only_zone = policy.zones == [zone];
+    let is_only_zone = policy
+        .zones
+        .iter()
+        .all(|other| *other == zone || catalog.is_zone_lost(*other));
     match policy.mode {
-        Mode::Async | Mode::Snapshot if is_only_zone => Some(format!(
+        Mode::Async | Mode::Snapshot | Mode::Sync if is_only_zone => Some(format!(
             "keyspace {name} is stored only in {lost}, so retiring that zone loses all its data. Delete the keyspace first: kv \
              keyspace delete {name}"
         )),
@@ -124,12 +151,22 @@ fn sync_blocker_message(
     let mut others: Vec<ZoneId> = catalog.data_zones().filter(|id| *id != zone).collect();
     // Prefer the keyspace's home zone, then its other zones. Further zones only fill the gap.
     others.sort_by_key(|id| (policy.home != Some(*id), !policy.zones.contains(id)));
-    others.truncate(policy.zones.len());
+    others.truncate(policy.zones.len().max(SYNC_ZONES_MIN));
     let names = others.iter().filter_map(|id| catalog.zones.get(id));
     let names: Vec<&str> = names.map(String::as_str).collect();
     let zones = names.join(",");
+    let witnesses = catalog.zone_states.witnesses.iter();
+    let mut witnesses = witnesses
+        .filter(|other| **other != zone && catalog.eligible_nodes(**other).next().is_some());
+    let witness = witnesses
+        .next()
+        .and_then(|witness| catalog.zones.get(witness));
     let alter = if names.len() >= SYNC_ZONES_MIN {
         format!("or move the keyspace to other zones: kv keyspace alter {name} --zones {zones}")
+    } else if let Some(witness) = witness.filter(|_| names.len() + 1 == SYNC_ZONES_MIN) {
+        format!(
+            "or keep it in sync mode on two zones and a witness: kv keyspace alter {name} --zones {zones} --witness {witness}"
+        )
     } else {
         let home = names.first().unwrap_or(&"ZONE");
         format!(
@@ -148,7 +185,7 @@ fn sync_blocker_message(
 }
 
 /// Removes the zone's nodes and mirrors from the catalog.
-fn remove_zone_nodes(catalog: &mut Catalog, zone: ZoneId) {
+pub(super) fn remove_zone_nodes(catalog: &mut Catalog, zone: ZoneId) {
     let greatest = catalog.nodes.keys().next_back().copied();
     let members = &mut catalog.members;
     members.last_node = greatest.unwrap_or_default().max(members.last_node);
@@ -158,14 +195,22 @@ fn remove_zone_nodes(catalog: &mut Catalog, zone: ZoneId) {
     members
         .last_placed_generation
         .retain(|node, _| nodes.contains_key(node));
-    let keyspaces = catalog.keyspaces.values_mut();
-    for keyspace in keyspaces.filter(|keyspace| keyspace.policy.mode == Mode::Snapshot) {
+    if catalog.level >= FeatureLevel::QUORUM_RECOVERY {
+        members
+            .mirrors
+            .retain(|(_, mirror_zone), _| *mirror_zone != zone);
+    }
+    // An empty list of zones would stand for all zones.
+    let is_mirrored = |keyspace: &&mut Keyspace| {
+        keyspace.policy.mode == Mode::Snapshot && keyspace.policy.zones != [zone]
+    };
+    for keyspace in catalog.keyspaces.values_mut().filter(is_mirrored) {
         remove_zone_from_policy(keyspace, zone);
     }
     update_control_voters(catalog);
 }
 
-fn remove_zone_from_policy(keyspace: &mut Keyspace, zone: ZoneId) {
+pub(super) fn remove_zone_from_policy(keyspace: &mut Keyspace, zone: ZoneId) {
     let policy = &mut keyspace.policy;
     policy.zones.retain(|other| *other != zone);
     let remaining = u16::try_from(policy.zones.len()).unwrap_or(u16::MAX);
@@ -226,7 +271,6 @@ fn advance_stage(catalog: &mut Catalog, zone: ZoneId) {
 mod tests {
     use super::*;
     use crate::catalog::Policy;
-    use crate::catalog::feature_level::FeatureLevel;
     use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
     use crate::control::initial_catalog;
     use crate::ids::{KeyspaceId, NodeId};
@@ -240,6 +284,7 @@ mod tests {
             zones: zones
                 .clone()
                 .map(|id| ZoneSeed {
+                    is_witness: false,
                     id: ZoneId(id),
                     name: format!("z{id}"),
                 })

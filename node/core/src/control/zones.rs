@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
 
-use super::nodes::{check_name, invalid_argument};
+use super::validation::{check_name, invalid_argument};
 use crate::api::request::Response;
 use crate::catalog::Catalog;
 use crate::catalog::feature_level::FeatureLevel;
@@ -65,6 +65,7 @@ pub(super) fn delete_record(catalog: &mut Catalog, zone: ZoneId) {
         states.last_id = greatest.unwrap_or_default().max(states.last_id);
         states.witnesses.remove(&zone);
     }
+    catalog.recovery.lost_zones.remove(&zone);
     catalog.zones.remove(&zone);
 }
 
@@ -85,7 +86,8 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Erro
         )));
     }
     let keyspaces = catalog.keyspaces.values();
-    let in_zone = keyspaces.filter(|keyspace| keyspace.policy.zones.contains(&zone));
+    let in_zone =
+        keyspaces.filter(|keyspace| keyspace.policy.voting_zones().any(|other| other == zone));
     let names: BTreeSet<&str> = in_zone.map(|keyspace| keyspace.name.as_str()).collect();
     if !names.is_empty() {
         // An alter leaves the keyspace's previous groups in the catalog without a name.

@@ -219,6 +219,7 @@ pub(crate) const fn is_new_write(request: &Request) -> bool {
         | Request::Groups
         | Request::Backup(_)
         | Request::ReplicaHealth
+        | Request::Recovery(_)
         | Request::UpgradeFinish
         | Request::Reincarnate { .. }
         | Request::ViewOpen { .. }

@@ -44,9 +44,13 @@ impl<'a> ZoneReplicationProgress<'a> {
         {
             return None;
         }
-        let zones = self.zones_holding(wait);
+        let mut zones = self.zones_holding(wait);
         if wait.zones > 1 && zones.len() < usize::from(wait.zones) {
             return None;
+        }
+        if zones.len() == 1 && self.group.id.spans_zones() {
+            self.group
+                .add_second_holder(wait.index, &wait.dots(), &mut zones);
         }
         Some((zones, !self.group.degraded_zones().is_empty()))
     }

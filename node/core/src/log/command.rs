@@ -96,6 +96,17 @@ impl Command {
 }
 
 impl Op {
+    /// Returns whether anti-entropy limits how many operations of this kind are unapplied.
+    pub(crate) const fn is_paced(&self) -> bool {
+        matches!(
+            self,
+            Self::AntiEntropyJoin { .. }
+                | Self::AntiEntropyJoinAt(_)
+                | Self::AntiEntropyOpIds { .. }
+                | Self::AntiEntropyEnd { .. }
+        )
+    }
+
     /// Returns an upper estimate of the encoded size in bytes. Used to decide how many operations
     /// fit in one entry.
     pub fn encoded_bytes(&self) -> usize {
@@ -531,7 +542,11 @@ pub enum WriteOutcome {
         repeated: bool,
         /// For a counter increment, the resulting value as known in this zone.
         number: Option<i64>,
+        /// For a change of members, the result of each operation. Empty if they are no longer known.
+        results: Vec<meridian_causal::MemberResult>,
     },
+    /// The operations on the members of a collection have failed. The write had no effect.
+    Rejected(Box<crate::error::Error>),
     /// The write's condition did not hold. The write had no effect.
     VersionMismatch {
         /// The causal context of the key's current versions.
@@ -563,7 +578,10 @@ impl WriteOutcome {
     pub(crate) const fn is_decided_by_key_state(&self) -> bool {
         match self {
             Self::Written { repeated, .. } => !*repeated,
-            Self::VersionMismatch { .. } | Self::UpdateFailed(_) | Self::SiblingOverflow(_) => true,
+            Self::VersionMismatch { .. }
+            | Self::UpdateFailed(_)
+            | Self::SiblingOverflow(_)
+            | Self::Rejected(_) => true,
             Self::OutcomeUnknown
             | Self::OpIdReused
             | Self::Locked

@@ -105,6 +105,13 @@ impl TransactionComparison {
             Self::Unchanged { key, .. } | Self::Absent { key } | Self::Exists { key } => key.len(),
             Self::RangeUnchanged { from, to, .. } => from.len() + to.len(),
             Self::Value { key, value } => key.len() + value.len(),
+            Self::Members { key, ops, .. } => {
+                key.len()
+                    + ops
+                        .iter()
+                        .map(meridian_causal::MemberOp::size_bytes)
+                        .sum::<usize>()
+            }
             Self::Context { key, context } => key.len() + context_bytes(context),
         };
         FIXED_BYTES + variable

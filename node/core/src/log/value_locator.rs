@@ -8,6 +8,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use meridian_causal::{CollectionKind, Subkey, SubkeyKind};
 use postcard::Deserializer;
 use postcard::de_flavors::Flavor;
 use serde::Deserialize;
@@ -23,6 +24,7 @@ use crate::store::keys::{OutboxKey, RecordKind, VersionKey};
 pub fn locate(key: &[u8], record: &Bytes, bytes_min: usize, found: &mut dyn FnMut(Range<usize>)) {
     let kind = key.first().and_then(|kind| RecordKind::from_number(*kind));
     let ranges = match kind {
+        Some(RecordKind::Version) if is_member_key(key) => None,
         Some(RecordKind::Version | RecordKind::MirrorVersion) => locate_in_version(key, record),
         Some(RecordKind::Outbox) => locate_in_outbox(key, record),
         Some(RecordKind::RaftEntry) if !is_control_key(key) => locate_in_entry(record),
@@ -36,6 +38,15 @@ pub fn locate(key: &[u8], record: &Bytes, bytes_min: usize, found: &mut dyn FnMu
 
 fn is_control_key(key: &[u8]) -> bool {
     key.get(1..5) == Some(&KeyspaceId::CONTROL.0.to_be_bytes())
+}
+
+/// Returns whether a version record stores a member of a set, a sorted set or a list. Its value stays
+/// inline, because applying a log entry reads it, and must not fail on a damaged value file.
+fn is_member_key(key: &[u8]) -> bool {
+    let subkey = VersionKey::user_key(key).ok().and_then(Subkey::parse);
+    subkey.is_some_and(|subkey| {
+        matches!(subkey.kind, SubkeyKind::Field(name) if CollectionKind::of_field(name).is_some())
+    })
 }
 
 fn locate_in_version(key: &[u8], record: &Bytes) -> Option<Vec<Range<usize>>> {
@@ -204,6 +215,15 @@ mod tests {
         let record = VersionKey::encode_record(RecordHeader::default(), &set);
         let key = VersionKey::encode(ShardPrefix::NODE, b"key");
         assert_eq!(located_values(&key, &record), [value(3), value(4)]);
+        let member = CollectionKind::List.field_name(&[0; 16]);
+        for (name, count) in [(&b"field"[..], 2), (&member, 0)] {
+            let subkey = Subkey {
+                key: b"key",
+                kind: SubkeyKind::Field(name),
+            };
+            let key = VersionKey::encode(ShardPrefix::NODE, &subkey.name());
+            assert_eq!(located_values(&key, &record).len(), count);
+        }
         let effect = Effect {
             key: Bytes::from_static(b"key"),
             content: Content::Value(value(5)),

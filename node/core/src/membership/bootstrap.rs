@@ -203,7 +203,7 @@ impl StoreBootstrap {
         Some(ReplicaId::new(node, generation))
     }
 
-    pub(super) const fn identity(&self) -> &NodeIdentity {
+    pub(crate) const fn identity(&self) -> &NodeIdentity {
         &self.identity
     }
 

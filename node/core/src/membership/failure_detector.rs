@@ -176,6 +176,7 @@ mod tests {
     impl Observer {
         fn new() -> Self {
             let zone = |id| ZoneSeed {
+                is_witness: false,
                 id: ZoneId(id),
                 name: format!("z{id}"),
             };

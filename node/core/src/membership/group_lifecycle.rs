@@ -20,8 +20,8 @@ use crate::membership::Membership;
 use crate::membership::store_validity::is_replaced;
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
-use crate::shard::Shard;
-use crate::store::keys::{NodeIdentity, NodeIdentityKey};
+use crate::shard::{Shard, load_meta};
+use crate::store::keys::{NodeIdentity, NodeIdentityKey, WitnessIndexKey};
 use crate::time::Now;
 use crate::tracker::RequestTracker;
 
@@ -73,7 +73,7 @@ impl Core {
         };
         let id = GroupId::CONTROL;
         let seed = &self.node.config.seed;
-        let loaded = GroupLog::load(id, &*self.node.engine)?;
+        let loaded = GroupLog::load(id, &*self.node.engine, 0)?;
         let fresh = loaded.is_none();
         let log = loaded.unwrap_or_else(|| {
             let (voters, learners) = (
@@ -113,7 +113,7 @@ impl Core {
             Some(StateMachine::Control(control)) => {
                 (Arc::clone(control.catalog()), Arc::clone(control.users()))
             }
-            Some(StateMachine::Data(_)) | None => return Ok(()),
+            Some(StateMachine::Data(_) | StateMachine::Witness { .. }) | None => return Ok(()),
         };
         let admitted = self
             .members
@@ -150,6 +150,15 @@ impl Core {
             let placed = self.apply_placement(self.node.now);
             self.tracker.report_read_error(placed);
         }
+    }
+
+    /// Opens a closed group again, after a recovery has replaced its stored log.
+    pub(crate) fn reopen_group(&mut self, id: GroupId) -> Result<(), Error> {
+        if id != GroupId::CONTROL {
+            return self.apply_placement(self.node.now);
+        }
+        self.open_control_group()?;
+        self.refresh_catalog()
     }
 
     /// Opens the groups that had to wait for the records of dropped groups to be erased, once that
@@ -205,7 +214,7 @@ impl Core {
             self.drop_group(*id);
         }
         for group in self.groups.groups_mut() {
-            group.update_zones(&catalog, self.node.config.injected_bugs.commit_in_one_zone);
+            group.update_zones(&catalog, &self.node.config.injected_bugs);
             group.wake();
         }
         for (record, replica) in local.into_values() {
@@ -229,30 +238,10 @@ impl Core {
 
     fn open_group(&mut self, record: &GroupRecord, replica: ReplicaId) -> Result<(), Error> {
         let id = record.id;
-        let injected_bugs = self.node.config.injected_bugs;
-        let loaded = GroupLog::load(id, &*self.node.engine)?;
-        let fresh = loaded.is_none();
-        let log = loaded.unwrap_or_else(|| {
-            GroupLog::create(
-                id,
-                Group::initial_conf_state(replica, &record.initial_voters, &[]),
-            )
-        });
-        let shard = if log.is_installing() {
-            None
-        } else {
-            Shard::load(id, &*self.node.engine, injected_bugs)?
-        };
-        let shard = shard.unwrap_or_else(|| Shard::create(id, record.incarnation, injected_bugs));
-        let mut group = Group::open(
-            id,
-            replica,
-            log,
-            StateMachine::Data(Box::new(shard)),
-            &self.node.config,
-        )?;
+        let (log, machine, fresh) = self.node.load_replica(record, replica)?;
+        let mut group = Group::open(id, replica, log, machine, &self.node.config)?;
         group.opened_ns = self.node.now.mono_ns;
-        group.update_zones(&self.node.catalog, injected_bugs.commit_in_one_zone);
+        group.update_zones(&self.node.catalog, &self.node.config.injected_bugs);
         if group.is_only_voter() || (fresh && record.initial_voters.first() == Some(&replica)) {
             group.campaign(&mut self.rng);
         }
@@ -319,6 +308,56 @@ impl NodeContext {
         let record = self.engine.get(&key)?;
         let identity = record.map(|record| NodeIdentityKey::decode_record(&key, &record));
         identity.transpose()
+    }
+
+    /// Loads or creates the log and the state machine of a data group's replica. Also returns whether
+    /// the replica is new.
+    fn load_replica(
+        &self,
+        record: &GroupRecord,
+        replica: ReplicaId,
+    ) -> Result<(GroupLog, StateMachine, bool), Error> {
+        let (id, engine, injected_bugs) = (record.id, &*self.engine, self.config.injected_bugs);
+        let keyspace = self.catalog.keyspaces.get(&id.keyspace);
+        let has_witness = keyspace.is_some_and(|keyspace| keyspace.policy.witness.is_some());
+        let is_witness = self.catalog.is_witness_node(self.config.node);
+        let spill_through = if is_witness {
+            let key = WitnessIndexKey::encode(id);
+            engine.get(&key)?.map_or(Ok(0), |stored| {
+                WitnessIndexKey::decode_record(&key, &stored)
+            })?
+        } else if has_witness {
+            load_meta(engine, id)?.map_or(0, |meta| meta.applied)
+        } else {
+            0
+        };
+        let loaded = GroupLog::load(id, engine, spill_through)?;
+        let fresh = loaded.is_none();
+        let mut log = loaded.unwrap_or_else(|| {
+            GroupLog::create(
+                id,
+                Group::initial_conf_state(replica, &record.initial_voters, &[]),
+            )
+        });
+        if has_witness {
+            log.enable_spilling(Arc::clone(&self.engine));
+        }
+        if is_witness {
+            return Ok((
+                log,
+                StateMachine::Witness {
+                    applied: spill_through,
+                },
+                fresh,
+            ));
+        }
+        let shard = if log.is_installing() {
+            None
+        } else {
+            Shard::load(id, engine, injected_bugs)?
+        };
+        let shard = shard.unwrap_or_else(|| Shard::create(id, record.incarnation, injected_bugs));
+        Ok((log, StateMachine::Data(Box::new(shard)), fresh))
     }
 
     /// Loads a group's state machine from the store, after a Raft snapshot has been installed.

@@ -86,6 +86,7 @@ mod tests {
         let seed = ClusterSeed {
             cluster: "test".to_owned(),
             zones: vec![ZoneSeed {
+                is_witness: false,
                 id: ZoneId(1),
                 name: "a".to_owned(),
             }],

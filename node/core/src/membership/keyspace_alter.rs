@@ -105,6 +105,11 @@ fn pending_report(
     node: &NodeContext,
     is_visible_in: impl Fn(KeyspaceId, ZoneId) -> bool,
 ) -> Option<GroupReport> {
+    // This report comes first, because an alter ends with the group's removal.
+    let recovered = node.catalog.recovery.groups.get(&replica.group.id);
+    if let Some(recovered) = recovered.filter(|recovered| !recovered.is_settled) {
+        return replica.group.recovery_report(recovered.round);
+    }
     let proposer = &mut replica.group.proposer();
     let (replication, polls) = (&replica.replication, &replica.leader_state.handover_polls);
     let report = if proposer.group().disk_lost {

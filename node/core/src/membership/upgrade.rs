@@ -156,6 +156,18 @@ impl Membership {
             .then_some(ControlOp::RaiseFeatureLevel { level: own.level })
     }
 
+    /// Returns whether `other` is known to support `level`.
+    pub(crate) fn is_level_supported_by(
+        &self,
+        node: &NodeContext,
+        other: NodeId,
+        level: FeatureLevel,
+    ) -> bool {
+        let announcement = self.upgrade.announcements.get(&other);
+        node.catalog.level >= level
+            || announcement.is_some_and(|announcement| announcement.level >= level)
+    }
+
     /// Returns the error that prevents raising the cluster to `level` now, if any.
     pub(crate) fn level_raise_error(
         &self,

@@ -126,7 +126,7 @@ fn reconcile_with_survivors(
     }
     let catalog = context.catalog;
     let survivors = other_zone_groups(catalog, proposer.id())
-        .filter(|other| !catalog.is_retiring(other.id.zone));
+        .filter(|other| !catalog.is_zone_lost(other.id.zone));
     let mut survivors = survivors.map(|other| ReplicationEndpoint::from(other.id));
     let next = survivors.find(|side| !replication.has_completed_round(*side, since));
     match next {

@@ -16,6 +16,7 @@ use crate::ids::{GroupId, NodeId};
 use crate::membership::Membership;
 use crate::membership::last_contact::RECENT_MS;
 use crate::node_context::NodeContext;
+use crate::time::Now;
 
 fn unreachable_zone_error(
     catalog: &Catalog,
@@ -175,16 +176,18 @@ impl Membership {
         })
     }
 
+    /// Returns whether this node has reached `other` in the last few seconds.
+    pub(crate) fn has_recent_contact(&self, now: Now, other: NodeId) -> bool {
+        // After a pause of this process every timestamp is old, but `reachability` has not missed a
+        // response.
+        self.reachability.is_reachable(other) || self.contacts.recent_age_ms(now, other).is_some()
+    }
+
     /// Returns a node that has recently reached `target`: this node, or a peer that this node
     /// reaches.
     fn node_in_contact_with(&self, node: &NodeContext, target: NodeId) -> Option<NodeId> {
         let (own, now) = (node.config.node, node.now);
-        // After a pause of this process every timestamp is old, but `reachability` has not missed a
-        // response.
-        let reaches = |other: NodeId| {
-            self.reachability.is_reachable(other)
-                || self.contacts.recent_age_ms(now, other).is_some()
-        };
+        let reaches = |other: NodeId| self.has_recent_contact(now, other);
         if target == own || reaches(target) {
             return Some(own);
         }

@@ -189,6 +189,15 @@ pub(super) fn delta_page(
 fn record_hash(stored: &[u8], record: &[u8]) -> Result<u128, Error> {
     let key = VersionKey::user_key(stored)?;
     let (_, set) = VersionKey::decode_borrowed(stored, record)?;
+    // Another group's state of a collection may differ, although its sibling sets are equal.
+    if VersionKey::collection_state(stored, record)?.is_some() {
+        let hash = blake3::keyed_hash(HASH_KEY, record);
+        return Ok(hash
+            .as_bytes()
+            .first_chunk()
+            .copied()
+            .map_or(0, u128::from_be_bytes));
+    }
     let is_map = SubkeySummary::has_visible_fields(VersionKey::subkey_summary(stored, record)?);
     let map_hash = is_map.then(|| blake3::keyed_hash(HASH_KEY, key));
     let map_hash = map_hash.and_then(|hash| hash.as_bytes().first_chunk().copied());

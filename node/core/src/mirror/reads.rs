@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::node_context::NodeContext;
 use crate::store::keys::mirror::decode_shard_prefix;
-use crate::store::keys::{MirrorVersionKey, RecordKind, VersionKey};
+use crate::store::keys::{MirrorVersionKey, RecordKind, ShardPrefix, VersionKey};
 use crate::tracker::{RequestTracker, RoutedRequest};
 
 /// A storage adapter that presents one generation (stored snapshot) of a mirror under the storage
@@ -142,7 +142,15 @@ pub(crate) fn serve(
     stamp: MirrorReadInfo,
 ) -> Result<ReadResult, Error> {
     let state = MirrorGenerationReader::new(read, stamp.generation);
-    let result = crate::reads::serve(&state, keyspace, shards, query)?;
+    let result = if let Query::BackupDelta(request) = query {
+        let place = ShardPrefix {
+            keyspace,
+            shard: request.shard,
+        };
+        crate::reads::backup_delta::read_mirror_page(&state, place, request)?
+    } else {
+        crate::reads::serve(&state, keyspace, shards, query)?
+    };
     Ok(ReadResult::Mirrored(Box::new(result), stamp))
 }
 
@@ -150,7 +158,8 @@ pub(crate) fn serve(
 /// leases, or need indexes that a mirror does not keep.
 pub(crate) const fn is_supported_by_mirror(query: &Query) -> bool {
     match query {
-        Query::Get { .. } | Query::Digest { .. } => true,
+        Query::Get { .. } | Query::Digest { .. } | Query::BackupDelta(_) => true,
+        Query::Fields { is_stamped, .. } => !*is_stamped,
         Query::Scan { filter, .. } => !matches!(filter, ScanFilter::Conflicts),
         Query::StampedGet { .. }
         | Query::Metadata { .. }
@@ -158,7 +167,6 @@ pub(crate) const fn is_supported_by_mirror(query: &Query) -> bool {
         | Query::Range { .. }
         | Query::Validate { .. }
         | Query::Leases { .. }
-        | Query::BackupDelta(_)
         | Query::Invalidation(_)
         | Query::Changes(_)
         | Query::RecoveredWrites { .. } => false,
@@ -210,6 +218,7 @@ impl Mirrors {
             | Request::Groups
             | Request::Backup(_)
             | Request::ReplicaHealth
+            | Request::Recovery(_)
             | Request::UpgradeFinish
             | Request::Reincarnate { .. }
             | Request::ViewClose { .. }
@@ -329,8 +338,10 @@ impl Mirrors {
             RequestOrigin::Core => {}
             RequestOrigin::Peer(_, id) | RequestOrigin::Internal(id) => {
                 let shards = node.shard_count(read.keyspace);
-                let result = released(id).serve(&*node.engine, shards);
-                tracker.respond(origin, result.map(Response::Read));
+                match released(id).serve(&*node.engine, shards) {
+                    Ok(result) => tracker.respond_with_read(origin, result, &node.config.bounds),
+                    Err(error) => tracker.respond(origin, Err(error)),
+                }
             }
         }
         Ok(())

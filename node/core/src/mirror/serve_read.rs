@@ -47,6 +47,20 @@ impl ReleasedRead {
         })
     }
 
+    /// Executes the read like [`ReleasedRead::serve`], on a thread other than the core's. The engine may
+    /// change meanwhile, and the records of a map must be read from one state.
+    pub fn serve_concurrently(
+        &self,
+        engine: &dyn meridian_storage::Engine,
+        shards: u16,
+    ) -> Result<ReadResult, Error> {
+        if self.pinned.is_some() {
+            self.serve(engine, shards)
+        } else {
+            self.serve(&*engine.view()?, shards)
+        }
+    }
+
     /// Executes the read against the storage snapshot that was pinned for it, if any, and otherwise
     /// against the current state of `engine`. `shards` is the keyspace's shard count.
     pub fn serve(&self, engine: &dyn Read, shards: u16) -> Result<ReadResult, Error> {
@@ -103,6 +117,9 @@ impl PinnedSnapshot {
             return read_fn(&*self.view);
         }
         let mut state = WriteWorkspace::new(&*self.view, false);
+        // The member indexes do not reflect the overlay. Without them, readers scan the members' records.
+        let kind = crate::store::keys::RecordKind::MemberIndex.number();
+        state.delete_range(vec![kind], vec![kind + 1]);
         for (key, record) in &self.overlay {
             match record {
                 Some(record) => state.put(key.clone(), record.clone()),

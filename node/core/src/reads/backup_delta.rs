@@ -12,18 +12,26 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, OpId, Sibling, SiblingSet, VersionVector, content_digest};
+use meridian_causal::{
+    CausalContext, Incarnation, OpId, Sibling, SiblingSet, Subkey, SubkeyKind, VersionVector,
+    content_digest, field_digest,
+};
 use meridian_storage::Read;
 
 use crate::api::backup::{BackupPage, BackupQuery, BackupSelection, ChangedKey, LogPosition};
+use crate::api::field_selection::FieldSelection;
 use crate::api::request::ReadResult;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::limits::{BACKUP_PAGE_BYTES, BACKUP_PAGE_VISITS};
 use crate::shard::leases;
-use crate::shard::records::key_reader::{LogicalKeyReader, map_bytes};
+use crate::shard::records::key_reader::LogicalKeyReader;
+use crate::store::keys::successor;
 use crate::store::keys::{DeletionLogKey, ShardMetaKey, ShardPrefix, VersionKey};
 use crate::store::meta::ShardMeta;
+
+/// The approximate size of a sibling apart from its content.
+const SIBLING_OVERHEAD_BYTES: usize = 64;
 
 /// Returns one page of the data that a backup requested: changed entries, removed keys or a digest.
 pub(super) fn read_page(
@@ -35,11 +43,35 @@ pub(super) fn read_page(
     let since = request
         .since
         .filter(|since| can_compute_delta(&meta, *since));
+    let position = LogPosition {
+        log: meta.incarnation,
+        index: meta.applied,
+    };
+    build_page(read, place, request, position, since)
+}
+
+/// Returns one page of the whole content of a mirror's shard, which has no log position.
+pub(crate) fn read_mirror_page(
+    read: &dyn Read,
+    place: ShardPrefix,
+    request: &BackupQuery,
+) -> Result<ReadResult, Error> {
+    let position = LogPosition {
+        log: Incarnation::from_raw(0),
+        index: 0,
+    };
+    build_page(read, place, request, position, None)
+}
+
+fn build_page(
+    read: &dyn Read,
+    place: ShardPrefix,
+    request: &BackupQuery,
+    position: LogPosition,
+    since: Option<LogPosition>,
+) -> Result<ReadResult, Error> {
     let mut page = BackupPage {
-        position: LogPosition {
-            log: meta.incarnation,
-            index: meta.applied,
-        },
+        position,
         full: since.is_none(),
         keys: Vec::new(),
         digest: (0, 0),
@@ -71,29 +103,25 @@ fn add_entries(
     from: &[u8],
     page: &mut BackupPage,
 ) -> Result<(), Error> {
-    let leased = leases::all_attached_keys(read, place)?;
     let mut bytes = 0;
-    visit_records(read, place, from, page, &mut |page, stored, record| {
-        if since > 0 && VersionKey::header(stored, record)?.index <= since {
-            return Ok(ControlFlow::Continue(()));
-        }
-        let entry = without_leased(
-            LogicalKeyReader::as_logged(read, place),
-            stored,
-            record,
-            &leased,
-        )?;
-        // A full backup omits keys that have no live version.
-        if since > 0 || entry.leased > 0 || entry.set.has_live() {
-            bytes += record.len() + map_bytes(&entry.set);
-            page.keys.push(entry);
-        }
-        Ok(if bytes >= BACKUP_PAGE_BYTES {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        })
-    })
+    visit_entries(
+        LogicalKeyReader::as_logged(read, place),
+        since,
+        from,
+        page,
+        &mut |page, entry| {
+            // A full backup omits keys that have no live version.
+            if since > 0 || entry.leased > 0 || entry.set.has_live() {
+                let siblings = entry.set.siblings().iter();
+                bytes += entry.key.len()
+                    + siblings
+                        .map(|sibling| SIBLING_OVERHEAD_BYTES + sibling.content.size_bytes())
+                        .sum::<usize>();
+                page.keys.push(entry);
+            }
+            bytes >= BACKUP_PAGE_BYTES
+        },
+    )
 }
 
 fn add_digest(
@@ -102,20 +130,25 @@ fn add_digest(
     from: &[u8],
     page: &mut BackupPage,
 ) -> Result<(), Error> {
-    let leased = leases::all_attached_keys(read, place)?;
-    visit_records(read, place, from, page, &mut |page, stored, record| {
-        let entry = without_leased(
-            LogicalKeyReader::as_logged(read, place),
-            stored,
-            record,
-            &leased,
-        )?;
-        if entry.set.has_live() {
+    visit_entries(
+        LogicalKeyReader::as_logged(read, place),
+        0,
+        from,
+        page,
+        &mut |page, entry| {
             let (sum, keys) = page.digest;
-            page.digest = (sum.wrapping_add(key_digest(&entry)), keys + 1);
-        }
-        Ok(ControlFlow::Continue(()))
-    })
+            if let Some(part) = entry.map_part() {
+                let digests = part
+                    .fields()
+                    .iter()
+                    .map(|field| field_digest(&entry.key, &field.name, &field.value));
+                page.digest = (digests.fold(sum, u128::wrapping_add), keys);
+            } else if entry.set.has_live() {
+                page.digest = (sum.wrapping_add(key_digest(&entry)), keys + 1);
+            }
+            false
+        },
+    )
 }
 
 fn key_digest(entry: &ChangedKey) -> u128 {
@@ -132,27 +165,88 @@ fn key_digest(entry: &ChangedKey) -> u128 {
     content_digest(&entry.key, visible.collect())
 }
 
-type BackupRecordVisitor<'v> =
-    dyn FnMut(&mut BackupPage, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;
+/// A callback that receives an entry of a page, and returns whether the page is full.
+type EntryVisitor<'v> = dyn FnMut(&mut BackupPage, ChangedKey) -> bool + 'v;
 
-/// Visits records until the page is full or the visit limit is reached, and sets `page.next` to the
-/// key at which to continue.
-fn visit_records(
-    read: &dyn Read,
-    place: ShardPrefix,
+/// Visits the keys that have changed after the log index `since`, until the page is full or the visit
+/// limit is reached, and sets `page.next` to the cursor at which to continue.
+///
+/// A map that is too large for one entry is followed by pages with its fields. Their cursors are the
+/// names of subkeys, which no key can have.
+fn visit_entries(
+    reader: LogicalKeyReader<'_>,
+    since: u64,
     from: &[u8],
     page: &mut BackupPage,
-    visit: &mut BackupRecordVisitor<'_>,
+    visit: &mut EntryVisitor<'_>,
 ) -> Result<(), Error> {
+    if let Some(Subkey {
+        key,
+        kind: SubkeyKind::Field(first),
+    }) = Subkey::parse(from)
+    {
+        let selection = FieldSelection::Page {
+            from: Bytes::copy_from_slice(first),
+            limit: BACKUP_PAGE_VISITS,
+        };
+        let set = reader.load_stamped(key, Some(&selection))?.1.only_map();
+        let next = set.map_extent().and_then(|extent| extent.next.as_ref());
+        page.next = Some(next.map_or_else(
+            || successor(key).into(),
+            |name| {
+                Subkey {
+                    key,
+                    kind: SubkeyKind::Field(name),
+                }
+                .name()
+            },
+        ));
+        // Without a view, the map may have been replaced by a small one since its first entry was read.
+        let set = if set.map_extent().is_some() {
+            set
+        } else {
+            set.with_selected_fields(|name| name >= first, None)
+        };
+        if set.map().is_some_and(|map| !map.fields().is_empty()) {
+            visit(
+                page,
+                ChangedKey {
+                    key: Bytes::copy_from_slice(key),
+                    set,
+                    leased: 0,
+                },
+            );
+        }
+        return Ok(());
+    }
+    let leased = leases::all_attached_keys(reader.read, reader.prefix)?;
     let (mut visits, mut is_full) = (0, false);
-    LogicalKeyReader::as_logged(read, place).scan((from, None), &mut |stored, record| {
+    reader.scan((from, None), &mut |stored, record| {
+        let key = VersionKey::user_key(stored)?;
         if is_full || visits >= BACKUP_PAGE_VISITS {
-            page.next = Some(Bytes::copy_from_slice(VersionKey::user_key(stored)?));
+            page.next = Some(Bytes::copy_from_slice(key));
             return Ok(ControlFlow::Break(()));
         }
-        let parts = VersionKey::subkey_summary(stored, record)?.map_or(0, |parts| parts.records);
-        visits += 1 + usize::try_from(parts).unwrap_or(BACKUP_PAGE_VISITS);
-        is_full = visit(page, stored, record)?.is_break();
+        visits += 1;
+        if since > 0 && VersionKey::header(stored, record)?.index <= since {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let subkeys =
+            VersionKey::subkey_summary(stored, record)?.map_or(0, |summary| summary.records);
+        visits += usize::try_from(subkeys).unwrap_or(BACKUP_PAGE_VISITS);
+        let entry = without_leased(reader, stored, record, &leased)?;
+        let has_parts = entry.set.has_oversized_map();
+        is_full = visit(page, entry);
+        if has_parts {
+            page.next = Some(
+                Subkey {
+                    key,
+                    kind: SubkeyKind::Field(&[]),
+                }
+                .name(),
+            );
+            return Ok(ControlFlow::Break(()));
+        }
         Ok(ControlFlow::Continue(()))
     })
 }
@@ -164,7 +258,7 @@ fn without_leased(
     record: &[u8],
     leased: &BTreeMap<Bytes, Vec<OpId>>,
 ) -> Result<ChangedKey, Error> {
-    let set = reader.load_scanned(stored, record)?;
+    let set = reader.load_scanned(stored, record, None)?;
     let key = Bytes::copy_from_slice(VersionKey::user_key(stored)?);
     let Some(ops) = leased.get(&key) else {
         let leased = 0;

@@ -43,14 +43,14 @@ fn count_keys(
     let mut keys = ShardMetaKey::load_latest(read, place)?.map_or(0, |meta| meta.keys);
     for key in candidates {
         let is_counted = LogicalKeyReader::as_logged(read, place)
-            .load(&key)?
+            .load_tolerant(&key)?
             .has_live();
         let unexpired = LogicalKeyReader {
             read,
             prefix: place,
             expire_at_ms: expired_by_ms,
         }
-        .load(&key)?;
+        .load_tolerant(&key)?;
         let is_hidden = is_counted && !policy.read(&unexpired).has_live();
         keys = keys.saturating_sub(is_hidden.into());
     }

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use meridian_causal::{Content, Dot, SiblingSet};
 
+use crate::api::field_selection::FieldSelection;
 use crate::api::request::ReadResult;
 use crate::error::Error;
 use crate::shard::records::key_reader::LogicalKeyReader;
@@ -24,7 +25,7 @@ pub fn omitted_length(value: &[u8]) -> Option<usize> {
 }
 
 pub(super) fn read(reader: LogicalKeyReader<'_>, key: &[u8]) -> Result<ReadResult, Error> {
-    let (stamp, mut set) = reader.load_stamped_without_values(key)?;
+    let (stamp, mut set) = reader.load_stamped_without_values(key, Some(&FieldSelection::NONE))?;
     summarize(&mut set);
     Ok(ReadResult::StampedKey {
         set,

@@ -7,7 +7,7 @@
 //! implements the read levels that have to wait, and `merge_scan_pages` combines the pages of a
 //! keyspace's shards.
 
-mod backup_delta;
+pub(crate) mod backup_delta;
 mod key_count;
 pub(crate) mod levels;
 pub mod merge_scan_pages;
@@ -23,9 +23,10 @@ pub use scan::dir_of;
 
 use std::ops::ControlFlow;
 
-use meridian_causal::Subkey;
+use meridian_causal::{Clear, Subkey, SubkeyKind};
 use meridian_storage::Read;
 
+use crate::api::field_selection::FieldSelection;
 use crate::api::request::{Query, ReadResult, ShardDigest};
 use crate::catalog::shard_of;
 use crate::error::Error;
@@ -83,14 +84,17 @@ pub(crate) fn serve_at(
             scan.read_page(reader(*shard))
         }
         Query::Digest { shard } => shard_digest(read, place(*shard)).map(ReadResult::Digest),
-        Query::StampedGet { key } => {
-            let (stamp, set) = reader(shard_of(key, shards)).load_stamped(key)?;
-            Ok(ReadResult::StampedKey {
-                set,
-                stamp,
-                unchanged_through: 0,
-            })
-        }
+        Query::StampedGet { key } => read_key(reader(shard_of(key, shards)), key, None, true),
+        Query::Fields {
+            key,
+            selection,
+            is_stamped,
+        } => read_key(
+            reader(shard_of(key, shards)),
+            key,
+            Some(selection),
+            *is_stamped,
+        ),
         Query::Metadata { key } => metadata::read(reader(shard_of(key, shards)), key),
         Query::Range {
             shard,
@@ -121,11 +125,43 @@ pub(crate) fn serve_at(
     }
 }
 
+fn read_key(
+    reader: LogicalKeyReader<'_>,
+    key: &[u8],
+    selection: Option<&FieldSelection>,
+    is_stamped: bool,
+) -> Result<ReadResult, Error> {
+    let (stamp, set) = reader.load_stamped(key, selection)?;
+    Ok(if is_stamped {
+        ReadResult::StampedKey {
+            set,
+            stamp,
+            unchanged_through: 0,
+        }
+    } else {
+        ReadResult::Key(set)
+    })
+}
+
 fn shard_digest(read: &dyn Read, place: ShardPrefix) -> Result<ShardDigest, Error> {
     let mut total = ShardDigest::default();
+    // The key of the last subkey, and its clears. Zones remove cleared versions at different times.
+    let mut parent: (Vec<u8>, Vec<Clear>) = Default::default();
     versions::scan(read, place, (&[], None), &mut |stored, record| {
-        let (_, set) = VersionKey::decode_borrowed(stored, record)?;
+        let (_, mut set) = VersionKey::decode_borrowed(stored, record)?;
         let name = VersionKey::user_key(stored)?;
+        if let Some(subkey) = Subkey::parse(name) {
+            if parent.0 != subkey.key {
+                parent = (subkey.key.to_vec(), Vec::new());
+            }
+            // A key's clears precede its fields.
+            for clear in set.clears() {
+                clear.add_to(&mut parent.1);
+            }
+            if matches!(subkey.kind, SubkeyKind::Field(_)) {
+                set = set.without_cleared(&parent.1).unwrap_or(set);
+            }
+        }
         let (is_key, is_map) = (
             Subkey::parse(name).is_none(),
             SubkeySummary::has_visible_fields(VersionKey::subkey_summary(stored, record)?),

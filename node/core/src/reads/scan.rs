@@ -6,6 +6,7 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Sibling, SiblingSet, VersionVector};
 use meridian_storage::prefix_end;
 
+use crate::api::field_selection::FieldSelection;
 use crate::api::redis_script_keys;
 use crate::api::request::{ReadResult, ScanFilter};
 use crate::error::Error;
@@ -80,6 +81,11 @@ impl ShardScan<'_> {
         self.limit.clamp(1, SCAN_KEYS_MAX)
     }
 
+    fn selection(&self) -> Option<&'static FieldSelection> {
+        static NO_FIELDS: FieldSelection = FieldSelection::NONE;
+        self.keys_only.then_some(&NO_FIELDS)
+    }
+
     fn is_hidden(&self, key: &[u8]) -> bool {
         redis_script_keys::is_hidden(key, self.from, self.to)
     }
@@ -95,7 +101,7 @@ impl ShardScan<'_> {
     fn scan_live(&self, reader: LogicalKeyReader<'_>) -> Result<ReadResult, Error> {
         let mut page = ScanPageBuilder::default();
         reader.scan((self.from, self.to), &mut |stored, record| {
-            let set = reader.load_scanned(stored, record)?;
+            let set = reader.load_scanned(stored, record, self.selection())?;
             if !set.has_live() || self.is_hidden(VersionKey::user_key(stored)?) {
                 return Ok(ControlFlow::Continue(()));
             }
@@ -119,7 +125,7 @@ impl ShardScan<'_> {
         let mut next = Some(inside.map_or_else(|| self.from.to_vec(), prefix_end));
         while let Some(from) = next.take() {
             reader.scan((&from, self.to), &mut |stored, record| {
-                let set = reader.load_scanned(stored, record)?;
+                let set = reader.load_scanned(stored, record, self.selection())?;
                 if !set.has_live() || self.is_hidden(VersionKey::user_key(stored)?) {
                     return Ok(ControlFlow::Continue(()));
                 }
@@ -150,7 +156,8 @@ impl ShardScan<'_> {
             };
             from = successor(last);
             for key in &keys {
-                let set = LogicalKeyReader::as_logged(reader.read, reader.prefix).load(key)?;
+                let (_, set) = LogicalKeyReader::as_logged(reader.read, reader.prefix)
+                    .load_stamped(key, self.selection())?;
                 let is_listed = set.is_conflict() && !self.is_hidden(key);
                 if is_listed
                     && page

@@ -340,7 +340,7 @@ fn read_of_a_corrupt_record_fails() {
         keys_only: true,
     };
     for query in [Query::Get { key }, scan, Query::Digest { shard: SHARD }] {
-        let detail = "Version \"a\" of shard 1/0: unsupported format 9 (expected 2)".to_owned();
+        let detail = "Version \"a\" of shard 1/0: unsupported format 9 (expected 3)".to_owned();
         assert_eq!(
             serve(&engine, KEYSPACE, 1, &query),
             Err(Error::Corruption { detail })

@@ -114,6 +114,7 @@ impl Replicator {
         }
         self.sender.has_new_effects |= !applied.effects.is_empty();
         self.receiver.record_rejected_merges(&applied.rewind);
+        self.anti_entropy.record_applied(applied.anti_entropy_ops);
         if applied.is_leader {
             let is_own = |(dot, _): &(Dot, Effect)| dot.incarnation == applied.incarnation;
             self.sender
@@ -328,7 +329,7 @@ impl Replicator {
         self.receiver
             .acknowledge(proposer, &mut self.known, context);
         self.anti_entropy
-            .advance_after_turn(proposer.group(), &mut self.receiver, context);
+            .advance_after_turn(proposer, &mut self.receiver, context);
     }
 
     /// Runs the periodic replication work: requests for other zones' writes (subscriptions),

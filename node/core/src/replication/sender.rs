@@ -482,7 +482,8 @@ fn has_transfer_target(group: &Group, context: &ReplicationContext<'_>) -> bool 
     let record = context
         .catalog
         .group_of(group.id.keyspace, group.id.shard, group.id.zone);
-    let voters = record.iter().flat_map(|record| &record.voters);
-    let mut nodes = voters.map(|voter| voter.node());
+    let mut nodes = record
+        .into_iter()
+        .flat_map(|record| context.catalog.data_nodes(record));
     nodes.any(|node| node != context.config.node && !group.ineligible_nodes.contains_key(&node))
 }

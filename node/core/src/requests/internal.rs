@@ -96,7 +96,7 @@ impl Core {
     /// cluster metadata). The response is ignored, because the result appears in the catalog.
     ///
     /// Core 0 of a node knows the control group's leader. The other cores try the other nodes
-    /// round-robin, selected by `attempt`.
+    /// round-robin, selected by `attempt`, or their own node if it is the only one.
     pub(crate) fn send_to_control_group(&mut self, attempt: usize, request: Request) {
         let routed = RoutedRequest {
             origin: RequestOrigin::Core,
@@ -116,10 +116,11 @@ impl Core {
             .keys()
             .filter(|node| **node != this_node);
         let next = attempt.checked_rem(others.clone().count());
-        if let Some(node) = next.and_then(|next| others.copied().nth(next)) {
-            let waiter = Waiter::for_request(&routed, WaitReason::Control);
-            self.tracker.send_request(&self.node, node, request, waiter);
-        }
+        let node = next
+            .and_then(|next| others.copied().nth(next))
+            .unwrap_or(this_node);
+        let waiter = Waiter::for_request(&routed, WaitReason::Control);
+        self.tracker.send_request(&self.node, node, request, waiter);
     }
 
     /// Asks the control group for a new incarnation (the id under which a group numbers its

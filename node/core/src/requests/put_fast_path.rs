@@ -40,7 +40,9 @@ impl Core {
         let replica = id.and_then(|id| self.groups.all.get_mut(&id));
         // While other zones lag too far, backpressure queues or rejects the write.
         let accepts_writes = |replica: &&mut Replica| {
-            replica.group.is_leader() && replica.leader_state.backpressure.breach_ms.is_none()
+            replica.group.is_leader()
+                && !replica.group.is_witness()
+                && replica.leader_state.backpressure.breach_ms.is_none()
         };
         let Some(Replica { group, .. }) = replica.filter(accepts_writes) else {
             return Some(Request::Write(write));

@@ -130,7 +130,10 @@ impl Core {
             RequestOrigin::Peer(..) | RequestOrigin::Internal(_) => {
                 let shards = self.node.shard_count(released.keyspace);
                 match self.serve_released_read(&released, shards) {
-                    Ok(result) => self.tracker.respond(origin, Ok(Response::Read(result))),
+                    Ok(result) => {
+                        self.tracker
+                            .respond_with_read(origin, result, &self.node.config.bounds);
+                    }
                     Err(error) => self.handle_failed_read(origin, released, error),
                 }
             }
@@ -182,6 +185,7 @@ pub(crate) fn write_response(op_id: OpId, outcome: WriteOutcome) -> Result<Respo
             context,
             repeated,
             number,
+            results,
         } => Ok(Response::Written(Receipt {
             dot,
             context,
@@ -190,6 +194,7 @@ pub(crate) fn write_response(op_id: OpId, outcome: WriteOutcome) -> Result<Respo
             repeated,
             degraded: false,
             number,
+            results,
         })),
         WriteOutcome::VersionMismatch { found } => Err(Error::VersionMismatch { found }),
         WriteOutcome::OutcomeUnknown => Err(Error::OutcomeUnknown { op_id }),
@@ -197,6 +202,7 @@ pub(crate) fn write_response(op_id: OpId, outcome: WriteOutcome) -> Result<Respo
         WriteOutcome::Locked => Err(Error::Overloaded {
             what: "the queue of writes waiting for a transaction to unlock the key".to_owned(),
         }),
+        WriteOutcome::Rejected(error) => Err(*error),
         WriteOutcome::LeaseNotFound => Err(Error::LeaseNotFound),
         WriteOutcome::Sealed => Err(Error::KeyspaceMoving),
         WriteOutcome::SiblingOverflow(overflow) => Err(overflow.into()),

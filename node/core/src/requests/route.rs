@@ -74,6 +74,9 @@ impl Core {
     fn handle_node_local(&mut self, from: Requester, request: Request) -> Option<Request> {
         let request = if let Request::ForwardToHome(inner) = request {
             *inner
+        } else if let Request::Recovery(request) = request {
+            self.recovery.requests.push((from, *request));
+            return None;
         } else {
             let request = self.handle_internal_on_node(from, request)?;
             self.mirrors
@@ -130,7 +133,12 @@ impl Core {
     /// Dispatches a request whose group is known: to the leader on this or another node, or, for a
     /// read, to a replica that can serve it.
     pub(crate) fn dispatch(&mut self, routed: RoutedRequest, request: Request) {
-        let local = self.groups.group(routed.group);
+        let mut local = self.groups.group(routed.group);
+        if local.is_some_and(Group::is_witness)
+            && !self.node.config.injected_bugs.witness.serves.is_on()
+        {
+            local = None;
+        }
         if let Request::Read(read) = &request {
             if let ReadLevel::View { id, node } = read.level {
                 if node == self.node.config.node {
@@ -266,6 +274,7 @@ impl Core {
             } => self.propose_incarnation(&routed, group, incarnation),
             Request::Groups
             | Request::ReplicaHealth
+            | Request::Recovery(_)
             | Request::ViewOpen { .. }
             | Request::ViewClose { .. }
             | Request::ForwardToHome(_) => {}
@@ -361,7 +370,7 @@ impl Core {
     }
 
     fn change_wan_settings(&mut self, routed: &RoutedRequest, mut change: Box<WanChange>) {
-        if let WanChange::ReadLeases { combined_with, .. } = &mut *change
+        if let WanChange::Keyspace { combined_with, .. } = &mut *change
             && let Err(error) = self.prepare_combined(combined_with.as_mut())
         {
             return self.tracker.respond(routed.origin, Err(error));
@@ -453,6 +462,7 @@ impl NodeContext {
             Request::ForwardToHome(_)
             | Request::Groups
             | Request::ReplicaHealth
+            | Request::Recovery(_)
             | Request::ViewOpen { .. }
             | Request::ViewClose { .. } => {
                 let message = "internal error: received a forwarded request that would have to be forwarded again".to_owned();

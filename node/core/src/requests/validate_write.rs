@@ -1,7 +1,7 @@
 //! Validates and proposes single-key writes. A write is proposed only if it is well formed and its
 //! group currently accepts it.
 
-use meridian_causal::{Content, MapChange};
+use meridian_causal::{AddCondition, Content, MapChange, MemberAction, MemberOp};
 
 use crate::api::lease::LeaseRef;
 use crate::api::map_validation::{check_fields, check_unreserved};
@@ -131,7 +131,25 @@ impl NodeContext {
             .content
             .fields()
             .is_some_and(MapChange::is_conditional);
-        is_home || has_field_condition || write.intent.is_conditional()
+        // An add or a push creates a member whatever else exists, but any other operation selects existing ones.
+        let mut ops = write
+            .content
+            .members()
+            .into_iter()
+            .flat_map(|change| &change.ops);
+        let is_unconditional = |op: &MemberOp| {
+            matches!(
+                op.action,
+                MemberAction::Push {
+                    requires_list: false,
+                    ..
+                } | MemberAction::Remove(_)
+            ) || matches!(op.action, MemberAction::Add { condition, .. } | MemberAction::Increment(_, condition) if condition == AddCondition::default())
+        };
+        is_home
+            || has_field_condition
+            || !ops.all(is_unconditional)
+            || write.intent.is_conditional()
     }
 
     /// Returns whether a put replaces several versions with a value that is smaller than their
@@ -155,6 +173,7 @@ impl NodeContext {
     fn check_write(write: &Write) -> Result<(), Error> {
         check_unreserved(&write.key)?;
         check_fields(&write.content)?;
+        crate::collections::check_change(&write.content, &write.intent)?;
         if write.key.is_empty() {
             return Err(Error::InvalidArgument {
                 message: "the key must not be empty".to_owned(),

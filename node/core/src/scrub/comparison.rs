@@ -282,7 +282,7 @@ mod tests {
                 index,
                 ..RecordHeader::default()
             };
-            VersionKey::encode_with_summary(header, &SiblingSet::new(), summary)
+            VersionKey::encode_with_summary(header, &SiblingSet::new(), summary, None)
         };
         let hash = |record: &[u8]| hash_record(&key, record);
         let with_tombstone = Some(SubkeySummary {

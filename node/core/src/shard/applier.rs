@@ -12,7 +12,9 @@ use super::{EntryResults, Shard, ShardLocks};
 use crate::api::write::Effect;
 use crate::config::InjectedBugs;
 use crate::error::Error;
-use crate::store::keys::{self, LogEntryOps, LogEntryOpsKey, ShardPrefix, SubkeySummary};
+use crate::store::keys::{
+    self, CollectionState, LogEntryOps, LogEntryOpsKey, ShardPrefix, SubkeySummary,
+};
 use crate::store::meta::ShardMeta;
 use crate::store::record::RecordHeader;
 use crate::store::write_workspace::WriteWorkspace;
@@ -49,6 +51,8 @@ pub(super) struct LoadedKey {
     pub(super) indexed: IndexContribution,
     pub(super) set: SiblingSet,
     pub(super) subkeys: Option<SubkeySummary>,
+    /// Set if the key is a collection with a member index.
+    pub(super) collection: Option<Box<CollectionState>>,
     /// The siblings of `set` whose value is unreadable on this replica, and which hold a
     /// placeholder instead.
     pub(super) damaged: DamagedValues,

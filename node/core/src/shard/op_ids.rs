@@ -23,7 +23,7 @@ use super::records::versions;
 use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::limits::{MAP_FIELDS_MAX, OP_ID_EVICTIONS_MAX};
+use crate::limits::{MAP_UPDATE_FIELDS_MAX, OP_ID_EVICTIONS_MAX};
 use crate::log::command::{Op, WriteOutcome};
 use crate::store::keys::{self, LogEntryOpsKey, LogEntryOpsSummary, OpIdRecord, ShardPrefix};
 use crate::store::meta::ShardMeta;
@@ -33,7 +33,7 @@ use crate::store::record::RecordHeader;
 /// map fields plus one is XORed. This lets a retry of the Redis command `HSET` return the same
 /// number as the first attempt.
 const CHANGED_FIELDS_MASK: u64 = (1 << 11) - 1;
-const _: () = assert!(2 * MAP_FIELDS_MAX < 1 << 11);
+const _: () = assert!(MAP_UPDATE_FIELDS_MAX < 1 << 11);
 
 impl Applier<'_, '_, '_> {
     /// Returns the outcome for a retry of `op_id`, or `None` if the write is new and should be
@@ -49,12 +49,24 @@ impl Applier<'_, '_, '_> {
     ) -> Result<Option<WriteOutcome>, Error> {
         let is_increment = content.is_increment();
         if let Some(operation) = self.lookup_op_id(op_id)? {
-            let OpIdRecord { dot, context, .. } = operation;
+            let OpIdRecord {
+                dot,
+                context,
+                mut results,
+                ..
+            } = operation;
+            if self.injected_bugs.pop_retry_forgets.is_on() {
+                for result in &mut results {
+                    result.members.clear();
+                }
+            }
             let low_bits = operation.key_hash ^ key_hash(key);
             let same_key = low_bits <= CHANGED_FIELDS_MASK;
             let number = if let Some(name) = content.fields().and_then(MapChange::last_incremented)
             {
                 Some(self.field_integer(key, name)?)
+            } else if content.members().is_some() {
+                None
             } else if is_increment {
                 let set = versions::load_tolerant(&*self.work, self.prefix, key)?;
                 let visible = self.meta.conflict_policy.without_losers(&set);
@@ -72,6 +84,7 @@ impl Applier<'_, '_, '_> {
                 context,
                 repeated: true,
                 number,
+                results,
             };
             return Ok(Some(if same_key {
                 repeated
@@ -143,12 +156,12 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Records the result of a write under its op id, including the number of map fields that it
-    /// added or removed, if known.
+    /// added or removed, if known, and the results of its operations on members.
     pub(super) fn record_write_op_id(
         &mut self,
         op_id: OpId,
         key: &[u8],
-        changed: Option<i64>,
+        (changed, results): (Option<i64>, &[meridian_causal::MemberResult]),
         dot: Dot,
         context: &CausalContext,
     ) {
@@ -162,6 +175,7 @@ impl Applier<'_, '_, '_> {
             context: context.clone(),
             key_hash: key_hash(parent_key(key)) ^ low_bits,
             stamp_ms: op_id.stamp_ms,
+            results: results.to_vec(),
         };
         self.record_op_id(op_id, operation);
     }

@@ -9,7 +9,9 @@ use super::applier::Applier;
 use crate::api::write::KeyLimitExceeded;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
-use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX, SIBLINGS_BYTES_MAX, SIBLINGS_MAX};
+use crate::limits::{
+    MAP_FIELDS_MAX, SIBLINGS_BYTES_MAX, SIBLINGS_MAX, SMALL_MAP_BYTES_MAX, SMALL_MAP_FIELDS_MAX,
+};
 
 impl From<KeyLimitExceeded> for Error {
     fn from(overflow: KeyLimitExceeded) -> Self {
@@ -22,12 +24,19 @@ impl From<KeyLimitExceeded> for Error {
                 bytes,
                 limit: SIBLINGS_BYTES_MAX,
             },
-            KeyLimitExceeded::Fields(fields) => {
+            KeyLimitExceeded::Fields(fields) if fields > MAP_FIELDS_MAX => {
                 Self::too_large("the number of fields in the map", fields, MAP_FIELDS_MAX)
             }
-            KeyLimitExceeded::FieldBytes(bytes) => {
-                Self::too_large("the size of the map in bytes", bytes, MAP_BYTES_MAX)
-            }
+            KeyLimitExceeded::Fields(fields) => Self::too_large(
+                "until the upgrade is finished, the number of fields in the map",
+                fields,
+                SMALL_MAP_FIELDS_MAX,
+            ),
+            KeyLimitExceeded::FieldBytes(bytes) => Self::too_large(
+                "until the upgrade is finished, the size of the map in bytes",
+                bytes,
+                SMALL_MAP_BYTES_MAX,
+            ),
         }
     }
 }

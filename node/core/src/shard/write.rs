@@ -39,7 +39,12 @@ impl Applier<'_, '_, '_> {
 
     fn try_write(&mut self, op: &WriteOp) -> Result<WriteOutcome, Error> {
         let state = self.load_and_expire(&op.key)?;
-        let replaced = match self.plan_write(&op.key, &state, &op.intent, &op.content)? {
+        let (content, results) =
+            match self.resolve_members(&op.key, &state, &op.intent, &op.content)? {
+                Ok(resolved) => resolved,
+                Err(rejection) => return Ok(rejection.into()),
+            };
+        let replaced = match self.plan_write(&op.key, &state, &op.intent, &content)? {
             Ok(replaced) => replaced,
             Err(rejection) => return Ok(rejection.into()),
         };
@@ -47,10 +52,10 @@ impl Applier<'_, '_, '_> {
             dot,
             context,
             number,
-        } = if state.involves_subkeys(&op.content) {
+        } = if state.involves_subkeys(&content) || !results.is_empty() {
             let write = IntentWrite {
                 key: op.key.clone(),
-                content: op.content.clone(),
+                content,
                 replaced,
                 expires_at_ms: op.expires_at_ms,
             };
@@ -58,13 +63,15 @@ impl Applier<'_, '_, '_> {
         } else {
             self.write_plain(op, replaced, state)?
         };
+        let number = number.filter(|_| results.is_empty());
         let changed = number.filter(|_| !op.content.is_increment());
-        self.record_write_op_id(op.op_id, &op.key, changed, dot, &context);
+        self.record_write_op_id(op.op_id, &op.key, (changed, &results), dot, &context);
         Ok(WriteOutcome::Written {
             dot,
             context,
             repeated: false,
             number,
+            results,
         })
     }
 
@@ -311,6 +318,8 @@ pub(super) enum WriteRejection {
     /// An update, such as an increment or a TTL change, cannot be applied to the key's current
     /// value.
     InvalidUpdate(UpdateError),
+    /// Operations on the members of a collection have failed.
+    Other(Error),
 }
 
 impl From<WriteRejection> for WriteOutcome {
@@ -319,6 +328,7 @@ impl From<WriteRejection> for WriteOutcome {
             WriteRejection::Mismatch { found } => Self::VersionMismatch { found },
             WriteRejection::Overflow(overflow) => Self::SiblingOverflow(overflow),
             WriteRejection::InvalidUpdate(error) => Self::UpdateFailed(error),
+            WriteRejection::Other(error) => Self::Rejected(Box::new(error)),
         }
     }
 }
@@ -329,6 +339,7 @@ impl From<WriteRejection> for Error {
             WriteRejection::Mismatch { found } => Self::VersionMismatch { found },
             WriteRejection::Overflow(overflow) => overflow.into(),
             WriteRejection::InvalidUpdate(error) => error.into(),
+            WriteRejection::Other(error) => error,
         }
     }
 }

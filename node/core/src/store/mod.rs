@@ -2,6 +2,7 @@
 //! buffer that collects the writes of one event-loop iteration.
 
 pub mod keys;
+pub(crate) mod member_index;
 pub mod meta;
 pub mod record;
 pub(crate) mod record_cache;

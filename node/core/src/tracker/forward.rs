@@ -321,6 +321,7 @@ fn no_response_error(request: &Request) -> Error {
         | Request::Reincarnate { .. }
         | Request::LeaseEnd { .. }
         | Request::Backup(_)
+        | Request::Recovery(_)
         | Request::Mirrors { .. } => {
             let effect = EffectStatus::Unknown;
             return Error::DeadlineExceeded { effect };

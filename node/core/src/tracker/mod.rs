@@ -25,9 +25,10 @@ use waiters::{ForwardDedup, Waiter, WaiterTable};
 use crate::api::inputs_outputs::{CrashPoint, Observation, Outputs, PinnedSnapshot, SyncReadStep};
 use crate::api::internal_requests::InternalRequest;
 use crate::api::peer_message::PeerMessage;
-use crate::api::request::{Read, Request, Response};
+use crate::api::request::{Read, ReadResult, Request, Response};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::transaction::TransactionId;
+use crate::config::ConfigurableLimits;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};
 use crate::node_context::NodeContext;
@@ -114,6 +115,18 @@ impl RequestTracker {
             internal_responses: Vec::new(),
             out: Outputs::default(),
         }
+    }
+
+    /// Sends the result of a read that this core has served itself, unless its outputs already hold too
+    /// many large values.
+    pub(crate) fn respond_with_read(
+        &mut self,
+        origin: RequestOrigin,
+        result: ReadResult,
+        bounds: &ConfigurableLimits,
+    ) {
+        let response = self.out.admit_read(result, bounds.output_value_bytes_max);
+        self.respond(origin, response);
     }
 
     /// Sends the result of a request to its sender: a client, another node, or this core itself.

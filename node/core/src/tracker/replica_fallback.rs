@@ -36,7 +36,8 @@ impl RequestTracker {
         let voters = voters.flat_map(|record| record.voters.iter().copied());
         let replicas = voters.chain(node.catalog.leaving_replicas(group));
         let mut replicas: Vec<NodeId> = replicas.map(ReplicaId::node).collect();
-        replicas.retain(|other| *other != node.config.node);
+        replicas
+            .retain(|other| *other != node.config.node && !node.catalog.is_witness_node(*other));
         replicas.sort_by_key(|other| (!node.is_in_own_zone(*other), Some(*other) != leader));
         replicas
     }

@@ -1,11 +1,12 @@
 //! Defines every event that a request, or the core itself, can wait for.
 
 use bytes::Bytes;
-use meridian_causal::{OpId, ZoneId};
+use meridian_causal::{Dot, OpId, ZoneId};
 
 use crate::api::alter_handover::HandoverRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::request::{Read, Response};
+use crate::api::transaction::ActionResult;
 use crate::api::transaction::TransactionId;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
@@ -174,6 +175,21 @@ pub(crate) struct ZoneAckWait {
 }
 
 impl ZoneAckWait {
+    /// Returns the ids of the writes that the response acknowledges.
+    pub(crate) fn dots(&self) -> Vec<Dot> {
+        if let Response::Written(receipt) = &self.response {
+            return vec![receipt.dot];
+        }
+        let Response::Transacted(transaction) = &self.response else {
+            return Vec::new();
+        };
+        let dot = |result: &ActionResult| match result {
+            ActionResult::Written(written) => written.as_ref().map(|(dot, _)| *dot),
+            ActionResult::Read(_) => None,
+        };
+        transaction.results.iter().filter_map(dot).collect()
+    }
+
     /// Returns the error for a write that had to reach `need` zones, but reached only `zones`.
     pub(crate) fn not_reached_error(&self, zones: Vec<ZoneId>, need: u16) -> Error {
         if let Response::Written(receipt) = &self.response {

@@ -80,6 +80,7 @@ impl NodeContext {
                 | TransactionComparison::Absent { key }
                 | TransactionComparison::Exists { key }
                 | TransactionComparison::Value { key, .. }
+                | TransactionComparison::Members { key, .. }
                 | TransactionComparison::Context { key, .. } => keyspace.shard_of(key),
             };
             if shard.0 >= keyspace.shards {

@@ -7,6 +7,7 @@ use meridian_core::Error;
 use meridian_core::api::request::{AlterAction, KeyspaceAlter, Request, Response};
 use meridian_core::catalog::{Mode, PolicyChange};
 use meridian_core::ids::KeyspaceId;
+use meridian_core::limits::{ANTI_ENTROPY_QUEUE_RECORDS, ANTI_ENTROPY_WINDOW_RECORDS};
 use meridian_core::store::keys::MirrorPointerKey;
 use meridian_storage::Read as _;
 
@@ -248,4 +249,27 @@ fn isolated_zone_blocks_an_alter_but_not_clients_and_the_alter_can_be_cancelled(
     acked.assert_all_present(&world);
     let again = request_alter(&mut world, AlterAction::Cancel).unwrap_err();
     assert!(matches!(again, Error::InvalidArgument { .. }), "{again}");
+}
+
+/// The copy shares each node's event loop with client requests, so it must proceed in small steps.
+#[test]
+fn large_shard_is_copied_completely_in_small_turns() {
+    const RECORD_BYTES_MAX: usize = 300;
+    let mut world = SimulatedZones::new(1);
+    let mut acked = AckedWrites::default();
+    while acked.0.len() < 3 * ANTI_ENTROPY_QUEUE_RECORDS {
+        acked.write_in_each_zone(&mut world);
+    }
+    world.run(5_000);
+    world.turn_bytes_max = 0;
+    request_alter(&mut world, change_to(Mode::Sync)).unwrap();
+    run_until_mode(&mut world, Mode::Sync, &mut acked);
+    let max_bytes = world.turn_bytes_max;
+    assert!(
+        max_bytes <= ANTI_ENTROPY_WINDOW_RECORDS * RECORD_BYTES_MAX,
+        "{max_bytes} bytes in a turn"
+    );
+    world.run(5_000);
+    acked.assert_all_present(&world);
+    world.assert_equal_digests();
 }

@@ -20,6 +20,7 @@ mod disk_full;
 mod disk_loss;
 mod expiry;
 mod leases;
+mod log_retention;
 mod lost_op_ids_and_leases;
 mod lww_losers;
 mod node_down;

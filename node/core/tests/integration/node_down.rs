@@ -138,6 +138,36 @@ fn mirror_serves_and_advances_with_any_one_node_down() {
 }
 
 #[test]
+fn read_of_all_zones_succeeds_before_a_failed_mirror_node_counts_as_down() {
+    for down in 3..6 {
+        let mut world = mirrored_cluster(3);
+        write_all(&mut world, 0, "v");
+        world.run(SETTLE_MS);
+        stop(&mut world, down);
+        for number in 0..KEYS {
+            let key = key(number).into();
+            let level = ReadLevel::Zones { count: 3 };
+            let request = read(world.keyspace(0), level, Query::Get { key });
+            let response = world.request_within(0, request, 100);
+            assert!(response.is_ok(), "without node {down}: {response:?}");
+        }
+    }
+}
+
+#[test]
+fn mirror_abandons_the_cut_of_a_home_node_that_is_down() {
+    for (down, delay_ms) in (0..3).flat_map(|down| [0, 100, 200, 300, 400].map(|ms| (down, ms))) {
+        let mut world = mirrored_cluster(3);
+        write_all(&mut world, 0, "v");
+        world.run(1_000 + delay_ms);
+        stop(&mut world, down);
+        world.run(12_000);
+        let level = ReadLevel::Bounded { max_age_ms: 2_000 };
+        assert_all_read(&mut world, 3, level, Some("v"));
+    }
+}
+
+#[test]
 fn returning_mirror_node_catches_up_within_its_zone_and_sees_the_deletes() {
     let mut world = mirrored_cluster(3);
     write_all(&mut world, 0, "old");

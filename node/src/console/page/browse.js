@@ -27,11 +27,12 @@ function crumbs(prefix) {
     return make("nav", { "aria-label": "Parent prefixes" }, crumb("All keys", 0), parts.map((part, at) => crumb(keyText(part), at + 1)));
 }
 
-function nameRow({ id, versions }, folder) {
+function nameRow({ id, versions, type, bytes, expires_in_ms }, folder) {
     const name = atob(id), words = make("bdi", {}, keyText(name.slice(folder.length) || name));
     const button = versions === 0 ? make("button", { class: "folder", onclick: () => turnTo(name) }, words) :
         make("button", { "aria-current": name === browse.key && "true", onclick: () => openKey(name) }, words, versions > 1 && make("span", { class: "warn" }, ` ${versions} versions`));
-    return make("li", { key: id }, button);
+    const facts = [type ? `${type}, ${size(bytes)}` : `type and size ${UNKNOWN}`, expires_in_ms == null ? "no TTL" : `TTL ${time(expires_in_ms)}`];
+    return make("li", { key: id }, button, versions > 0 && make("span", { class: "quiet key-facts" }, facts.join(", ")));
 }
 
 function showNames({ names, next, of, may_be_old, only_allowed }) {

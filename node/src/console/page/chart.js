@@ -132,7 +132,7 @@ function draw(chart) {
   const x = chart.x = ms => LEFT + (ms / lengthMax) * (width - LEFT - RIGHT);
   const texts = faultTexts(run.faults, x, width - RIGHT);
   const top = 4 + 14 * Math.max(0, ...texts.map(each => each.line + 1));
-  const tall = [0, 110, 72][zones.length] ?? 50, each = HEAD + tall + FOOT, bottom = top + zones.length * each;
+  const tall = chart.measure.plotHeight ?? [0, 110, 72][zones.length] ?? 50, each = HEAD + tall + FOOT, bottom = top + zones.length * each;
   const panels = zones.map((zone, i) => panel(chart, zone, top + (i + 1) * each - FOOT, tall));
 
   const every = TICKS_S.map(seconds => seconds * 1000).find(ms => x(ms) - LEFT > 68) ?? lengthMax;

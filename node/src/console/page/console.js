@@ -9,13 +9,14 @@ const PAGES = {
     Conflicts: { show: showConflicts, load: loadConflicts },
     Keyspaces: { show: showKeyspaces },
     Backups: { show: showBackups, load: loadRehearsal, isDue: () => true },
+    Node: { show: showNode, hasNoTab: true },
 };
 
 function showHeader() {
     const tab = (name) => make("button", { "aria-current": name === state.tab && "page", onclick: () => open(name) }, name);
     const goodbye = () => busy(async () => { await ask("leave"); leave("You have logged out."); });
     return [make("h1", {}, state.cluster ? `Meridian: ${state.cluster.cluster}` : "Meridian"),
-        state.cluster && make("nav", { "aria-label": "Pages" }, Object.keys(PAGES).map(tab)),
+        state.cluster && make("nav", { "aria-label": "Pages" }, Object.keys(PAGES).filter((name) => !PAGES[name].hasNoTab).map(tab)),
         state.me && make("p", { id: "who" }, `${state.me.who} `, make("button", { onclick: goodbye }, "Log out"))];
 }
 
@@ -27,6 +28,7 @@ function show() {
         make("p", { id: "notice", role: "status", class: isBad ? "bad" : null }, state.waits > 0 && make("span", { class: "spinner", role: "img", "aria-label": "Working" }),
             text || null, undo && make("button", { onclick: undo }, "Undo")));
     Charts.drawAll();
+    writeAddress();
 }
 
 function open(tab) {
@@ -58,9 +60,7 @@ async function look() {
 }
 
 async function start() {
-    const link = new URLSearchParams(location.hash.slice(1)).get("open");
-    history.replaceState(null, "", "/");
-    await (link ? enter("open", { link }) : busy(() => begin().catch((error) => error.isStranger || Promise.reject(error))));
+    await followAddress();
     state.hasStarted = true;
     look();
 }

@@ -54,9 +54,9 @@ function patchText(node, text) {
 }
 
 function patch(element, shape) {
-    if (element.shape === shape) return;
-    const before = element.shape ?? make(shape.name, { type: false });
-    element.shape = shape;
+    if (element.renderedShape === shape) return;
+    const before = element.renderedShape ?? make(shape.name, { type: false });
+    element.renderedShape = shape;
     for (const name of Object.keys({ ...before.attributes, ...shape.attributes })) {
         const value = shape.attributes[name];
         if (value === before.attributes[name]) continue;
@@ -75,7 +75,7 @@ function table(heads, rows, naming = 1) {
     const cells = (row) => row.map((cell, at) => make("td", { "data-of": heads[at], class: cell?.number ? "number" : null }, cell?.number ?? cell));
     return make("div", { class: "wide" }, make("table", { class: "cards" },
         make("thead", {}, make("tr", {}, heads.map((head) => make("th", { scope: "col" }, head)))),
-        make("tbody", {}, rows.map((row) => make("tr", { key: row.slice(0, naming).join(" ") }, cells(row))))));
+        make("tbody", {}, rows.map((row) => make("tr", { key: row.slice(0, naming).map((cell) => cell.key ?? cell).join(" ") }, cells(row))))));
 }
 
 // `options`: values with their words.

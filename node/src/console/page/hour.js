@@ -18,11 +18,15 @@ const byName = (field, before = "") => (zone, run) => {
     return Object.entries(zone[field]).map(([name, values]) => ({ name: before + name, colour: `--tone-${names.indexOf(name) % 6}`, values }));
 };
 
+// The height of one zone's plot, in pixels.
+const PLOT_HEIGHT = 110;
+
 const MEASURES = [
-    { title: "Reads and writes per second", ...RATES, of: (zone) => ["writes", "reads"].map((name) => ({ name, colour: `--${name}`, values: zone[name].per_second })) },
-    { title: "Errors per second, by reason", ...RATES, isBars: true, of: byName("errors") },
-    { title: "Write latency", ...TIMES, mayBeLog: true, of: latency("writes") },
-    { title: "Read latency", ...TIMES, mayBeLog: true, of: latency("reads") },
+    { title: "Successful reads and writes per second", ...RATES, of: (zone) => ["writes", "reads"].map((name) => ({ name, colour: `--${name}`, values: zone[name].per_second })) },
+    { title: "Failed requests per second, by reason", ...RATES, isBars: true, of: byName("errors") },
+    { title: "Write latency, including failed writes", ...TIMES, mayBeLog: true, of: latency("writes") },
+    { title: "Read latency, including failed reads", ...TIMES, mayBeLog: true, of: latency("reads") },
+    { title: "Retries per second", ...RATES, of: (zone) => [{ name: "", colour: "--tone-4", values: zone.retries }] },
     { title: "Replication lag to other zones", ...TIMES, of: byName("behind_ms", "to ") },
     { title: "Disk usage in MiB (largest node of each zone)", ...SIZES, of: mebibytes("store_bytes") },
     { title: "Memory usage in MiB (largest node of each zone)", ...SIZES, of: mebibytes("memory_bytes") },
@@ -40,16 +44,18 @@ async function loadHour() {
         .map((event) => ({ what: event.what, zones: [event.zone], from_ms: Math.max(0, event.from_ms - from_ms), to_ms: event.to_ms - from_ms }));
     const run = { label: "by zone", length_ms, step_ms, faults, zones: zones.map((zone) => ({ ...zone, isKnown: (step) => zone.reads.per_second[step] != null })) };
     const axis = { from_ms, mark: (ms) => clock(from_ms + ms).replace(/:00$/, ""), moment: (ms) => `${clock(from_ms + ms)} UTC` };
-    state.hour.charts = MEASURES.map((measure) => Charts.show(measure, [run], axis));
+    state.hour.charts = MEASURES.map((measure) => Charts.show({ ...measure, plotHeight: PLOT_HEIGHT }, [run], axis));
 }
 
 function gaps({ nodes, from_ms }) {
     const names = (some) => some.map((node) => node.name).join(", ");
-    const silent = nodes.filter((node) => node.started_ms == null);
+    const silent = nodes.filter((node) => node.started_ms == null && node.copied_until_ms == null);
+    const copied = nodes.filter((node) => node.copied_until_ms != null);
     const young = nodes.filter((node) => node.started_ms > from_ms);
     const minute = (node) => clock(node.started_ms).slice(0, 5);
     const starts = [...new Set(young.map(minute))].map((at) => `${names(young.filter((node) => minute(node) === at))} at ${at} UTC`);
     return [silent.length > 0 && make("p", { class: "warn" }, `The charts have no data from ${names(silent)} (unreachable, or running an older release).`),
+        copied.length > 0 && make("p", { class: "warn" }, `Unreachable: ${names(copied)}. Their data ends at ${clock(Math.max(...copied.map((node) => node.copied_until_ms)))} UTC.`),
         young.length > 0 && make("p", { class: "quiet" }, `A node has no data from before its last start. Recently started: ${starts.join("; ")}.`)];
 }
 
@@ -65,6 +71,6 @@ function showHour() {
     const set = (name) => (value) => { hour[name] = value; busy(loadHour); };
     const keyspaces = [["", "all"], ...state.cluster.keyspaces.map(({ name }) => [name, name])];
     return [form(null, choice("Keyspace", keyspaces, hour.keyspace, set("keyspace")), choice("Time range", SPANS, hour.steps, set("steps"))),
-        make("p", { class: "quiet" }, "Requests are counted in the zone that receives them, in 10-second intervals. To see exact values, hover over a chart or use the arrow keys."),
+        make("p", { class: "quiet" }, "Requests are counted in the zone that receives them, in 10-second intervals. A request that fails because its shard is unavailable counts as taking until its deadline. To see exact values, hover over a chart or use the arrow keys."),
         state.hour?.charts && [gaps(state.hour), showCharts(state.hour)]];
 }

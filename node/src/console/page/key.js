@@ -23,6 +23,7 @@ function holders() {
 }
 
 function editor({ of, dots }, version) {
+    if (version?.collection) return make("div", { class: "editor" }, toType(command("kv", "-k", of.keyspace, version.collection.type, "get", ...keyWords(atob(of.id)))));
     const key = keyText(atob(of.id)), isWritable = !version || (isText(version.value) && !version.value.cut && !version.map), source = version?.value.text ?? "";
     const put = ({ value: box }) => {
         const text = written(box.value, source);

@@ -4,14 +4,16 @@ const TOKEN = "meridian-console-token";
 const state = { me: null, cluster: null, tab: "Zones", keyspace: "default", waits: 0, notice: {} };
 
 async function ask(what, asked = {}, timeoutMs = 20_000) {
-    const headers = { "content-type": "application/json", "x-console-token": sessionStorage.getItem(TOKEN) ?? "" };
+    const token = sessionStorage.getItem(TOKEN);
+    const headers = { "content-type": "application/json", "x-console-token": token ?? "" };
     const sent = fetch(`/api/${what}`, { method: "POST", headers, body: JSON.stringify(asked), signal: AbortSignal.timeout(timeoutMs) });
     const noResponse = () => Promise.reject(new Error("The node did not respond. If you requested a change, it may or may not have been applied."));
     const answer = await sent.catch(noResponse);
     // The timeout also covers the body, so a response with status 200 can still be incomplete.
     const told = await answer.json().catch(answer.ok ? noResponse : () => ({ message: answer.statusText }));
     if (answer.ok) return told;
-    if (answer.status === 401 && state.me) leave(told.message);
+    // The rejection of an earlier session must not end one that has started since the request was sent.
+    if (answer.status === 401 && state.me && token === sessionStorage.getItem(TOKEN)) leave(told.message);
     throw Object.assign(new Error(told.message), { isStranger: answer.status === 401 });
 }
 
@@ -57,6 +59,7 @@ function leave(why) {
 async function begin() {
     Object.assign(state, { me: await ask("me"), tab: "Zones", notice: {} });
     await see();
+    await openRequestedAddress();
 }
 
 const enter = (how, asked) => busy(async () => {

@@ -97,13 +97,13 @@ function nodeActs(node) {
 }
 
 function showZones() {
-    const { links, nodes, moving } = state.cluster;
+    const { links, nodes } = state.cluster;
     const linkRows = links.map((link) => [link.from, link.to, stateOf(link), { number: link.round_trip_ms == null ? UNKNOWN : time(link.round_trip_ms) },
         { number: link.lag_ms == null ? UNKNOWN : time(link.lag_ms) }, { number: waitsOn(link) }]);
-    const nodeRows = nodes.map((node) => [node.name, node.zone, nodeState(node), troubles(node), { number: node.led == null ? `${node.copies}` : `${node.copies} (leads ${node.led})` },
+    const nodeRows = nodes.map((node) => [nodeLink(node.name), node.zone, nodeState(node), troubles(node), { number: node.led == null ? `${node.copies}` : `${node.copies} (leads ${node.led})` },
         { number: node.store_bytes ? size(node.store_bytes) : UNKNOWN }, node.told ? `${node.version}, up ${time(node.uptime_ms)}` : "",
         node.certificate_ends_ms ? time(node.certificate_ends_ms - Date.now()) : "", nodeActs(node)]);
-    return [drawMap(), moving ? make("p", { class: "warn" }, `Rebalancing: moving ${several(moving, "shard")} to other nodes.`) : null,
+    return [showSummary(), drawMap(),
         make("h2", {}, "Links between zones"), table(["From", "To", "State", "Round trip", "Replication lag", "Backlog"], linkRows, 2),
         make("h2", {}, "Nodes"), table(["Node", "Zone", "State", "Problems", "Replicas", "Data size", "Version", "Certificate expires in", "Actions"], nodeRows)];
 }

@@ -47,6 +47,20 @@ impl RequestScope<'_> {
                 context: self.open_context(&key, &context)?,
                 key,
             },
+            Some(Wire::Members(kv::MembersAre { key, ops, digest })) => {
+                let invalid = |_length| {
+                    ApiError::invalid(
+                        "INVALID_ARGUMENT",
+                        "the digest of a comparison of members is not one that a read has returned",
+                    )
+                };
+                let digest = u128::from_be_bytes(digest[..].try_into().map_err(invalid)?);
+                TransactionComparison::Members {
+                    key,
+                    ops: self.member_ops_from_wire(ops)?,
+                    digest,
+                }
+            }
             None => return Err(ApiError::missing("comparison")),
         };
         compare.key().map_or(Ok(()), |key| check_key(key))?;
@@ -113,6 +127,17 @@ impl RequestScope<'_> {
                 blind_action(expire.key, Content::SetExpiry, expires_at_ms)
             }
             Some(Wire::ChangeFields(change)) => self.fields_action(change),
+            Some(Wire::ChangeMembers(mut change)) => {
+                check_key(&change.key)?;
+                let (content, intent) = self.member_content_from_wire(&mut change)?;
+                let expires_at_ms = self.resolve_expiry(change.expires_at_ms, change.ttl_ms);
+                Ok(TransactionAction::Write {
+                    key: change.key,
+                    content,
+                    intent,
+                    expires_at_ms,
+                })
+            }
             None => Err(ApiError::missing("action")),
         }
     }
@@ -191,6 +216,7 @@ pub(super) fn comparisons_size(compare: &[kv::Compare]) -> usize {
         Some(Wire::Absent(key) | Wire::Exists(key)) => key.len(),
         Some(Wire::Value(expected)) => expected.key.len() + expected.value.len(),
         Some(Wire::Context(expected)) => expected.key.len() + expected.context.len(),
+        Some(Wire::Members(expected)) => prost::Message::encoded_len(expected),
         None => 0,
     };
     compare.iter().map(size).sum()
@@ -204,6 +230,7 @@ fn action_size(action: &kv::Action) -> usize {
         Some(Wire::Add(add)) => add.key.len(),
         Some(Wire::Expire(expire)) => expire.key.len(),
         Some(Wire::ChangeFields(change)) => prost::Message::encoded_len(change),
+        Some(Wire::ChangeMembers(change)) => prost::Message::encoded_len(change),
         Some(Wire::Put(put)) => sum([&put.key, &put.value, &put.context, &put.expected]),
         Some(Wire::Delete(delete)) => sum([
             &delete.key,

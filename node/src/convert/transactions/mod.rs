@@ -69,6 +69,7 @@ impl RequestScope<'_> {
             authorized,
             shard: transaction.anchor(|key| self.keyspace.shard_of(key)),
             action_keys: Some(Box::new(action_keys(&transaction))),
+            member_ops: Vec::new(),
             request: Request::Transact(Box::new(transaction)),
             key: Bytes::new(),
             session: Bytes::new(),
@@ -104,6 +105,7 @@ impl RequestScope<'_> {
             | TransactionComparison::Absent { key }
             | TransactionComparison::Exists { key }
             | TransactionComparison::Value { key, .. }
+            | TransactionComparison::Members { key, .. }
             | TransactionComparison::Context { key, .. } => self.keyspace.shard_of(key),
         }
     }
@@ -123,6 +125,7 @@ impl RequestScope<'_> {
             | TransactionComparison::Absent { key }
             | TransactionComparison::Exists { key }
             | TransactionComparison::Value { key, .. }
+            | TransactionComparison::Members { key, .. }
             | TransactionComparison::Context { key, .. } => {
                 ProtectedResource::Key(self.keyspace, key)
             }
@@ -174,6 +177,7 @@ impl RequestScope<'_> {
             all_versions: false,
             op_id: None,
             action_keys: None,
+            member_ops: Vec::new(),
         })
     }
 }

@@ -8,6 +8,7 @@ use meridian_core::error::EffectStatus;
 use meridian_proto::kv::v1 as kv;
 
 use crate::convert::api_error::{ApiError, op_id_to_wire};
+use crate::convert::maps::require_whole;
 use crate::convert::request_scope::{ActionKeys, RequestScope};
 use crate::convert::responses::ResponseMeta;
 
@@ -35,6 +36,21 @@ impl RequestScope<'_> {
                 EffectStatus::None
             };
             return Err(ApiError::results_too_large(effect).with_op_id(Some(transacted.op_id)));
+        }
+        let has_written = transacted
+            .results
+            .iter()
+            .any(|result| matches!(result, ActionResult::Written(_)));
+        for (key, result) in keys.iter().zip(&transacted.results) {
+            if let ActionResult::Read(set) = result {
+                let effect = if has_written {
+                    EffectStatus::Applied
+                } else {
+                    EffectStatus::None
+                };
+                require_whole(key, set.map(), effect)
+                    .map_err(|error| error.with_op_id(Some(transacted.op_id)))?;
+            }
         }
         let results = keys.iter().zip(&transacted.results);
         Ok(kv::TransactResponse {

@@ -11,8 +11,12 @@
 //! | `retries` | tracks the failed attempts of one operation |
 //! | `reorder_buffer` | delivers the results of concurrent operations in request order |
 //! | `scan`, `scan_cursors` | operations on all keys of a keyspace; the cursors of `SCAN` |
+//! | `hash_pages` | the pages of `HSCAN`, `SSCAN` and `ZSCAN` |
+//! | `members` | single operations on a set, a sorted set or a list |
 //! | `wait` | `WAIT` |
 
+mod hash_pages;
+mod members;
 mod reorder_buffer;
 mod retries;
 pub(super) mod scan;
@@ -120,9 +124,12 @@ impl<'a> KeyspaceClient<'a> {
                 let Some(&index) = indexes.get(nth) else {
                     return;
                 };
-                if let Err(error) = &mut result {
-                    let is_write = ops.get(index).is_none_or(ShardOp::is_write);
-                    retries.entry(index).or_default().record(error, is_write);
+                if let (Err(error), Some(op)) = (&mut result, ops.get(index)) {
+                    retries::allow_retry_after_lock(op, error);
+                    retries
+                        .entry(index)
+                        .or_default()
+                        .record(error, op.is_write());
                 }
                 pipeline.record(index, result, is_retryable);
             };

@@ -6,6 +6,8 @@ use std::time::Duration;
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::retry::Attempts;
 
+use crate::service::ShardOp;
+
 /// The minimum delay between two attempts.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 
@@ -42,6 +44,16 @@ impl OperationRetries {
             error.set_effect(self.attempts.effect());
         }
     }
+}
+
+/// Makes a conflict retryable if `op` depends on no earlier read, as in a `DEL`. The conflict is then
+/// with the lock of another transaction, which is released soon.
+pub(super) fn allow_retry_after_lock(op: &ShardOp, error: &mut kv::Error) {
+    let is_exists =
+        |compare: &kv::Compare| matches!(compare.compare, Some(kv::compare::Compare::Exists(_)));
+    let is_independent =
+        matches!(op, ShardOp::Transact(txn) if matches!(&*txn.compare, [only] if is_exists(only)));
+    error.retryable |= is_independent && error.reason == "CONFLICT";
 }
 
 /// Returns the delay before the operation is retried, or `None` if `error` is final.
@@ -113,6 +125,25 @@ mod tests {
         let mut rejection = error("NOT_ADMITTED", kv::Effect::None, true);
         retries.record(&mut rejection, true);
         assert_eq!(rejection.op_id, timeout().op_id);
+    }
+
+    #[test]
+    fn conflict_is_retried_only_for_a_transaction_without_earlier_reads() {
+        let exists = kv::Compare {
+            compare: Some(kv::compare::Compare::Exists("k".into())),
+        };
+        for (compare, is_retried) in [(exists, true), (kv::Compare::default(), false)] {
+            let op = ShardOp::Transact(kv::Transact {
+                compare: vec![compare],
+                ..kv::Transact::default()
+            });
+            let mut conflict = error("CONFLICT", kv::Effect::None, false);
+            allow_retry_after_lock(&op, &mut conflict);
+            assert_eq!(
+                outcome_after(vec![conflict], true),
+                ("CONTENDED".to_owned(), is_retried)
+            );
+        }
     }
 
     #[test]

@@ -67,8 +67,7 @@ impl ScanArgs {
     }
 
     /// Returns whether a key matches the `MATCH` pattern and the `TYPE` filter.
-    pub(in crate::redis) fn matches_key(&self, key: &[u8], is_hash: bool) -> bool {
-        let kind = if is_hash { "hash" } else { "string" };
+    pub(in crate::redis) fn matches_key(&self, key: &[u8], kind: &str) -> bool {
         let matches = |pattern: &Bytes| glob::matches(pattern, key);
         self.key_type
             .as_ref()
@@ -178,9 +177,9 @@ impl KeyspaceClient<'_> {
         let resumed = match request.cursor {
             0 => None,
             number => {
-                let position = cursors
-                    .find(number)
-                    .filter(|position| position.keyspace == self.keyspace);
+                let position = cursors.find(number).filter(|position| {
+                    position.keyspace == self.keyspace && position.hash.is_none()
+                });
                 let unknown = "ERR invalid cursor: it has expired or belongs to another node or database; restart the scan with cursor 0";
                 Some(position.ok_or_else(|| Reply::error(unknown))?)
             }
@@ -203,17 +202,23 @@ impl KeyspaceClient<'_> {
             ..scan
         };
         let page = self.client_keys_page(&scan).await?;
-        let is_hash =
-            |entry: &kv::Entry| matches!(entry.siblings.as_slice(), [only] if only.map.is_some());
+        let type_of = |entry: &kv::Entry| match entry.siblings.as_slice() {
+            [only] => crate::redis::overlay::type_name(
+                only.map.is_some(),
+                only.collection.as_ref().map(kv::Collection::r#type),
+            ),
+            _ => "string",
+        };
         let found = page
             .entries
             .into_iter()
-            .filter(|entry| request.matches_key(&entry.key, is_hash(entry)));
+            .filter(|entry| request.matches_key(&entry.key, type_of(entry)));
         let keys = found.map(|entry| entry.key).collect();
         let cursor = if page.next_page_token.is_empty() {
             0
         } else {
             cursors.register(ScanPosition {
+                hash: None,
                 keyspace: self.keyspace.to_owned(),
                 scan: kv::Scan {
                     page_token: page.next_page_token,

@@ -20,6 +20,8 @@ const INITIAL_CURSOR_BITS: u32 = 48;
 pub(in crate::redis) struct ScanPosition {
     pub(in crate::redis) keyspace: String,
     pub(in crate::redis) scan: kv::Scan,
+    /// For `HSCAN`, the key of the hash. `scan.from` is then the name of the next field.
+    pub(in crate::redis) hash: Option<bytes::Bytes>,
     /// The cursor of the previous page, if that page had one.
     pub(in crate::redis) previous: Option<u64>,
 }
@@ -73,6 +75,7 @@ mod tests {
 
     fn position_after(previous: Option<u64>) -> ScanPosition {
         ScanPosition {
+            hash: None,
             keyspace: "default".to_owned(),
             scan: kv::Scan::default(),
             previous,

@@ -34,6 +34,8 @@ pub(in crate::redis) enum KeySpec {
     All,
     /// Keys and values alternate, as in `MSET`.
     Pairs,
+    /// All but the last, which is a timeout.
+    AllButLast,
 }
 
 impl KeySpec {
@@ -44,6 +46,7 @@ impl KeySpec {
             Self::FirstTwo => (2, 1),
             Self::All => (usize::MAX, 1),
             Self::Pairs => (usize::MAX, 2),
+            Self::AllButLast => (args.len().saturating_sub(2), 1),
         };
         args.iter().skip(1).step_by(step).take(count)
     }

@@ -98,6 +98,7 @@ fn set_expiry(
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
     let found = match overlay
         .blind_value(args.key())
+        .or_else(|| overlay.extended_collection(args.key()))
         .filter(|_| conditions.is_empty())
     {
         Some(found) => Some(found),

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use meridian_core::limits::FIELD_READ_FIELDS_MAX;
 
 use super::args::CommandArgs;
-use crate::glob;
 use crate::redis::overlay::TxnOverlay;
-use crate::redis::protocol::arguments::{self, is_keyword, parse_integer};
+use crate::redis::protocol::arguments::parse_integer;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 
@@ -43,7 +43,10 @@ pub(super) fn hmset(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<R
 }
 
 pub(super) fn hsetnx(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
-    if overlay.fields(args.key())?.contains_key(args.at(2)) {
+    if overlay
+        .named_fields(args.key(), [args.at(2)])?
+        .contains_key(args.at(2))
+    {
         return Ok(Reply::flag(false));
     }
     hset(overlay, args)
@@ -72,11 +75,15 @@ fn bulk_list<'a>(all: impl Iterator<Item = &'a Bytes>) -> Reply {
 }
 
 pub(super) fn hget(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
-    Ok(bulk_or_null(overlay.fields(args.key())?.get(args.at(2))))
+    Ok(bulk_or_null(
+        overlay
+            .named_fields(args.key(), [args.at(2)])?
+            .get(args.at(2)),
+    ))
 }
 
 pub(super) fn hmget(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
-    let fields = overlay.fields(args.key())?;
+    let fields = overlay.named_fields(args.key(), args.tail(2))?;
     let names = args.tail(2).iter();
     Ok(Reply::List(
         names.map(|name| bulk_or_null(fields.get(name))).collect(),
@@ -93,12 +100,14 @@ pub(super) fn hgetall(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result
 
 pub(super) fn hexists(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
     Ok(Reply::flag(
-        overlay.fields(args.key())?.contains_key(args.at(2)),
+        overlay
+            .named_fields(args.key(), [args.at(2)])?
+            .contains_key(args.at(2)),
     ))
 }
 
 pub(super) fn hlen(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
-    Ok(Reply::count(overlay.fields(args.key())?.len()))
+    Ok(Reply::count(overlay.field_count(args.key())?))
 }
 
 pub(super) fn hkeys(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
@@ -110,41 +119,55 @@ pub(super) fn hvals(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<R
 }
 
 pub(super) fn hstrlen(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
-    let fields = overlay.fields(args.key())?;
+    let fields = overlay.named_fields(args.key(), [args.at(2)])?;
     Ok(Reply::count(fields.get(args.at(2)).map_or(0, Bytes::len)))
 }
 
-/// Handles `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`. Returns all fields in one
-/// page, as Redis does for small hashes.
 pub(super) fn hscan(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
-    let cursor = std::str::from_utf8(args.at(2)).ok();
-    let cursor = cursor.and_then(|cursor| cursor.parse::<u64>().ok());
-    cursor.ok_or_else(|| Reply::error("ERR invalid cursor"))?;
-    let fields = overlay.fields(args.key())?;
-    let (pattern, per_field) = parse_scan_options(args.tail(3))?;
-    let matches =
-        |(name, _): &(&Bytes, &Bytes)| pattern.is_none_or(|pattern| glob::matches(pattern, name));
-    let found = fields.iter().filter(matches);
-    let found = found.flat_map(|(name, value)| [name, value].into_iter().take(per_field));
-    Ok(Reply::List(vec![Reply::text("0"), bulk_list(found)]))
+    overlay.scan_hash(args)
 }
 
-/// Parses the options of `HSCAN`. Returns the pattern, and the number of reply elements per field:
-/// 1 with `NOVALUES`, and 2 otherwise.
-fn parse_scan_options(options: &[Bytes]) -> Result<(Option<&Bytes>, usize), Reply> {
-    let (mut pattern, mut per_field) = (None, 2);
-    let mut options = options.iter();
-    while let Some(option) = options.next() {
-        if is_keyword(option, "NOVALUES") {
-            per_field = 1;
-            continue;
-        }
-        let value = options.next().ok_or_else(errors::syntax)?;
-        if is_keyword(option, "MATCH") {
-            pattern = Some(arguments::check_pattern(value)?);
-        } else if !is_keyword(option, "COUNT") || parse_integer(value)? < 1 {
-            return Err(errors::syntax());
-        }
+/// Handles `HRANDFIELD key [count [WITHVALUES]]`. A negative count allows repeats.
+pub(super) fn hrandfield(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
+    let count = args
+        .tail(2)
+        .first()
+        .map(|count| parse_integer(count))
+        .transpose()?;
+    let with_values = match args.tail(3) {
+        [] => false,
+        [option] if option.eq_ignore_ascii_case(b"WITHVALUES") => true,
+        _ => return Err(errors::syntax()),
+    };
+    let wanted = usize::try_from(count.map_or(1, i64::unsigned_abs)).unwrap_or(usize::MAX);
+    let (fields, allows_repeats) = (
+        overlay.fields(args.key())?,
+        count.is_some_and(|count| count < 0),
+    );
+    if allows_repeats && wanted > FIELD_READ_FIELDS_MAX {
+        return Err(Reply::error(format!(
+            "ERR value is out of range: a reply has at most {FIELD_READ_FIELDS_MAX} fields"
+        )));
     }
-    Ok((pattern, per_field))
+    let (mut remaining, mut picked): (Vec<_>, Vec<_>) = (fields.iter().collect(), Vec::new());
+    while picked.len() < wanted && !remaining.is_empty() {
+        let at = usize::try_from(overlay.next_seed() % remaining.len() as u64).unwrap_or(0);
+        picked.extend(if allows_repeats {
+            remaining.get(at).copied()
+        } else {
+            Some(remaining.swap_remove(at))
+        });
+    }
+    Ok(match count {
+        None => bulk_or_null(picked.first().map(|(name, _)| *name)),
+        Some(_) if with_values => Reply::PairList(
+            picked
+                .into_iter()
+                .flat_map(<[_; 2]>::from)
+                .cloned()
+                .map(Reply::Bulk)
+                .collect(),
+        ),
+        Some(_) => bulk_list(picked.into_iter().map(|(name, _)| name)),
+    })
 }

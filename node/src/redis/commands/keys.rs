@@ -48,8 +48,8 @@ pub(super) fn delex(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<R
 pub(super) fn key_type(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
     Ok(Reply::Status(match overlay.lookup(args.key()) {
         StoredValue::Absent => "none",
-        StoredValue::Present(found) if found.fields.is_some() => "hash",
-        StoredValue::Present(_) | StoredValue::Conflict(_) => "string",
+        StoredValue::Present(found) => found.type_name(),
+        StoredValue::Conflict(_) => "string",
     }))
 }
 
@@ -70,22 +70,22 @@ pub(super) fn copy(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Re
         return Err(Reply::error(message));
     }
     let found = overlay
-        .any_value(from)?
+        .whole_value(from)?
         .filter(|_| replaces || !overlay.exists(to));
     let is_copied = found.is_some();
     if let Some(found) = found {
-        overlay.put_value(to, found);
+        overlay.copy_value((from, found), to)?;
     }
     Ok(Reply::flag(is_copied))
 }
 
 pub(super) fn rename(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
     let (from, to) = (args.key(), args.at(2));
-    let found = overlay.any_value(from)?;
+    let found = overlay.whole_value(from)?;
     let found = found.ok_or_else(|| Reply::error("ERR no such key"))?;
     if from != to {
+        overlay.copy_value((from, found), to)?;
         overlay.delete(from);
-        overlay.put_value(to, found);
     }
     Ok(Reply::OK)
 }

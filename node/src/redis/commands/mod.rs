@@ -6,8 +6,10 @@
 //! its tests need no store.
 
 mod args;
+mod collections;
 mod counters;
 mod expiry;
+mod floats;
 mod hashes;
 mod keys;
 mod set;
@@ -20,6 +22,10 @@ use super::protocol::reply::Reply;
 use crate::pubsub::TopicKind;
 
 pub(super) use args::{CommandArgs, KeySpec};
+pub(super) use collections::{
+    BlockingPop, MemberCommand, MemberFormat, failure_reply, parse_member_command,
+};
+use collections::{lists, pop_without_blocking, sets};
 pub(super) use hashes::field_pairs;
 pub(super) use set::{SetCondition, SetOptions};
 
@@ -143,6 +149,11 @@ const fn data(name: &'static str, arity: i64, keys: KeySpec, run: CommandFn) -> 
     }
 }
 
+/// Returns the entry of a [`MemberCommand`].
+const fn members(name: &'static str, arity: i64) -> CommandSpec {
+    data(name, arity, KeySpec::First, collections::run)
+}
+
 const fn other(name: &'static str, arity: i64, handler: CommandHandler) -> CommandSpec {
     CommandSpec {
         name,
@@ -159,6 +170,12 @@ pub(super) static ALL: &[CommandSpec] = &[
         -2,
         CommandHandler::Standalone(StandaloneCommand::Auth),
     ),
+    data("blmove", 6, KeySpec::FirstTwo, pop_without_blocking),
+    data("blpop", -3, KeySpec::AllButLast, pop_without_blocking),
+    data("brpop", -3, KeySpec::AllButLast, pop_without_blocking),
+    data("brpoplpush", 4, KeySpec::FirstTwo, pop_without_blocking),
+    data("bzpopmax", -3, KeySpec::AllButLast, pop_without_blocking),
+    data("bzpopmin", -3, KeySpec::AllButLast, pop_without_blocking),
     other("client", -2, CommandHandler::Local(LocalCommand::Client)),
     other("command", -1, CommandHandler::Local(LocalCommand::Command)),
     other("config", -2, CommandHandler::Local(LocalCommand::Config)),
@@ -220,10 +237,12 @@ pub(super) static ALL: &[CommandSpec] = &[
     data("hget", 3, KeySpec::First, hashes::hget),
     data("hgetall", 2, KeySpec::First, hashes::hgetall),
     data("hincrby", 4, KeySpec::First, hashes::hincrby),
+    data("hincrbyfloat", 4, KeySpec::First, floats::hincrbyfloat),
     data("hkeys", 2, KeySpec::First, hashes::hkeys),
     data("hlen", 2, KeySpec::First, hashes::hlen),
     data("hmget", -3, KeySpec::First, hashes::hmget),
     data("hmset", -4, KeySpec::First, hashes::hmset),
+    data("hrandfield", -2, KeySpec::First, hashes::hrandfield),
     data("hscan", -3, KeySpec::First, hashes::hscan),
     data("hset", -4, KeySpec::First, hashes::hset),
     data("hsetnx", 4, KeySpec::First, hashes::hsetnx),
@@ -231,12 +250,23 @@ pub(super) static ALL: &[CommandSpec] = &[
     data("hvals", 2, KeySpec::First, hashes::hvals),
     data("incr", 2, KeySpec::First, counters::incr),
     data("incrby", 3, KeySpec::First, counters::incrby),
+    data("incrbyfloat", 3, KeySpec::First, floats::incrbyfloat),
     other("info", -1, CommandHandler::Local(LocalCommand::Info)),
     other(
         "keys",
         2,
         CommandHandler::Standalone(StandaloneCommand::Keys),
     ),
+    members("lindex", 3),
+    members("llen", 2),
+    data("lmove", 5, KeySpec::FirstTwo, lists::lmove),
+    members("lpop", -2),
+    members("lpush", -3),
+    members("lpushx", -3),
+    members("lrange", 4),
+    members("lrem", 4),
+    members("lset", 4),
+    members("ltrim", 4),
     data("mget", -2, KeySpec::All, strings::mget),
     data("mset", -3, KeySpec::Pairs, strings::mset),
     data("msetnx", -3, KeySpec::Pairs, strings::msetnx),
@@ -274,12 +304,20 @@ pub(super) static ALL: &[CommandSpec] = &[
         1,
         CommandHandler::Standalone(StandaloneCommand::Reset),
     ),
+    members("rpop", -2),
+    data("rpoplpush", 3, KeySpec::FirstTwo, lists::lmove),
+    members("rpush", -3),
+    members("rpushx", -3),
+    members("sadd", -3),
     other(
         "scan",
         -2,
         CommandHandler::Standalone(StandaloneCommand::Scan),
     ),
+    members("scard", 2),
     other("script", -2, CommandHandler::Script(ScriptCommand::Manage)),
+    data("sdiff", -2, KeySpec::All, sets::combine),
+    data("sdiffstore", -3, KeySpec::All, sets::combine),
     other(
         "select",
         2,
@@ -289,6 +327,16 @@ pub(super) static ALL: &[CommandSpec] = &[
     data("setex", 4, KeySpec::First, set::set),
     data("setnx", 3, KeySpec::First, set::setnx),
     data("setrange", 4, KeySpec::First, strings::setrange),
+    data("sinter", -2, KeySpec::All, sets::combine),
+    data("sinterstore", -3, KeySpec::All, sets::combine),
+    members("sismember", 3),
+    members("smembers", 2),
+    members("smismember", -3),
+    data("smove", 4, KeySpec::FirstTwo, sets::smove),
+    members("spop", -2),
+    members("srandmember", -2),
+    members("srem", -3),
+    data("sscan", -3, KeySpec::First, sets::scan),
     data("strlen", 2, KeySpec::First, strings::strlen),
     other(
         "subscribe",
@@ -296,6 +344,8 @@ pub(super) static ALL: &[CommandSpec] = &[
         CommandHandler::Subscribe(SubscribeCommand::Add, TopicKind::Channel),
     ),
     data("substr", 4, KeySpec::First, strings::getrange),
+    data("sunion", -2, KeySpec::All, sets::combine),
+    data("sunionstore", -3, KeySpec::All, sets::combine),
     other("time", 1, CommandHandler::Local(LocalCommand::Time)),
     data("touch", -2, KeySpec::All, keys::exists),
     data("ttl", 2, KeySpec::First, expiry::ttl),
@@ -313,11 +363,34 @@ pub(super) static ALL: &[CommandSpec] = &[
         CommandHandler::Standalone(StandaloneCommand::Wait),
     ),
     other("watch", -2, CommandHandler::Multi(MultiCommand::Watch)),
+    members("zadd", -4),
+    members("zcard", 2),
+    members("zcount", 4),
+    members("zincrby", 4),
+    members("zlexcount", 4),
+    members("zmscore", -3),
+    members("zpopmax", -2),
+    members("zpopmin", -2),
+    members("zrandmember", -2),
+    members("zrange", -4),
+    members("zrangebylex", -4),
+    members("zrangebyscore", -4),
+    members("zrank", 3),
+    members("zrem", -3),
+    members("zremrangebylex", 4),
+    members("zremrangebyrank", 4),
+    members("zremrangebyscore", 4),
+    members("zrevrange", -4),
+    members("zrevrangebylex", -4),
+    members("zrevrangebyscore", -4),
+    members("zrevrank", 3),
+    data("zscan", -3, KeySpec::First, sets::scan),
+    members("zscore", 3),
 ];
 
 /// The commands that never modify data: those that read keys, sorted by name, then `ping` and
 /// `time`.
-const READ_ONLY: [&str; 23] = [
+const READ_ONLY: [&str; 51] = [
     "exists",
     "expiretime",
     "get",
@@ -328,17 +401,45 @@ const READ_ONLY: [&str; 23] = [
     "hkeys",
     "hlen",
     "hmget",
+    "hrandfield",
     "hscan",
     "hstrlen",
     "hvals",
+    "lindex",
+    "llen",
+    "lrange",
     "mget",
     "pexpiretime",
     "pttl",
+    "scard",
+    "sdiff",
+    "sinter",
+    "sismember",
+    "smembers",
+    "smismember",
+    "srandmember",
+    "sscan",
     "strlen",
     "substr",
+    "sunion",
     "touch",
     "ttl",
     "type",
+    "zcard",
+    "zcount",
+    "zlexcount",
+    "zmscore",
+    "zrandmember",
+    "zrange",
+    "zrangebylex",
+    "zrangebyscore",
+    "zrank",
+    "zrevrange",
+    "zrevrangebylex",
+    "zrevrangebyscore",
+    "zrevrank",
+    "zscan",
+    "zscore",
     "ping",
     "time",
 ];

@@ -63,8 +63,7 @@ pub(super) fn getex(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<R
 }
 
 pub(super) fn mget(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
-    let text =
-        |found: Option<RedisValue>| bulk_or_null(found.filter(|found| found.fields.is_none()));
+    let text = |found: Option<RedisValue>| bulk_or_null(found.filter(RedisValue::is_string));
     let values = KeySpec::All
         .extract(args.0)
         .map(|key| overlay.any_value(key).map(text));
@@ -107,7 +106,7 @@ pub(super) fn msetnx(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<
 pub(super) fn strlen(overlay: &mut TxnOverlay, args: CommandArgs<'_>) -> Result<Reply, Reply> {
     match overlay.metadata(args.key())? {
         None => Ok(Reply::Number(0)),
-        Some(found) if found.fields.is_some() => Err(errors::wrong_type()),
+        Some(found) if !found.is_string() => Err(errors::wrong_type()),
         Some(found) => Ok(Reply::count(
             found.omitted_bytes.unwrap_or(found.bytes.len()),
         )),

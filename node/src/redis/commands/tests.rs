@@ -69,7 +69,7 @@ fn text(text: &str) -> Reply {
 fn command_table_is_sorted_and_lookup_ignores_case() {
     assert!(ALL.is_sorted_by(|one, other| one.name < other.name));
     assert_eq!(lookup(b"GeTeX").map(|spec| spec.name), Some("getex"));
-    assert!(lookup(b"zadd").is_none() && lookup(&[b'a'; 99]).is_none() && lookup(b"").is_none());
+    assert!(lookup(b"xadd").is_none() && lookup(&[b'a'; 99]).is_none() && lookup(b"").is_none());
 }
 
 #[test]
@@ -423,7 +423,9 @@ fn commit_actions(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
                 .collect();
             format!("{changes:?}")
         }
-        Action::Get(_) | Action::Delete(_) | Action::Expire(_) => "other".to_owned(),
+        Action::Get(_) | Action::Delete(_) | Action::Expire(_) | Action::ChangeMembers(_) => {
+            "other".to_owned()
+        }
     };
     actions
         .filter_map(|action| action.action.map(describe))

@@ -10,11 +10,15 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
 use crate::redis::backend::OpResult;
-use crate::redis::commands::{CommandArgs, SetCondition, SetOptions, field_pairs};
+use crate::redis::commands::{
+    CommandArgs, MemberCommand, MemberFormat, SetCondition, SetOptions, failure_reply, field_pairs,
+    parse_member_command,
+};
 use crate::redis::overlay::{FieldChange, StoredValue, change_fields_op};
 use crate::redis::protocol::arguments::{ExpiryUnit, is_keyword, parse_integer};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
+use crate::redis::random_seed::random_seed;
 use crate::service::{ShardOp, WireResponse};
 
 /// Specifies how the result of an operation is converted into a reply.
@@ -34,6 +38,8 @@ pub(in crate::redis) enum ReplyFormat {
     /// 1 if the comparison of the transaction that implements the command held (for `DEL`, if the
     /// key existed), and 0 otherwise.
     ComparisonHeld,
+    /// The results of operations on a set, a sorted set or a list.
+    Members(MemberFormat),
 }
 
 /// A command that has been translated into a single operation, with the format of its reply.
@@ -80,9 +86,42 @@ pub(super) fn translate(
         {
             translate_set(key, args, now_ms)
         }
-        3.. => translate_hash_write(key, args),
-        _ => None,
+        3.. if matches!(name.first(), Some(b'h' | b'H')) => translate_hash_write(key, args),
+        _ => translate_member_command(key, args, level),
     }
+}
+
+/// Translates a command for a set, a sorted set or a list. The removal of a range may need several writes.
+fn translate_member_command(
+    key: Bytes,
+    args: CommandArgs<'_>,
+    level: Option<kv::ReadLevel>,
+) -> Option<FastPathCommand> {
+    let spec = crate::redis::commands::lookup(args.at(0))
+        .filter(|spec| spec.accepts_arg_count(args.0.len()))?;
+    let MemberCommand { ops, format } =
+        parse_member_command(spec.name, args, random_seed()).ok()??;
+    if ops.iter().any(super::range_removal::is_range_removal) {
+        return None;
+    }
+    let op = if ops.iter().any(kv::MemberOp::is_write) {
+        ShardOp::ChangeMembers(kv::ChangeMembers {
+            key,
+            ops,
+            ..kv::ChangeMembers::default()
+        })
+    } else {
+        ShardOp::Get(kv::Get {
+            key,
+            level,
+            members: ops,
+            ..kv::Get::default()
+        })
+    };
+    Some(FastPathCommand {
+        op,
+        format: ReplyFormat::Members(format),
+    })
 }
 
 /// Translates a command that writes hash fields. These writes read nothing first, so they cost the
@@ -221,10 +260,15 @@ impl ReplyFormat {
         match (self, response) {
             (Self::Value, WireResponse::Get(get)) => match StoredValue::from_response(get) {
                 StoredValue::Absent => Reply::Null,
-                StoredValue::Present(value) if value.fields.is_some() => errors::wrong_type(),
+                StoredValue::Present(value) if !value.is_string() => errors::wrong_type(),
                 StoredValue::Present(value) => Reply::Bulk(value.bytes),
                 StoredValue::Conflict(versions) => errors::conflict(versions),
             },
+            (
+                Self::Members(format),
+                WireResponse::Get(kv::GetResponse { results, .. })
+                | WireResponse::Write(kv::WriteResponse { results, .. }),
+            ) => format.to_reply(results),
             (Self::StatusOk | Self::OkOrNull, WireResponse::Write(_)) => Reply::OK,
             (Self::ConditionHeld, WireResponse::Write(_)) => Reply::flag(true),
             (Self::Sum | Self::FieldSum | Self::ChangedFields, WireResponse::Write(write)) => {
@@ -249,6 +293,9 @@ impl ReplyFormat {
         match (self, error.reason.as_str()) {
             (Self::OkOrNull, "VERSION_MISMATCH") => Reply::Null,
             (Self::ConditionHeld, "VERSION_MISMATCH" | "KEY_NOT_FOUND") => Reply::flag(false),
+            (Self::Members(_), reason) => {
+                failure_reply(reason).unwrap_or_else(|| errors::from_service(error))
+            }
             (Self::FieldSum, "NOT_A_NUMBER") => errors::field_not_a_number(),
             _ => errors::from_service(error),
         }

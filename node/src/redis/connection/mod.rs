@@ -12,13 +12,17 @@
 //! | `session` | the state of the connection, and command dispatch |
 //! | `fast_path`, `fast_path_batch` | commands that map to one operation, and are executed in batches |
 //! | `key_chunks` | splits commands with very many keys |
+//! | `blocked_pop`, `pop_polling`, `range_removal` | commands that wait for an element; removals that need several writes |
 //! | `handshake_commands`, `standalone_commands` | commands that act on the connection or on an entire keyspace |
 //! | `reply_queue` | the replies that the client has not read yet |
 
+pub(super) mod blocked_pop;
 mod fast_path;
 mod fast_path_batch;
 mod handshake_commands;
 mod key_chunks;
+mod pop_polling;
+mod range_removal;
 pub(super) mod reply_queue;
 pub(super) mod session;
 mod standalone_commands;
@@ -146,6 +150,10 @@ impl CommandLoop<'_> {
         while !commands.is_empty() {
             self.wait_for_capacity().await?;
             self.session.execute_next(&mut commands).await?;
+            if let Some(blocked) = self.session.blocked.take() {
+                let reply = Box::pin(self.pop_or_wait(blocked)).await?;
+                self.session.send_reply(&reply);
+            }
         }
         if http.is_some() {
             self.session
@@ -159,6 +167,41 @@ impl CommandLoop<'_> {
             return Break(());
         }
         Continue(())
+    }
+
+    /// Returns the reply to a blocking pop. Returns `Break` if the client disconnects or the node shuts down
+    /// during the wait, so that no element is popped for a client that cannot receive it.
+    async fn pop_or_wait(
+        &mut self,
+        mut blocked: blocked_pop::BlockedPop,
+    ) -> ControlFlow<(), Reply> {
+        loop {
+            if let Ok(Some(reply)) | Err(reply) = self.session.try_pop(&mut blocked).await {
+                return Continue(reply);
+            }
+            let Some(input) = &mut self.input else {
+                return Break(());
+            };
+            let buffer = &mut self.parser.buffer;
+            let disconnect = async {
+                while buffer.len() < REDIS_READ_AHEAD_BYTES_MAX {
+                    buffer.reserve(READ_BYTES_MIN);
+                    if !matches!(input.read_buf(buffer).await, Ok(1..)) {
+                        return;
+                    }
+                }
+                std::future::pending::<()>().await;
+            };
+            let timeout = OptionFuture::from(blocked.deadline.map(tokio::time::sleep_until));
+            tokio::select! {
+                biased;
+                () = self.writer_done.notified() => return Break(()),
+                () = wait_for_shutdown(self.shutdown.clone()) => return Break(()),
+                () = disconnect => return Break(()),
+                Some(()) = timeout => return Continue(Reply::NullArray),
+                () = self.session.wait_for_element(&mut blocked) => {}
+            }
+        }
     }
 
     /// Parses the received commands, up to the limit for one batch. After a protocol error, the

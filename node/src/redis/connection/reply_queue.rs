@@ -17,7 +17,8 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::limits::{REDIS_UNREAD_BYTES_MAX, SUBSCRIBER_BYTES_MAX};
+use crate::limits::SUBSCRIBER_BYTES_MAX;
+use crate::memory::MemoryBudget;
 use crate::redis::protocol::output_buffer::OutputBuffer;
 use crate::redis::protocol::reply::{Reply, RespVersion};
 
@@ -33,6 +34,7 @@ pub(in crate::redis) struct ReplyQueue {
     drained: Notify,
     /// The total size of all reply queues on this node.
     unsent_bytes: Arc<AtomicUsize>,
+    memory: MemoryBudget,
 }
 
 #[derive(Debug, Default)]
@@ -51,8 +53,9 @@ enum ReplyQueueStatus {
 }
 
 impl ReplyQueue {
-    pub(in crate::redis) fn new(unsent_bytes: &Arc<AtomicUsize>) -> Self {
+    pub(in crate::redis) fn new(unsent_bytes: &Arc<AtomicUsize>, memory: MemoryBudget) -> Self {
         Self {
+            memory,
             unsent_bytes: Arc::clone(unsent_bytes),
             ..Self::default()
         }
@@ -123,7 +126,7 @@ impl ReplyQueue {
                 return written.is_ok();
             }
             if self.is_aborted()
-                || self.unsent_bytes.load(Ordering::Relaxed) > REDIS_UNREAD_BYTES_MAX
+                || self.unsent_bytes.load(Ordering::Relaxed) > self.memory.redis_unread_bytes()
             {
                 break;
             }
@@ -175,6 +178,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+    use crate::limits::REDIS_UNREAD_BYTES_MAX;
 
     fn mebibytes(count: usize) -> Reply {
         Reply::List(vec![Reply::Bulk(vec![0; 1 << 20].into()); count])

@@ -8,7 +8,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 
+use super::blocked_pop::BlockedPop;
 use super::fast_path_batch::FastPathBatch;
+use super::range_removal;
 use super::reply_queue::ReplyQueue;
 use super::{fast_path, key_chunks};
 use crate::access::Principal;
@@ -18,7 +20,8 @@ use crate::redis::RedisFrontend;
 use crate::redis::backend::wait::LastWrite;
 use crate::redis::backend::{KeyspaceClient, OpResult};
 use crate::redis::commands::{
-    self, CommandFn, CommandHandler, CommandSpec, KeySpec, LocalCommand, StandaloneCommand,
+    self, BlockingPop, CommandArgs, CommandFn, CommandHandler, CommandSpec, KeySpec, LocalCommand,
+    MemberCommand, StandaloneCommand, parse_member_command,
 };
 use crate::redis::introspection::server_commands;
 use crate::redis::protocol::errors;
@@ -54,6 +57,8 @@ pub(in crate::redis) struct RedisSession {
     average_value_bytes: usize,
     /// Whether the client has sent `QUIT`.
     pub(super) has_quit: bool,
+    /// A blocking pop that has been dispatched. The connection runs it, because it must notice a disconnect.
+    pub(super) blocked: Option<BlockedPop>,
 }
 
 impl RedisSession {
@@ -71,10 +76,11 @@ impl RedisSession {
             queued: None,
             watched: WatchedKeys::new(),
             last_write: None,
-            replies: Arc::new(ReplyQueue::new(&frontend.unsent_bytes)),
+            replies: Arc::new(ReplyQueue::new(&frontend.unsent_bytes, frontend.memory)),
             subscriptions: None,
             average_value_bytes: REDIS_REPLIES_BYTES_MAX / 2,
             has_quit: false,
+            blocked: None,
         }
     }
 
@@ -222,6 +228,9 @@ impl RedisSession {
                         .await
                         .map(Some);
                 }
+                if self.queued.is_none() {
+                    return self.run_data_command(spec.name, args, keys, run).await;
+                }
                 TxnStep::Data { args, keys, run }
             }
             CommandHandler::Local(command) => {
@@ -249,6 +258,36 @@ impl RedisSession {
             }
         };
         self.queue_or_run(step).await.map(Some)
+    }
+
+    /// Executes a data command outside `MULTI`. Returns `None` for a blocking pop, which is left in `blocked`.
+    async fn run_data_command(
+        &mut self,
+        name: &str,
+        args: Vec<Bytes>,
+        keys: KeySpec,
+        run: CommandFn,
+    ) -> Result<Option<Reply>, Reply> {
+        if let Some(command) = BlockingPop::parse(name, CommandArgs(&args))? {
+            self.blocked = Some(BlockedPop::new(command, TxnStep::Data { args, keys, run }));
+            return Ok(None);
+        }
+        if let Some(MemberCommand { mut ops, format }) =
+            parse_member_command(name, CommandArgs(&args), 0)?
+            && let Some(op) = ops.pop_if(|op| range_removal::is_range_removal(op))
+        {
+            self.last_write = Some(LastWrite::Untracked);
+            let result = Box::pin(range_removal::remove_range(
+                &self.backend(),
+                CommandArgs(&args).key(),
+                op,
+            ))
+            .await?;
+            return Ok(Some(format.to_reply(vec![result])));
+        }
+        self.queue_or_run(TxnStep::Data { args, keys, run })
+            .await
+            .map(Some)
     }
 
     async fn queue_or_run(&mut self, step: TxnStep) -> Result<Reply, Reply> {

@@ -112,6 +112,7 @@ fn describe_command(spec: &commands::CommandSpec) -> Reply {
         CommandHandler::Data(KeySpec::All, _)
         | CommandHandler::Multi(commands::MultiCommand::Watch) => (1, -1, 1),
         CommandHandler::Data(KeySpec::Pairs, _) => (1, -1, 2),
+        CommandHandler::Data(KeySpec::AllButLast, _) => (1, -2, 1),
         CommandHandler::Data(KeySpec::None, _)
         | CommandHandler::Subscribe(..)
         | CommandHandler::Local(_)

@@ -19,7 +19,7 @@ pub(super) enum TtlChange {
 }
 
 /// The combined effect of a transaction's commands on one key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum KeyChange {
     Put(RedisValue),
     Delete,
@@ -36,6 +36,13 @@ pub(super) enum KeyChange {
         changes: BTreeMap<Bytes, FieldChange>,
         ttl: TtlChange,
     },
+    /// Operations on a set, a sorted set or a list, which the commit evaluates again.
+    Members {
+        ops: Vec<kv::MemberOp>,
+        /// Whether they start from an empty collection, which replaces the stored value.
+        replaces: bool,
+        ttl: TtlChange,
+    },
 }
 
 impl KeyChange {
@@ -47,6 +54,7 @@ impl KeyChange {
                     |(name, change): (&Bytes, &FieldChange)| name.len() + change.encoded_len();
                 changes.iter().map(bytes).sum()
             }
+            Self::Members { ops, .. } => ops.iter().map(prost::Message::encoded_len).sum(),
             Self::Delete | Self::Add { .. } | Self::Expire(_) => 0,
         }
     }
@@ -102,6 +110,21 @@ pub(super) fn action(key: Bytes, change: KeyChange) -> kv::action::Action {
             renews: ttl != TtlChange::Keep,
             ..change_fields_op(key, changes)
         }),
+        KeyChange::Members { ops, replaces, ttl } => {
+            kv::action::Action::ChangeMembers(kv::ChangeMembers {
+                key,
+                ops,
+                intent: if replaces {
+                    kv::Intent::Overwrite
+                } else {
+                    kv::Intent::Blind
+                }
+                .into(),
+                expires_at_ms: ttl.expires_at_ms(),
+                renews: ttl != TtlChange::Keep,
+                ..kv::ChangeMembers::default()
+            })
+        }
         KeyChange::Put(value) => kv::action::Action::Put(kv::Put {
             key,
             value: value.bytes,

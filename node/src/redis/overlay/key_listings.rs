@@ -36,7 +36,7 @@ impl TxnOverlay {
         let request = ScanArgs::parse(args.0)?;
         // The keys that the transaction has written are all on the first page.
         let is_on_page =
-            |key: &[u8], is_hash| request.cursor == 0 && request.matches_key(key, is_hash);
+            |key: &[u8], kind: &str| request.cursor == 0 && request.matches_key(key, kind);
         Ok(self.listing(args, is_on_page)?.into_scan_reply())
     }
 
@@ -46,7 +46,7 @@ impl TxnOverlay {
     fn listing(
         &mut self,
         args: CommandArgs<'_>,
-        is_listed: impl Fn(&[u8], bool) -> bool,
+        is_listed: impl Fn(&[u8], &str) -> bool,
     ) -> Result<KeyListing, Reply> {
         let Some(stored) = self.listings.get(args.0) else {
             self.missing_listing.get_or_insert_with(|| args.0.to_vec());
@@ -55,7 +55,7 @@ impl TxnOverlay {
         let mut listing = stored.clone()?;
         listing.keys.retain(|key| !self.changes.contains_key(key));
         let written = self.changes.keys().filter(|key| {
-            matches!(self.values.get(*key), Some(StoredValue::Present(value)) if is_listed(key, value.fields.is_some()))
+            matches!(self.values.get(*key), Some(StoredValue::Present(value)) if is_listed(key, value.type_name()))
         });
         listing.keys.extend(written.cloned());
         Ok(listing)

@@ -12,9 +12,11 @@
 //!   no dependency. The commit returns the value that is needed to compute its sum.
 
 mod hash_fields;
+mod hash_scan;
 mod increments;
 mod key_change;
 mod key_listings;
+mod members;
 mod stored_value;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,11 +26,13 @@ use bytes::Bytes;
 use meridian_causal::parse_integer;
 use meridian_proto::kv::v1 as kv;
 
+pub(super) use hash_scan::HashScanArgs;
 use increments::IncrementsAfterPut;
 pub(super) use key_change::{FieldChange, change_fields_op};
 use key_change::{KeyChange, TtlChange, action};
 pub(super) use key_listings::KeyListings;
-pub(super) use stored_value::{RedisValue, StoredValue};
+pub(super) use members::FetchedResults;
+pub(super) use stored_value::{FieldRequest, RedisValue, StoredValue, type_name};
 
 use super::protocol::errors;
 use super::protocol::reply::Reply;
@@ -45,8 +49,11 @@ pub(super) struct TxnOverlay {
     dependencies: BTreeSet<Bytes>,
     /// The keys whose values a command needed but that have not been fetched from the store.
     missing_values: BTreeSet<Bytes>,
+    /// The fields that a command needed, if they may not have been fetched.
+    missing_fields: BTreeMap<Bytes, FieldRequest>,
     changes: BTreeMap<Bytes, KeyChange>,
     increments: IncrementsAfterPut,
+    pub(super) members: members::MemberState,
     /// The results that were fetched from the store for the `KEYS` and `SCAN` calls of the
     /// transaction's Lua scripts.
     listings: Arc<KeyListings>,
@@ -90,7 +97,15 @@ impl TxnOverlay {
 
     pub(super) fn lookup(&mut self, key: &Bytes) -> &StoredValue {
         let is_blind = self.blind_keys.contains(key);
-        let is_dependency = is_blind || !self.changes.contains_key(key);
+        let is_dependency = is_blind
+            || matches!(
+                self.changes.get(key),
+                None | Some(KeyChange::Members {
+                    replaces: false,
+                    ..
+                })
+            );
+        self.members.depend_on(key);
         if is_dependency && self.dependencies.insert(key.clone()) {
             self.unread_keys += usize::from(is_blind || !self.values.contains_key(key));
             self.read_bytes += key.len();
@@ -102,18 +117,16 @@ impl TxnOverlay {
         *self.lookup(key) != StoredValue::Absent
     }
 
-    /// Returns the key's value if it is a string. Fails if it is a hash.
+    /// Returns the key's value if it is a string. Fails if it has another type.
     pub(super) fn string_value(&mut self, key: &Bytes) -> Result<Option<RedisValue>, Reply> {
         match self.any_value(key)? {
-            Some(RedisValue {
-                fields: Some(_), ..
-            }) => Err(errors::wrong_type()),
+            Some(found) if !found.is_string() => Err(errors::wrong_type()),
             found => Ok(found),
         }
     }
 
-    /// Returns the key's value, of either type. Fails if the key has conflicting versions, which
-    /// the application must resolve.
+    /// Returns the key's value, of either type. A hash may lack its fields. Fails if the key has
+    /// conflicting versions, which the application must resolve.
     pub(super) fn any_value(&mut self, key: &Bytes) -> Result<Option<RedisValue>, Reply> {
         let stored = self
             .values
@@ -180,7 +193,7 @@ impl TxnOverlay {
     }
 
     pub(super) fn blind_keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.blind_keys.iter()
+        self.blind_keys.iter().chain(&self.members.unknown_lengths)
     }
 
     pub(super) fn add(&mut self, key: &Bytes, by: i64) -> Result<i64, Reply> {
@@ -217,7 +230,12 @@ impl TxnOverlay {
                 Some(by) => KeyChange::Add { by, ttl: *ttl },
                 None => return Err(errors::overflow()),
             },
-            Some(KeyChange::Put(_) | KeyChange::Delete | KeyChange::Fields { .. }) => {
+            Some(
+                KeyChange::Put(_)
+                | KeyChange::Delete
+                | KeyChange::Fields { .. }
+                | KeyChange::Members { .. },
+            ) => {
                 self.increments.record(key, None, number);
                 KeyChange::Put(value.clone())
             }
@@ -248,6 +266,11 @@ impl TxnOverlay {
                 changes: changes.clone(),
                 ttl: TtlChange::Set(expires_at_ms),
             },
+            Some(KeyChange::Members { ops, replaces, .. }) => KeyChange::Members {
+                ops: ops.clone(),
+                replaces: *replaces,
+                ttl: TtlChange::Set(expires_at_ms),
+            },
             Some(KeyChange::Put(_)) => KeyChange::Put(value.clone()),
         };
         self.record_change(key, StoredValue::Present(value), change);
@@ -256,6 +279,9 @@ impl TxnOverlay {
     fn record_change(&mut self, key: &Bytes, stored: StoredValue, change: KeyChange) {
         if stored == StoredValue::Absent {
             self.increments.forget_key(key);
+        }
+        if !matches!(change, KeyChange::Members { .. } | KeyChange::Expire(_)) {
+            self.members.forget(key);
         }
         self.values.insert(key.clone(), stored);
         self.written_bytes += key.len() + change.value_bytes();
@@ -285,6 +311,10 @@ impl TxnOverlay {
 
     pub(super) const fn missing_values(&self) -> &BTreeSet<Bytes> {
         &self.missing_values
+    }
+
+    pub(super) const fn missing_fields(&self) -> &BTreeMap<Bytes, FieldRequest> {
+        &self.missing_fields
     }
 
     pub(super) const fn unread_keys(&self) -> usize {

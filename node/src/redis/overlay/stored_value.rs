@@ -1,17 +1,48 @@
 //! The stored value of a key, in the form that commands use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_core::limits::MAP_BYTES_MAX;
+use meridian_core::limits::{SMALL_MAP_BYTES_MAX, WHOLE_MAP_BYTES_MAX, WHOLE_MAP_FIELDS_MAX};
 use meridian_proto::kv::v1 as kv;
 
 /// The fields of a hash, by name.
 pub(in crate::redis) type HashFields = BTreeMap<Bytes, Bytes>;
 
-/// The value of an existing key: a string or a hash, with its expiry time.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The fields of a hash that a transaction needs, or the operations that it runs on another collection.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(in crate::redis) struct FieldRequest {
+    pub(in crate::redis) names: BTreeSet<Bytes>,
+    pub(in crate::redis) wants_all: bool,
+    pub(in crate::redis) ops: Vec<kv::MemberOp>,
+}
+
+/// Describes a hash of which only some fields were read.
+#[derive(Clone, Debug, PartialEq)]
+pub(in crate::redis) struct PartialHash {
+    /// The number of all its fields.
+    pub(in crate::redis) len: usize,
+    /// Whether one read can return all its fields as one value.
+    pub(in crate::redis) fits_whole: bool,
+    /// The fields that were requested. With `wants_all`, they exceeded the limits of a read, and only
+    /// the named ones were read.
+    pub(in crate::redis) request: Arc<FieldRequest>,
+}
+
+impl PartialHash {
+    fn new(extent: &kv::MapExtent) -> Self {
+        let len = usize::try_from(extent.fields).unwrap_or(usize::MAX);
+        Self {
+            len,
+            fits_whole: len <= WHOLE_MAP_FIELDS_MAX && extent.bytes <= WHOLE_MAP_BYTES_MAX as u64,
+            request: Arc::default(),
+        }
+    }
+}
+
+/// The value of an existing key: a string, a hash or another collection, with its expiry time.
+#[derive(Clone, Debug, PartialEq)]
 pub(in crate::redis) struct RedisValue {
     pub(in crate::redis) bytes: Bytes,
     /// The fields if the value is a hash, or `None` if it is a string.
@@ -22,10 +53,14 @@ pub(in crate::redis) struct RedisValue {
     /// If only the key's metadata was read, the length of its value, or an upper bound for a hash.
     /// `bytes` and `fields` are then empty.
     pub(in crate::redis) omitted_bytes: Option<usize>,
+    /// Set if `fields` has only some fields of the hash.
+    pub(in crate::redis) partial: Option<PartialHash>,
+    /// Set if the value is a set, a sorted set or a list. Its members are read by operations.
+    pub(in crate::redis) collection: Option<kv::CollectionType>,
 }
 
 /// The state of a key in the local zone: absent, present with one value, or in conflict.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(in crate::redis) enum StoredValue {
     Absent,
     Present(RedisValue),
@@ -42,7 +77,13 @@ impl StoredValue {
         match (live.next(), live.count()) {
             (None, _) => Self::Absent,
             (Some(sibling), 0) => Self::Present(RedisValue {
-                bytes: if sibling.map.is_some() {
+                partial: sibling
+                    .map
+                    .as_ref()
+                    .and_then(|map| map.extent.as_ref())
+                    .map(PartialHash::new),
+                collection: sibling.collection.as_ref().map(kv::Collection::r#type),
+                bytes: if sibling.map.is_some() || sibling.collection.is_some() {
                     Bytes::new()
                 } else {
                     sibling.value
@@ -63,7 +104,7 @@ impl StoredValue {
     ) -> Self {
         if let Self::Present(value) = &mut self {
             if let Some(fields) = &mut value.fields {
-                (*fields, value.omitted_bytes) = (Arc::default(), Some(MAP_BYTES_MAX));
+                (*fields, value.omitted_bytes) = (Arc::default(), Some(SMALL_MAP_BYTES_MAX));
             } else if let Some(length) = omitted_length(&value.bytes) {
                 (value.bytes, value.omitted_bytes) = (Bytes::new(), Some(length));
             }
@@ -79,12 +120,34 @@ impl StoredValue {
         }
     }
 
+    /// Returns the description of a hash of which only some fields were read.
+    pub(in crate::redis) const fn partial(&self) -> Option<&PartialHash> {
+        match self {
+            Self::Present(value) => value.partial.as_ref(),
+            Self::Absent | Self::Conflict(_) => None,
+        }
+    }
+
     /// Returns the number of bytes of the value that are in memory.
     pub(in crate::redis) fn size_bytes(&self) -> usize {
         match self {
             Self::Present(value) => value.size_bytes(),
             Self::Absent | Self::Conflict(_) => 0,
         }
+    }
+}
+
+/// Returns the name that Redis has for the type of a value.
+pub(in crate::redis) const fn type_name(
+    is_hash: bool,
+    collection: Option<kv::CollectionType>,
+) -> &'static str {
+    match collection {
+        Some(kv::CollectionType::Set) => "set",
+        Some(kv::CollectionType::SortedSet) => "zset",
+        Some(kv::CollectionType::List) => "list",
+        Some(kv::CollectionType::Unspecified) | None if is_hash => "hash",
+        Some(kv::CollectionType::Unspecified) | None => "string",
     }
 }
 
@@ -98,9 +161,20 @@ impl RedisValue {
         Self {
             bytes,
             fields: None,
+            partial: None,
+            collection: None,
             expires_at_ms,
             omitted_bytes: None,
         }
+    }
+
+    pub(in crate::redis) const fn is_string(&self) -> bool {
+        self.fields.is_none() && self.collection.is_none()
+    }
+
+    /// Returns the reply of `TYPE`.
+    pub(in crate::redis) const fn type_name(&self) -> &'static str {
+        type_name(self.fields.is_some(), self.collection)
     }
 
     /// Returns the length of the string, or the total length of the hash's field names and values.

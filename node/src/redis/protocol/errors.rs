@@ -114,7 +114,8 @@ pub(in crate::redis) fn from_service(error: &kv::Error) -> Reply {
     match error.reason.as_str() {
         "NOT_A_NUMBER" => return not_a_number(),
         "OUT_OF_RANGE" => return overflow(),
-        "WRONG_TYPE" => return wrong_type(),
+        // Commands that read a large hash select its fields, so this one expected a string.
+        "WRONG_TYPE" | "MAP_TOO_LARGE" => return wrong_type(),
         _ => {}
     }
     let code = match error.reason.as_str() {

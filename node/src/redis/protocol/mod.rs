@@ -10,6 +10,7 @@
 
 pub(super) mod arguments;
 pub(super) mod errors;
+pub(super) mod floats;
 pub(super) mod inline_commands;
 pub(super) mod output_buffer;
 pub(super) mod reply;

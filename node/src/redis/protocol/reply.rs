@@ -38,6 +38,8 @@ pub(in crate::redis) enum Reply {
     Fields(Vec<(Bytes, Bytes)>),
     /// A map that a script returns: keys and values, alternating.
     Pairs(Vec<Self>),
+    /// Pairs such as members and their scores, alternating. RESP3 has an array for each pair.
+    PairList(Vec<Self>),
     Set(Vec<Self>),
     Boolean(bool),
     /// A floating-point number, as text.
@@ -91,10 +93,17 @@ impl Reply {
             Self::Verbatim(text) if is_resp3 => write_bulk(out, '=', text),
             Self::Verbatim(text) => write_bulk(out, '$', &text.slice(text.len().min(4)..)),
             Self::Pairs(replies) if is_resp3 => write_aggregate(out, protocol, '%', 2, replies),
+            Self::PairList(replies) if is_resp3 => {
+                write_line(out, '*', replies.len() / 2);
+                replies
+                    .chunks(2)
+                    .for_each(|pair| write_aggregate(out, protocol, '*', 1, pair));
+            }
             Self::Push(replies) if is_resp3 => write_aggregate(out, protocol, '>', 1, replies),
             Self::Set(replies) if is_resp3 => write_aggregate(out, protocol, '~', 1, replies),
             Self::List(replies)
             | Self::Pairs(replies)
+            | Self::PairList(replies)
             | Self::Push(replies)
             | Self::Set(replies) => {
                 write_aggregate(out, protocol, '*', 1, replies);

@@ -57,7 +57,12 @@ pub(super) fn reply_to_lua(lua: &Lua, run: &ScriptRun, reply: Reply) -> mlua::Re
         }
         Reply::Null | Reply::NullArray if is_resp3 => Ok(Value::Nil),
         Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
+        Reply::PairList(replies) if is_resp3 => {
+            let pairs = replies.chunks(2).map(|pair| Reply::List(pair.to_vec()));
+            reply_to_lua(lua, run, Reply::List(pairs.collect()))
+        }
         Reply::List(replies)
+        | Reply::PairList(replies)
         | Reply::Pairs(replies)
         | Reply::Push(replies)
         | Reply::Set(replies) => {

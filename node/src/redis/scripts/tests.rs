@@ -141,7 +141,7 @@ fn replies_convert_to_lua_values_as_in_redis() {
 #[test]
 fn errors_name_the_unsupported_command_or_global() {
     expect_error(&[
-        ("redis.call('zadd', 'a', 1, 'b')", "'zadd'"),
+        ("redis.call('xadd', 'a', 1, 'b')", "'xadd'"),
         (
             "redis.call('flushdb')",
             "not allowed from script: 'flushdb'",
@@ -373,9 +373,9 @@ fn script_that_fails_at_an_unsupported_command_has_no_effect() {
         let (overlay, _) = run_call(&call(&format!("redis.call('set', 'n', 1) {rest}"), &[]));
         overlay.abort_error.is_some()
     };
-    assert!(is_discarded("redis.call('sadd', 's', 1)"));
+    assert!(is_discarded("redis.call('xadd', 's', 1)"));
     assert!(is_discarded("return redis.pcall('dbsize')"));
-    assert!(!is_discarded("redis.pcall('sadd', 's', 1) return 1"));
+    assert!(!is_discarded("redis.pcall('xadd', 's', 1) return 1"));
     assert!(!is_discarded("redis.call('incr', 't')"));
 }
 

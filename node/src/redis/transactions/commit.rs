@@ -25,7 +25,7 @@ pub(in crate::redis) enum CommitOutcome {
     /// Another write has changed a key that the transaction depends on.
     Conflict,
     /// A key that was incremented without being read does not hold an integer, or the sum is out of
-    /// range.
+    /// range. Or a key that was pushed to without being read is not a list.
     BlindAddFailed,
 }
 
@@ -39,10 +39,19 @@ impl KeyspaceClient<'_> {
         let compared = overlay.dependencies().iter().chain(watched.keys());
         let compared: BTreeSet<&Bytes> = compared.collect();
         let (has_changes, is_mirror) = (overlay.has_changes(), self.mirror_read_level().is_some());
-        if !has_changes && (compared.len() < 2 || is_mirror) {
+        // An unchanged key also has unchanged results.
+        let results = overlay
+            .members
+            .comparisons()
+            .filter(|results| !compared.contains(&results.key));
+        let mut compare: Vec<kv::Compare> = results
+            .map(|results| kv::Compare {
+                compare: Some(kv::compare::Compare::Members(results)),
+            })
+            .collect();
+        if !has_changes && (compared.len() + compare.len() < 2 || is_mirror) {
             return Ok(CommitOutcome::Committed(BTreeMap::new()));
         }
-        let mut compare = Vec::with_capacity(compared.len());
         for key in compared {
             let stamp = read_set.version(key).map(|version| version.stamp);
             let Some(stamp) = stamp.filter(|stamp| !stamp.is_empty()) else {
@@ -77,7 +86,7 @@ impl KeyspaceClient<'_> {
         let has_blind_adds = overlay.blind_keys().next().is_some();
         match self.execute_one(ShardOp::Transact(transact)).await {
             Ok(WireResponse::Transact(response)) if has_blind_adds && response.repeated => {
-                let message = "UNKNOWN the command was applied, but its reply (the new counter values) was lost; read the keys to get \
+                let message = "UNKNOWN the command was applied, but its reply (new counter values or list lengths) was lost; read the keys to get \
                     their current values";
                 Err(Reply::error(message))
             }
@@ -89,7 +98,9 @@ impl KeyspaceClient<'_> {
             )),
             Err(error) => match error.reason.as_str() {
                 "CONFLICT" => Ok(CommitOutcome::Conflict),
-                "NOT_A_NUMBER" | "OUT_OF_RANGE" | "WRONG_TYPE" if has_blind_adds => {
+                "NOT_A_NUMBER" | "OUT_OF_RANGE" | "WRONG_TYPE"
+                    if has_blind_adds || overlay.members.has_blind_pushes() =>
+                {
                     Ok(CommitOutcome::BlindAddFailed)
                 }
                 _ => Err(errors::from_service(&error)),
@@ -135,11 +146,23 @@ fn get_action(key: &Bytes) -> kv::Action {
     }
 }
 
-/// Returns, by key, the values that the incremented counters had before the commit, as reported in
+/// Returns, by key, the values of the incremented counters and the lengths of the lists before the commit, as reported in
 /// its `response`.
 fn previous_values(response: kv::TransactResponse) -> BTreeMap<Bytes, i64> {
     let results = response.results.into_iter();
     let number = |result: kv::ActionResult| match result.result {
+        Some(kv::action_result::Result::Get(get))
+            if get
+                .siblings
+                .iter()
+                .any(|sibling| sibling.collection.is_some()) =>
+        {
+            let list = get
+                .siblings
+                .into_iter()
+                .find_map(|sibling| sibling.collection)?;
+            Some((result.key, i64::try_from(list.size).ok()?))
+        }
         Some(kv::action_result::Result::Get(get)) => match StoredValue::from_response(get) {
             StoredValue::Present(value) => Some((result.key, parse_integer(&value.bytes)?)),
             StoredValue::Absent | StoredValue::Conflict(_) => None,

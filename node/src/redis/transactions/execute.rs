@@ -8,7 +8,7 @@
 //! depends on. A script may need more keys in each run. A transaction that only increments counters
 //! and sets their TTLs compares no keys, so it never conflicts with other writes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,10 +24,11 @@ use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_SCAN_KEYS_MIN};
 use crate::redis::RedisFrontend;
 use crate::redis::backend::KeyspaceClient;
 use crate::redis::commands::CommandArgs;
-use crate::redis::overlay::{KeyListings, TxnOverlay};
+use crate::redis::overlay::{FieldRequest, HashScanArgs, KeyListings, TxnOverlay};
 use crate::redis::protocol::arguments::is_keyword;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::pubsub::Publisher;
+use crate::redis::random_seed::random_seed;
 
 /// The maximum delay before a transaction is retried after a conflict.
 const RETRY_DELAY_MS_MAX: u64 = 64;
@@ -42,6 +43,8 @@ struct KeysToRead {
     all: BTreeSet<Bytes>,
     /// The subset of `all` whose values are needed, in addition to their metadata.
     with_values: BTreeSet<Bytes>,
+    /// For some of those, the fields that are needed if the key is a hash.
+    fields: BTreeMap<Bytes, FieldRequest>,
 }
 
 impl KeysToRead {
@@ -67,6 +70,7 @@ struct OptimisticTransaction<'a> {
     needed_keys: KeysToRead,
     has_script: bool,
     allows_blind_adds: bool,
+    allows_blind_pushes: bool,
 }
 
 impl KeyspaceClient<'_> {
@@ -84,6 +88,7 @@ impl KeyspaceClient<'_> {
             needed_keys: KeysToRead::default(),
             has_script,
             allows_blind_adds: !has_script,
+            allows_blind_pushes: !has_script,
             steps: steps.into(),
             watched,
         };
@@ -107,7 +112,7 @@ impl<'a> OptimisticTransaction<'a> {
     async fn attempt(&mut self) -> Result<Option<TxnOutcome>, Reply> {
         let (mut read_set, mut listings) = (ReadSet::default(), Arc::new(KeyListings::new()));
         let (mut guard, mut time_us) = (None, None);
-        let mut to_read = self.initial_keys(&read_set);
+        let (mut to_read, seed) = (self.initial_keys(&read_set), random_seed());
         loop {
             if !to_read.all.is_empty() {
                 if guard.is_none() {
@@ -129,7 +134,14 @@ impl<'a> OptimisticTransaction<'a> {
             overlay.set_listings(Arc::clone(&listings));
             overlay.publisher = Some(Publisher::new(self.backend));
             overlay.allows_blind_adds = self.allows_blind_adds && read_set.is_empty();
+            overlay.set_member_results(read_set.member_results.clone());
+            (overlay.members.seed, overlay.members.allows_blind_pushes) =
+                (seed, self.allows_blind_pushes);
             let mut execution = self.run_steps(overlay).await?;
+            if execution.overlay.members.needs_pushed_list {
+                (self.allows_blind_pushes, to_read) = (false, KeysToRead::default());
+                continue;
+            }
             to_read = self.missing_keys(&execution.overlay, &read_set)?;
             let missing_listing = execution.overlay.missing_listing.take();
             if to_read.all.is_empty() && missing_listing.is_none() {
@@ -152,6 +164,7 @@ impl<'a> OptimisticTransaction<'a> {
 
     async fn read_keys(&self, read_set: &mut ReadSet, to_read: &KeysToRead) -> Result<(), Reply> {
         let with_values: Vec<Bytes> = to_read.with_values.iter().cloned().collect();
+        read_set.request_fields(&to_read.fields);
         if self.has_script {
             read_set
                 .read_script_values(self.backend, &with_values)
@@ -164,7 +177,7 @@ impl<'a> OptimisticTransaction<'a> {
             .await
     }
 
-    /// Executes a script's `KEYS` or `SCAN` command, and stores the result in `listings`. An error
+    /// Executes the scan of a collection, or a script's `KEYS` or `SCAN` command, and stores the result in `listings`. An error
     /// is stored too, for the script to handle.
     async fn fetch_listing(&self, listings: &mut KeyListings, args: Vec<Bytes>) {
         let (backend, command) = (self.backend, CommandArgs(&args));
@@ -172,6 +185,20 @@ impl<'a> OptimisticTransaction<'a> {
             backend
                 .keys(command.at(1), REDIS_READ_BATCH_BYTES_MAX)
                 .await
+        } else if !is_keyword(command.at(0), "scan") {
+            match HashScanArgs::parse(command) {
+                Ok(scan) => {
+                    backend
+                        .hash_page(
+                            command.key(),
+                            scan.cursor,
+                            scan.count,
+                            &self.frontend.cursors,
+                        )
+                        .await
+                }
+                Err(error) => Err(error),
+            }
         } else {
             backend
                 .scan(&args, &self.frontend.cursors, REDIS_SCRIPT_SCAN_KEYS_MIN)
@@ -197,7 +224,7 @@ impl<'a> OptimisticTransaction<'a> {
                 }
                 CommitOutcome::Conflict => None,
                 CommitOutcome::BlindAddFailed => {
-                    self.allows_blind_adds = false;
+                    (self.allows_blind_adds, self.allows_blind_pushes) = (false, false);
                     None
                 }
             },
@@ -265,6 +292,22 @@ impl<'a> OptimisticTransaction<'a> {
             .all
             .extend(overlay.dependencies().iter().filter(is_new).cloned());
         missing.add_values(overlay.missing_values().iter().filter(is_unread));
+        for (key, request) in overlay.missing_fields() {
+            let needed = self.needed_keys.fields.entry(key.clone()).or_default();
+            // A script that finds its fields one by one would otherwise need a read for each.
+            needed.wants_all |=
+                request.wants_all || (!needed.names.is_empty() && read_set.fits_whole(key));
+            needed.names.extend(request.names.iter().cloned());
+            // The key is read again with all needed fields, so that they have one stamp.
+            missing.fields.insert(key.clone(), needed.clone());
+            missing.add_values([key]);
+        }
+        for (key, ops) in overlay.members.missing() {
+            let needed = self.needed_keys.fields.entry(key.clone()).or_default();
+            needed.ops = ops.to_vec();
+            missing.fields.insert(key.clone(), needed.clone());
+            missing.add_values([key]);
+        }
         if missing.all.is_empty() {
             return Ok(missing);
         }

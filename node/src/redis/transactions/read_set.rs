@@ -5,6 +5,7 @@
 //! bounded size.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_core::catalog::feature_level::FeatureLevel;
@@ -15,7 +16,8 @@ use meridian_proto::kv::v1 as kv;
 use crate::convert::ApiError;
 use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_MEMORY_MAX};
 use crate::redis::backend::KeyspaceClient;
-use crate::redis::overlay::StoredValue;
+use crate::redis::backend::OpResult;
+use crate::redis::overlay::{FieldRequest, RedisValue, StoredValue};
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
 use crate::service::{ShardOp, WireResponse};
@@ -37,19 +39,24 @@ pub(in crate::redis) type WatchedKeys = BTreeMap<Bytes, KeyVersion>;
 /// The keys that one attempt of a transaction has read, each with its stored value and its version
 /// stamp (a token with which the commit detects changes).
 #[derive(Debug, Default)]
-pub(in crate::redis) struct ReadSet(BTreeMap<Bytes, (StoredValue, Bytes)>);
+pub(in crate::redis) struct ReadSet {
+    entries: BTreeMap<Bytes, (StoredValue, Bytes)>,
+    /// The fields to read of the keys that are hashes.
+    fields: BTreeMap<Bytes, Arc<FieldRequest>>,
+    pub(super) member_results: crate::redis::overlay::FetchedResults,
+}
 
 impl ReadSet {
     pub(in crate::redis) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.entries.is_empty()
     }
 
     pub(in crate::redis) fn contains(&self, key: &Bytes) -> bool {
-        self.0.contains_key(key)
+        self.entries.contains_key(key)
     }
 
     pub(in crate::redis) fn version(&self, key: &Bytes) -> Option<KeyVersion> {
-        let (stored, stamp) = self.0.get(key)?;
+        let (stored, stamp) = self.entries.get(key)?;
         Some(KeyVersion {
             stamp: stamp.clone(),
             exists: *stored != StoredValue::Absent,
@@ -59,26 +66,113 @@ impl ReadSet {
     /// Returns an upper bound on the bytes needed to read the key's value, or `None` if the value
     /// has already been read.
     pub(super) fn unread_bytes(&self, key: &Bytes) -> Option<usize> {
-        let entry = self.0.get(key);
+        let entry = self.entries.get(key);
         entry.map_or(Some(VALUE_SIZE_BYTES_MAX), |(stored, _)| {
             stored.omitted_bytes()
         })
     }
 
     pub(super) fn contents(&self) -> BTreeMap<Bytes, StoredValue> {
-        let contents = self.0.iter();
+        let contents = self.entries.iter();
         contents
             .map(|(key, (stored, _))| (key.clone(), stored.clone()))
             .collect()
     }
 
-    /// Reads `keys` concurrently, including their values.
+    /// Returns whether the key is a hash of which only some fields were read, although one read can
+    /// return all of them.
+    pub(super) fn fits_whole(&self, key: &Bytes) -> bool {
+        self.entries
+            .get(key)
+            .and_then(|(stored, _)| stored.partial())
+            .is_some_and(|partial| partial.fits_whole)
+    }
+
+    /// Sets the fields that the next read of each key returns, and discards what was read of those keys.
+    pub(super) fn request_fields(&mut self, requests: &BTreeMap<Bytes, FieldRequest>) {
+        for (key, request) in requests {
+            self.entries.remove(key);
+            self.member_results.remove(key);
+            self.fields.insert(key.clone(), Arc::new(request.clone()));
+        }
+    }
+
+    /// Reads `keys` concurrently, including their values and the requested fields.
     pub(super) async fn read_values(
         &mut self,
         backend: &KeyspaceClient<'_>,
         keys: &[Bytes],
     ) -> Result<(), Reply> {
-        self.0.extend(read_keys(backend, keys, ShardOp::Get).await?);
+        let requests: Vec<Arc<FieldRequest>> = keys
+            .iter()
+            .map(|key| self.fields.get(key).cloned().unwrap_or_default())
+            .collect();
+        let get = |(key, request): (&Bytes, &Arc<FieldRequest>)| {
+            ShardOp::Get(if request.ops.is_empty() {
+                get_op(backend, key, (!request.wants_all).then(|| by_name(request)))
+            } else {
+                kv::Get {
+                    members: request.ops.clone(),
+                    ..get_op(backend, key, None)
+                }
+            })
+        };
+        let gets: Vec<ShardOp> = keys.iter().zip(&requests).map(get).collect();
+        for ((key, request), result) in keys
+            .iter()
+            .zip(requests)
+            .zip(backend.execute_all(&gets).await)
+        {
+            let is_large = result
+                .as_ref()
+                .is_err_and(|error| error.reason == "MAP_TOO_LARGE");
+            let mut get = if is_large {
+                Box::pin(read_large_hash(backend, key, &request)).await?
+            } else {
+                into_get(result)?
+            };
+            if !request.ops.is_empty() && get.siblings.iter().any(|sibling| sibling.map.is_some()) {
+                // The key is a hash, so the read has returned none of the requested fields.
+                get = Box::pin(read_large_hash(backend, key, &request)).await?;
+            }
+            let results = std::mem::take(&mut get.results);
+            if !results.is_empty() {
+                self.member_results
+                    .insert(key.clone(), (Arc::clone(&request), results.into()));
+                self.check_memory()?;
+            }
+            let (mut stored, stamp) = into_entry(get);
+            if let StoredValue::Present(RedisValue {
+                partial: Some(partial),
+                ..
+            }) = &mut stored
+            {
+                partial.request = request;
+            }
+            self.entries.insert(key.clone(), (stored, stamp));
+            if is_large {
+                self.check_memory()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_memory(&self) -> Result<(), Reply> {
+        let bytes: usize = self
+            .entries
+            .values()
+            .map(|(stored, _)| stored.size_bytes())
+            .chain(
+                self.member_results
+                    .values()
+                    .flat_map(|(_, results)| results.iter())
+                    .map(prost::Message::encoded_len),
+            )
+            .sum();
+        if bytes > REDIS_SCRIPT_MEMORY_MAX {
+            let message = errors::script_memory();
+            return Err(Reply::error(format!("ERR {message}; nothing was done")));
+        }
         Ok(())
     }
 
@@ -99,11 +193,7 @@ impl ReadSet {
         while !unread.is_empty() {
             let batch: Vec<Bytes> = unread.drain(..self.first_batch(&unread).len()).collect();
             self.read_values(backend, &batch).await?;
-            let bytes: usize = self.0.values().map(|(stored, _)| stored.size_bytes()).sum();
-            if bytes > REDIS_SCRIPT_MEMORY_MAX {
-                let message = errors::script_memory();
-                return Err(Reply::error(format!("ERR {message}; nothing was done")));
-            }
+            self.check_memory()?;
         }
         Ok(())
     }
@@ -152,7 +242,7 @@ impl ReadSet {
         omitted_length: fn(&[u8]) -> Option<usize>,
     ) {
         for (key, (stored, stamp)) in found {
-            self.0
+            self.entries
                 .insert(key, (stored.omit_content(omitted_length), stamp));
         }
     }
@@ -168,26 +258,78 @@ async fn read_keys(
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let level = backend.mirror_read_level();
-    let get = |key: &Bytes| {
-        operation(kv::Get {
-            key: key.clone(),
-            stamped: level.is_none(),
-            level,
-            ..kv::Get::default()
-        })
-    };
+    let get = |key: &Bytes| operation(get_op(backend, key, Some(kv::FieldSelection::default())));
     let gets: Vec<ShardOp> = keys.iter().map(get).collect();
     let results = backend.execute_all(&gets).await;
-    let found = keys.iter().zip(results).map(|(key, result)| {
-        let WireResponse::Get(mut get) = result.map_err(|error| errors::from_service(&error))?
-        else {
-            return Err(errors::from_service(
-                &ApiError::unexpected_response().into_wire(),
-            ));
-        };
-        let stamp = std::mem::take(&mut get.stamp);
-        Ok((key.clone(), (StoredValue::from_response(get), stamp)))
-    });
-    found.collect()
+    keys.iter()
+        .zip(results)
+        .map(|(key, result)| Ok((key.clone(), into_entry(into_get(result)?))))
+        .collect()
+}
+
+/// Reads all fields of a hash that is too large for one value. If they exceed the limits of a page too,
+/// reads only the named ones.
+async fn read_large_hash(
+    backend: &KeyspaceClient<'_>,
+    key: &Bytes,
+    request: &FieldRequest,
+) -> Result<kv::GetResponse, Reply> {
+    let all = kv::FieldSelection {
+        limit: u32::MAX,
+        ..kv::FieldSelection::default()
+    };
+    let mut get = into_get(
+        backend
+            .execute_one(ShardOp::Get(get_op(backend, key, Some(all))))
+            .await,
+    )?;
+    let extent = get
+        .siblings
+        .iter_mut()
+        .find_map(|sibling| sibling.map.as_mut()?.extent.take());
+    if extent.is_none_or(|extent| extent.next.is_none()) {
+        return Ok(get);
+    }
+    drop(get);
+    into_get(
+        backend
+            .execute_one(ShardOp::Get(get_op(backend, key, Some(by_name(request)))))
+            .await,
+    )
+}
+
+fn by_name(request: &FieldRequest) -> kv::FieldSelection {
+    kv::FieldSelection {
+        names: request.names.iter().cloned().collect(),
+        ..kv::FieldSelection::default()
+    }
+}
+
+fn get_op(
+    backend: &KeyspaceClient<'_>,
+    key: &Bytes,
+    fields: Option<kv::FieldSelection>,
+) -> kv::Get {
+    let level = backend.mirror_read_level();
+    kv::Get {
+        key: key.clone(),
+        stamped: level.is_none(),
+        level,
+        fields,
+        ..kv::Get::default()
+    }
+}
+
+fn into_get(result: OpResult) -> Result<kv::GetResponse, Reply> {
+    let WireResponse::Get(get) = result.map_err(|error| errors::from_service(&error))? else {
+        return Err(errors::from_service(
+            &ApiError::unexpected_response().into_wire(),
+        ));
+    };
+    Ok(get)
+}
+
+fn into_entry(mut get: kv::GetResponse) -> (StoredValue, Bytes) {
+    let stamp = std::mem::take(&mut get.stamp);
+    (StoredValue::from_response(get), stamp)
 }

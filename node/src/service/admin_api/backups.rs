@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meridian_core::api::backup::{BackupQuery, BackupRequest, RestoreProgress};
 use meridian_core::api::request::{
-    ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadResult,
+    ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadLevel, ReadResult,
     Request as CoreRequest, Response as CoreResponse,
 };
 use meridian_core::api::transaction::ViewHandle;
@@ -23,13 +23,15 @@ use super::{AdminCtx, authorize_operator, control_call};
 use crate::access::Authorized;
 use crate::convert::ApiError;
 use crate::convert::backups as convert;
+use crate::convert::keyspace_options::KeyspaceOptions;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire};
-use crate::convert::read_leases;
+use crate::convert::maps::require_whole;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::view_tokens;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::AdminService;
+use meridian_core::error::EffectStatus;
 
 /// Builds one backup request for each shard of a keyspace. Shards for which `build` returns `None`
 /// are skipped.
@@ -75,6 +77,33 @@ pub(super) fn view_read(
     })
 }
 
+/// Builds the call that runs a backup's query on any replica or mirror of a shard, without a quorum.
+fn stale_read(
+    keyspace: &Keyspace,
+    shard: ShardId,
+    request: pb::ChangedRequest,
+    authorized: Authorized,
+) -> Result<CoreCall, ApiError> {
+    if !request.view.is_empty() || request.since.is_some() || shard.0 >= keyspace.shards {
+        let message = "a request with `stale` must name a shard of the keyspace, and must not set `view` or `since`";
+        return Err(ApiError::invalid("INVALID_ARGUMENT", message));
+    }
+    let query = Query::BackupDelta(convert::changed_from_wire(shard, request)?);
+    let read = Read {
+        keyspace: keyspace.id,
+        level: ReadLevel::Eventual,
+        query,
+        session: None,
+    };
+    Ok(CoreCall {
+        kind: RequestKind::View,
+        keyspace: keyspace.id,
+        shard,
+        request: CoreRequest::Read(read),
+        authorized,
+    })
+}
+
 /// Builds the request that starts a restore.
 ///
 /// Nodes of earlier releases cannot restore into a last-writer-wins keyspace. While the cluster may
@@ -102,24 +131,50 @@ impl AdminService {
         request: pb::ChangedRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::ChangedResponse, ApiError> {
-        let catalog = self.calls.shared.catalog();
+        let (catalog, accepts_large_maps) = (self.calls.shared.catalog(), request.large_maps);
         let scope = RequestScope::find(
             &catalog,
             &request.keyspace,
             self.calls.shared.zone,
             self.calls.shared.clock.times(),
         )?;
-        let view = open_backup_view(&scope, &request.view)?;
         let shard = ShardId(u16::try_from(request.shard).unwrap_or(u16::MAX));
-        let query = convert::changed_from_wire(shard, request)?;
-        self.check_shard_count_known(&scope, &view, &query, (authorized, timeout))
-            .await?;
-        let call = view_read(&view, query, authorized)?;
-        let result = self.calls.call(call, timeout).await;
-        let result = result.map_err(ApiError::from_core)?;
-        let CoreResponse::Read(ReadResult::BackupDelta(page)) = result else {
+        let call = if request.stale {
+            stale_read(scope.keyspace, shard, request, authorized)?
+        } else {
+            let view = open_backup_view(&scope, &request.view)?;
+            let query = convert::changed_from_wire(shard, request)?;
+            self.check_shard_count_known(&scope, &view, &query, (authorized, timeout))
+                .await?;
+            view_read(&view, query, authorized)?
+        };
+        let CoreResponse::Read(mut result) = self
+            .calls
+            .call(call, timeout)
+            .await
+            .map_err(ApiError::from_core)?
+        else {
             return Err(ApiError::unexpected_response());
         };
+        if let ReadResult::Mirrored(inner, _) = result {
+            result = *inner;
+        }
+        let ReadResult::BackupDelta(page) = result else {
+            return Err(ApiError::unexpected_response());
+        };
+        if !accepts_large_maps {
+            page.keys.iter().try_for_each(|entry| {
+                if let Some(kind) = entry.set.map().and_then(meridian_causal::Map::kind) {
+                    let message = format!(
+                        "key {} is a {}, which this client cannot back up; use a current kv",
+                        entry.key.escape_ascii(),
+                        kind.name()
+                    );
+                    return Err(ApiError::invalid("WRONG_TYPE", message));
+                }
+                require_whole(&entry.key, entry.set.map(), EffectStatus::None)
+            })?;
+        }
         Ok(convert::page_to_wire(&catalog, *page))
     }
 
@@ -156,7 +211,7 @@ impl AdminService {
             ConflictPolicy::default(),
             request.policy.as_ref(),
         )?;
-        let leases = read_leases::from_wire(request.policy.as_ref())?;
+        let options = KeyspaceOptions::from_wire(&catalog, request.policy.as_ref())?;
         let shards = Some(request.shards).filter(|shards| *shards > 0);
         let create = KeyspaceCreate {
             name: request.name,
@@ -164,10 +219,9 @@ impl AdminService {
             policy: keyspace_policy::from_wire(&catalog, "", request.policy)?,
             local_zone: self.calls.shared.zone,
         };
-        let begin = match leases {
-            Some(leases) => read_leases::request(
+        let begin = match options {
+            Some(options) => options.into_request(
                 create.name.clone(),
-                leases,
                 conflicts,
                 Some(KeyspaceRequest::Restore(create)),
             ),

@@ -59,7 +59,9 @@ impl AdminService {
             | Response::ViewClosed
             | Response::Internal(_)
             | Response::CounterWritten(..)
+            | Response::MembersWritten(..)
             | Response::LeasesFreed(_)
+            | Response::Surveyed(_)
             | Response::LeaseHeld(_)
             | Response::LeaseEnded => Err(ApiError::unexpected_response()),
         }

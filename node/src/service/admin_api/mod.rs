@@ -14,6 +14,7 @@ mod mirrors;
 mod node_failures;
 mod nodes;
 pub(crate) mod peer_status;
+mod quorum_recovery;
 mod recovered_writes;
 mod split_backups;
 mod status;
@@ -32,7 +33,6 @@ use meridian_core::api::request::{
 };
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::users::Permission;
-use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::catalog::{Catalog, PolicyChange};
 use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
 use meridian_proto::admin::v1 as pb;
@@ -46,8 +46,8 @@ use super::{AdminService, deadline, permissions_of};
 use crate::access::{Authorized, Principal, ProtectedResource};
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
+use crate::convert::keyspace_options::KeyspaceOptions;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire, keyspaces_to_wire};
-use crate::convert::read_leases;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
@@ -102,7 +102,8 @@ impl AdminService {
             ConflictPolicy::default(),
             request.policy.as_ref(),
         )?;
-        let leases = read_leases::from_wire(request.policy.as_ref())?;
+        let options =
+            KeyspaceOptions::from_wire(&self.calls.shared.catalog(), request.policy.as_ref())?;
         let policy = keyspace_policy::from_wire(
             &self.calls.shared.catalog(),
             &request.mode,
@@ -122,13 +123,10 @@ impl AdminService {
         // Use `KeyspaceCreate` whenever possible, because nodes of earlier releases do not support
         // `Conflicts` requests.
         let conflicts = conflicts.filter(|conflicts| *conflicts != ConflictPolicy::default());
-        let create = match (leases, conflicts) {
-            (Some(leases), _) => read_leases::request(
-                name,
-                leases,
-                conflicts,
-                Some(KeyspaceRequest::Create(create)),
-            ),
+        let create = match (options, conflicts) {
+            (Some(options), _) => {
+                options.into_request(name, conflicts, Some(KeyspaceRequest::Create(create)))
+            }
             (None, Some(conflicts)) => {
                 CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
                     name,
@@ -158,7 +156,9 @@ impl AdminService {
             | CoreResponse::ViewClosed
             | CoreResponse::Internal(_)
             | CoreResponse::CounterWritten(..)
+            | CoreResponse::MembersWritten(..)
             | CoreResponse::LeasesFreed(_)
+            | CoreResponse::Surveyed(_)
             | CoreResponse::LeaseHeld(_)
             | CoreResponse::LeaseEnded
             | CoreResponse::Mirror(_)
@@ -185,8 +185,8 @@ impl AdminService {
         let current = keyspace.map(|keyspace| catalog.conflict_policy(keyspace));
         let current = current.unwrap_or_default();
         let conflicts = keyspace_policy::conflicts_from_wire(current, policy.as_ref())?;
-        let leases = read_leases::from_wire(policy.as_ref())?;
-        let result = self.send_alter(&alter, conflicts, leases, (authorized, timeout));
+        let options = KeyspaceOptions::from_wire(&catalog, policy.as_ref())?;
+        let result = self.send_alter(&alter, conflicts, options, (authorized, timeout));
         match result.await? {
             CoreResponse::KeyspaceAltered {
                 keyspace,
@@ -197,19 +197,11 @@ impl AdminService {
                 let is_applied = |catalog: &Catalog| {
                     let named = catalog.keyspace_named(&alter.name);
                     let actual = named.map(|named| catalog.conflict_policy(named));
-                    let stored = named.map(|named| {
-                        catalog
-                            .wan
-                            .read_leases
-                            .get(&named.lineage)
-                            .copied()
-                            .unwrap_or_default()
-                    });
                     conflicts
                         .is_none_or(|requested| actual.is_none_or(|actual| actual == requested))
-                        && leases
-                            .zip(stored)
-                            .is_none_or(|(requested, stored)| requested == stored)
+                        && options
+                            .zip(named)
+                            .is_none_or(|(options, named)| options.is_applied(catalog, named))
                 };
                 let catalog = self.await_catalog(timeout, is_applied).await?;
                 let named = catalog.keyspace_named(&alter.name);
@@ -228,7 +220,9 @@ impl AdminService {
             | CoreResponse::ViewClosed
             | CoreResponse::Internal(_)
             | CoreResponse::CounterWritten(..)
+            | CoreResponse::MembersWritten(..)
             | CoreResponse::LeasesFreed(_)
+            | CoreResponse::Surveyed(_)
             | CoreResponse::LeaseHeld(_)
             | CoreResponse::LeaseEnded
             | CoreResponse::Mirror(_)
@@ -248,7 +242,7 @@ impl AdminService {
         &self,
         alter: &KeyspaceAlter,
         conflicts: Option<ConflictPolicy>,
-        leases: Option<ReadLeases>,
+        options: Option<KeyspaceOptions>,
         (authorized, timeout): AdminCtx,
     ) -> Result<CoreResponse, ApiError> {
         let deadline = Instant::now() + timeout;
@@ -257,9 +251,9 @@ impl AdminService {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let has_changes = alter.request != AlterAction::Change(PolicyChange::default());
             let combined_with = has_changes.then(|| KeyspaceRequest::Alter(alter.clone()));
-            let request = match (leases, conflicts) {
-                (Some(leases), _) => {
-                    read_leases::request(alter.name.clone(), leases, conflicts, combined_with)
+            let request = match (options, conflicts) {
+                (Some(options), _) => {
+                    options.into_request(alter.name.clone(), conflicts, combined_with)
                 }
                 (None, Some(conflicts)) => {
                     CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
@@ -412,6 +406,7 @@ fn zones_to_wire(catalog: &Catalog) -> Vec<pb::Zone> {
         name: name.clone(),
         witness: states.witnesses.contains(zone),
         retiring: retiring(zone),
+        lost: catalog.recovery.lost_zones.contains(zone),
         region: catalog.wan.regions.get(zone).cloned().unwrap_or_default(),
         bandwidth_caps: zone_settings::caps_to_wire(catalog, *zone),
     });

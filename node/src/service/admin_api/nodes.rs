@@ -363,6 +363,15 @@ impl Nodes for AdminService {
         }
     }
 
+    async fn recover(
+        &self,
+        request: Request<pb::RecoverRequest>,
+    ) -> Result<Response<pb::RecoverResponse>, Status> {
+        let ctx = authorize_operator(&request)?;
+        let result = self.recover_cluster(request.into_inner(), ctx).await;
+        result.map(Response::new).map_err(to_status)
+    }
+
     async fn retire_zone(
         &self,
         request: Request<pb::ZoneRetireRequest>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::replica_health::{self, ReplicaHealth};
-use meridian_core::api::request::GroupStatus;
+use meridian_core::api::request::{GroupStatus, WitnessLogUsage};
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::KeyspaceId;
 use meridian_proto::admin::v1 as pb;
@@ -44,13 +44,8 @@ impl AdminService {
             self.calls.replica_health(timeout),
             mirror_ages::measure(&self.calls, &catalog, timeout)
         );
-        let control = groups
-            .iter()
-            .find(|group| group.group.keyspace == KeyspaceId::CONTROL);
-        let control_leader = control
-            .and_then(|group| group.leader)
-            .and_then(|node| catalog.nodes.get(&node));
         let backlog = peer_status::zone_backlogs(&self.calls, &catalog, &groups).await;
+        let (disk_free_bytes, disk_total_bytes) = shared.metrics.disk_space();
         pb::StatusResponse {
             cluster: shared.cluster.clone(),
             zone: shared.zone_name.clone(),
@@ -66,9 +61,7 @@ impl AdminService {
                     self.calls.links.join_wait_reason()
                 }
             }),
-            control_leader: control_leader
-                .map(|node| node.name.clone())
-                .unwrap_or_default(),
+            control_leader: control_leader(&catalog, &groups).unwrap_or_default(),
             keyspaces: catalog
                 .open_keyspaces()
                 .map(|keyspace| keyspace_status(&catalog, keyspace, &groups, &shared.scrub))
@@ -85,6 +78,10 @@ impl AdminService {
             rise_by_hand: shared.announcement.manual_upgrade,
             refused: rejections_to_wire(&catalog, &health),
             disk: disk_state(shared.disk_condition()).to_owned(),
+            disk_free_bytes,
+            disk_total_bytes,
+            memory_bytes: crate::memory::resident_bytes().unwrap_or(0),
+            memory_limit_bytes: shared.memory.limit_bytes().unwrap_or(0),
             clocks_apart: skewed_clocks(shared),
             tls: shared.tls.mode.as_str().to_owned(),
             certificate_ends_ms: shared.tls.expiry_ms().unwrap_or_default(),
@@ -102,6 +99,14 @@ impl AdminService {
             stale_mirrors: mirrors.iter().filter_map(stale_mirror_to_wire).collect(),
         }
     }
+}
+
+/// Returns the name of the node that leads the control group, if it is known.
+fn control_leader(catalog: &Catalog, groups: &[GroupStatus]) -> Option<String> {
+    let control = groups
+        .iter()
+        .find(|group| group.group.keyspace == KeyspaceId::CONTROL)?;
+    Some(catalog.nodes.get(&control.leader?)?.name.clone())
 }
 
 fn stale_mirror_to_wire(mirror: &MirrorAge<'_>) -> Option<pb::StaleMirror> {
@@ -210,6 +215,11 @@ fn keyspace_status(
             .filter_map(|group| group.lease_grace_until_ms)
             .max()
             .unwrap_or(0),
+        witness_log_percent: local_groups
+            .clone()
+            .filter_map(|group| group.witness_log)
+            .map(WitnessLogUsage::percent)
+            .max(),
         backup_ms: local_groups
             .filter(|group| group.is_leader)
             .map(|group| group.backup_ms)

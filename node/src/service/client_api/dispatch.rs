@@ -18,12 +18,14 @@ use meridian_proto::kv::v1 as kv;
 use meridian_proto::retry::MAJORITY_REACHABLE;
 
 use crate::access::Permissions;
+use crate::convert::maps::require_whole;
 use crate::convert::request_scope::{PreparedRequest, RequestScope};
 use crate::convert::responses::ResponseMeta;
 use crate::convert::transactions::ShardComparisons;
 use crate::convert::{ApiError, sessions};
 use crate::cores::{CompletedRequest, CoreSubmission, RequestKind, ResponseQueue, ResponseTicket};
 use crate::service::KvService;
+use meridian_core::error::EffectStatus;
 
 /// The result of an operation as a `kv.v1` response message.
 #[derive(Clone, Debug)]
@@ -54,6 +56,7 @@ pub(crate) enum ShardOp {
     Add(kv::Add),
     Expire(kv::Expire),
     ChangeFields(kv::ChangeFields),
+    ChangeMembers(kv::ChangeMembers),
     Transact(kv::Transact),
     /// Checks the conditions of a transaction without writing anything. All their keys belong to
     /// one shard.
@@ -70,7 +73,7 @@ impl ShardOp {
             Self::Delete(_) => RequestKind::Delete,
             Self::Add(_) => RequestKind::Add,
             Self::Expire(_) => RequestKind::Expire,
-            Self::ChangeFields(_) => RequestKind::Fields,
+            Self::ChangeFields(_) | Self::ChangeMembers(_) => RequestKind::Fields,
             Self::Transact(_) => RequestKind::Transact,
             Self::Validate(_) => RequestKind::Validate,
         }
@@ -122,13 +125,14 @@ impl KvService {
             ShardOp::Add(add) => scope.prepare_add(add, fresh_op_id),
             ShardOp::Expire(expire) => scope.prepare_expire(expire, fresh_op_id),
             ShardOp::ChangeFields(change) => scope.prepare_change_fields(change, fresh_op_id),
+            ShardOp::ChangeMembers(change) => scope.prepare_change_members(change, fresh_op_id),
             ShardOp::Transact(transact) => scope.prepare_transaction(transact, fresh_op_id),
             ShardOp::Validate(part) => scope.prepare_validation(part),
             ShardOp::Unknown => Err(ApiError::missing("write")),
         };
         let prepared = prepared.inspect_err(|error| {
             self.calls
-                .record_outcome(scope.keyspace.id, kind, error.reason(), Duration::ZERO);
+                .record_rejection(scope.keyspace.id, kind, error.reason());
         })?;
         let PreparedRequest {
             shard,
@@ -139,6 +143,7 @@ impl KvService {
             all_versions: every_version,
             op_id,
             action_keys,
+            member_ops,
             authorized,
         } = prepared;
         let ticket = ResponseTicket {
@@ -160,6 +165,8 @@ impl KvService {
             all_versions: every_version,
             op_id,
             action_keys,
+            member_ops,
+            memory: Vec::new(),
             authorized,
         };
         let request = if slot.forward {
@@ -242,27 +249,31 @@ impl KvService {
         served: ResponseMeta,
         metadata: Option<Box<AnnotatedRead>>,
     ) -> Result<WireResponse, ApiError> {
+        let results = member_results(scope, &ticket.member_ops, &response)?;
         let annotate = |mut get: kv::GetResponse| {
+            get.results = results;
             if let Some(metadata) = &metadata {
                 scope.add_read_metadata(&mut get, metadata);
             }
             WireResponse::Get(get)
         };
-        match response {
+        let (key, level) = (&ticket.key, ticket.level);
+        match require_whole_result(key, response)? {
             Response::Read(ReadResult::Key(set)) => {
                 self.record_read(scope, &set);
-                let (key, level) = (&ticket.key, ticket.level);
-                if ticket.all_versions {
-                    return Ok(annotate(scope.get_all_response(key, &set, level, served)));
-                }
-                Ok(annotate(scope.get_response(key, &set, level, served)))
+                let respond = if ticket.all_versions {
+                    RequestScope::get_all_response
+                } else {
+                    RequestScope::get_response
+                };
+                Ok(annotate(respond(scope, key, &set, level, served)))
             }
             Response::Read(ReadResult::StampedKey {
                 set,
                 stamp,
                 unchanged_through,
             }) => {
-                let get = scope.get_response(&ticket.key, &set, ticket.level, served);
+                let get = scope.get_response(key, &set, level, served);
                 let get = scope.add_stamp(get, ticket.shard, stamp, unchanged_through);
                 Ok(annotate(get))
             }
@@ -275,27 +286,17 @@ impl KvService {
                 response.map(WireResponse::Transact)
             }
             Response::Written(receipt) => {
-                let written = scope.write_response(&ticket.key, &receipt, served);
+                let written = scope.write_response(key, &receipt, served);
                 Ok(WireResponse::Write(written))
             }
-            Response::Read(
-                ReadResult::Page { .. }
-                | ReadResult::Digest(_)
-                | ReadResult::Count(_)
-                | ReadResult::Invalidation(_)
-                | ReadResult::Changes(_)
-                | ReadResult::Range { .. }
-                | ReadResult::Leases(_)
-                | ReadResult::RecoveredWrites { .. }
-                | ReadResult::BackupDelta(_)
-                | ReadResult::Annotated(_)
-                | ReadResult::Mirrored(..),
-            )
+            Response::Read(_)
             | Response::ViewOpened(_)
             | Response::ViewClosed
             | Response::Internal(_)
             | Response::CounterWritten(..)
+            | Response::MembersWritten(..)
             | Response::LeasesFreed(_)
+            | Response::Surveyed(_)
             | Response::LeaseHeld(_)
             | Response::LeaseEnded
             | Response::Mirror(_)
@@ -358,6 +359,32 @@ fn session_after(
     } else {
         Bytes::new()
     }
+}
+
+/// Returns the results of `ops`, the operations of a read of a set, a sorted set or a list.
+fn member_results(
+    scope: &RequestScope<'_>,
+    ops: &[meridian_causal::MemberOp],
+    response: &Response,
+) -> Result<Vec<kv::MemberResult>, ApiError> {
+    let (Response::Read(ReadResult::Key(set) | ReadResult::StampedKey { set, .. }), [_, ..]) =
+        (response, ops)
+    else {
+        return Ok(Vec::new());
+    };
+    let results =
+        meridian_core::collections::results_of_read(&scope.conflict_policy().read(set), ops);
+    Ok(crate::convert::members::results_to_wire(
+        &results.map_err(ApiError::from_core)?,
+    ))
+}
+
+/// Returns `response`, unless it is a read of `key` that lacks a map because the map is too large.
+fn require_whole_result(key: &[u8], response: Response) -> Result<Response, ApiError> {
+    if let Response::Read(ReadResult::Key(set) | ReadResult::StampedKey { set, .. }) = &response {
+        require_whole(key, set.map(), EffectStatus::None)?;
+    }
+    Ok(response)
 }
 
 /// Splits the response of a read-only mirror into the read result and a stamp that gives the number

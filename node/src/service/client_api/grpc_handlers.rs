@@ -252,6 +252,16 @@ impl Kv for KvService {
             .await
     }
 
+    async fn change_members(
+        &self,
+        mut request: Request<kv::ChangeMembersRequest>,
+    ) -> Result<Response<kv::WriteResponse>, Status> {
+        let message = std::mem::take(request.get_mut());
+        let change = ShardOp::ChangeMembers(message.change_members.unwrap_or_default());
+        self.execute_write(&message.keyspace, change, &request)
+            .await
+    }
+
     async fn batch_get(
         &self,
         request: Request<kv::BatchGetRequest>,
@@ -267,12 +277,14 @@ impl Kv for KvService {
         } = request.into_inner();
         let get = |key: &bytes::Bytes| {
             ShardOp::Get(kv::Get {
+                members: Vec::new(),
                 key: key.clone(),
                 level,
                 session: session.clone(),
                 stamped: false,
                 view: bytes::Bytes::new(),
                 every_version: false,
+                fields: None,
             })
         };
         let ops = keys.iter().map(get).collect();
@@ -515,10 +527,7 @@ impl Kv for KvService {
         &self,
         request: Request<kv::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let principal = request.extensions().get::<Principal>().cloned();
-        let stream = self
-            .serve_watch(is_forwarded(&request), request.into_inner(), principal)
-            .await;
+        let stream = self.serve_watch(is_forwarded(&request), request).await;
         stream.map(Response::new).map_err(|error| error.to_status())
     }
 }

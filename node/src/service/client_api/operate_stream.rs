@@ -219,6 +219,7 @@ impl KvService {
             Some(Operation::Add(add)) => ShardOp::Add(add),
             Some(Operation::Expire(expire)) => ShardOp::Expire(expire),
             Some(Operation::ChangeFields(change)) => ShardOp::ChangeFields(change),
+            Some(Operation::ChangeMembers(change)) => ShardOp::ChangeMembers(change),
             Some(Operation::Scan(scan)) => {
                 self.spawn_scan(scope, scan, &slot, state);
                 return Ok(None);
@@ -357,7 +358,10 @@ impl OperateResponder {
             if self.finished {
                 return None;
             }
-            self.collect_ready();
+            // Results count toward the node's memory budget only until they are collected.
+            if self.backlog.is_empty() {
+                self.collect_ready();
+            }
             let stamp_needed = self.state.stamp_needed.swap(false, Ordering::AcqRel);
             if stamp_needed || !self.backlog.is_empty() {
                 return Some(Ok(self.build_message()));

@@ -28,6 +28,7 @@ impl ShardOp {
             | Self::Delete(kv::Delete { key, .. })
             | Self::Add(kv::Add { key, .. })
             | Self::ChangeFields(kv::ChangeFields { key, .. })
+            | Self::ChangeMembers(kv::ChangeMembers { key, .. })
             | Self::Expire(kv::Expire { key, .. }) => Some(key),
             Self::Transact(_) | Self::Validate(_) | Self::Unknown => None,
         }
@@ -47,6 +48,7 @@ impl ShardOp {
             Self::Add(add) => add.op_id = op_id,
             Self::Expire(expire) => expire.op_id = op_id,
             Self::ChangeFields(change) => change.op_id = op_id,
+            Self::ChangeMembers(change) => change.op_id = op_id,
             Self::Transact(transact) => transact.op_id = op_id,
             Self::Get(_) | Self::Metadata(_) | Self::Validate(_) | Self::Unknown => {}
         }
@@ -60,8 +62,9 @@ impl ShardOp {
     /// shard no longer remembers the op id, the operation has no effect, because it is conditional
     /// on a value that no key has.
     pub(crate) fn without_value(mut self) -> Self {
-        if let Self::ChangeFields(change) = self {
-            let (key, op_id) = (change.key, change.op_id);
+        if let Self::ChangeFields(kv::ChangeFields { key, op_id, .. })
+        | Self::ChangeMembers(kv::ChangeMembers { key, op_id, .. }) = self
+        {
             self = Self::Put(kv::Put {
                 key,
                 op_id,
@@ -90,6 +93,7 @@ impl ShardOp {
             Self::Add(add) => add.level = level,
             Self::Expire(expire) => expire.level = level,
             Self::ChangeFields(change) => change.level = level,
+            Self::ChangeMembers(change) => change.level = level,
             Self::Get(_)
             | Self::Metadata(_)
             | Self::Transact(_)

@@ -27,6 +27,7 @@ use prost::Message as _;
 use super::dispatch::ResponseMode;
 use super::page_token::ScanFingerprint;
 use crate::access::{Authorized, Permissions, ProtectedResource};
+use crate::convert::maps::require_whole;
 use crate::convert::operations::check_stamped;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::responses::{mirror_to_wire, read_level_to_wire as level_to_wire};
@@ -37,6 +38,7 @@ use crate::cores::RequestKind;
 use crate::limits::{SCAN_LIMIT_DEFAULT, SESSION_SIZE_BYTES_MAX};
 use crate::service::KvService;
 use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
+use meridian_core::error::EffectStatus;
 
 /// Space that a response needs in addition to its entries: a page token that contains a key, a
 /// session token, and the identity of the serving node.
@@ -65,6 +67,8 @@ struct ScanPlan {
     source: ScanSource,
     filter: ScanFilter,
     keys_only: bool,
+    /// Whether a map that is too large for one value is listed without its fields.
+    lists_large_maps: bool,
     session: Bytes,
     /// The read level (required consistency) as the request specified it, before any default is
     /// applied.
@@ -166,6 +170,7 @@ impl ScanPlan {
                 ScanFilter::Live
             },
             keys_only: scan.keys_only,
+            lists_large_maps: scan.large_maps,
             fingerprint,
             authorized,
         })
@@ -444,6 +449,10 @@ impl KvService {
         let stamps: usize = range_stamps.iter().map(prost::Message::encoded_len).sum();
         let budget = PageBudget::new(options.size_limit, PAGE_OVERHEAD_BYTES + stamps);
         let (keys, next) = merge_pages(pages, plan.limit);
+        if !plan.lists_large_maps {
+            keys.iter()
+                .try_for_each(|(key, set)| require_whole(key, set.map(), EffectStatus::None))?;
+        }
         let (entries, next) = encode_entries(scope, plan, keys, next, budget);
         Ok(MergedPage {
             entries,

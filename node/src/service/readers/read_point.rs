@@ -92,7 +92,9 @@ fn nearest_node(
 ) -> Option<String> {
     let (catalog, keyspace) = (scope.catalog, scope.keyspace.id);
     let group = catalog.serving_group(keyspace, shard, scope.zone);
-    let voters = group.into_iter().flat_map(|group| &group.voters);
+    let replicas = group
+        .into_iter()
+        .flat_map(|group| catalog.data_nodes(group));
     let shared = &service.calls.shared;
     let is_mirror = scope.keyspace.policy.mode == Mode::Snapshot
         && scope.keyspace.policy.home != Some(scope.zone);
@@ -101,7 +103,7 @@ fn nearest_node(
         .into_iter()
         .chain(mirrors)
         .chain(shared.leader_of(keyspace, shard))
-        .chain(voters.map(|voter| voter.node()))
+        .chain(replicas)
         .filter(|node| {
             *node == shared.node || shared.reachability.unreachable_for(*node, None).is_none()
         });

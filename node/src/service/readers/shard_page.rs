@@ -20,6 +20,7 @@ use super::rate_limit::ParallelReadLimiter;
 use super::read_point::read_level_at;
 use crate::access::ProtectedResource;
 use crate::convert::ApiError;
+use crate::convert::maps::require_whole;
 use crate::convert::request_scope::RequestScope;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
@@ -27,6 +28,7 @@ use crate::limits::PART_ROW_OVERHEAD_BYTES;
 use crate::service::KvService;
 use crate::service::client_api::scan::range_end;
 use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
+use meridian_core::error::EffectStatus;
 
 type ScannedKeys = Vec<(Bytes, SiblingSet)>;
 
@@ -49,6 +51,8 @@ pub(super) async fn read_page(
     let ReadResult::Page { keys, more } = result.without_mirror_stamp() else {
         return Err(ApiError::unexpected_response());
     };
+    keys.iter()
+        .try_for_each(|(key, set)| require_whole(key, set.map(), EffectStatus::None))?;
     let row_cost = keys.len() * PART_ROW_OVERHEAD_BYTES;
     let budget = PageBudget::new(ctx.size_limit, KEY_SIZE_BYTES_MAX + ENVELOPE_BYTES);
     let page = build_page(keys, more, scope.conflict_policy(), budget);

@@ -108,7 +108,7 @@ impl ChangeSource {
             let id = query.group;
             let group = catalog.group_of(id.keyspace, id.shard, id.zone);
             let is_voter =
-                group.is_some_and(|group| group.voters.iter().any(|voter| voter.node() == own));
+                group.is_some_and(|group| catalog.data_nodes(group).any(|node| node == own));
             (query, is_voter)
         };
         let queries: Vec<(ChangesQuery, bool)> = queries.into_iter().map(mark_local).collect();

@@ -42,6 +42,7 @@ use super::size_limit::{ENVELOPE_BYTES, PageBudget};
 use crate::access::{Authorized, Permissions, Principal, ProtectedResource, while_authorized};
 use crate::change_notifier::WatcherRegistration;
 use crate::convert::ApiError;
+use crate::convert::maps::require_whole;
 use crate::convert::operations::check_key;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::watch_revisions::{self, ShardPositions};
@@ -50,6 +51,7 @@ use crate::limits::{
     WATCH_PROGRESS_INTERVAL, WATCH_SKIPPED_MAX, WATCH_TIMEOUT, WATCHERS_MAX,
 };
 use change_source::ChangeSource;
+use meridian_core::error::EffectStatus;
 use queue::EventSender;
 pub(crate) use remote_poller::RemoteShardPollers;
 
@@ -77,6 +79,8 @@ struct WatchTask {
     /// The number of changes to unwatched keys since the client was last sent a revision (the token
     /// from which it can resume the watch).
     skipped: u64,
+    /// Whether a map that is too large for one value is reported without its fields.
+    lists_large_maps: bool,
 }
 
 impl KvService {
@@ -84,10 +88,11 @@ impl KvService {
     pub(super) async fn serve_watch(
         &self,
         forward: bool,
-        request: kv::WatchRequest,
-        principal: Option<Principal>,
+        call: tonic::Request<kv::WatchRequest>,
     ) -> Result<WatchStream, ApiError> {
         self.admit()?;
+        let (metadata, mut extensions, request) = call.into_parts();
+        let principal = extensions.remove::<Principal>();
         let principal = principal.ok_or_else(ApiError::login_failed)?;
         let catalog = self.calls.shared.catalog();
         let scope = RequestScope::find(
@@ -127,6 +132,7 @@ impl KvService {
             registration,
             sender,
             skipped: 0,
+            lists_large_maps: metadata.contains_key(meridian_proto::LARGE_MAPS_KEY),
         };
         let stream = receiver.into_stream(task.run());
         let check = move |permissions: &Permissions| check(permissions).map(drop);
@@ -324,6 +330,9 @@ impl WatchTask {
     ) -> Result<Vec<kv::WatchEvent>, ApiError> {
         let mut events = Vec::with_capacity(changes.len());
         for change in changes {
+            if !self.lists_large_maps {
+                require_whole(&change.key, change.content.map(), EffectStatus::None)?;
+            }
             let number = change.number;
             self.positions.insert(
                 shard,

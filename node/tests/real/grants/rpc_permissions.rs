@@ -209,7 +209,23 @@ fn update_calls() -> Vec<RpcCase> {
             ..kv::ChangeFields::default()
         }),
     };
+    let members = kv::ChangeMembersRequest {
+        keyspace: orders(),
+        change_members: Some(kv::ChangeMembers {
+            key: key(),
+            ops: vec![
+                kv::MemberOp::new(kv::CollectionType::Set, kv::member_op::Action::Remove)
+                    .with_values([key()]),
+            ],
+            ..kv::ChangeMembers::default()
+        }),
+    };
     vec![
+        (
+            "/kv.v1.Kv/ChangeMembers",
+            members.encode_to_vec(),
+            RequiredPermission::ReadAndWrite,
+        ),
         (
             "/kv.v1.Kv/ChangeFields",
             fields.encode_to_vec(),
@@ -297,7 +313,7 @@ fn keyspace_calls() -> Vec<RpcCase> {
 ///
 /// Batches and similar RPCs are authorized per operation, so an empty one requires no permission on
 /// any key.
-const EMPTY_CALLS: [(&str, &str, RequiredPermission); 11] = [
+const EMPTY_CALLS: [(&str, &str, RequiredPermission); 12] = [
     (
         "kv.v1.Kv",
         "Hello BatchGet BatchWrite Operate ViewClose",
@@ -315,12 +331,17 @@ const EMPTY_CALLS: [(&str, &str, RequiredPermission); 11] = [
     ),
     (
         "admin.v1.Nodes",
-        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone SetRegion SetBandwidthCap Hold SetDeadAfter Scrub Rebuild",
+        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone Recover SetRegion SetBandwidthCap Hold SetDeadAfter Scrub Rebuild",
         RequiredPermission::Admin,
     ),
     (
         "admin.v1.Backups",
         "RestoreBegin RestoreWrite RestoreEnd",
+        RequiredPermission::Admin,
+    ),
+    (
+        "admin.v1.Diagnostics",
+        "Diagnose",
         RequiredPermission::Admin,
     ),
     ("admin.v1.Users", "Whoami", RequiredPermission::Identity),

@@ -49,6 +49,10 @@ impl ZoneLag {
 
 /// The status of one group, as reported by the core that runs a replica of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the flags are independent of each other"
+)]
 pub struct GroupStatus {
     /// The group.
     pub group: crate::ids::GroupId,
@@ -96,6 +100,30 @@ pub struct GroupStatus {
     /// node.
     #[serde(skip)]
     pub lease_grace_until_ms: Option<u64>,
+    /// Whether this replica is a witness, which stores no keys. Never sent to another node.
+    #[serde(skip)]
+    pub is_witness: bool,
+    /// The witness's log, if this replica leads and commits with the witness because a data zone
+    /// lags. Never sent to another node.
+    #[serde(skip)]
+    pub witness_log: Option<WitnessLogUsage>,
+}
+
+/// The part of a shard's log that only the leader's zone and the witness have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WitnessLogUsage {
+    /// The size of that part.
+    pub bytes: u64,
+    /// The shard's share of the limit.
+    pub bytes_max: u64,
+}
+
+impl WitnessLogUsage {
+    /// Returns how full the log is, from 0 to 100.
+    pub fn percent(self) -> u32 {
+        let percent = self.bytes.saturating_mul(100) / self.bytes_max.max(1);
+        u32::try_from(percent.min(100)).unwrap_or(100)
+    }
 }
 
 /// The numbers of live keys, conflicting keys and accepted writes of one shard.

@@ -20,14 +20,15 @@ use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::mirror::MirrorRequest;
 use crate::api::node_requests::NodeRequest;
 use crate::api::put_then_add::has_put_then_add;
-use crate::api::transaction::{Transaction, TransactionAction, ViewHandle};
+use crate::api::quorum_recovery::RecoveryRequest;
+use crate::api::transaction::{Transaction, TransactionAction, TransactionComparison, ViewHandle};
 use crate::api::users::UsersRequest;
 use crate::api::write::WriteIntent;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupReport};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
-pub use group_status::{GroupStatus, RejectReasons, ShardKeyStats, ZoneLag};
+pub use group_status::{GroupStatus, RejectReasons, ShardKeyStats, WitnessLogUsage, ZoneLag};
 pub use keyspace::{
     AlterAction, ConflictPolicyRequest, KeyspaceAlter, KeyspaceCreate, KeyspaceRequest,
 };
@@ -160,6 +161,8 @@ pub enum Request {
     SetConflictPolicy(Box<ConflictPolicyRequest>),
     /// Changes read leases, regions or a bandwidth cap.
     SetWan(Box<WanChange>),
+    /// A step of a recovery from the loss of a quorum, for the node that it names.
+    Recovery(Box<RecoveryRequest>),
 }
 
 impl Request {
@@ -181,6 +184,9 @@ impl Request {
         if let Self::SetConflictPolicy(request) = self {
             return request.required_level();
         }
+        if self.compares_members() || self.writes_content(|content| content.members().is_some()) {
+            return FeatureLevel::LARGE_COLLECTIONS;
+        }
         if self.has_put_then_add() {
             return FeatureLevel::PUT_THEN_ADD;
         }
@@ -199,6 +205,17 @@ impl Request {
         } else {
             FeatureLevel::FIRST
         }
+    }
+
+    fn compares_members(&self) -> bool {
+        let any = |compare: &[TransactionComparison]| {
+            compare
+                .iter()
+                .any(|one| matches!(one, TransactionComparison::Members { .. }))
+        };
+        matches!(self, Self::ForwardToHome(inner) if inner.compares_members())
+            || matches!(self, Self::Transact(transaction) if any(&transaction.compare))
+            || matches!(self, Self::Read(Read { query: Query::Validate { compare, .. }, .. }) if any(compare))
     }
 
     fn has_put_then_add(&self) -> bool {
@@ -246,6 +263,7 @@ impl Request {
             | Self::Backup(_)
             | Self::Users(_)
             | Self::SetConflictPolicy(_)
+            | Self::Recovery(_)
             | Self::SetWan(_) => false,
         }
     }
@@ -266,6 +284,7 @@ impl Request {
                 .target_shard()
                 .map_or(ShardId(0), |(_, shard)| shard),
             Self::Lag { shard, .. } => *shard,
+            Self::Recovery(request) => ShardId(request.core),
             Self::ForwardToHome(inner) => inner.shard(catalog),
             Self::Internal(inner) => inner.target_shard().1,
             Self::Transact(transaction) => {

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::backup::BackupQuery;
 use crate::api::cache_invalidation::InvalidationQuery;
+use crate::api::field_selection::FieldSelection;
 use crate::api::key_count::CountKind;
 use crate::api::read_levels::ShardSession;
 use crate::api::transaction::TransactionComparison;
@@ -186,6 +187,15 @@ pub enum Query {
     /// Reads a shard's changes for a watch. Returns
     /// [`ReadResult::Changes`](super::ReadResult::Changes).
     Changes(Box<ChangesQuery>),
+    /// Like [`Query::Get`] or [`Query::StampedGet`], but a map may be returned with only some fields.
+    Fields {
+        /// The key.
+        key: Bytes,
+        /// The fields to return.
+        selection: FieldSelection,
+        /// Whether to return the key's stamp.
+        is_stamped: bool,
+    },
 }
 
 impl Query {
@@ -201,6 +211,7 @@ impl Query {
             Self::Invalidation(_) => FeatureLevel::CACHES,
             Self::Changes(_) => FeatureLevel::REMOTE_WATCHES,
             Self::Metadata { .. } => FeatureLevel::METADATA_READS,
+            Self::Fields { .. } => FeatureLevel::LARGE_COLLECTIONS,
             Self::Get { .. }
             | Self::Scan { .. }
             | Self::Digest { .. }
@@ -214,7 +225,11 @@ impl Query {
 
     /// Returns the key, if the query reads exactly one.
     pub(crate) const fn single_key(&self) -> Option<&Bytes> {
-        if let Self::Get { key } | Self::StampedGet { key } | Self::Metadata { key } = self {
+        if let Self::Get { key }
+        | Self::StampedGet { key }
+        | Self::Metadata { key }
+        | Self::Fields { key, .. } = self
+        {
             Some(key)
         } else {
             None
@@ -224,7 +239,10 @@ impl Query {
     /// Returns the shard that the query reads. `shard_of` maps a key to its shard.
     pub fn shard(&self, shard_of: impl FnOnce(&[u8]) -> ShardId) -> ShardId {
         match self {
-            Self::Get { key } | Self::StampedGet { key } | Self::Metadata { key } => shard_of(key),
+            Self::Get { key }
+            | Self::StampedGet { key }
+            | Self::Metadata { key }
+            | Self::Fields { key, .. } => shard_of(key),
             Self::Scan { shard, .. }
             | Self::Digest { shard }
             | Self::Count { shard, .. }

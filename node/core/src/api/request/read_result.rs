@@ -13,6 +13,7 @@ use crate::api::read_levels::AnnotatedRead;
 use crate::api::recovered_writes::{RecoveredWrite, RecoveredWriteCounts};
 use crate::api::transaction::KeyChangeIndex;
 use crate::api::watch::WatchResult;
+use crate::limits::UNCOUNTED_VALUE_BYTES_MAX;
 
 /// The result of a read. Each kind of `Query` returns its own variant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -81,6 +82,27 @@ pub enum ReadResult {
     Invalidation(InvalidatedKeys),
     /// A page of a shard's changes, or its position, for a watch.
     Changes(WatchResult),
+}
+
+impl ReadResult {
+    /// Returns the size of the values in the result of a read of one key, or 0 if they are small enough to
+    /// be left out of memory budgets. A scan counts as 0, because it needs a page from every shard at once,
+    /// and could otherwise never succeed.
+    pub fn large_value_bytes(&self) -> usize {
+        if let Self::Annotated(annotated) = self {
+            return annotated.result.large_value_bytes();
+        }
+        let (Self::Key(set) | Self::StampedKey { set, .. }) = self else {
+            return 0;
+        };
+        let siblings = set.siblings().iter();
+        let bytes = siblings.map(|sibling| sibling.content.size_bytes()).sum();
+        if bytes > UNCOUNTED_VALUE_BYTES_MAX {
+            bytes
+        } else {
+            0
+        }
+    }
 }
 
 /// A key with the writes to it that were recovered from a former home zone after a failover.

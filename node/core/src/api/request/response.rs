@@ -1,6 +1,6 @@
 //! The responses that a core returns for successful requests.
 
-use meridian_causal::{CausalContext, Dot, OpId, ZoneId};
+use meridian_causal::{CausalContext, Dot, MemberResult, OpId, ZoneId};
 use serde::{Deserialize, Serialize};
 
 use super::{GroupStatus, ReadResult, ZoneLag};
@@ -8,6 +8,7 @@ use crate::api::backup::RestoreProgress;
 use crate::api::internal_requests::InternalResponse;
 use crate::api::lease::LeaseGrant;
 use crate::api::mirror::{MirrorReadInfo, MirrorStatus};
+use crate::api::quorum_recovery::CoreSurvey;
 use crate::api::replica_health::ReplicaHealth;
 use crate::api::transaction::{TransactionResult, ViewHandle};
 use crate::ids::{KeyspaceId, NodeId};
@@ -69,12 +70,22 @@ pub enum Response {
     /// The zones that now grant leases again. Empty if no zone was waiting for lost leases to
     /// expire. [`ZoneId::GLOBAL`] denotes the groups that span all zones.
     LeasesFreed(Vec<ZoneId>),
+    /// The state of a core after a step of a recovery.
+    Surveyed(Box<CoreSurvey>),
+    /// The receipt of a change of members, with its results. Used only between nodes.
+    MembersWritten(Receipt, Vec<MemberResult>),
 }
 
 impl Response {
-    /// Converts the response to the form that is sent to another node. `Receipt::number` is not
-    /// serialized, so a receipt that has one becomes a `CounterWritten`.
-    pub(crate) fn into_wire_form(self) -> Self {
+    /// Converts the response to the form that is sent to another node. `Receipt::number` and
+    /// `Receipt::results` are not serialized, so a receipt that has one becomes another variant.
+    pub(crate) fn into_wire_form(mut self) -> Self {
+        if let Self::Written(receipt) = &mut self
+            && !receipt.results.is_empty()
+        {
+            let results = std::mem::take(&mut receipt.results);
+            return Self::MembersWritten(receipt.clone(), results);
+        }
         if let Self::Written(receipt) = &self
             && let Some(number) = receipt.number
         {
@@ -85,6 +96,9 @@ impl Response {
 
     /// Restores a response that was received from another node. This reverses `into_wire_form`.
     pub(crate) fn into_local_form(self) -> Self {
+        if let Self::MembersWritten(receipt, results) = self {
+            return Self::Written(Receipt { results, ..receipt });
+        }
         if let Self::CounterWritten(receipt, number) = self {
             return Self::Written(Receipt {
                 number: Some(number),
@@ -115,4 +129,8 @@ pub struct Receipt {
     /// to the receipt, in [`Response::CounterWritten`].
     #[serde(skip)]
     pub number: Option<i64>,
+    /// For a change of members, the result of each operation. Between nodes they are sent in
+    /// [`Response::MembersWritten`].
+    #[serde(skip)]
+    pub results: Vec<MemberResult>,
 }

@@ -9,13 +9,15 @@ use crate::catalog::wan_settings::ReadLeases;
 /// A change to the catalog's [`WanSettings`](crate::catalog::wan_settings::WanSettings).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WanChange {
-    /// Sets the read leases of a keyspace. The accompanying changes take effect with it or not at
-    /// all.
-    ReadLeases {
+    /// Sets the read leases of a keyspace, or where its lists may be popped. The accompanying changes take
+    /// effect with it or not at all.
+    Keyspace {
         /// The keyspace's name.
         name: String,
-        /// The new setting.
-        leases: ReadLeases,
+        /// The new read leases, if they change.
+        leases: Option<ReadLeases>,
+        /// Where lists may be popped, if that changes.
+        pops: Option<crate::catalog::pop_policy::PopPolicy>,
         /// A request that creates or alters the keyspace first.
         combined_with: Option<KeyspaceRequest>,
         /// A conflict policy to set as well.

@@ -208,6 +208,7 @@ impl Group {
         match &self.machine {
             StateMachine::Data(shard) => shard.meta().feature_level,
             StateMachine::Control(control) => control.catalog().level,
+            StateMachine::Witness { .. } => FeatureLevel::WITNESS_REPLICAS,
         }
     }
 
@@ -221,7 +222,8 @@ impl Group {
         }
         if !conf.voters_outgoing.is_empty() {
             let stays = conf.voters.contains(&self.replica.0);
-            return stays.then_some(MemberChange::LeaveJoint);
+            let is_due = stays && self.may_drop_outgoing_voters(&target.voters);
+            return is_due.then_some(MemberChange::LeaveJoint);
         }
         let mut all = target.voters.iter().chain(&target.learners);
         if let Some(new) = all.find(|id| !is_member(conf, id.0)) {
@@ -310,11 +312,12 @@ impl Group {
 
     fn is_caught_up(&self, replica: ReplicaId) -> bool {
         let progress = self.raft.raft.prs().get(replica.0);
-        progress.is_some_and(|progress| {
-            progress.matched > 0
-                && progress.matched.saturating_add(CAUGHT_UP_ENTRIES)
-                    >= self.log().last_entry_index()
-        })
+        self.is_parked(replica)
+            || progress.is_some_and(|progress| {
+                progress.matched > 0
+                    && progress.matched.saturating_add(CAUGHT_UP_ENTRIES)
+                        >= self.log().last_entry_index()
+            })
     }
 
     /// Whether the leader knows `replica` to be a voter that is responsive and has caught up.

@@ -67,7 +67,10 @@ impl Group {
         }
         let mut proposals = by_forwarding_node(proposed, tracker);
         for follower in self.voters() {
-            if follower != self.replica && follower.0 != self.raft.raft.leader_id {
+            if follower != self.replica
+                && follower.0 != self.raft.raft.leader_id
+                && !self.is_witness_replica(follower)
+            {
                 let report = StoredReport {
                     position,
                     is_leader,

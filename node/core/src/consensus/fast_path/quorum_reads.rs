@@ -132,7 +132,13 @@ impl Group {
             wants_lease,
             reads: count,
         };
-        for voter in self.voters().filter(|voter| *voter != self.replica) {
+        // A witness is polled only by a leader that needs it for a majority.
+        let is_polled =
+            |voter: &ReplicaId| !self.is_witness_replica(*voter) || self.witness_log().is_some();
+        for voter in self
+            .voters()
+            .filter(|voter| *voter != self.replica && is_polled(voter))
+        {
             self.send_fast_path(voter, FastPathBody::Poll(poll), out);
         }
     }

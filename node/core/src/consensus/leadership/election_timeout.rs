@@ -13,7 +13,7 @@
 //! from the leader, and the group would then have to wait for the next candidate.
 //!
 //! A voter whose node is ineligible to lead campaigns after the eligible voters. It still
-//! campaigns, because the group needs a leader.
+//! campaigns, because the group needs a leader. A witness campaigns last.
 //!
 //! Invariant: a timeout is at least one election timeout and less than two, as raft-rs requires.
 
@@ -39,7 +39,13 @@ impl Group {
         }
         let leader = ReplicaId(self.raft.raft.leader_id);
         let others = self.voters().filter(|voter| *voter != leader);
-        let rank = |voter: ReplicaId| (!self.is_eligible(voter.node()), voter);
+        let rank = |voter: ReplicaId| {
+            (
+                self.is_witness_replica(voter),
+                !self.is_eligible(voter.node()),
+                voter,
+            )
+        };
         let (before, count) = others.fold((0, 0), |(before, count), voter| {
             (before + usize::from(rank(voter) < rank(own)), count + 1)
         });

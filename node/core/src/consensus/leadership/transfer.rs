@@ -96,14 +96,14 @@ impl Group {
     /// Chooses the next leader among the voters that are ready to lead, preferring the keyspace's
     /// home zone. The choice varies by shard, to spread the load.
     ///
-    /// A replica that is leaving the group must transfer leadership, so it may also choose a voter
+    /// A witness, or a replica that is leaving the group, must transfer leadership, so it may also choose a voter
     /// on an ineligible node, such as one that is draining.
     fn choose_successor(&self) -> Option<ReplicaId> {
         let mut candidates: Vec<ReplicaId> = self
             .voters()
             .filter(|voter| self.is_ready_to_lead(*voter))
             .collect();
-        if candidates.is_empty() && self.transfer.is_leaving {
+        if candidates.is_empty() && (self.transfer.is_leaving || self.is_witness()) {
             candidates = self
                 .voters()
                 .filter(|voter| self.is_up_to_date_peer(*voter))
@@ -148,12 +148,13 @@ impl Group {
         self.is_eligible(voter.node()) && self.is_up_to_date_peer(voter)
     }
 
-    /// Whether `voter` is another replica that is responsive and has nearly all of the log, even if
+    /// Whether `voter` is another data replica that is responsive and has nearly all of the log, even if
     /// its node is unfit to lead.
     fn is_up_to_date_peer(&self, voter: ReplicaId) -> bool {
         let matched = self.matched_index(voter);
         let matched_term = self.raft.raft.raft_log.term(matched);
         voter != self.replica
+            && !self.is_witness_replica(voter)
             && self.is_responsive(voter)
             && matched.saturating_add(SUCCESSOR_LAG_MAX) >= self.log().last_entry_index()
             && matched_term.is_ok_and(|term| term == self.term())
@@ -161,7 +162,10 @@ impl Group {
 
     /// Whether this replica has no reason to give up leadership.
     fn should_lead(&self) -> bool {
-        !self.transfer.is_leaving && !self.cannot_serve() && self.is_eligible(self.replica.node())
+        !self.transfer.is_leaving
+            && !self.is_witness()
+            && !self.cannot_serve()
+            && self.is_eligible(self.replica.node())
     }
 
     /// Whether a read on this replica failed recently, or the replica needs a Raft snapshot, which

@@ -59,11 +59,13 @@ impl Group {
     }
 
     /// Returns the zones that writes should not wait for despite `ack = all`: the unreachable
-    /// zones, and those that were unreachable and have not caught up yet.
+    /// zones, and those that were unreachable and have not caught up yet. A zone for which the
+    /// witness's log is full is degraded under any `ack` policy.
     fn target_degraded_zones(&self) -> Vec<ZoneId> {
-        let may_degrade = self.multi_zone.as_ref().is_some_and(|multi_zone| {
-            multi_zone.ack == AckRequirement::All && multi_zone.on_zone_loss == OnZoneLoss::Degrade
-        });
+        let may_degrade = self
+            .multi_zone
+            .as_ref()
+            .is_some_and(|multi_zone| multi_zone.on_zone_loss == OnZoneLoss::Degrade);
         if !may_degrade {
             return Vec::new();
         }
@@ -73,8 +75,18 @@ impl Group {
             .saturating_sub(CAUGHT_UP_ENTRIES);
         let caught_up = self.zones_with_entry(last);
         let mut zones = self.unreachable_zones();
-        let behind = self.degraded_zones().into_iter();
-        zones.extend(behind.filter(|zone| !caught_up.contains(zone)));
+        let degraded = self.degraded_zones();
+        if !self.is_ack_all() {
+            zones.retain(|zone| degraded.contains(zone));
+        }
+        if self.is_witness_log_full() {
+            zones.extend(self.lagging_data_zones());
+        }
+        zones.extend(
+            degraded
+                .into_iter()
+                .filter(|zone| !caught_up.contains(zone)),
+        );
         zones.sort();
         zones.dedup();
         zones

@@ -31,7 +31,7 @@ use raft::eraftpb::Entry;
 use super::Group;
 use crate::api::inputs_outputs::{Observation, Outputs};
 use crate::catalog::{AckRequirement, Catalog, OnZoneLoss};
-use crate::config::BugSwitch;
+use crate::config::{BugSwitch, InjectedBugs};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use leader_placement::WriteLoadByZone;
 
@@ -67,7 +67,7 @@ impl GroupId {
 impl Group {
     /// Copies the zone layout and the keyspace's policy from the catalog. Called when the group is
     /// opened and whenever the catalog changes.
-    pub(crate) fn update_zones(&mut self, catalog: &Catalog, commit_in_one_zone: BugSwitch) {
+    pub(crate) fn update_zones(&mut self, catalog: &Catalog, bugs: &InjectedBugs) {
         let Some(keyspace) = catalog.keyspaces.get(&self.id.keyspace) else {
             return;
         };
@@ -97,7 +97,9 @@ impl Group {
         multi_zone.on_zone_loss = policy.on_zone_loss;
         multi_zone.home = policy.home;
         self.fast_path.read_leases = catalog.wan.read_leases(keyspace.lineage, policy);
-        multi_zone.commit_in_one_zone = commit_in_one_zone;
+        multi_zone.commit_in_one_zone = bugs.commit_in_one_zone;
+        self.is_recovered = catalog.recovery.groups.contains_key(&self.id);
+        self.update_witness(catalog, keyspace, bugs.witness);
         self.assign_commit_groups();
     }
 
@@ -153,10 +155,12 @@ impl Group {
         self.multi_zone.as_ref()?.zone_of(replica)
     }
 
-    /// Returns the zones in which a voter has durably stored the log up to `index`, in ascending
-    /// order. Valid only at the leader.
+    /// Returns the data zones in which a voter has durably stored the log up to `index`, in
+    /// ascending order. Valid only at the leader.
     pub(crate) fn zones_with_entry(&self, index: u64) -> Vec<ZoneId> {
-        let voters = self.voters().filter(|id| self.matched_index(*id) >= index);
+        let voters = self
+            .voters()
+            .filter(|id| self.matched_index(*id) >= index && !self.is_witness_replica(*id));
         let zones: BTreeSet<ZoneId> = voters.filter_map(|id| self.zone_of(id)).collect();
         zones.into_iter().collect()
     }

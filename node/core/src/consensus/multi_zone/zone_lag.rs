@@ -33,12 +33,20 @@ impl Group {
         let first = matched.max(self.log().truncated().index).saturating_add(1);
         let missing = || (first..=committed).filter_map(|index| self.log().entry(index));
         let bytes = missing().map(|entry| entry.data.len()).sum::<usize>();
-        let oldest = missing().find_map(proposed_at_ms);
+        let spilled = self.log().read_spilled(first, committed.saturating_add(1));
+        let oldest = spilled
+            .iter()
+            .flatten()
+            .chain(missing())
+            .find_map(proposed_at_ms);
+        let bytes = spilled.map_or(u64::try_from(bytes).unwrap_or(u64::MAX), |_| {
+            self.log().bytes_after(matched)
+        });
         let lag = ZoneLag {
             to: zone,
             lag_ms: oldest.map_or(0, |proposed_ms| now.wall_ms.saturating_sub(proposed_ms)),
             entries: committed.saturating_sub(matched),
-            bytes: u64::try_from(bytes).unwrap_or(u64::MAX),
+            bytes,
         };
         if matched == 0 {
             lag.into_unreported()

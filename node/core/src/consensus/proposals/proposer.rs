@@ -52,7 +52,7 @@ impl Proposer<'_> {
     pub(crate) fn shard_mut(&mut self) -> Option<&mut Shard> {
         match &mut self.group.machine {
             StateMachine::Data(shard) => Some(shard),
-            StateMachine::Control(_) => None,
+            StateMachine::Control(_) | StateMachine::Witness { .. } => None,
         }
     }
 

@@ -18,7 +18,7 @@ use raft::SnapshotStatus;
 use raft::eraftpb::{Message, Snapshot, SnapshotMetadata};
 
 use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage};
-use crate::consensus::log::{EntryPosition, is_member};
+use crate::consensus::log::is_member;
 use crate::consensus::{Group, StateMachine, ignore_raft_error};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -156,30 +156,22 @@ impl Group {
     /// Gives Raft a snapshot of the currently written state. `snapshot` is the id of the open
     /// storage view from which followers fetch that state.
     pub(crate) fn offer_snapshot(&mut self, snapshot: u64) {
-        let Some(position) = self.applied_position() else {
-            return;
-        };
-        let metadata = SnapshotMetadata {
-            conf_state: Some(self.log().conf().clone()),
-            index: position.index,
-            term: position.term,
-        };
-        let snapshot = Snapshot {
-            data: snapshot.to_be_bytes().to_vec(),
-            metadata: Some(metadata),
-        };
-        self.raft.mut_store().offer_snapshot(Some(snapshot));
+        if let Some(snapshot) = self.snapshot_at_applied(snapshot.to_be_bytes().to_vec()) {
+            self.raft.mut_store().offer_snapshot(Some(snapshot));
+        }
     }
 
-    fn applied_position(&self) -> Option<EntryPosition> {
+    /// Returns a Raft snapshot message's content for the applied index and configuration.
+    pub(in crate::consensus) fn snapshot_at_applied(&self, data: Vec<u8>) -> Option<Snapshot> {
         let index = self.machine.applied();
-        let truncated = self.log().truncated();
-        if index == truncated.index {
-            return Some(truncated);
-        }
-        self.log().entry(index).map(|entry| EntryPosition {
+        let metadata = SnapshotMetadata {
+            conf_state: Some(self.log().conf().clone()),
             index,
-            term: entry.term,
+            term: self.log().term_at(index)?,
+        };
+        Some(Snapshot {
+            data,
+            metadata: Some(metadata),
         })
     }
 
@@ -192,7 +184,9 @@ impl Group {
             .raft
             .prs()
             .iter()
-            .filter(|(_, progress)| progress.state == ProgressState::Snapshot)
+            .filter(|(id, progress)| {
+                progress.state == ProgressState::Snapshot && !self.is_parked(ReplicaId(**id))
+            })
             .map(|(id, _)| *id)
             .collect();
         for id in waiting {

@@ -5,5 +5,6 @@
 //! * `lost_op_ids`: the group no longer remembers operations that it may have executed.
 
 pub(super) mod damaged_store;
+mod forced_quorum;
 mod lost_op_ids;
 pub(super) mod rollback_detection;

@@ -13,6 +13,7 @@ const OLD: KeyspaceId = KeyspaceId::DEFAULT;
 
 fn catalog(mode: Mode) -> Catalog {
     let zones = (1..=3).map(|id| ZoneSeed {
+        is_witness: false,
         id: ZoneId(id),
         name: format!("z{id}"),
     });

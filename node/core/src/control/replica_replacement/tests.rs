@@ -23,6 +23,7 @@ const HOLD: MaintenanceHold = MaintenanceHold {
 
 fn catalog(nodes_per_zone: u64, mode: Mode) -> Catalog {
     let zone = |id| ZoneSeed {
+        is_witness: false,
         id: ZoneId(id),
         name: format!("z{id}"),
     };

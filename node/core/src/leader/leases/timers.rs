@@ -77,7 +77,8 @@ impl LeaseTable {
             .and_then(|keys| node.ok_or_report(keys))
             .unwrap_or_default();
         *cleanup_budget = cleanup_budget.saturating_sub(keys.len());
-        let has_more = keys.len() >= limit;
+        // A key without due versions is a collection that is being recounted.
+        let has_more = keys.len() >= limit || keys.iter().any(|(_, dots)| dots.is_empty());
         let after_ms = if has_more {
             BACKLOG_SCAN_MS
         } else {

@@ -134,12 +134,26 @@ impl Mirrors {
             Ok(_) => mirror.retry_ns = now.after_ms(NOT_READY_RETRY_MS),
             Err(_) if source == PageSource::Partner => mirror.record_miss(now),
             Err(Error::ViewLost) => mirror.lost_view = Some(view),
+            Err(_) if mirror.has_lost_source(node, shard_key.1) => mirror.lost_view = Some(view),
             Err(_) => mirror.record_failure(now),
         }
     }
 }
 
 impl MirrorShard {
+    /// Returns whether the home node that holds the cut of `shard` is down while its zone is
+    /// reachable, and can therefore offer a new cut. During a partition, a transfer keeps its progress.
+    fn has_lost_source(&self, node: &NodeContext, shard: ShardId) -> bool {
+        let order = self.pending_order();
+        let source = order.and_then(|order| order.cut.pins.get(usize::from(shard.0)));
+        let down = source.filter(|source| node.is_down(**source));
+        down.and_then(|source| node.catalog.nodes.get(source))
+            .is_some_and(|source| {
+                let mut nodes = node.catalog.nodes.iter();
+                nodes.any(|(id, other)| other.zone == source.zone && !node.is_down(*id))
+            })
+    }
+
     /// Returns the first key of the next page.
     fn next_key(&self) -> Bytes {
         let partial = self.state.partial.as_ref();

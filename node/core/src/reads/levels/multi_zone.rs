@@ -22,11 +22,11 @@ use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::read_levels::{AnnotatedRead, ShardSession, ZoneKeyState};
 use crate::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use crate::api::request_origin::RequestOrigin;
-use crate::catalog::mirror_placement::{live_mirror_node, mirror_replicas, mirror_zones};
+use crate::catalog::mirror_placement::{mirror_replicas, mirror_zones};
 use crate::catalog::replication_policy::Mode;
 use crate::catalog::{Policy, replication_peers};
 use crate::error::Error;
-use crate::ids::{GroupId, KeyspaceId, NodeId};
+use crate::ids::{GroupId, NodeId};
 use crate::limits::ZONE_READS_MAX;
 use crate::node_context::NodeContext;
 use crate::tracker::wait_reason::{InternalWait, ZoneReadCall, ZoneReadTarget};
@@ -53,7 +53,7 @@ struct MultiZoneRead {
     required: usize,
     /// Whether all zones follow one log, as in `sync` and `snapshot` keyspaces.
     single_log: bool,
-    /// The number of zones that may still respond.
+    /// The number of calls that may still return a response.
     outstanding: usize,
     responses: ZoneResponses,
 }
@@ -131,7 +131,7 @@ impl MultiZoneReads {
 }
 
 impl MultiZoneReads {
-    /// Starts a read of `count` zones. Returns one call for each zone of the keyspace.
+    /// Starts a read of `count` zones. Returns one call for each target.
     pub(super) fn begin(
         &mut self,
         node: &NodeContext,
@@ -174,7 +174,7 @@ impl MultiZoneReads {
     }
 
     /// Handles one zone's response or failure, and completes the read if possible. Returns a retry
-    /// if the request reached a node that is not the leader, or a mirror's replica that is behind.
+    /// if the request reached a node that is not the leader.
     pub(crate) fn handle_response(
         &mut self,
         node: &NodeContext,
@@ -185,22 +185,19 @@ impl MultiZoneReads {
         let names_leader = matches!(result, Err(Error::NotLeader { leader: Some(_) }));
         let targets_leader = matches!(call.target, ZoneReadTarget::Leader(_));
         let pending = self.reads.get_mut(&call.id)?;
-        let next_target = if targets_leader {
-            Some(call.target).filter(|_| names_leader && call.attempts < ATTEMPTS_MAX)
-        } else {
-            let other = node.other_mirror_replica(pending.read.keyspace, call);
-            other.filter(|_| result.is_err() && call.attempts == 1)
-        };
-        if let Some(target) = next_target.filter(|_| node.now.mono_ns < pending.deadline_ns) {
+        let can_retry = call.attempts < ATTEMPTS_MAX && node.now.mono_ns < pending.deadline_ns;
+        if targets_leader && names_leader && can_retry {
             return Some(pending.build_call(ZoneReadCall {
-                target,
                 attempts: call.attempts.saturating_add(1),
                 ..call
             }));
         }
         pending.outstanding = pending.outstanding.saturating_sub(1);
         if let Some(state) = result.ok().and_then(extract_key_state) {
-            pending.responses.insert(call.zone, state);
+            let earlier = pending.responses.get(&call.zone);
+            if earlier.is_none_or(|earlier| earlier.rank < state.rank) {
+                pending.responses.insert(call.zone, state);
+            }
         }
         if pending.is_satisfied() || pending.outstanding == 0 {
             self.finish(node, tracker, call.id);
@@ -304,21 +301,8 @@ impl NodeContext {
         zones.into_iter().collect()
     }
 
-    /// Returns the other replica of the mirrored shard that `call` was sent to, if there is one.
-    fn other_mirror_replica(
-        &self,
-        keyspace: KeyspaceId,
-        call: ZoneReadCall,
-    ) -> Option<ZoneReadTarget> {
-        let ZoneReadTarget::Holder(tried, shard) = call.target else {
-            return None;
-        };
-        let is_mirror = mirror_zones(&self.catalog, keyspace).contains(&call.zone);
-        let mut replicas = mirror_replicas(&self.catalog, (keyspace, shard), call.zone);
-        let other = replicas.find(|node| is_mirror && *node != tried && !self.is_down(*node))?;
-        Some(ZoneReadTarget::Holder(other, shard))
-    }
-
+    /// Returns the leader in the home zone, and every replica of each mirror. A node that has just
+    /// failed is not yet known to be down, and a call to it ends only at the deadline of the read.
     fn snapshot_zone_targets(
         &self,
         group: GroupId,
@@ -328,14 +312,10 @@ impl NodeContext {
             .home
             .map(|home| (home, ZoneReadTarget::Leader(group)));
         let mirrors = mirror_zones(&self.catalog, group.keyspace).into_iter();
-        let mirrors = mirrors.filter_map(|zone| {
-            let node = live_mirror_node(
-                &self.catalog,
-                (group.keyspace, group.shard),
-                zone,
-                &self.routes.down,
-            )?;
-            Some((zone, ZoneReadTarget::Holder(node, group.shard)))
+        let mirrors = mirrors.flat_map(|zone| {
+            mirror_replicas(&self.catalog, (group.keyspace, group.shard), zone)
+                .filter(|node| !self.is_down(*node))
+                .map(move |node| (zone, ZoneReadTarget::Holder(node, group.shard)))
         });
         home.into_iter().chain(mirrors).collect()
     }

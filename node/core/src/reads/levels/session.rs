@@ -42,7 +42,11 @@ impl Core {
             return Some(read);
         }
         let after = shard.meta().resolve_markers(&session.after);
-        if is_session_lost(shard.meta(), &after) {
+        if is_session_lost(shard.meta(), &after)
+            || node
+                .catalog
+                .includes_lost_write(routed.group.keyspace, &after)
+        {
             tracker.respond(routed.origin, Err(Error::SessionLost));
             return None;
         }
@@ -113,7 +117,14 @@ impl NodeContext {
         let injected_bug =
             self.config.injected_bugs.session_ignores_a_shard.is_on() && shard.group().shard.0 == 0;
         let meta = shard.meta();
-        injected_bug || session.is_none_or(|session| has_received(meta, &session.after))
+        let is_lost = |after| {
+            self.catalog
+                .includes_lost_write(shard.group().keyspace, after)
+        };
+        injected_bug
+            || session.is_none_or(|session| {
+                has_received(meta, &session.after) && !is_lost(&session.after)
+            })
     }
 }
 

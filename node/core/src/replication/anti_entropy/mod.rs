@@ -1,10 +1,12 @@
 //! Anti-entropy: a group catches up by comparing key ranges with a peer in another zone, when the
 //! peer's replication backlog (its outbox) no longer has the missing writes (rule 11).
 //!
-//! `receiver` drives a round, `sender` responds from a read-only snapshot of its shard, and
-//! `completed_rounds` records the rounds that have finished.
+//! `receiver` drives a round, and `sender` responds from a read-only snapshot of its shard.
+//! `join_queue` paces the fetched data, and `completed_rounds` records the rounds that have
+//! finished.
 
 mod completed_rounds;
+mod join_queue;
 mod receiver;
 mod sender;
 

@@ -33,6 +33,7 @@ use crate::limits::ANTI_ENTROPY_FETCH_RANGES;
 use crate::log::command::{AntiEntropyJoinAtOp, Op};
 use crate::replication::ReplicationContext;
 use crate::replication::anti_entropy::completed_rounds::CompletedRounds;
+use crate::replication::anti_entropy::join_queue::{FetchedKeyStates, JoinQueue};
 use crate::replication::premature_ttl_repair::{EarlyExpiryRepair, can_revive_versions};
 use crate::replication::receiver::EffectReceiver;
 use crate::replication::successor_seeding::{SeedingProgress, seed_mirror};
@@ -43,8 +44,7 @@ use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
 /// A request that has no response after this long is sent again.
 const RETRY_MS: u64 = 1_000;
 
-/// If the proposed start or end of an anti-entropy round has not been applied after this long, the
-/// round restarts.
+/// If a round has waited this long for one of its log entries to be applied, it restarts.
 const APPLY_TIMEOUT_MS: u64 = 10_000;
 
 /// The number of times that a request is sent before the round restarts.
@@ -67,16 +67,12 @@ struct AntiEntropyRound {
     phase: AntiEntropyPhase,
     /// The sender's ranges that have not been compared yet, each as start key, end key and hash.
     ranges: VecDeque<(Bytes, Bytes, u128)>,
+    joins: JoinQueue,
+    /// Whether the request of the current phase is unsent, because `joins` is full.
+    is_request_deferred: bool,
+    /// When the last request was sent, or the last of the queued `joins` was proposed.
     requested_at: Now,
     attempts: u32,
-}
-
-/// The keys and encoded sibling sets that the sender returned for the range `[from, to)`. No key of
-/// that range is missing.
-struct FetchedKeyStates {
-    from: Bytes,
-    to: Bytes,
-    states: Vec<(Bytes, Bytes)>,
 }
 
 impl AntiEntropyRound {
@@ -90,6 +86,21 @@ impl AntiEntropyRound {
             start = end;
         }
         start
+    }
+
+    /// Proposes as many of the queued operations as flow control allows. Returns whether there
+    /// were any.
+    fn propose_ready(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        context: &ReplicationContext<'_>,
+    ) -> bool {
+        let mut has_proposed = false;
+        while let Some(op) = self.joins.pop_ready() {
+            proposer.enqueue(with_revival(op, proposer.group(), context));
+            has_proposed = true;
+        }
+        has_proposed
     }
 }
 
@@ -113,6 +124,13 @@ impl AntiEntropyReceiver {
     /// Returns whether a round is in progress.
     pub(in crate::replication) const fn is_running(&self) -> bool {
         self.round.is_some()
+    }
+
+    /// Records that `count` of the operations that anti-entropy paces have been applied.
+    pub(in crate::replication) fn record_applied(&mut self, count: usize) {
+        if let Some(round) = self.round.as_mut() {
+            round.joins.record_applied(count);
+        }
     }
 
     /// Drops the current round. If its `AntiEntropyBegin` is logged, the next tick starts it again.
@@ -164,6 +182,8 @@ impl AntiEntropyReceiver {
             session: context.rng.random(),
             phase: AntiEntropyPhase::Opening,
             ranges: VecDeque::new(),
+            joins: JoinQueue::default(),
+            is_request_deferred: false,
             requested_at: context.now,
             attempts: 0,
         });
@@ -174,7 +194,8 @@ impl AntiEntropyReceiver {
         self.send_request(group, receiver, context);
     }
 
-    /// Sends the request whose response the current phase waits for.
+    /// Sends the request whose response the current phase waits for, unless too much fetched data
+    /// is queued.
     fn send_request(
         &mut self,
         group: &Group,
@@ -188,6 +209,10 @@ impl AntiEntropyReceiver {
             return;
         };
         round.requested_at = context.now;
+        round.is_request_deferred = round.joins.is_full();
+        if round.is_request_deferred {
+            return;
+        }
         round.attempts = round.attempts.saturating_add(1);
         let (side, session) = (round.side, round.session);
         let body = match round.phase.clone() {
@@ -337,13 +362,12 @@ impl AntiEntropyReceiver {
         end: Bytes,
         context: &mut ReplicationContext<'_>,
     ) {
-        let FetchedKeyStates { from, to, states } = fetched;
         let Some(snapshot) = logged_snapshot(proposer.group()) else {
             // An applied entry has already ended this round.
             self.round = None;
             return;
         };
-        if !anti_entropy::are_states_valid(&states) {
+        if !anti_entropy::are_states_valid(&fetched.states) {
             self.round = None;
             let detail = format!(
                 "anti-entropy repair of Raft group {} failed: cannot decode the keys and versions received from another zone",
@@ -352,25 +376,12 @@ impl AntiEntropyReceiver {
             context.out.notices.push(OperatorNotice::Damaged { detail });
             return;
         }
-        proposer.enqueue(if can_revive_versions(proposer.group()) {
-            Op::AntiEntropyJoinAt(Box::new(AntiEntropyJoinAtOp {
-                expires_after_ms: revival_threshold_ms(context),
-                snapshot,
-                from,
-                to: to.clone(),
-                states,
-            }))
-        } else {
-            Op::AntiEntropyJoin {
-                snapshot,
-                from,
-                to: to.clone(),
-                states,
-            }
-        });
         let Some(round) = self.round.as_mut() else {
             return;
         };
+        let to = fetched.to.clone();
+        round.joins.push_states(&snapshot, fetched);
+        round.propose_ready(proposer, context);
         if to == end {
             self.compare_ranges(proposer.group(), receiver, &end, context);
         } else {
@@ -460,35 +471,38 @@ impl AntiEntropyReceiver {
             self.round = None;
             return;
         };
-        proposer.enqueue(Op::AntiEntropyOpIds {
-            snapshot: snapshot.clone(),
-            floor_ms,
-            operations,
-        });
-        let Some(round) = self.round.as_mut() else {
-            return;
-        };
+        round.joins.push_op_ids(&snapshot, floor_ms, &operations);
+        round.propose_ready(proposer, context);
         if next.is_empty() {
             round.phase = AntiEntropyPhase::Ending;
-            proposer.enqueue(Op::AntiEntropyEnd { snapshot });
+            round.joins.push_end(snapshot);
+            round.propose_ready(proposer, context);
         } else {
             round.phase = AntiEntropyPhase::FetchingOpIds(next);
             self.send_request(proposer.group(), receiver, context);
         }
     }
 
-    /// Advances the anti-entropy round if the `AntiEntropyBegin` or `AntiEntropyEnd` that it waits
-    /// for has been applied. Called after a turn (one iteration of the event loop).
+    /// Advances the anti-entropy round if the log entries that it waits for have been applied.
+    /// Called after a turn (one iteration of the event loop).
     pub(in crate::replication) fn advance_after_turn(
         &mut self,
-        group: &Group,
+        proposer: &mut Proposer<'_>,
         receiver: &mut EffectReceiver,
         context: &mut ReplicationContext<'_>,
     ) {
-        let applied = logged_snapshot(group);
         let Some(round) = self.round.as_mut() else {
             return;
         };
+        if round.propose_ready(proposer, context) {
+            round.requested_at = context.now;
+            if round.is_request_deferred {
+                self.send_request(proposer.group(), receiver, context);
+            }
+            return;
+        }
+        let group = proposer.group();
+        let applied = logged_snapshot(group);
         match &round.phase {
             AntiEntropyPhase::Beginning(snapshot) if applied.as_ref() == Some(snapshot) => {
                 round.phase = AntiEntropyPhase::FetchingHashes(Bytes::new());
@@ -560,10 +574,11 @@ impl AntiEntropyReceiver {
             return;
         }
         let side = round.side;
-        let waits_for_log = matches!(
-            round.phase,
-            AntiEntropyPhase::Beginning(_) | AntiEntropyPhase::Ending
-        );
+        let waits_for_log = round.is_request_deferred
+            || matches!(
+                round.phase,
+                AntiEntropyPhase::Beginning(_) | AntiEntropyPhase::Ending
+            );
         if waits_for_log {
             // Apply may have rejected the entry, in which case the round would never advance.
             if context.now.mono_ns >= round.requested_at.after_ms(APPLY_TIMEOUT_MS) {
@@ -643,6 +658,28 @@ fn abandon_logged_round(proposer: &mut Proposer<'_>, source: ZoneId) {
         snapshot: snapshot.clone(),
     });
     proposer.enqueue(Op::AntiEntropyEnd { snapshot });
+}
+
+/// Returns `op`, changed to also revive versions that expired here too early, if it is a join and
+/// the group supports that.
+fn with_revival(op: Op, group: &Group, context: &ReplicationContext<'_>) -> Op {
+    if can_revive_versions(group)
+        && let Op::AntiEntropyJoin {
+            snapshot,
+            from,
+            to,
+            states,
+        } = op
+    {
+        return Op::AntiEntropyJoinAt(Box::new(AntiEntropyJoinAtOp {
+            expires_after_ms: revival_threshold_ms(context),
+            snapshot,
+            from,
+            to,
+            states,
+        }));
+    }
+    op
 }
 
 /// Returns the threshold for reviving versions that expired here too early: a version with a later

@@ -25,12 +25,27 @@ use crate::store::keys::has_transaction_records;
 pub enum RebuildCause {
     /// The node has found damage, and keeps running.
     Damage,
+    /// The node keeps running with damage that it could not repair in place, such as that of a table, or
+    /// of a log entry that the other replicas have compacted.
+    LastingDamage,
     /// The damage has stopped the node once. It now runs without compactions.
     FatalDamage,
     /// The node cannot run from its store at all.
     UnusableStore,
     /// An operator has requested the rebuild.
     Operator,
+}
+
+impl RebuildCause {
+    /// Returns the cause that applies once the node has had time to repair its values in place.
+    #[must_use]
+    pub const fn when_overdue(self, is_overdue: bool) -> Self {
+        if is_overdue && matches!(self, Self::Damage) {
+            Self::LastingDamage
+        } else {
+            self
+        }
+    }
 }
 
 /// One node's report on its replicas.
@@ -82,6 +97,11 @@ pub enum RebuildObstacle {
     /// Every other replica of one of this keyspace's shards is on a damaged node.
     #[error("all other replicas of a shard of keyspace {0} are on nodes that are damaged too")]
     NoIntactSource(String),
+    /// The keyspace has two copies, and the other one may have damage that no scrub has found yet.
+    #[error(
+        "keyspace {0} has only one other copy, so the node first tries to repair its damaged values in place"
+    )]
+    SingleSource(String),
     /// The node is running, so the unusable store is not its current one.
     #[error("a node with this name is running")]
     StillRunning,
@@ -115,7 +135,8 @@ impl RebuildObstacle {
     /// has been blocked for longer than usual if `is_overdue` is set. The damage itself can keep other
     /// replicas incomplete, so such an obstacle may never end otherwise.
     pub const fn calls_for_value_repair(&self, is_overdue: bool) -> bool {
-        matches!(self, Self::NoIntactSource(_)) || is_overdue && self.is_transient()
+        matches!(self, Self::NoIntactSource(_) | Self::SingleSource(_))
+            || is_overdue && self.is_transient()
     }
 }
 
@@ -178,12 +199,13 @@ fn check_sources(
         // A sole voter is refilled from the other zones, and any other voter from its own group.
         let is_source = |other: &&GroupRecord| (other.id == group.id) != is_sole;
         let sources = keyspace.groups_of(group.id.shard).filter(is_source);
-        let voters = sources
-            .flat_map(|source| &source.voters)
-            .map(|voter| voter.node());
+        let voters = sources.flat_map(|source| catalog.data_nodes(source));
         let others: Vec<NodeId> = voters.filter(|other| *other != node).collect();
         if others.is_empty() || is_sole && keyspace.policy.mode != Mode::Async {
             return Err(RebuildObstacle::OnlyCopy(keyspace.name.clone()));
+        }
+        if cause == RebuildCause::Damage && keyspace.policy.witness.is_some() && others.len() == 1 {
+            return Err(RebuildObstacle::SingleSource(keyspace.name.clone()));
         }
         if !others.into_iter().any(is_intact) {
             return Err(RebuildObstacle::NoIntactSource(keyspace.name.clone()));
@@ -195,7 +217,9 @@ fn check_sources(
     }
     match cause {
         _ if sole_groups(catalog, node).is_empty() => Ok(()),
-        RebuildCause::Damage => Err(RebuildObstacle::NeedsOperator(name_of(catalog, node))),
+        RebuildCause::Damage | RebuildCause::LastingDamage => {
+            Err(RebuildObstacle::NeedsOperator(name_of(catalog, node)))
+        }
         RebuildCause::UnusableStore => Err(RebuildObstacle::UnreplicatedWrites),
         RebuildCause::FatalDamage | RebuildCause::Operator => Ok(()),
     }

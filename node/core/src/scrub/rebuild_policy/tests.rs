@@ -24,6 +24,7 @@ impl Cluster {
     /// Returns a healthy cluster in which the last node leads every group.
     fn new(zones: u16, nodes_per_zone: u16, mode: Mode) -> Self {
         let zone = |id| ZoneSeed {
+            is_witness: false,
             id: ZoneId(id),
             name: format!("z{id}"),
         };
@@ -107,6 +108,22 @@ fn one_other_replica_must_be_free_of_damage() {
         both,
         Some(RebuildObstacle::NoIntactSource("default".into()))
     );
+}
+
+#[test]
+fn one_of_two_copies_is_discarded_only_if_a_repair_in_place_has_failed() {
+    let mut cluster = Cluster::new(3, 1, Mode::Sync);
+    cluster.catalog.zone_states.witnesses.insert(ZoneId(3));
+    for keyspace in cluster.catalog.keyspaces.values_mut() {
+        keyspace.policy.witness = keyspace.policy.zones.pop();
+    }
+    let cause = |is_overdue| RebuildCause::Damage.when_overdue(is_overdue);
+    let single = Err(RebuildObstacle::SingleSource("default".into()));
+    assert_eq!(cluster.check(cause(false)), single);
+    assert_eq!(cluster.check(cause(true)), Ok(()));
+    cluster.report(2).is_damaged = true;
+    let damaged = Err(RebuildObstacle::NoIntactSource("default".into()));
+    assert_eq!(cluster.check(cause(true)), damaged);
 }
 
 #[test]

@@ -129,13 +129,16 @@ fn overdue_counter_dots(set: &SiblingSet, now_ms: u64) -> Vec<Dot> {
 impl Applier<'_, '_, '_> {
     /// Expires those of the listed versions whose TTL has passed at the log entry's timestamp.
     /// Skips keys that a transaction has locked, and does nothing while a keyspace alter has closed
-    /// (sealed) the shard.
+    /// (sealed) the shard. A key without dots may be a collection whose recount is to continue.
     pub(in crate::shard) fn expire_keys(
         &mut self,
         keys: &[(Bytes, Vec<Dot>)],
     ) -> Result<(), Error> {
         for (key, dots) in keys {
             if !self.is_locked(key) && !self.meta.is_sealed() {
+                if dots.is_empty() {
+                    self.continue_recount(key)?;
+                }
                 self.expire_key(key, dots)?;
             }
         }

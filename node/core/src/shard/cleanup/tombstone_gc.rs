@@ -39,12 +39,16 @@ impl Applier<'_, '_, '_> {
         &mut self,
         keys: &[(Bytes, Vec<Dot>)],
     ) -> Result<(), Error> {
-        let mut deleted = 0;
+        let (mut deleted, mut clears) = (0, Vec::new());
         for (key, dots) in keys {
             let state = self.load_key(key)?;
             let is_unchanged = state.set.has_only_tombstones()
                 && versions::dots(&state.set).eq(dots.iter().copied());
             if !is_unchanged || !state.set.context().is_within(&self.meta.received) {
+                continue;
+            }
+            if state.set.clears().next().is_some() {
+                clears.push(key);
                 continue;
             }
             let is_expired_map = |subkey: &Subkey<'_>| {
@@ -58,6 +62,17 @@ impl Applier<'_, '_, '_> {
                 }
                 Some(_) => {}
                 None => self.drop_set(key, state)?,
+            }
+        }
+        let mut budget = if self.injected_bugs.tiny_collections.is_on() {
+            8
+        } else {
+            SUBKEYS_SWEPT_MAX.saturating_sub(deleted)
+        };
+        // The newest clear of a key usually includes its others, which then need no sweep.
+        for clear in clears.into_iter().rev() {
+            if self.can_write_key(clear) {
+                self.sweep_clear(clear, &mut budget)?;
             }
         }
         Ok(())

@@ -3,23 +3,28 @@
 //!
 //! `plan_write` checks whether a write to a key with subkeys is allowed, `write` splits it into
 //! effects (the writes that are replicated to other zones), and `subkey_summary` maintains the
-//! summary of the subkeys in the key's own record.
+//! summary of the subkeys in the key's own record. `collection` maintains the member index of a larger
+//! map, and `sweep` removes the fields that a clear has deleted. `member_write` turns a write of a set, a
+//! sorted set or a list into changes of fields.
 //!
 //! Invariants:
 //! * each effect changes one subkey or the key itself, so other zones apply it without any map
 //!   logic except for updating the summary;
 //! * changing a field reads and writes only that field, the expiry subkey and the key's own record,
-//!   however many fields the map has;
+//!   and one index page per level, however many fields the map has;
 //! * only the last effect of a write carries its op id (idempotency key).
 
+mod collection;
+mod member_write;
 mod plan_write;
 mod subkey_summary;
+mod sweep;
 mod write;
 
 use bytes::Bytes;
 use meridian_causal::{SiblingSet, Subkey, SubkeyKind};
 
-use super::applier::Applier;
+use super::applier::{Applier, LoadedKey};
 use super::records::key_reader::{LogicalKeyReader, SubkeyVisitor};
 use super::records::versions;
 use crate::error::Error;
@@ -39,6 +44,15 @@ impl Applier<'_, '_, '_> {
 
     fn load_subkey(&self, key: &[u8], kind: SubkeyKind<'_>) -> Result<SiblingSet, Error> {
         versions::load_tolerant(&*self.work, self.prefix, &Subkey { key, kind }.name())
+    }
+
+    /// Loads a field of the key with the record `parent`, without the versions that a clear hides.
+    fn load_field(&self, key: &[u8], parent: &LoadedKey, name: &[u8]) -> Result<SiblingSet, Error> {
+        let set = self.load_subkey(key, SubkeyKind::Field(name))?;
+        Ok(match &parent.collection {
+            Some(collection) => collection.visible(set),
+            None => set,
+        })
     }
 
     /// Returns the fields of a key that have a live version, including those hidden because the map

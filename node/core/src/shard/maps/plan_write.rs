@@ -8,15 +8,16 @@
 
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, FieldChange, GroupedVersion, MapChange, SiblingSet, SubkeyKind,
-    UpdateError,
+    CausalContext, Content, FieldChange, GroupedVersion, MapChange, SiblingSet, UpdateError,
 };
 
-use super::subkey_summary::visible_field_bytes;
+use crate::api::field_selection::FieldSelection;
 use crate::api::write::{KeyLimitExceeded, WriteIntent};
+use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
-use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX};
+use crate::limits::{MAP_FIELDS_MAX, SMALL_MAP_BYTES_MAX, SMALL_MAP_FIELDS_MAX};
 use crate::shard::applier::{Applier, LoadedKey};
+use crate::shard::records::collection_reader::visible_field_bytes;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::write::{WriteRejection, condition_holds};
 use crate::store::keys::SubkeySummary;
@@ -35,6 +36,18 @@ impl Applier<'_, '_, '_> {
         content: &Content,
     ) -> Result<MapWritePlan, Error> {
         let is_blind = *intent == WriteIntent::Blind;
+        let has_members = state
+            .collection
+            .as_ref()
+            .is_some_and(|collection| collection.visible_members().is_some());
+        if is_blind
+            && has_members
+            && content
+                .fields()
+                .is_some_and(|change| !change.has_only_members())
+        {
+            return Ok(Err(WriteRejection::InvalidUpdate(UpdateError::WrongType)));
+        }
         let targets_map = content.fields().is_some() || *content == Content::SetExpiry;
         let planned = if is_blind && targets_map && !state.set.has_live() {
             let is_absent =
@@ -43,21 +56,25 @@ impl Applier<'_, '_, '_> {
                 .then(CausalContext::new)
                 .ok_or(WriteRejection::InvalidUpdate(UpdateError::Absent))
         } else {
-            let assemble = |logical: LogicalKeyReader<'_>| {
-                logical.with_map(key, state.set.clone(), state.subkeys)
+            let assemble = |logical: LogicalKeyReader<'_>, selection| match &state.record {
+                Some(record) => {
+                    logical.with_map(state.set.clone(), (&state.store_key, record), selection)
+                }
+                None => Ok(state.set.clone()),
             };
+            let no_fields = FieldSelection::NONE;
             let logical = if matches!(intent, WriteIntent::IfValue(_)) {
-                assemble(self.key_reader())?
+                assemble(self.key_reader(), None)?
             } else {
-                self.key_reader().with_stand_ins(assemble)?
+                self.key_reader()
+                    .with_stand_ins(|reader| assemble(reader, Some(&no_fields)))?
             };
             self.plan_against_map(&state.set, &logical, intent, content)
         };
         match (planned, content.fields()) {
             (Ok(replaced), Some(change)) => {
-                let subkeys = state.subkeys.unwrap_or_default();
                 let rejection =
-                    self.check_field_changes(key, subkeys, change, &replaced, is_blind)?;
+                    self.check_field_changes(key, state, change, &replaced, is_blind)?;
                 Ok(rejection.map_or(Ok(replaced), Err))
             }
             (planned, _) => Ok(planned),
@@ -141,17 +158,23 @@ impl Applier<'_, '_, '_> {
     fn check_field_changes(
         &self,
         key: &Bytes,
-        subkeys: SubkeySummary,
+        state: &LoadedKey,
         change: &MapChange,
         replaced: &CausalContext,
         is_blind: bool,
     ) -> Result<Option<WriteRejection>, Error> {
+        let subkeys = state.subkeys.unwrap_or_default();
+        let allows_large = self.meta.feature_level >= FeatureLevel::LARGE_COLLECTIONS
+            || state.collection.is_some();
         let survives = |set: &SiblingSet| is_blind || !set.is_covered_by(replaced);
         let size = |subkeys: SubkeySummary| {
             [subkeys.fields, subkeys.bytes].map(|n| usize::try_from(n).unwrap_or(usize::MAX))
         };
         let [mut fields, mut bytes] = size(subkeys);
-        if !is_blind {
+        if !is_blind && allows_large && !replaced.is_empty() {
+            // Counting the fields that survive would need all of them.
+            (fields, bytes) = (0, 0);
+        } else if !is_blind && !allows_large {
             let live = self
                 .live_fields(key)?
                 .into_iter()
@@ -162,7 +185,7 @@ impl Applier<'_, '_, '_> {
                 new_bytes.fold((0, 0), |(fields, sum), bytes| (fields + 1, sum + bytes));
         }
         for (name, change) in &change.fields {
-            let set = Some(self.load_subkey(key, SubkeyKind::Field(name))?)
+            let set = Some(self.load_field(key, state, name)?)
                 .filter(survives)
                 .unwrap_or_default();
             let current = set.field_version(subkeys.cutoff_ms);
@@ -175,7 +198,10 @@ impl Applier<'_, '_, '_> {
                 .saturating_sub(old_bytes.is_some().into());
             bytes = (bytes + new_bytes.unwrap_or(0)).saturating_sub(old_bytes.unwrap_or(0));
         }
-        Ok(map_overflow(size(subkeys), [fields, bytes]).map(WriteRejection::Overflow))
+        Ok(
+            map_overflow(size(subkeys), [fields, bytes], allows_large)
+                .map(WriteRejection::Overflow),
+        )
     }
 }
 
@@ -184,11 +210,17 @@ impl Applier<'_, '_, '_> {
 fn map_overflow(
     [old_fields, old_bytes]: [usize; 2],
     [fields, bytes]: [usize; 2],
+    allows_large: bool,
 ) -> Option<KeyLimitExceeded> {
-    if fields > MAP_FIELDS_MAX.max(old_fields) {
+    let (fields_max, bytes_max) = if allows_large {
+        (MAP_FIELDS_MAX, usize::MAX)
+    } else {
+        (SMALL_MAP_FIELDS_MAX, SMALL_MAP_BYTES_MAX)
+    };
+    if fields > fields_max.max(old_fields) {
         return Some(KeyLimitExceeded::Fields(fields));
     }
-    (bytes > MAP_BYTES_MAX.max(old_bytes)).then_some(KeyLimitExceeded::FieldBytes(bytes))
+    (bytes > bytes_max.max(old_bytes)).then_some(KeyLimitExceeded::FieldBytes(bytes))
 }
 
 /// Returns the size in bytes of a field's value after `change`, or `None` if the change deletes the

@@ -6,17 +6,21 @@
 //! key's own sibling set, the expiry subkey, and the fields. A zone that has received only some of
 //! them therefore never returns a field without the expiry time that it was written with.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use meridian_causal::{
-    CausalContext, Content, FieldChange, Hlc, MapChange, OpId, SiblingSet, Subkey, SubkeyKind,
-    TransactionTag, put_context,
+    CausalContext, Clear, Content, FieldChange, Hlc, MEMBER_PREFIX, MapChange, OpId, SiblingSet,
+    Subkey, SubkeyKind, TransactionTag, VersionVector, put_context,
 };
 
+use super::collection::is_small;
 use crate::api::write::Effect;
 use crate::error::Error;
-use crate::shard::applier::Applier;
+use crate::limits::SUBKEYS_SWEPT_MAX;
+use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::write::{WriteResult, incremented_value};
-use crate::store::keys::SubkeySummary;
+use crate::store::keys::{CollectionState, SubkeySummary};
 use crate::store::txn_records::IntentWrite;
 
 /// A pending change to a map's key, to one of its fields or to its expiry time, which becomes one
@@ -69,13 +73,15 @@ impl Applier<'_, '_, '_> {
         let (key, origin) = (&write.key, EffectTags { op_id, transaction });
         self.delete_expired_fields(key)?;
         let state = self.load_key(key)?;
-        let subkeys = state.subkeys.unwrap_or_default();
         let replaces_own = state
             .set
             .siblings()
             .iter()
             .any(|sibling| sibling.is_live() && write.replaced.covers(sibling.dot));
-        if write.content == Content::SetExpiry && subkeys.fields > 0 && !replaces_own {
+        if write.content == Content::SetExpiry
+            && SubkeySummary::has_visible_fields(state.subkeys)
+            && !replaces_own
+        {
             let dot = self
                 .apply_edit(MapEdit::expiry(key, write.expires_at_ms), origin)?
                 .dot;
@@ -85,13 +91,18 @@ impl Applier<'_, '_, '_> {
                 number: None,
             });
         }
-        let (mut edits, has_fields) = self.replaced_subkey_edits(write, subkeys)?;
+        self.apply_edits(
+            self.replaced_subkey_edits(write, &state)?,
+            origin.transaction,
+        )?;
         if let Some(change) = write.content.fields() {
-            edits.extend(replaces_own.then(|| parent_key_edit(write, Content::Tombstone)));
-            self.apply_edits(edits, origin.transaction)?;
+            self.apply_edits(
+                Vec::from_iter(replaces_own.then(|| parent_key_edit(write, Content::Tombstone))),
+                origin.transaction,
+            )?;
             return self.write_fields(write, change, origin);
         }
-        self.apply_edits(edits, origin.transaction)?;
+        let has_fields = SubkeySummary::has_visible_fields(self.load_key(key)?.subkeys);
         let result = self.apply_edit(parent_key_edit(write, write.content.clone()), origin)?;
         // The writer has not seen the remaining fields, so the returned context must not cover
         // them.
@@ -105,51 +116,121 @@ impl Applier<'_, '_, '_> {
     /// Deletes the expired fields of a map, and then the record of its expiry time. Returns the
     /// number of records deleted.
     pub(in crate::shard) fn delete_expired_fields(&mut self, key: &[u8]) -> Result<usize, Error> {
-        let cutoff_ms = self
-            .load_key(key)?
-            .subkeys
-            .map_or(0, |subkeys| subkeys.cutoff_ms);
+        let state = self.load_key(key)?;
+        let subkeys = state.subkeys.unwrap_or_default();
+        let cutoff_ms = subkeys.cutoff_ms;
         if cutoff_ms == 0 {
             return Ok(0);
         }
-        let fields = self.live_fields(key)?.into_iter();
-        let expired = fields.filter(|(_, set)| set.field_version(cutoff_ms).is_none());
-        let mut edits: Vec<MapEdit> = expired
-            .map(|(name, _)| MapEdit::subkey(key, SubkeyKind::Field(&name), Content::Tombstone))
-            .collect();
+        let is_large = |collection: &&CollectionState| {
+            collection.has_been_large
+                || subkeys.records > SUBKEYS_SWEPT_MAX as u64
+                || self.injected_bugs.tiny_collections.is_on()
+        };
+        let mut edits = if let Some(collection) = state.collection.as_deref().filter(is_large) {
+            vec![self.clear_edit(
+                key,
+                Clear {
+                    covered: collection.seen.clone(),
+                    before_ms: cutoff_ms,
+                },
+            )]
+        } else {
+            let fields = self.live_fields(key)?.into_iter();
+            let expired = fields.filter(|(_, set)| set.field_version(cutoff_ms).is_none());
+            expired
+                .map(|(name, _)| MapEdit::subkey(key, SubkeyKind::Field(&name), Content::Tombstone))
+                .collect()
+        };
         edits.push(MapEdit::subkey(key, SubkeyKind::Expiry, Content::Tombstone));
         let deleted = edits.len();
         self.apply_edits(edits, None).map(|()| deleted)
     }
 
-    /// Returns the edits that delete the versions of a map's fields and expiry time that a write
-    /// replaces, and whether any field remains afterwards.
+    /// Returns the edits that delete the versions of a map's fields and expiry time that a write replaces.
+    /// `parent` is the key's record.
     fn replaced_subkey_edits(
         &self,
         write: &IntentWrite,
-        subkeys: SubkeySummary,
-    ) -> Result<(Vec<MapEdit>, bool), Error> {
-        let (mut edits, mut has_fields) = (Vec::new(), subkeys.fields > 0);
-        if subkeys.records == 0 || write.replaced.is_empty() {
-            return Ok((edits, has_fields));
+        parent: &LoadedKey,
+    ) -> Result<Vec<MapEdit>, Error> {
+        let (key, mut edits) = (&write.key, Vec::new());
+        let Some(subkeys) = parent.subkeys.filter(|_| !write.replaced.is_empty()) else {
+            return Ok(edits);
+        };
+        if let Some(collection) = &parent.collection {
+            edits.extend(delete_edit(
+                write,
+                SubkeyKind::Expiry,
+                &self.load_subkey(key, SubkeyKind::Expiry)?,
+            ));
+            edits.extend(self.replaced_member_edits(write, subkeys, collection)?);
+        } else {
+            self.visit_subkeys(key, &mut |kind, set| {
+                edits.extend(delete_edit(write, kind, &set));
+            })?;
         }
-        has_fields = false;
-        self.visit_subkeys(&write.key, &mut |kind, set| {
-            let live = set.siblings().iter().filter(|sibling| sibling.is_live());
-            let (seen, unseen): (Vec<_>, Vec<_>) =
-                live.partition(|sibling| write.replaced.covers(sibling.dot));
-            has_fields |= !unseen.is_empty() && kind != SubkeyKind::Expiry;
-            if !seen.is_empty() {
-                let replaced = (!unseen.is_empty()).then(|| write.replaced.clone());
-                edits.push(MapEdit {
-                    replaced,
-                    ..MapEdit::subkey(&write.key, kind, Content::Tombstone)
-                });
-            }
-        })?;
         // The expiry subkey is scanned first, but must be deleted last.
         edits.reverse();
-        Ok((edits, has_fields))
+        Ok(edits)
+    }
+
+    /// Returns the edits that delete the replaced members of a collection with an index: one for each
+    /// if they are few, and otherwise a clear.
+    fn replaced_member_edits(
+        &self,
+        write: &IntentWrite,
+        subkeys: SubkeySummary,
+        collection: &CollectionState,
+    ) -> Result<Vec<MapEdit>, Error> {
+        let (mut edits, mut has_counter) = (Vec::new(), false);
+        let is_tiny = self.injected_bugs.tiny_collections.is_on();
+        if is_small(subkeys) || is_tiny {
+            self.key_reader().with_stand_ins(|reader| {
+                reader
+                    .collection(&write.key, subkeys, collection)
+                    .visit(&[], &mut |name, set| {
+                        has_counter |= set
+                            .versions()
+                            .iter()
+                            .any(meridian_causal::GroupedVersion::is_counter);
+                        edits.extend(delete_edit(write, SubkeyKind::Field(name), &set));
+                        ControlFlow::Continue(())
+                    })
+            })?;
+            // The simulator's model of counters is that of small maps, where a delete cancels increments.
+            if !is_tiny || has_counter {
+                return Ok(edits);
+            }
+        }
+        let mut covered = collection.seen.clone();
+        covered.meet(write.replaced.vector());
+        if self.injected_bugs.clear_deletes_unseen.is_on() {
+            covered = VersionVector::new();
+            self.meta
+                .received
+                .iter()
+                .for_each(|(incarnation, counter)| {
+                    covered.advance(incarnation, counter.saturating_add(100));
+                });
+        }
+        let clear = (!covered.is_empty()).then_some(Clear {
+            covered,
+            before_ms: u64::MAX,
+        });
+        Ok(Vec::from_iter(
+            clear.map(|clear| self.clear_edit(&write.key, clear)),
+        ))
+    }
+
+    /// Returns the edit that writes `clear` to a new subkey. Later clears sort after it.
+    fn clear_edit(&self, key: &[u8], clear: Clear) -> MapEdit {
+        let id = [
+            self.header.hlc.0.to_be_bytes(),
+            self.peek_dot().counter.to_be_bytes(),
+        ]
+        .concat();
+        MapEdit::subkey(key, SubkeyKind::Clear(&id), Content::Clear(Box::new(clear)))
     }
 
     fn write_fields(
@@ -159,13 +240,26 @@ impl Applier<'_, '_, '_> {
         origin: EffectTags,
     ) -> Result<WriteResult, Error> {
         let key = &write.key;
-        let old_count = self
-            .load_key(key)?
-            .subkeys
-            .map_or(0, |subkeys| subkeys.fields);
+        let parent = self.load_key(key)?;
+        // During a recount the number of fields is unknown, so the map must not count as new or as emptied.
+        let old_count = parent.subkeys.map_or(0, |subkeys| {
+            if subkeys.is_recounting {
+                u64::from(u32::MAX)
+            } else {
+                subkeys.fields
+            }
+        });
+        let clears = parent
+            .collection
+            .as_ref()
+            .map_or(&[][..], |collection| &collection.clears);
         let (mut edits, mut added, mut removed) = (Vec::new(), 0, 0);
         for (name, change) in &change.fields {
-            let set = self.load_subkey(key, SubkeyKind::Field(name))?;
+            // An increment must not build on a cleared version.
+            if matches!(change, FieldChange::Add(_)) && !clears.is_empty() {
+                self.remove_cleared(key, name, clears)?;
+            }
+            let set = self.load_field(key, &parent, name)?;
             let is_delete = *change == FieldChange::Delete;
             added += u64::from(!is_delete && !set.has_live());
             removed += u64::from(is_delete && set.has_live());
@@ -182,10 +276,12 @@ impl Applier<'_, '_, '_> {
             let persists = change.renews && has_expiry && old_count > 0;
             edits.insert(0, expiry_edit(key, write.expires_at_ms, persists));
         }
-        // Every write needs a dot, so write a tombstone even if there is nothing to delete.
-        let first = change.fields.first().map_or(&[][..], |(name, _)| name);
-        let empty_delete = || MapEdit::subkey(key, SubkeyKind::Field(first), Content::Tombstone);
-        let last = edits.pop().unwrap_or_else(empty_delete);
+        // Every write needs a dot, so write a tombstone even if there is nothing to delete. Operations
+        // on members that change nothing, such as a pop of an empty list, need no record.
+        let last = edits.pop().unwrap_or_else(|| match change.fields.first() {
+            Some((name, _)) => MapEdit::subkey(key, SubkeyKind::Field(name), Content::Tombstone),
+            None => MapEdit::subkey(key, SubkeyKind::Field(MEMBER_PREFIX), Content::Nothing),
+        });
         self.apply_edits(edits, origin.transaction)?;
         let dot = self.apply_edit(last, origin)?.dot;
         let number = match change.last_incremented() {
@@ -204,7 +300,7 @@ impl Applier<'_, '_, '_> {
         let cutoff_ms = self
             .load_subkey(key, SubkeyKind::Expiry)?
             .expiry_cutoff_ms();
-        let set = self.load_subkey(key, SubkeyKind::Field(name))?;
+        let set = self.load_field(key, &self.load_key(key)?, name)?;
         Ok(set
             .field_version(cutoff_ms)
             .and_then(|version| version.number())
@@ -269,6 +365,7 @@ impl Applier<'_, '_, '_> {
                     .subkeys
                     .map_or(0, |subkeys| subkeys.written_ms),
             ),
+            SubkeyKind::Clear(_) => now_ms,
             SubkeyKind::Field(_) => {
                 let cutoff_ms = self
                     .load_subkey(subkey.key, SubkeyKind::Expiry)?
@@ -280,6 +377,17 @@ impl Applier<'_, '_, '_> {
             .last_written_at()
             .map_or(Hlc::new(at_ms, 0), |last| last.tick(at_ms)))
     }
+}
+
+/// Returns the edit that deletes the live versions of a subkey that `write` replaces, if there are any.
+fn delete_edit(write: &IntentWrite, kind: SubkeyKind<'_>, set: &SiblingSet) -> Option<MapEdit> {
+    let live = set.siblings().iter().filter(|sibling| sibling.is_live());
+    let (seen, unseen): (Vec<_>, Vec<_>) =
+        live.partition(|sibling| write.replaced.covers(sibling.dot));
+    (!seen.is_empty()).then(|| MapEdit {
+        replaced: (!unseen.is_empty()).then(|| write.replaced.clone()),
+        ..MapEdit::subkey(&write.key, kind, Content::Tombstone)
+    })
 }
 
 fn parent_key_edit(write: &IntentWrite, content: Content) -> MapEdit {

@@ -12,11 +12,17 @@ use meridian_causal::{
 };
 use meridian_storage::{Read, TolerantRead, prefix_end};
 
+use super::collection_reader::CollectionReader;
 use super::damaged_values::DamagedValues;
 use super::versions::{self, RecordVisitor};
+use crate::api::field_selection::FieldSelection;
 use crate::error::Error;
 use crate::shard::cleanup::expiry::with_expiry_applied;
-use crate::store::keys::{ShardPrefix, SubkeySummary, VersionKey};
+use crate::store::keys::{CollectionState, ShardPrefix, SubkeySummary, VersionKey};
+
+/// The size up to which a map without an index is returned whole despite a selection. That saves a
+/// script a second read.
+const ALWAYS_WHOLE_BYTES_MAX: u64 = 4 << 10;
 
 /// Reads the keys of one shard, including their maps.
 #[derive(Clone, Copy)]
@@ -45,21 +51,27 @@ impl<'r> LogicalKeyReader<'r> {
         }
     }
 
-    /// Loads a key's siblings, including its map. Returns an empty set if the key has no record.
+    /// Loads a key's siblings, including its map. Returns an empty set if the key has no record. A map
+    /// that is too large for one read has no fields ([`SiblingSet::has_oversized_map`]).
     pub fn load(self, key: &[u8]) -> Result<SiblingSet, Error> {
-        self.load_stamped(key).map(|(_, set)| set)
+        self.load_stamped(key, None).map(|(_, set)| set)
     }
 
-    /// Like [`LogicalKeyReader::load`], but returns placeholders for damaged values instead of
-    /// failing. For callers that do not need the content of a value.
-    pub(in crate::shard) fn load_tolerant(self, key: &[u8]) -> Result<SiblingSet, Error> {
+    /// Loads a key for a caller that needs no value and no field. Damaged values are replaced by
+    /// placeholders.
+    pub(crate) fn load_tolerant(self, key: &[u8]) -> Result<SiblingSet, Error> {
         let store_key = VersionKey::encode(self.prefix, key);
         let Some(record) = self.read.get_partial(&store_key)? else {
             return Ok(SiblingSet::new());
         };
         let (own, _) = DamagedValues::decode(&store_key, &record)?;
-        let subkeys = VersionKey::subkey_summary(&store_key, &record.bytes)?;
-        self.with_stand_ins(|reader| reader.with_map(key, own, subkeys))
+        self.with_stand_ins(|reader| {
+            reader.with_map(
+                own,
+                (&store_key, &record.bytes),
+                Some(&FieldSelection::NONE),
+            )
+        })
     }
 
     /// Runs `action` with a reader that returns placeholders for damaged values instead of failing.
@@ -72,15 +84,21 @@ impl<'r> LogicalKeyReader<'r> {
     }
 
     /// Like [`LogicalKeyReader::load`], but also returns the key's stamp: the log index of its last
-    /// change.
-    pub fn load_stamped(self, key: &[u8]) -> Result<(Option<u64>, SiblingSet), Error> {
+    /// change. With a `selection`, a map may have only the selected fields.
+    pub fn load_stamped(
+        self,
+        key: &[u8],
+        selection: Option<&FieldSelection>,
+    ) -> Result<(Option<u64>, SiblingSet), Error> {
         let store_key = VersionKey::encode(self.prefix, key);
         let Some(record) = self.read.get(&store_key)? else {
             return Ok((None, SiblingSet::new()));
         };
         let (header, own) = VersionKey::decode_record(&store_key, &record)?;
-        let subkeys = VersionKey::subkey_summary(&store_key, &record)?;
-        Ok((Some(header.index), self.with_map(key, own, subkeys)?))
+        Ok((
+            Some(header.index),
+            self.with_map(own, (&store_key, &record), selection)?,
+        ))
     }
 
     /// Like [`LogicalKeyReader::load_stamped`], but does not read large values, and returns
@@ -88,37 +106,82 @@ impl<'r> LogicalKeyReader<'r> {
     pub fn load_stamped_without_values(
         self,
         key: &[u8],
+        selection: Option<&FieldSelection>,
     ) -> Result<(Option<u64>, SiblingSet), Error> {
         let store_key = VersionKey::encode(self.prefix, key);
         let Some(record) = self.read.get_without_values(&store_key)? else {
             return Ok((None, SiblingSet::new()));
         };
         let (header, own) = VersionKey::decode_record(&store_key, &record)?;
-        let subkeys = VersionKey::subkey_summary(&store_key, &record)?;
-        let set = self.with_stand_ins(|reader| reader.with_map(key, own, subkeys))?;
+        let set =
+            self.with_stand_ins(|reader| reader.with_map(own, (&store_key, &record), selection))?;
         Ok((Some(header.index), set))
     }
 
     /// Returns the siblings, including the map, of a key whose record a scan has produced.
-    pub fn load_scanned(self, store_key: &[u8], record: &[u8]) -> Result<SiblingSet, Error> {
+    pub fn load_scanned(
+        self,
+        store_key: &[u8],
+        record: &[u8],
+        selection: Option<&FieldSelection>,
+    ) -> Result<SiblingSet, Error> {
         let (_, own) = VersionKey::decode_borrowed(store_key, record)?;
-        let subkeys = VersionKey::subkey_summary(store_key, record)?;
-        self.with_map(VersionKey::user_key(store_key)?, own, subkeys)
+        self.with_map(own, (store_key, record), selection)
     }
 
+    /// Adds the map of the key that is stored as `record` to the key's `own` siblings.
     pub(in crate::shard) fn with_map(
         self,
-        key: &[u8],
         own: SiblingSet,
-        subkeys: Option<SubkeySummary>,
+        (store_key, record): (&[u8], &[u8]),
+        selection: Option<&FieldSelection>,
     ) -> Result<SiblingSet, Error> {
         let own = with_expiry_applied(own, self.expire_at_ms);
-        if !SubkeySummary::has_visible_fields(subkeys) {
+        let summary = VersionKey::subkey_summary(store_key, record)?;
+        let Some(summary) = summary.filter(|_| SubkeySummary::has_visible_fields(summary)) else {
             return Ok(own);
+        };
+        let key = VersionKey::user_key(store_key)?;
+        let whole = if let Some(state) = &VersionKey::collection_state(store_key, record)? {
+            let collection = self.collection(key, summary, state);
+            // Only the whole map shows whether it wins over a concurrent value.
+            let needs_whole = own.has_live() && collection.fits_whole();
+            match selection {
+                Some(selection) if !needs_whole => return collection.select(own, selection),
+                Some(selection) => match collection.whole(own.clone())? {
+                    whole if whole.has_oversized_map() => return collection.select(own, selection),
+                    whole => whole,
+                },
+                None => return collection.whole(own),
+            }
+        } else {
+            let mut map = MapBuilder::default();
+            self.scan_subkeys(key, &mut |kind, set| map.add_subkey(kind, &set))?;
+            map.finish(own)
+        };
+        let selection = selection.filter(|_| summary.bytes > ALWAYS_WHOLE_BYTES_MAX);
+        Ok(selection
+            .and_then(|selection| select_fields(&whole, selection))
+            .unwrap_or(whole))
+    }
+
+    pub(in crate::shard) const fn collection<'c>(
+        self,
+        key: &'c [u8],
+        summary: SubkeySummary,
+        state: &'c CollectionState,
+    ) -> CollectionReader<'c>
+    where
+        'r: 'c,
+    {
+        CollectionReader {
+            read: self.read,
+            prefix: self.prefix,
+            key,
+            summary,
+            state,
+            expire_at_ms: self.expire_at_ms,
         }
-        let mut map = MapBuilder::default();
-        self.scan_subkeys(key, &mut |kind, set| map.add_subkey(kind, &set))?;
-        Ok(map.finish(own))
     }
 
     /// Visits the records of a key's map (its subkeys): first the expiry time, and then all fields.
@@ -168,6 +231,25 @@ impl<'r> LogicalKeyReader<'r> {
         }
         Ok(())
     }
+}
+
+/// Reduces the complete map in `whole` to the selected fields. Returns `None` if there is no map,
+/// or if the caller needs all of it.
+fn select_fields(whole: &SiblingSet, selection: &FieldSelection) -> Option<SiblingSet> {
+    let names = whole.map()?.fields().iter().map(|field| &field.name);
+    Some(match selection {
+        FieldSelection::Members(_) => return None,
+        FieldSelection::Named(selected) => {
+            whole.with_selected_fields(|name| selected.binary_search(name).is_ok(), None)
+        }
+        FieldSelection::Page { from, limit } => {
+            let next = names.filter(|name| *name >= from).nth((*limit).max(1));
+            whole.with_selected_fields(
+                |name| name >= from && next.is_none_or(|next| name < next),
+                next,
+            )
+        }
+    })
 }
 
 /// Returns whether a key has a live sibling or a visible map field, using only its own record.

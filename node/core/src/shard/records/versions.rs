@@ -79,7 +79,13 @@ pub(crate) fn mark_if_overwritten(read: &dyn Read, store_key: &[u8], record: &By
         |(header, set)| {
             let index = u64::MAX;
             let subkeys = VersionKey::subkey_summary(store_key, record).unwrap_or_default();
-            VersionKey::encode_with_summary(RecordHeader { index, ..header }, &set, subkeys)
+            let collection = VersionKey::collection_state(store_key, record).unwrap_or_default();
+            VersionKey::encode_with_summary(
+                RecordHeader { index, ..header },
+                &set,
+                subkeys,
+                collection.as_deref(),
+            )
         },
     )
 }
@@ -87,7 +93,7 @@ pub(crate) fn mark_if_overwritten(read: &dyn Read, store_key: &[u8], record: &By
 /// Returns whether `set` has exactly one version, and that version has this value.
 pub fn has_single_value(set: &SiblingSet, value: &Bytes, dedup: SiblingDedup) -> bool {
     match set.versions_by(dedup).as_slice() {
-        [only] => only.value().as_ref() == Some(value),
+        [only] if set.map_extent().is_none() => only.value().as_ref() == Some(value),
         _ => false,
     }
 }
@@ -153,12 +159,12 @@ impl IndexContribution {
                 && is_live
                 && (is_map || set.is_conflict_by(SiblingDedup::Operation)),
             tombstones,
-            expiries: expiry_times(set),
+            expiries: expiry_times(set, subkeys.is_some_and(|subkeys| subkeys.is_recounting)),
         }
     }
 }
 
-fn expiry_times(set: &SiblingSet) -> Vec<u64> {
+fn expiry_times(set: &SiblingSet, is_recounting: bool) -> Vec<u64> {
     let live = set.siblings().iter().filter(|sibling| sibling.is_live());
     let times = live.filter_map(|sibling| sibling.expires_at_ms);
     let mut times: Vec<u64> = times.filter(|time| *time != NEVER_MS).collect();
@@ -167,6 +173,8 @@ fn expiry_times(set: &SiblingSet) -> Vec<u64> {
             .iter()
             .map(|(expiry_ms, _)| *expiry_ms),
     );
+    // The expiry scan also drives the recount of a collection, which is always due.
+    times.extend(is_recounting.then_some(1));
     times.sort_unstable();
     times.dedup();
     times
@@ -189,8 +197,12 @@ impl Applier<'_, '_, '_> {
             ),
             None => Default::default(),
         };
+        let collection = record
+            .as_ref()
+            .map(|record| VersionKey::collection_state(&store_key, &record.bytes));
         Ok(LoadedKey {
             indexed: IndexContribution::new(key, &set, subkeys),
+            collection: collection.transpose()?.flatten(),
             store_key,
             record: record.map(|record| record.bytes),
             set,
@@ -224,6 +236,7 @@ impl Applier<'_, '_, '_> {
             record,
             set,
             subkeys,
+            collection: None,
             damaged: DamagedValues::default(),
         }))
     }
@@ -258,7 +271,12 @@ impl Applier<'_, '_, '_> {
                 .record_dropped_context(std::mem::take(&mut state.set).context());
         }
         if is_retained || state.subkeys.is_some() {
-            let record = VersionKey::encode_with_summary(header, &state.set, state.subkeys);
+            let record = VersionKey::encode_with_summary(
+                header,
+                &state.set,
+                state.subkeys,
+                state.collection.as_deref(),
+            );
             let mut record = state
                 .damaged
                 .mark_damaged_ranges(&state.store_key, record)?;

@@ -181,7 +181,7 @@ impl Applier<'_, '_, '_> {
                 self.record_write_op_id(
                     op_id,
                     key,
-                    None,
+                    (None, &[]),
                     sibling.dot,
                     &CausalContext::from_dot(sibling.dot),
                 );

@@ -87,6 +87,7 @@ impl Applier<'_, '_, '_> {
                 context,
                 key_hash,
                 stamp_ms: op_id.stamp_ms,
+                results: Vec::new(),
             };
             self.record_op_id(op_id, operation);
         }

@@ -97,9 +97,19 @@ impl Applier<'_, '_, '_> {
         }
         let last_seq = self.meta.received.get(old);
         self.rename_meta(renaming, restored.bytes_before);
+        let parents: BTreeSet<&[u8]> = keys
+            .iter()
+            .filter_map(|key| Some(meridian_causal::Subkey::parse(key)?.key))
+            .collect();
+        parents
+            .iter()
+            .try_for_each(|key| self.rename_collection(renaming, key))?;
         for key in &keys {
             self.rename_key(renaming, key, restored.counter_splits.get(key).copied())?;
         }
+        parents
+            .iter()
+            .try_for_each(|key| self.continue_recount(key))?;
         for (counter, mut effect) in restored.effects {
             effect.replaced = renaming.rename_context(&effect.replaced);
             let split = restored.counter_splits.get(&effect.key).copied();

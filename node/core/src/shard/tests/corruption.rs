@@ -345,9 +345,15 @@ fn check_subkey_summary(zone: &TestZone, store_key: &[u8], record: &[u8]) -> boo
         LogicalKeyReader::as_logged(&zone.engine, SHARD_PREFIX),
         MapBuilder::default(),
     );
+    let collection = VersionKey::collection_state(store_key, record).unwrap();
     let visited = reader.scan_subkeys(key, &mut |kind, set| {
         records += 1;
-        builder.add_subkey(kind, &set);
+        match (kind, &collection) {
+            (meridian_causal::SubkeyKind::Field(_), Some(collection)) => {
+                builder.add_subkey(kind, &collection.visible(set));
+            }
+            _ => builder.add_subkey(kind, &set),
+        }
     });
     visited.unwrap();
     let set = builder.finish(SiblingSet::new());
@@ -364,5 +370,15 @@ fn check_subkey_summary(zone: &TestZone, store_key: &[u8], record: &[u8]) -> boo
         actual,
         "{key:?}"
     );
+    let (index, mut indexed) = (
+        crate::store::member_index::MemberIndex::new(SHARD_PREFIX, key),
+        Vec::new(),
+    );
+    let visited = index.visit(&zone.engine, &[], &mut |name| {
+        indexed.push(name.clone());
+        Ok(ControlFlow::Continue(()))
+    });
+    assert_eq!(visited.unwrap(), collection.is_some() && !fields.is_empty());
+    assert!(collection.is_none() || indexed.iter().eq(fields.iter().map(|field| &field.name)));
     !fields.is_empty()
 }

@@ -241,7 +241,9 @@ impl TestZone {
             | Content::AddAndExpire(_)
             | Content::SetExpiry
             | Content::Fields(_)
+            | Content::Members(_)
             | Content::Map(_)
+            | Content::Clear(_)
             | Content::Nothing => format!("{content:?}"),
         };
         self.sibling_set(key)

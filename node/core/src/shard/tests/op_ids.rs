@@ -40,6 +40,7 @@ fn retry_returns_the_result_of_the_first_attempt() {
     assert_eq!(
         retry,
         WriteOutcome::Written {
+            results: Vec::new(),
             dot,
             context,
             repeated: true,

@@ -176,13 +176,15 @@ impl Applier<'_, '_, '_> {
     }
 
     fn build_vote(&self, intent: &TransactionIntent) -> Result<PrepareVote, Error> {
-        let read = |keys: &[Bytes]| -> Result<Vec<SiblingSet>, Error> {
-            keys.iter().map(|key| self.read_key(key)).collect()
+        let read = |keys: &[Bytes], writes: &[IntentWrite]| -> Result<Vec<SiblingSet>, Error> {
+            keys.iter()
+                .map(|key| self.read_key(key, writes.iter().find(|write| write.key == *key)))
+                .collect()
         };
         Ok(PrepareVote {
             holds: intent.comparisons_hold,
-            then: read(&intent.then_reads)?,
-            otherwise: read(&intent.otherwise_reads)?,
+            then: read(&intent.then_reads, &intent.then)?,
+            otherwise: read(&intent.otherwise_reads, &intent.otherwise)?,
         })
     }
 
@@ -355,6 +357,7 @@ impl Applier<'_, '_, '_> {
                 context: context.clone(),
                 key_hash: mark,
                 stamp_ms: op_id.stamp_ms,
+                results: Vec::new(),
             },
         );
     }
@@ -458,7 +461,11 @@ impl Applier<'_, '_, '_> {
             };
             let is_complete = without_value.is_none();
             let state = without_value.map_or_else(|| self.load_key(key), Ok)?;
-            write.replaced = match self.plan_write(key, &state, intent, content)? {
+            write.content = match self.resolve_members(key, &state, intent, content)? {
+                Ok((content, _)) => content,
+                Err(error) => return Ok(Err(error.into())),
+            };
+            write.replaced = match self.plan_write(key, &state, intent, &write.content)? {
                 Ok(replaced) => replaced,
                 Err(error) => return Ok(Err(error.into())),
             };
@@ -468,8 +475,15 @@ impl Applier<'_, '_, '_> {
         Ok(Ok(plan))
     }
 
-    fn read_key(&self, key: &[u8]) -> Result<SiblingSet, Error> {
-        self.key_reader().load(key)
+    /// Reads a key that the same branch changes with `write`, if at all. A collection whose members it
+    /// changes is read without them, so that a push can learn the length of a list of any size.
+    fn read_key(&self, key: &[u8], write: Option<&IntentWrite>) -> Result<SiblingSet, Error> {
+        let changes_members = write
+            .and_then(|write| write.content.fields())
+            .is_some_and(meridian_causal::MapChange::has_only_members);
+        let selection =
+            changes_members.then_some(crate::api::field_selection::FieldSelection::NONE);
+        Ok(self.key_reader().load_stamped(key, selection.as_ref())?.1)
     }
 
     fn read_branch(
@@ -481,7 +495,7 @@ impl Applier<'_, '_, '_> {
             Some((_, Some(state))) if state.subkeys.is_none() && state.damaged.is_empty() => {
                 Ok(state.set.clone())
             }
-            Some(_) | None => self.read_key(key),
+            found @ (Some(_) | None) => self.read_key(key, found.map(|(write, _)| write)),
         };
         keys_to_get(branch).iter().map(read).collect()
     }
@@ -602,6 +616,7 @@ fn compared_ranges(part: &TransactionPart) -> Vec<(Bytes, Bytes)> {
             | TransactionComparison::Absent { .. }
             | TransactionComparison::Exists { .. }
             | TransactionComparison::Value { .. }
+            | TransactionComparison::Members { .. }
             | TransactionComparison::Context { .. } => None,
         })
         .collect()

@@ -4,9 +4,11 @@ use meridian_causal::SiblingDedup;
 use meridian_storage::{Read, TolerantRead};
 
 use super::range_reads;
+use crate::api::field_selection::FieldSelection;
 use crate::api::transaction::TransactionComparison;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::collections::{is_rejection, results_of_read};
 use crate::error::Error;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::records::versions;
@@ -83,5 +85,16 @@ pub(crate) fn holds(
             versions::has_single_value(&set(key)?, value, rules.dedup)
         }
         TransactionComparison::Context { key, context } => set(key)?.is_covered_by(context),
+        TransactionComparison::Members { key, ops, digest } => {
+            let selection = FieldSelection::Members(ops.clone());
+            let stored =
+                LogicalKeyReader::as_logged(read, prefix).load_stamped(key, Some(&selection));
+            match stored
+                .and_then(|(_, set)| results_of_read(&rules.conflict_policy.read(&set), ops))
+            {
+                Err(error) if is_rejection(&error) => false,
+                results => results?.iter().fold(0, meridian_causal::results_digest) == *digest,
+            }
+        }
     })
 }

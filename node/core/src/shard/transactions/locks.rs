@@ -209,6 +209,7 @@ impl ShardLocks {
             | TransactionComparison::Absent { key }
             | TransactionComparison::Exists { key }
             | TransactionComparison::Value { key, .. }
+            | TransactionComparison::Members { key, .. }
             | TransactionComparison::Context { key, .. } => self.writer_of(key),
         }
     }

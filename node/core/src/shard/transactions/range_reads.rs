@@ -61,7 +61,7 @@ pub(crate) fn read_page(
     key_reader.scan((from, to), &mut |store_key, record| {
         let (header, set) = (
             VersionKey::header(store_key, record)?,
-            key_reader.load_scanned(store_key, record)?,
+            key_reader.load_scanned(store_key, record, None)?,
         );
         let key = VersionKey::user_key(store_key)?;
         if set.has_live() && !is_script_key(key) {

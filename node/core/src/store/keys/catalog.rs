@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use meridian_causal::ZoneId;
 
 use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::catalog::Catalog;
@@ -12,6 +13,7 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
 use crate::catalog::node_failures::NodeFailures;
+use crate::catalog::quorum_recovery::RecoveryState;
 use crate::catalog::rebuilds::Rebuilds;
 use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zones::ZoneStates;
@@ -20,7 +22,8 @@ use crate::ids::KeyspaceId;
 use crate::store::record::{self, RecordHeader};
 
 /// The catalog's record format from feature level 11 on. It adds the WAN settings, the dead nodes
-/// with the maintenance holds, the rebuilds, and the original shard counts of split keyspaces.
+/// with the maintenance holds, the rebuilds, the original shard counts of split keyspaces, the results
+/// of quorum recoveries, the witness of each keyspace that has one, and where lists may be popped.
 const FORMAT: u8 = 9;
 
 /// The catalog's record format at feature level 10. It contains the catalog, the feature
@@ -42,6 +45,17 @@ const FORMAT_WITH_LEVEL: u8 = 5;
 
 /// The format of feature level 0, which contains only the catalog.
 const FORMAT_OLDEST: u8 = 4;
+
+/// The fields that `FORMAT` adds to the previous format.
+type NewestFields = (
+    WanSettings,
+    NodeFailures,
+    Rebuilds,
+    BTreeMap<KeyspaceId, u16>,
+    RecoveryState,
+    BTreeMap<KeyspaceId, ZoneId>,
+    BTreeMap<KeyspaceId, crate::catalog::pop_policy::PopPolicy>,
+);
 
 /// Maps `[Catalog][0][0]` to the [`Catalog`].
 pub struct CatalogKey;
@@ -73,11 +87,18 @@ impl CatalogKey {
         if catalog.level < FeatureLevel::WAN {
             return record::encode(FORMAT_WITH_ZONE_STATES, header, &body, 1024);
         }
+        let keyspaces = catalog.keyspaces.values();
+        let witnesses: BTreeMap<KeyspaceId, ZoneId> = keyspaces
+            .filter_map(|keyspace| Some((keyspace.id, keyspace.policy.witness?)))
+            .collect();
         let newest = (
             &catalog.wan,
             &catalog.failures,
             &catalog.rebuilds,
             &catalog.original_shards,
+            &catalog.recovery,
+            witnesses,
+            &catalog.pop_policies,
         );
         record::encode(FORMAT, header, &(body, newest), 1024)
     }
@@ -98,12 +119,7 @@ impl CatalogKey {
         type BodyWithMembers = (Catalog, FeatureLevel, MembershipChanges);
         type BodyWithConflicts = (BodyWithMembers, BTreeMap<KeyspaceId, ConflictPolicy>);
         type BodyWithZoneStates = (BodyWithConflicts, LeaseGraceState, ZoneStates);
-        let mut newest: (
-            WanSettings,
-            NodeFailures,
-            Rebuilds,
-            BTreeMap<KeyspaceId, u16>,
-        ) = Default::default();
+        let mut newest = NewestFields::default();
         let (header, body): (_, BodyWithZoneStates) = match record.first() {
             Some(&FORMAT_WITH_MEMBERS) => {
                 let (header, members) = record::decode(record, FORMAT_WITH_MEMBERS)
@@ -141,8 +157,9 @@ impl CatalogKey {
             }
         };
         let (((catalog, level, members), conflicts), leases, zone_states) = body;
-        let (wan, failures, rebuilds, original_shards) = newest;
-        let catalog = Catalog {
+        let (wan, failures, rebuilds, original_shards, recovery, witnesses, pop_policies) = newest;
+        let mut catalog = Catalog {
+            recovery,
             level: level.check_supported()?,
             members,
             conflict_policies: conflicts,
@@ -151,9 +168,13 @@ impl CatalogKey {
             failures,
             rebuilds,
             original_shards,
+            pop_policies,
             zone_states,
             ..catalog
         };
+        for (id, keyspace) in &mut catalog.keyspaces {
+            keyspace.policy.witness = witnesses.get(id).copied();
+        }
         Ok((header, catalog))
     }
 }

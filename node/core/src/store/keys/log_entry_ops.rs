@@ -85,7 +85,7 @@ impl LogEntryOpsKey {
             let length_offset = record.len();
             record.extend_from_slice(&[0; LENGTH_BYTES]);
             let begin = record.len();
-            record = record::append(record, operation);
+            record = operation.append_to(record);
             let bytes = encode_length(record.len() - begin);
             if let Some(length_field) = record.get_mut(length_offset..begin) {
                 length_field.copy_from_slice(&bytes);

@@ -14,6 +14,7 @@
 
 mod alter_handover;
 mod catalog;
+mod collection_state;
 mod commit_decision;
 mod conflict;
 mod deletion_log;
@@ -21,12 +22,14 @@ mod expiry;
 mod lease;
 mod local_change;
 mod log_entry_ops;
+mod member_index;
 pub(crate) mod mirror;
 mod node_identity;
 mod op_id;
 mod outbox;
 mod peer_stores;
 mod recovered_write;
+mod recovery_fence;
 mod rollback_offset;
 mod shard_meta;
 mod store_rejection;
@@ -34,11 +37,13 @@ mod tombstone;
 mod transaction_intent;
 mod users;
 mod version;
+mod witness_index;
 
 pub mod raft_log;
 
 pub use alter_handover::{AlterHandoverKey, HandoverProgress};
 pub use catalog::CatalogKey;
+pub use collection_state::CollectionState;
 pub use commit_decision::DecisionKey;
 pub use conflict::{ConflictKey, LwwLosers};
 pub use deletion_log::DeletionLogKey;
@@ -46,6 +51,7 @@ pub use expiry::ExpiryKey;
 pub use lease::{LeaseKey, LeasedKey};
 pub use local_change::{LocalChange, LocalChangeKey};
 pub use log_entry_ops::{LogEntryOps, LogEntryOpsKey, LogEntryOpsSummary, RawLogEntryOps};
+pub use member_index::{IndexEntry, IndexPage, MemberIndexKey};
 pub use mirror::{
     CompleteGeneration, MirrorChangeKey, MirrorPointerKey, MirrorShardKey, MirrorShardRecord,
     MirrorVersionKey, PartialGeneration, mirror_ranges, mirror_shard_ranges,
@@ -55,6 +61,7 @@ pub use op_id::OpIdRecord;
 pub use outbox::{OutboxKey, OutboxRecord, RawOutboxRecord};
 pub use peer_stores::PeerStoreKey;
 pub use recovered_write::RecoveredWriteKey;
+pub use recovery_fence::RecoveryFenceKey;
 pub use rollback_offset::StoreOffsetKey;
 pub use shard_meta::ShardMetaKey;
 pub use store_rejection::StoreRejectionKey;
@@ -62,6 +69,7 @@ pub use tombstone::TombstoneKey;
 pub use transaction_intent::IntentKey;
 pub use users::UsersKey;
 pub use version::{SubkeySummary, VersionKey};
+pub use witness_index::WitnessIndexKey;
 
 use meridian_storage::prefix_end;
 
@@ -102,6 +110,8 @@ pub enum RecordKind {
     /// The offset that a store adds to its write sequence number after it was rolled back to an old
     /// copy.
     StoreOffset = 0x0c,
+    /// The latest quorum recovery that this node has joined.
+    RecoveryFence = 0x0d,
     /// The writes to a key that were recovered from a former home zone after a mirror was promoted
     /// in its place. Suffix: the user key.
     RecoveredWrite = 0x10,
@@ -125,6 +135,10 @@ pub enum RecordKind {
     /// How far the shard has copied leases and op ids (idempotency keys) from the keyspace that it
     /// replaces in an alter. No suffix.
     Handover = 0x18,
+    /// The applied index of a witness replica.
+    WitnessIndex = 0x19,
+    /// The pages of the index of a collection's visible members.
+    MemberIndex = 0x1a,
     /// A mirror's record of a key in one generation (numbered snapshot of the home zone). Suffix:
     /// the escaped user key, then the bitwise inverted generation.
     MirrorVersion = 0x20,
@@ -149,7 +163,7 @@ pub enum RecordKind {
 
 impl RecordKind {
     /// All kinds, in ascending order of their numbers.
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 32] = [
         Self::Version,
         Self::Conflict,
         Self::Tombstone,
@@ -162,6 +176,7 @@ impl RecordKind {
         Self::StoreRejection,
         Self::Users,
         Self::StoreOffset,
+        Self::RecoveryFence,
         Self::RecoveredWrite,
         Self::ChangeIndex,
         Self::Lease,
@@ -171,6 +186,8 @@ impl RecordKind {
         Self::LeasedKey,
         Self::DeletionLog,
         Self::Handover,
+        Self::WitnessIndex,
+        Self::MemberIndex,
         Self::MirrorVersion,
         Self::MirrorShard,
         Self::MirrorPointer,
@@ -278,7 +295,7 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The kinds that make up the state of a shard and are included in its Raft snapshot.
-const SHARD_STATE: [RecordKind; 14] = [
+const SHARD_STATE: [RecordKind; 16] = [
     RecordKind::Version,
     RecordKind::Conflict,
     RecordKind::RecoveredWrite,
@@ -291,6 +308,8 @@ const SHARD_STATE: [RecordKind; 14] = [
     RecordKind::LeasedKey,
     RecordKind::DeletionLog,
     RecordKind::Handover,
+    RecordKind::WitnessIndex,
+    RecordKind::MemberIndex,
     RecordKind::Outbox,
     RecordKind::Change,
 ];

@@ -21,12 +21,24 @@ pub struct OpIdRecord {
     /// The timestamp in the operation's op id (idempotency key): the time at which the zone issued
     /// that id.
     pub stamp_ms: u64,
+    /// The results of a change of members. If there are any, their encoding follows that of the other fields.
+    #[serde(skip)]
+    pub results: Vec<meridian_causal::MemberResult>,
 }
 
 impl OpIdRecord {
     /// Encodes the record in postcard.
     pub fn encode(&self) -> Bytes {
-        Bytes::from(record::append(Vec::new(), self))
+        self.append_to(Vec::new()).into()
+    }
+
+    pub(super) fn append_to(&self, out: Vec<u8>) -> Vec<u8> {
+        let out = record::append(out, self);
+        if self.results.is_empty() {
+            out
+        } else {
+            record::append(out, &self.results)
+        }
     }
 
     /// Decodes a record from postcard.
@@ -34,6 +46,14 @@ impl OpIdRecord {
     /// # Errors
     /// Fails if `bytes` is not a valid encoding of the record.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        record::decode_body(bytes)
+        let (mut decoded, rest): (Self, _) =
+            postcard::take_from_bytes(bytes).map_err(RecordError::body)?;
+        if !rest.is_empty() {
+            decoded.results = record::decode_body(rest)?;
+            if decoded.results.is_empty() {
+                return Err(RecordError::body("an empty list of results"));
+            }
+        }
+        Ok(decoded)
     }
 }

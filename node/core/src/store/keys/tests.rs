@@ -59,6 +59,7 @@ fn any_operations() -> impl Strategy<Value = Vec<(u128, OpIdRecord)>> {
     let operation = operation.prop_map(|(id, dot, key_hash, stamp_ms)| {
         let context = CausalContext::from_dot(dot);
         let operation = OpIdRecord {
+            results: Vec::new(),
             dot,
             context,
             key_hash,

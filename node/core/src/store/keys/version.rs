@@ -1,9 +1,10 @@
 //! The version records, which map each user key to its sibling set.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use meridian_causal::SiblingSet;
 use meridian_storage::prefix_end;
 
+use super::collection_state::CollectionState;
 use super::{RecordKind, ShardPrefix, begin_key, build_key, corruption_at, key_suffix};
 use crate::error::Error;
 use crate::store::record::{self, RecordError, RecordHeader};
@@ -13,6 +14,10 @@ const FORMAT: u8 = 1;
 /// The record format for a key that has subkeys (components that are stored separately, such as map
 /// fields). A [`SubkeySummary`] precedes the sibling set.
 const FORMAT_WITH_SUBKEYS: u8 = 2;
+
+/// The record format for a collection that has a member index. The summary is followed by a byte that
+/// is 1 during a recount, and by a [`CollectionState`] with its length.
+const FORMAT_WITH_INDEX: u8 = 3;
 
 /// Maps `[Version][keyspace][shard][key]` to the canonical encoding of the key's sibling set.
 pub struct VersionKey;
@@ -47,7 +52,7 @@ impl VersionKey {
     /// Encodes a sibling set without a summary of subkeys (separately stored components, such as
     /// map fields). It is used for a subkey itself, and for a key that has none.
     pub fn encode_record(header: RecordHeader, set: &SiblingSet) -> Bytes {
-        Self::encode_with_summary(header, set, None)
+        Self::encode_with_summary(header, set, None, None)
     }
 
     /// Encodes the record of a key, with the summary of its subkeys (separately stored components,
@@ -56,16 +61,26 @@ impl VersionKey {
         header: RecordHeader,
         set: &SiblingSet,
         summary: Option<SubkeySummary>,
+        collection: Option<&CollectionState>,
     ) -> Bytes {
         let body_bytes: usize = set
             .siblings()
             .iter()
             .map(|s| 48 + s.content.size_bytes())
             .sum();
-        let format = summary.map_or(FORMAT, |_| FORMAT_WITH_SUBKEYS);
+        let collection = summary.and(collection);
+        let format = summary.map_or(FORMAT, |_| {
+            collection.map_or(FORMAT_WITH_SUBKEYS, |_| FORMAT_WITH_INDEX)
+        });
         let mut record = record::begin(format, header, 32 + body_bytes);
         for number in summary.iter().flat_map(|summary| summary.to_array()) {
             record.extend_from_slice(&number.to_be_bytes());
+        }
+        if let Some(collection) = collection {
+            let state = record::append(Vec::new(), collection);
+            record.push(collection.recount_from.is_some().into());
+            record.extend_from_slice(&u32::try_from(state.len()).unwrap_or(u32::MAX).to_be_bytes());
+            record.extend_from_slice(&state);
         }
         set.encode(&mut record);
         Bytes::from(record)
@@ -76,7 +91,9 @@ impl VersionKey {
         store_key: &[u8],
         record: &Bytes,
     ) -> Result<(RecordHeader, SiblingSet), Error> {
-        let (header, _, body) = parse_record(record).map_err(corruption_at(store_key))?;
+        let ParsedRecord {
+            header, set: body, ..
+        } = parse_record(record).map_err(corruption_at(store_key))?;
         let set = SiblingSet::decode_shared(&record.slice_ref(body))
             .map_err(RecordError::body)
             .map_err(corruption_at(store_key))?;
@@ -88,7 +105,9 @@ impl VersionKey {
         store_key: &[u8],
         record: &[u8],
     ) -> Result<(RecordHeader, SiblingSet), Error> {
-        let (header, _, body) = parse_record(record).map_err(corruption_at(store_key))?;
+        let ParsedRecord {
+            header, set: body, ..
+        } = parse_record(record).map_err(corruption_at(store_key))?;
         let set = SiblingSet::decode(body)
             .map_err(RecordError::body)
             .map_err(corruption_at(store_key))?;
@@ -98,7 +117,7 @@ impl VersionKey {
     /// Decodes only the header of a record, which identifies its last change.
     pub fn header(store_key: &[u8], record: &[u8]) -> Result<RecordHeader, Error> {
         parse_record(record)
-            .map(|(header, ..)| header)
+            .map(|parsed| parsed.header)
             .map_err(corruption_at(store_key))
     }
 
@@ -109,14 +128,28 @@ impl VersionKey {
             return Ok(None);
         }
         parse_record(record)
-            .map(|(_, summary, _)| summary)
+            .map(|parsed| parsed.summary)
+            .map_err(corruption_at(store_key))
+    }
+
+    /// Decodes only the state of a collection that has a member index. Returns `None` for any other key.
+    pub fn collection_state(
+        store_key: &[u8],
+        record: &[u8],
+    ) -> Result<Option<Box<CollectionState>>, Error> {
+        if record.first() != Some(&FORMAT_WITH_INDEX) {
+            return Ok(None);
+        }
+        parse_record(record)
+            .and_then(|parsed| record::decode_body(parsed.collection))
+            .map(Some)
             .map_err(corruption_at(store_key))
     }
 
     /// Returns the canonical encoding of the sibling set in a record, without decoding it.
     pub fn set_bytes<'r>(store_key: &[u8], record: &'r [u8]) -> Result<&'r [u8], Error> {
         parse_record(record)
-            .map(|(.., body)| body)
+            .map(|parsed| parsed.set)
             .map_err(corruption_at(store_key))
     }
 }
@@ -136,6 +169,8 @@ pub struct SubkeySummary {
     pub cutoff_ms: u64,
     /// An upper bound on the time of the last write to any field of the map.
     pub written_ms: u64,
+    /// Whether the fields are being counted again, so that `fields` and `bytes` may be too low.
+    pub is_recounting: bool,
 }
 
 impl SubkeySummary {
@@ -150,34 +185,54 @@ impl SubkeySummary {
     }
 
     /// Returns whether a key reads as a map, which requires at least one field that is neither
-    /// deleted nor expired.
+    /// deleted nor expired. During a recount, it is assumed to have one.
     pub fn has_visible_fields(summary: Option<Self>) -> bool {
-        summary.is_some_and(|summary| summary.fields > 0)
+        summary.is_some_and(|summary| summary.fields > 0 || summary.is_recounting)
     }
 }
 
-fn parse_record(
-    record: &[u8],
-) -> Result<(RecordHeader, Option<SubkeySummary>, &[u8]), RecordError> {
-    if record
+/// The sections of a record.
+struct ParsedRecord<'r> {
+    header: RecordHeader,
+    summary: Option<SubkeySummary>,
+    collection: &'r [u8],
+    set: &'r [u8],
+}
+
+fn parse_record(record: &[u8]) -> Result<ParsedRecord<'_>, RecordError> {
+    let format = record
         .first()
-        .is_none_or(|format| *format < FORMAT_WITH_SUBKEYS)
-    {
-        return record::parse_frame(record, FORMAT).map(|(header, body)| (header, None, body));
+        .map_or(FORMAT, |format| (*format).clamp(FORMAT, FORMAT_WITH_INDEX));
+    let (header, mut body) = record::parse_frame(record, format)?;
+    if format == FORMAT {
+        return Ok(ParsedRecord {
+            header,
+            summary: None,
+            collection: &[],
+            set: body,
+        });
     }
-    let (header, mut body) = record::parse_frame(record, FORMAT_WITH_SUBKEYS)?;
-    let mut next = || {
-        let truncated = RecordError::Truncated { len: record.len() };
-        let (number, rest) = body.split_first_chunk().ok_or(truncated)?;
-        body = rest;
-        Ok(u64::from_be_bytes(*number))
-    };
-    let summary = SubkeySummary {
+    let truncated = || RecordError::Truncated { len: record.len() };
+    let mut next = || body.try_get_u64().map_err(|_short| truncated());
+    let mut summary = SubkeySummary {
         records: next()?,
         fields: next()?,
         bytes: next()?,
         cutoff_ms: next()?,
         written_ms: next()?,
+        is_recounting: false,
     };
-    Ok((header, Some(summary), body))
+    let mut length = 0;
+    if format == FORMAT_WITH_INDEX {
+        summary.is_recounting = body.try_get_u8().map_err(|_short| truncated())? == 1;
+        length = body.try_get_u32().map_err(|_short| truncated())?;
+    }
+    let sections = body.split_at_checked(usize::try_from(length).unwrap_or(usize::MAX));
+    let (collection, set) = sections.ok_or_else(truncated)?;
+    Ok(ParsedRecord {
+        header,
+        summary: Some(summary),
+        collection,
+        set,
+    })
 }

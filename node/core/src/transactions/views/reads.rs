@@ -51,6 +51,7 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
     match query {
         Query::Get { key: read }
         | Query::StampedGet { key: read }
+        | Query::Fields { key: read, .. }
         | Query::Metadata { key: read } => read == key,
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => within(from, to.as_deref()),
         Query::Digest { .. } | Query::Count { .. } => true,
@@ -70,6 +71,7 @@ pub(super) fn reads_key(query: &Query, key: &Bytes) -> bool {
             | TransactionComparison::Absent { key: read }
             | TransactionComparison::Exists { key: read }
             | TransactionComparison::Value { key: read, .. }
+            | TransactionComparison::Members { key: read, .. }
             | TransactionComparison::Context { key: read, .. } => read == key,
         }),
     }
@@ -81,9 +83,10 @@ pub(crate) fn blocking_transactions(locks: &ShardLocks, query: &Query) -> BTreeS
         return BTreeSet::new();
     }
     match query {
-        Query::Get { key } | Query::StampedGet { key } | Query::Metadata { key } => {
-            locks.writer_of(key).into_iter().collect()
-        }
+        Query::Get { key }
+        | Query::StampedGet { key }
+        | Query::Metadata { key }
+        | Query::Fields { key, .. } => locks.writer_of(key).into_iter().collect(),
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => {
             locks.writers_in(from, to.as_deref())
         }
@@ -113,6 +116,7 @@ fn is_multi_key(query: &Query) -> bool {
         | Query::Invalidation(_)
         | Query::Changes(_)
         | Query::BackupDelta(_) => true,
+        Query::Fields { selection, .. } => !selection.is_point_read(),
         // Keys that are each unchanged at some later time were all unchanged when the read was
         // released, so they need no snapshot.
         Query::Validate { compare, .. } => !compare

@@ -68,6 +68,7 @@ fn cluster_seed(zones: u16, per_zone: usize) -> ClusterSeed {
         peer_addr: String::new(),
     };
     let zone = |id| ZoneSeed {
+        is_witness: false,
         id: ZoneId(id),
         name: format!("z{id}"),
     };

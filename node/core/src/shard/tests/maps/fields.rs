@@ -5,7 +5,8 @@ use meridian_causal::UpdateError;
 use super::*;
 use crate::api::write::KeyLimitExceeded;
 use crate::catalog::conflict_policy::ConflictPolicy;
-use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX};
+use crate::catalog::feature_level::FeatureLevel;
+use crate::limits::{SMALL_MAP_BYTES_MAX, SMALL_MAP_FIELDS_MAX};
 
 const WRONG_TYPE: WriteOutcome = WriteOutcome::UpdateFailed(UpdateError::WrongType);
 
@@ -161,18 +162,24 @@ fn write_changes_no_field_if_one_change_is_rejected() {
         try_write("a", FieldChange::PutIfAbsent(bytes("2"))),
         WriteOutcome::VersionMismatch { .. }
     ));
-    assert!(matches!(
-        try_write("big", put(&"x".repeat(MAP_BYTES_MAX))),
-        WriteOutcome::SiblingOverflow(KeyLimitExceeded::FieldBytes(_))
-    ));
     assert_eq!(zone.visible_texts(), before);
 }
 
 #[test]
-fn map_merged_past_its_limit_accepts_only_writes_that_do_not_grow_it() {
-    let mut zones = [TestZone::with_counters(1), TestZone::with_counters(2)];
+fn during_an_upgrade_a_map_merged_past_its_limit_accepts_only_writes_that_do_not_grow_it() {
+    let mut zones = [TestZone::new(1), TestZone::new(2)];
+    for zone in &mut zones {
+        zone.apply(vec![Op::RaiseLevel {
+            level: FeatureLevel::MAPS,
+        }]);
+    }
+    let big = field_changes(&[("big", put(&"x".repeat(SMALL_MAP_BYTES_MAX)))]);
+    assert!(matches!(
+        zones[0].write("k", big, WriteIntent::Blind),
+        WriteOutcome::SiblingOverflow(KeyLimitExceeded::FieldBytes(_))
+    ));
     for (zone, letter) in zones.iter_mut().zip(["a", "b"]) {
-        let names: Vec<_> = (0..MAP_FIELDS_MAX)
+        let names: Vec<_> = (0..SMALL_MAP_FIELDS_MAX)
             .map(|n| format!("{letter}{n}"))
             .collect();
         zone.write_fields(
@@ -186,13 +193,18 @@ fn map_merged_past_its_limit_accepts_only_writes_that_do_not_grow_it() {
     let one_more = zones[0].write("k", field_changes(&[("c", put("1"))]), WriteIntent::Blind);
     assert_eq!(
         one_more,
-        WriteOutcome::SiblingOverflow(KeyLimitExceeded::Fields(2 * MAP_FIELDS_MAX + 1))
+        WriteOutcome::SiblingOverflow(KeyLimitExceeded::Fields(2 * SMALL_MAP_FIELDS_MAX + 1))
     );
     let own = zones[0].meta().incarnation;
     let before = zones[0].received().get(own);
     assert_eq!(zones[0].write_fields(&[("b7", put("2"))]), 0);
     zones[0].set_expiry("k", 90_000);
     assert_eq!(zones[0].received().get(own), before + 2, "one effect each");
+    zones[0].apply(vec![Op::RaiseLevel {
+        level: FeatureLevel::LARGE_COLLECTIONS,
+    }]);
+    assert_eq!(zones[0].write_fields(&[("c", put("1"))]), 1);
+    zones[0].check();
 }
 
 #[test]

@@ -3,6 +3,8 @@
 
 mod expiry;
 mod fields;
+mod large;
+mod members;
 mod reads;
 
 use meridian_causal::{FieldChange, MapChange};

@@ -1,0 +1,106 @@
+//! Tests of encrypted backups.
+
+use super::{Fixture, stderr_text};
+
+/// Returns a fixture with the key `key` and an encrypted backup in `b`.
+async fn encrypted() -> Fixture {
+    let fixture = Fixture::new().await;
+    fixture.kv(0, "backup keygen key").await;
+    fixture.kv(0, "put a confidential").await;
+    fixture.kv(0, "backup create b --encryption-key key").await;
+    fixture
+}
+
+#[tokio::test]
+async fn every_manifest_and_data_file_is_encrypted_and_can_be_restored() {
+    let fixture = encrypted().await;
+    fixture.kv(0, "put b 2").await;
+    for command in [
+        "backup create b",
+        "backup prune b --keep 1",
+        "backup verify b",
+        "restore b --as new",
+    ] {
+        fixture
+            .kv(0, &format!("{command} --encryption-key key"))
+            .await;
+    }
+    assert_eq!(fixture.restored("new"), ["a=confidential", "b=2"]);
+    let files = fixture.files("/backups/");
+    assert!(files.len() >= 3);
+    for file in files {
+        assert!(
+            std::fs::read(file)
+                .unwrap()
+                .starts_with(b"age-encryption.org/v1")
+        );
+    }
+}
+
+#[tokio::test]
+async fn missing_or_wrong_key_is_rejected_by_every_command() {
+    let fixture = encrypted().await;
+    fixture.kv(0, "backup keygen other").await;
+    let files = fixture.files("");
+    for command in [
+        "backup create b --full",
+        "backup list b",
+        "backup verify b",
+        "backup rehearse b",
+        "backup prune b --keep 1",
+        "restore b --as new",
+    ] {
+        for (option, message) in [
+            ("", "the backups are encrypted"),
+            (
+                " --encryption-key other",
+                "another key than the one in other",
+            ),
+        ] {
+            let rejected = stderr_text(&fixture.kv(1, &format!("{command}{option}")).await);
+            assert!(rejected.contains(message), "{command}: {rejected}");
+        }
+    }
+    assert_eq!(fixture.files(""), files);
+}
+
+#[tokio::test]
+async fn key_is_rejected_for_an_unencrypted_destination() {
+    let fixture = encrypted().await;
+    fixture.kv(0, "backup create plain").await;
+    let rejected = stderr_text(
+        &fixture
+            .kv(1, "backup create plain --encryption-key key")
+            .await,
+    );
+    assert!(rejected.contains("not encrypted"), "{rejected}");
+}
+
+#[tokio::test]
+async fn key_is_never_overwritten_or_printed() {
+    let fixture = encrypted().await;
+    let file = fixture.dir.path().join("key");
+    let text = std::fs::read_to_string(&file).unwrap();
+    fixture.kv(1, "backup keygen key").await;
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), text);
+    let secret = text.lines().last().unwrap();
+    let passed = fixture
+        .kv(2, &format!("backup list b --encryption-key {secret}"))
+        .await;
+    std::fs::write(&file, format!("{secret}X")).unwrap();
+    let malformed = fixture.kv(1, "backup list b --encryption-key key").await;
+    for output in [passed, malformed] {
+        assert!(!stderr_text(&output).contains("AGE-SECRET"));
+    }
+}
+
+#[tokio::test]
+async fn flipped_bit_in_an_encrypted_manifest_is_reported_as_damage() {
+    let fixture = encrypted().await;
+    let manifest = fixture.files("manifest.json").remove(0);
+    let mut bytes = std::fs::read(&manifest).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(&manifest, bytes).unwrap();
+    let rejected = stderr_text(&fixture.kv(1, "backup verify b --encryption-key key").await);
+    assert!(rejected.contains("is damaged"), "{rejected}");
+}

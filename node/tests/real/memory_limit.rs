@@ -1,0 +1,64 @@
+//! Tests of a node that has a memory limit.
+
+use meridian_client::{Client, ReadOptions, WriteOptions};
+use meridian_proto::admin::v1::DiagnoseRequest;
+use meridian_proto::kv::v1 as kv;
+
+use crate::cluster::{Cluster, TIMEOUT};
+
+/// With this limit, four values of a mebibyte fill the budget for pending writes or unsent responses.
+const SMALL_LIMIT: &str = "memory_limit_bytes = 134217728";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn burst_beyond_the_budget_is_rejected_in_part_and_succeeds_on_retries() {
+    let cluster = Cluster::prepare(&[1], &[]);
+    cluster.set_config(SMALL_LIMIT);
+    let cluster = cluster.start_all();
+    let log = cluster.log(0);
+    assert!(
+        log.contains("memory budget") && log.contains("128 MiB is too small"),
+        "{log}"
+    );
+    let client = Client::builder().endpoints([format!("{}:7400", cluster.nodes[0].ip)]);
+    let client = client.timeout(TIMEOUT).connect().await.unwrap();
+    let (value, write, read) = (
+        "v".repeat(1 << 20),
+        WriteOptions::default(),
+        ReadOptions::default(),
+    );
+    let puts = (0..24).map(|key| client.put(format!("k{key}"), value.clone(), &write));
+    futures::future::try_join_all(puts).await.unwrap();
+    let gets = (0..24).map(|key| client.get(format!("k{key}"), &read));
+    futures::future::try_join_all(gets).await.unwrap();
+    let metrics = client.admin().nodes()[0]
+        .diagnose(DiagnoseRequest {})
+        .await
+        .unwrap()
+        .metrics;
+    assert!(metrics.contains("OVERLOADED"), "{metrics}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_that_other_nodes_forward_do_not_exhaust_the_memory_of_the_leader() {
+    const READS: usize = 400;
+    let cluster = Cluster::prepare(&[3], &[]);
+    cluster.set_config(SMALL_LIMIT);
+    let cluster = cluster.start_all();
+    cluster
+        .put_until_acknowledged(0, "large", &"v".repeat(1 << 20))
+        .await;
+    let before: Vec<u64> = (0..3).map(|node| cluster.peak_memory_mib(node)).collect();
+    for node in 0..3 {
+        let request = kv::BatchGetRequest {
+            keys: vec!["large".into(); READS],
+            ..Default::default()
+        };
+        // Only some of the reads succeed.
+        drop(cluster.kv(node).await.batch_get(request).await);
+        assert_eq!(cluster.get(node, "large").await.unwrap()[0].len(), 1 << 20);
+    }
+    for (node, before) in before.into_iter().enumerate() {
+        let growth = cluster.peak_memory_mib(node) - before;
+        assert!(growth < 150, "node {node} grew by {growth} MiB");
+    }
+}
