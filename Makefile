@@ -14,6 +14,7 @@ BIN_DIR = $(TARGET)/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))
 SEEDS ?= 200
 MODE ?= async
 ALTERS ?= by-seed
+SCENARIO ?= ordinary
 FROM ?= 1
 # The demo, containers and tests share one profile, so that the workspace is compiled once. Packages and benchmarks use `release`.
 PROFILE ?= dev
@@ -39,7 +40,7 @@ BUILD = $(CARGO_BUILD) --workspace
 BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meridian-cli -p meridian-node) --bin kv --bin kv-node
 
 .PHONY: help setup build build-tests binaries all-binaries bench-binaries test demo tour image package release containers-check grpc-check redis-check \
-	console-check conformance python python-check analytics-check members-check repair-check sites-check up down swarm swarm-long experiments clippy lint audit fmt fmt-check
+	console-check conformance python python-check analytics-check members-check repair-check chart-check kubernetes-check sites-check drills up down swarm swarm-long experiments clippy lint audit fmt fmt-check
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -129,9 +130,21 @@ repair-check: binaries ## Check that a zone replaces a dead node and rebuilds da
 	@$(BUILD) --bin kv-chaos
 	@deploy/repair-check.sh "$(BIN_DIR)"
 
+chart-check: ## Lint the Helm chart and test its values schema; needs micromamba
+	@deploy/chart-check.sh
+
+# The memory limit is tested with the allocator that ships.
+kubernetes-check: PROFILE = release
+kubernetes-check: image ## Test the Helm chart on a real control plane, with pods as containers; needs root and micromamba (SCENARIOS=lifecycle)
+	@$(BUILD) --bin kv-bench
+	@deploy/kubernetes-check.sh "$(BIN_DIR)" $(SCENARIOS)
+
 sites-check: binaries ## Destroy, retire and rebuild sites: one of three, and each of two that have a witness
 	@deploy/retire-check.sh "$(BIN_DIR)"
 	@deploy/witness-check.sh "$(BIN_DIR)"
+
+drills: image ## Rehearse disasters on containers: two zones lost, each of two sites lost, a restore by time (DRILLS=two-zones)
+	@deploy/drills.sh "$(BIN_DIR)" $(DRILLS)
 
 up: ## Start three zones in containers (NODES=3: three nodes per zone; WAN=1: delays between zones)
 	@deploy/containers.sh fits
@@ -141,15 +154,16 @@ up: ## Start three zones in containers (NODES=3: three nodes per zone; WAN=1: de
 down: ## Stop the containers (WIPE=1: also delete their data)
 	@deploy/containers.sh down
 
-swarm: ## Simulate a range of seeds (FROM=1 SEEDS=200 MODE=async ALTERS=by-seed); use PROFILE=sim for thousands
+swarm: ## Simulate a range of seeds (FROM=1 SEEDS=200 MODE=async ALTERS=by-seed SCENARIO=ordinary); use PROFILE=sim for thousands
 	@$(BUILD) --bin kv-chaos
-	@"$(BIN_DIR)/kv-chaos" swarm --from $(FROM) --seeds $(SEEDS) --mode $(MODE) --alters $(ALTERS)
+	@"$(BIN_DIR)/kv-chaos" swarm --from $(FROM) --seeds $(SEEDS) --mode $(MODE) --alters $(ALTERS) --scenario $(SCENARIO)
 
 swarm-long: SEEDS = 1000
 swarm-long: FROM := $(shell date +%s)
 swarm-long: ## Simulate new seeds of every mode and run the experiments (SEEDS=1000, about an hour on two cores); run it after changing the core
 	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$(SEEDS) MODE=$$mode; done
 	@$(MAKE) swarm PROFILE=sim FROM=$$(($(FROM) + $(SEEDS))) SEEDS=$$(($(SEEDS) / 2)) ALTERS=always
+	@for scenario in witness disaster collections; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) SCENARIO=$$scenario || exit; done
 	@$(MAKE) experiments SEEDS=3
 
 experiments: binaries ## Run the built-in experiments: all on the simulator (SEEDS=3), some on real processes

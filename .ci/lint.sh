@@ -21,7 +21,7 @@ while IFS= read -r file; do
     elif [[ $file == *.py || $file == *.pyi || $shebang == '#!'*python* ]]; then
         python+=("$file")
         case $file in
-            */tests/* | deploy/conformance/* | deploy/console/* | deploy/redis/* | python/meridian/*) ;;
+            */tests/* | deploy/conformance/* | deploy/console/* | deploy/kubernetes/* | deploy/redis/* | python/meridian/*) ;;
             *) typed+=("$file") ;;
         esac
     fi
