@@ -25,7 +25,7 @@ from dramatiq.brokers.redis import RedisBroker
 
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent / "conformance"))
-from cluster import REDIS_PORT, Cluster, Topology  # noqa: E402
+from cluster import REDIS_PORT, Cluster, Topology, wait_until  # noqa: E402
 
 JOBS = range(10)
 finished: queue.Queue[int] = queue.Queue()
@@ -52,6 +52,27 @@ def dramatiq_jobs(url: str) -> None:
         broker.join(actor.queue_name, timeout=60_000)
     finally:
         worker.stop()
+
+
+def dramatiq_backlog(url: str) -> None:
+    """dramatiq fetches a backlog with one script, which pops the messages one by one."""
+    broker = RedisBroker(url=url, middleware=[], namespace="backlog")
+    client, ids = redis.Redis.from_url(url), [str(number) for number in range(300)]
+    client.hset("backlog:default.msgs", mapping={name: name for name in ids})
+    client.rpush("backlog:default", *ids)
+    fetched: list[bytes] = []
+
+    def fetch() -> bool:
+        try:
+            fetched.extend(broker.do_fetch("default", 250))
+        except redis.ResponseError as error:
+            # A busy machine can miss the deadline of a command. The script then has no effect.
+            assert "nothing was done" in str(error), error
+        return len(fetched) >= len(ids)
+
+    wait_until(fetch, "the backlog to be fetched", 90)
+    assert [name.decode() for name in fetched] == ids
+    assert client.llen("backlog:default") == 0
 
 
 def huey_jobs(url: str) -> None:
@@ -139,6 +160,7 @@ def php(part: str) -> Callable[[str], object]:
 
 PROGRAMS: dict[str, Callable[[str], object]] = {
     "dramatiq": dramatiq_jobs,
+    "dramatiq with a backlog": dramatiq_backlog,
     "huey": huey_jobs,
     "arq": lambda url: asyncio.run(arq_jobs(url)),
     "APScheduler": apscheduler_jobs,

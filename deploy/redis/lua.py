@@ -35,6 +35,7 @@ return {(pcall(cjson.decode, '[1,]')), (pcall(cjson.decode, '"\\ud83d"')), (pcal
 local t = {} for i = 1, 900 do t = {t} end return #cjson.encode(cjson.decode(cjson.encode(t)))
 math.randomseed(1700000000123) return {math.random(1000000), math.random(-5, 5), math.random() * 1e9}
 math.randomseed(1700000000124) return {math.random(1000000), (pcall(math.random, 0))}
+local t, n = {}, 999 repeat n = n * 2 for i = 1, n do t[i] = 0 end until not pcall(function() unpack(t) end) return n
 return redis.call('keys', 'lua:k*')
 redis.call('del', 'lua:k') redis.call('set', 'lua:n', 1) return redis.call('keys', 'lua:[kn]')
 return redis.call('scan', 0, 'match', 'lua:*', 'type', 'hash', 'count', 1000)

@@ -231,6 +231,13 @@ pub(crate) const REDIS_SCRIPT_REPLY_MAX: usize = 16 << 20;
 /// fetched in one batch.
 pub(crate) const REDIS_SPECULATION_TIME: Duration = Duration::from_millis(5);
 
+/// How much further than its real progress a Lua script may run speculatively, in time and in the number of pops from a
+/// collection. The rounds of reads for a loop of pops then grow with the logarithm of its length.
+pub(crate) const REDIS_SPECULATION_FACTOR: u32 = 8;
+
+/// Maximum estimated size of the members that are read for the speculative pops of a Lua script, which it may not need.
+pub(crate) const REDIS_SPECULATION_BYTES_MAX: usize = 512 << 10;
+
 /// Maximum number of unfetched keys that a Lua script may access while it runs speculatively to
 /// discover which keys it needs.
 pub(crate) const REDIS_SPECULATION_KEYS_MAX: usize = 256;

@@ -17,6 +17,7 @@ use meridian_proto::kv::v1::member_op::Action;
 use prost::Message as _;
 
 use super::key_change::{KeyChange, TtlChange};
+use super::pop_guess::PopGuess;
 use super::{FieldRequest, RedisValue, StoredValue, TxnOverlay};
 use crate::convert::ApiError;
 use crate::convert::members::{op_from_wire, result_to_wire};
@@ -36,6 +37,7 @@ struct OperationLog {
     digest: Bytes,
     /// Whether the store has not evaluated some of them, so that the results are provisional.
     is_incomplete: bool,
+    pop_guess: Option<PopGuess>,
 }
 
 /// A collection in memory, with the digest of the results so far.
@@ -213,10 +215,17 @@ impl TxnOverlay {
         log.ops.push(op.clone());
         let result = match fetched {
             _ if is_absent => self.members.run_locally(key, op.clone())?,
-            Some(result) => result,
+            Some(result) => {
+                log.pop_guess =
+                    PopGuess::after(op, &result, log.ops.len()).or(log.pop_guess.take());
+                result
+            }
             None => {
                 self.unread_keys += usize::from(!std::mem::replace(&mut log.is_incomplete, true));
-                kv::MemberResult::default()
+                log.pop_guess
+                    .as_mut()
+                    .and_then(|guess| guess.repeat(op))
+                    .unwrap_or_default()
             }
         };
         self.members.logs.entry(key.clone()).or_default().digest = result.digest.clone();

@@ -17,6 +17,7 @@ mod increments;
 mod key_change;
 mod key_listings;
 mod members;
+mod pop_guess;
 mod stored_value;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -69,13 +69,24 @@ function table.foreach(list, visit) return foreach(list, interruptible(visit)) e
 
 function table.foreachi(list, visit) return foreachi(list, interruptible(visit)) end
 
+-- Luau unpacks up to a million values. Scripts such as dramatiq's probe for the limit of Redis, and size their calls by it.
+local luau_unpack, rawlen, tonumber = unpack, rawlen, tonumber
+
+function names.unpack(list, first, last)
+    if type(list) == "table" and (tonumber(last) or rawlen(list)) - (tonumber(first) or 1) + 1 >= arguments_max then
+        error("too many results to unpack", 2)
+    end
+    return luau_unpack(list, first, last)
+end
+table.unpack = names.unpack
+
 for _, name in { "move", "create", "find", "clone", "freeze", "isfrozen" } do
     table[name] = nil
 end
 
 for _, name in {
     "assert", "coroutine", "error", "getmetatable", "ipairs", "math", "next", "pairs", "pcall", "rawequal", "rawget", "rawset",
-    "select", "setmetatable", "string", "table", "tonumber", "tostring", "type", "unpack", "xpcall", "_VERSION",
+    "select", "setmetatable", "string", "table", "tonumber", "tostring", "type", "xpcall", "_VERSION",
 } do
     names[name] = getfenv()[name]
 end

@@ -9,7 +9,7 @@ use mlua::{Lua, LuaString};
 
 use crate::limits::{
     REDIS_SCRIPT_MEMORY_MAX, REDIS_SCRIPT_STEPS_MAX, REDIS_SCRIPT_TIME_MAX,
-    REDIS_SPECULATION_KEYS_MAX, REDIS_SPECULATION_TIME,
+    REDIS_SPECULATION_FACTOR, REDIS_SPECULATION_KEYS_MAX, REDIS_SPECULATION_TIME,
 };
 use crate::redis::overlay::TxnOverlay;
 use crate::redis::protocol::errors;
@@ -26,6 +26,7 @@ pub(super) struct ScriptRun {
     /// The error message of the script's most recent call to a command that Meridian does not
     /// support in scripts, although Redis might.
     pub(super) unsupported: RefCell<Option<String>>,
+    started_at: Instant,
     deadline: Cell<Instant>,
     steps: Cell<u64>,
     /// The reason why the script was aborted, such as an exceeded limit, or `None` if it may
@@ -34,12 +35,13 @@ pub(super) struct ScriptRun {
 }
 
 impl ScriptRun {
-    pub(super) const fn new(overlay: TxnOverlay, is_read_only: bool, deadline: Instant) -> Self {
+    pub(super) fn new(overlay: TxnOverlay, is_read_only: bool, deadline: Instant) -> Self {
         Self {
             overlay: RefCell::new(overlay),
             is_read_only,
             is_resp3: Cell::new(false),
             unsupported: RefCell::new(None),
+            started_at: Instant::now(),
             deadline: Cell::new(deadline),
             steps: Cell::new(0),
             abort_reason: RefCell::new(None),
@@ -106,7 +108,9 @@ impl ScriptRun {
             self.abort(|| format!("the script wrote more than the limit of {limit} bytes"));
         }
         if overlay.unread_keys() > 0 {
-            let lookahead_end = Instant::now() + REDIS_SPECULATION_TIME;
+            let lookahead =
+                REDIS_SPECULATION_TIME.max(self.started_at.elapsed() * REDIS_SPECULATION_FACTOR);
+            let lookahead_end = Instant::now() + lookahead;
             self.deadline.set(self.deadline.get().min(lookahead_end));
         }
         if overlay.unread_keys() > REDIS_SPECULATION_KEYS_MAX || overlay.missing_listing.is_some() {

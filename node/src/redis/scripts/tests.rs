@@ -380,6 +380,21 @@ fn script_that_fails_at_an_unsupported_command_has_no_effect() {
 }
 
 #[test]
+fn unpack_has_the_limit_of_redis() {
+    let list = "local t = {} for i = 1, 8000 do t[i] = i end";
+    expect(&[(
+        &format!("{list} return select('#', unpack(t, 11))"),
+        Reply::Number(7990),
+    )]);
+    for unpack in ["unpack(t)", "table.unpack(t)", "unpack({}, -9000, 0)"] {
+        expect_error(&[(
+            &format!("{list} return {unpack}"),
+            "too many results to unpack",
+        )]);
+    }
+}
+
+#[test]
 fn every_copy_outside_of_lua_counts_against_the_memory_budget() {
     let many = "local s, t = string.rep('x', 1e6), {} for i = 1, 800 do t[i] = s end";
     for copy in [
