@@ -297,6 +297,8 @@ fn advice_for(error: &Error) -> &'static str {
     if error.reason() == reason::NOT_HOME_ZONE {
         "\nto read this zone's read-only copy, which may be a few seconds old, add --level eventual. \
          To send reads and writes to the home (primary) zone, add --forward"
+    } else if error.reason() == reason::TXN_TOO_MANY_OPERATIONS {
+        "\nto allow up to 4096, add --max-operations N"
     } else if error.reason() == reason::CORRUPTION {
         "\nto find the node with the damage, run: kv health\n\
          That node's log lists the affected keys. Overwrite or delete them, or replace the node's disk \

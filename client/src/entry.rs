@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
 use crate::error::{Error, ErrorKind};
+use crate::options::millis;
 use crate::reason;
 use crate::results::Versions;
 
@@ -120,12 +121,27 @@ impl Map {
 pub struct Expiry {
     /// The expiry time by the cluster's clock, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// The remaining TTL when the node responded. Use it as the TTL of a put to preserve the expiry
-    /// time.
+    /// The remaining TTL when the node responded.
     pub left: Duration,
 }
 
 impl Expiry {
+    /// Returns the expiry after `ttl`, estimated with the local clock.
+    pub(crate) fn after(ttl: Duration) -> Self {
+        Self {
+            at_ms: unix_time_ms().saturating_add(millis(ttl)),
+            left: ttl,
+        }
+    }
+
+    /// Returns the expiry at `at_ms`, with the remaining TTL estimated by the local clock.
+    pub(crate) fn at(at_ms: u64) -> Self {
+        Self {
+            at_ms,
+            left: Duration::from_millis(at_ms.saturating_sub(unix_time_ms())),
+        }
+    }
+
     pub(crate) fn from_wire(sibling: &wire::Sibling) -> Option<Self> {
         (sibling.expires_at_ms > 0).then(|| Self {
             at_ms: sibling.expires_at_ms,
@@ -137,6 +153,10 @@ impl Expiry {
     pub(crate) fn from_siblings(siblings: &[wire::Sibling]) -> Vec<Option<Self>> {
         siblings.iter().map(Self::from_wire).collect()
     }
+}
+
+fn unix_time_ms() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, millis)
 }
 
 impl Entry {
@@ -158,6 +178,41 @@ impl Entry {
     /// does not exist.
     pub fn expiry(&self, sibling: usize) -> Option<Expiry> {
         self.expiries.get(sibling).copied().flatten()
+    }
+
+    /// Returns the time at which the key's last value expires. `None` if the key is absent or has a value without a TTL.
+    pub(crate) fn last_expiry(&self) -> Option<Expiry> {
+        let live = self
+            .siblings
+            .iter()
+            .enumerate()
+            .filter(|(_, sibling)| !sibling.deleted);
+        let expiries: Vec<Expiry> = live
+            .map(|(index, _)| self.expiry(index))
+            .collect::<Option<_>>()?;
+        expiries.into_iter().max_by_key(|expiry| expiry.at_ms)
+    }
+
+    /// Returns the fields of the map, or none if the key is absent. Fails like [`Entry::only_map`].
+    pub fn fields(&self) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+        Ok(self
+            .only_map()?
+            .map(|map| map.fields.clone())
+            .unwrap_or_default())
+    }
+
+    /// Returns the fields of the map as text. Fails with `WRONG_TYPE` if a name or a value is not UTF-8.
+    pub fn text_fields(&self) -> Result<BTreeMap<String, String>, Error> {
+        let as_text = |(name, value): (Bytes, Bytes)| {
+            let both = str::from_utf8(&name).ok().zip(str::from_utf8(&value).ok());
+            let both = both.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            both.ok_or_else(|| {
+                let name = name.escape_ascii();
+                let message = format!("field {name} is not UTF-8 text: read the map with `fields`");
+                Error::new(ErrorKind::Refused, reason::WRONG_TYPE, message)
+            })
+        };
+        self.fields()?.into_iter().map(as_text).collect()
     }
 
     /// Returns the fields of the sibling at this index, or `None` if that sibling is not a map.
@@ -235,6 +290,23 @@ impl From<Entry> for Versions {
 pub(crate) fn parse_counter(text: &Bytes) -> Option<i64> {
     let number: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (number.to_string().as_bytes() == text).then_some(number)
+}
+
+/// Returns the value of a counter after an increment. An absent counter starts at 0.
+pub(crate) fn add_to_counter(value: Option<&Bytes>, by: i64) -> Result<Bytes, Error> {
+    let before = value
+        .map_or(Some(0), parse_counter)
+        .ok_or_else(not_a_number)?;
+    Ok(before
+        .checked_add(by)
+        .ok_or_else(out_of_range)?
+        .to_string()
+        .into())
+}
+
+pub(crate) fn out_of_range() -> Error {
+    let message = "the increment would overflow the counter, which is a signed 64-bit integer";
+    Error::new(ErrorKind::InvalidArgument, reason::OUT_OF_RANGE, message)
 }
 
 pub(crate) fn not_a_number() -> Error {

@@ -290,6 +290,18 @@ impl Error {
         self
     }
 
+    /// Records that the operation had deleted `count` keys when it failed.
+    pub(crate) fn after_deleting(mut self, count: u64) -> Self {
+        if count > 0 {
+            self.0.message = format!(
+                "the operation failed after it had deleted {count} keys: {}",
+                self.0.message
+            );
+            self.0.effect = Effect::Unknown;
+        }
+        self.with_metadata("deleted", count.to_string())
+    }
+
     /// Marks the error as permanent for this node. Another node may still succeed.
     pub(crate) fn into_permanent(mut self) -> Self {
         self.0.is_permanent = true;
@@ -337,6 +349,21 @@ impl Error {
         &self.0.message
     }
 
+    /// Returns advice for the errors that always have the same remedy. It is part of the error's `Display` form.
+    pub fn hint(&self) -> Option<&'static str> {
+        Some(match self.reason() {
+            reason::NOT_HOME_ZONE => {
+                "to read this zone's read-only copy, use `ReadLevel::Eventual`; to send reads and writes to the home zone, \
+                 connect with `.forward()`"
+            }
+            reason::TXN_TOO_MANY_OPERATIONS => {
+                "to allow up to 4096, set `TxnOptions::operations_max`"
+            }
+            reason::CORRUPTION => "to find the node with the damage, run `kv health`",
+            _ => return None,
+        })
+    }
+
     /// Returns whether the failed operation took effect.
     pub fn effect(&self) -> Effect {
         self.0.effect
@@ -380,7 +407,8 @@ impl From<wire::Error> for Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.0.message, self.0.reason)
+        write!(f, "{} ({})", self.0.message, self.0.reason)?;
+        self.hint().map_or(Ok(()), |hint| write!(f, "; {hint}"))
     }
 }
 
@@ -406,6 +434,31 @@ mod tests {
         assert_eq!(error.effect(), Effect::None);
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         assert_eq!(error.retry_after(), Some(Duration::from_millis(200)));
+    }
+
+    #[test]
+    fn only_errors_with_a_known_remedy_have_a_hint() {
+        let error = Error::new(ErrorKind::Refused, reason::NOT_HOME_ZONE, "read-only");
+        assert!(
+            error.to_string().ends_with("connect with `.forward()`"),
+            "{error}"
+        );
+        assert_eq!(
+            Error::abort("sold out").to_string(),
+            "sold out (TXN_ABORTED)"
+        );
+    }
+
+    #[test]
+    fn error_after_some_deletes_does_not_claim_to_have_no_effect() {
+        assert_eq!(
+            Error::unreachable("down").after_deleting(0).effect(),
+            Effect::None
+        );
+        assert_eq!(
+            Error::unreachable("down").after_deleting(3).effect(),
+            Effect::Unknown
+        );
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::session::RequestTokens;
 use crate::tokens_and_op_ids::OpId;
 
 /// Maximum number of operations of one batch in flight.
-const BATCH_IN_FLIGHT: usize = 256;
+pub(crate) const BATCH_IN_FLIGHT: usize = 256;
 
 /// One write in a call to [`Client::batch_write`].
 #[derive(Clone, Debug)]
@@ -171,6 +171,23 @@ impl Client {
             ..build_put(key.clone(), value, options, &tokens)
         };
         self.execute_write(key, Operation::Put(put), tokens, None)
+            .await
+    }
+
+    /// Stores a value that expires when the values in `read` do.
+    pub(crate) async fn put_with_expiry_of(
+        &self,
+        read: &Entry,
+        value: Bytes,
+        options: &WriteOptions,
+        scope: Option<RoutingScope>,
+    ) -> Result<Written, Error> {
+        let tokens = self.request_tokens(&options.session);
+        let mut put = build_put(read.key.clone(), value, options, &tokens);
+        if let Some(expiry) = read.last_expiry() {
+            (put.ttl_ms, put.expires_at_ms) = (millis(expiry.left).max(1), expiry.at_ms);
+        }
+        self.execute_write(read.key.clone(), Operation::Put(put), tokens, scope)
             .await
     }
 

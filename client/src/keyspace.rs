@@ -95,7 +95,7 @@ impl Keyspace {
         self.client.entry(key, &self.read).await
     }
 
-    /// Stores a value, replacing the current one.
+    /// Stores a value, replacing the current one and removing its TTL. [`Keyspace::put_keeping_ttl`] keeps the TTL.
     ///
     /// If the key is in conflict, only the newest sibling written in this zone is replaced. Use
     /// [`Keyspace::update`] to resolve the conflict.
@@ -156,12 +156,15 @@ impl Keyspace {
 
     /// Returns a stream of all entries whose keys start with `prefix`, in key order.
     pub fn scan(&self, prefix: impl AsRef<[u8]>) -> Entries {
-        let query = ScanQuery {
+        self.client.scan(self.query(prefix)).into_entries()
+    }
+
+    pub(crate) fn query(&self, prefix: impl AsRef<[u8]>) -> ScanQuery {
+        ScanQuery {
             prefix: copy_bytes(prefix),
             read: self.read.clone(),
             ..ScanQuery::default()
-        };
-        self.client.scan(query).into_entries()
+        }
     }
 
     /// Runs `body` in an optimistic transaction and returns its result.

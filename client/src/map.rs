@@ -23,8 +23,8 @@ use crate::tokens_and_op_ids::OpId;
 #[derive(Clone, Debug, Default, PartialEq)]
 #[must_use]
 pub struct Fields {
-    changes: BTreeMap<Bytes, Change>,
-    expires_at_ms: Option<u64>,
+    pub(crate) changes: BTreeMap<Bytes, Change>,
+    pub(crate) expires_at_ms: Option<u64>,
 }
 
 impl Fields {
@@ -180,10 +180,14 @@ impl Keyspace {
     /// if the key holds a plain value, and with `MAP_TOO_LARGE` if the map needs
     /// [pages](Keyspace::read_fields).
     pub async fn fields(&self, key: impl AsRef<[u8]>) -> Result<BTreeMap<Bytes, Bytes>, Error> {
-        let entry = self.get(key).await?;
-        Ok(entry
-            .only_map()?
-            .map(|map| map.fields.clone())
-            .unwrap_or_default())
+        self.get(key).await?.fields()
+    }
+
+    /// Reads all fields of a map like [`Keyspace::fields`], as text; see [`Entry::text_fields`](crate::Entry::text_fields).
+    pub async fn text_fields(
+        &self,
+        key: impl AsRef<[u8]>,
+    ) -> Result<BTreeMap<String, String>, Error> {
+        self.get(key).await?.text_fields()
     }
 }

@@ -11,6 +11,9 @@ use crate::result_streams::Entries;
 use crate::results::{Page, Versions, parse_scan_response};
 use crate::tokens_and_op_ids::SessionToken;
 
+/// Maximum number of entries that a node returns in one page.
+pub(crate) const PAGE_KEYS_MAX: u32 = 1000;
+
 /// A paginated scan of a key range, returned by [`Client::scan`].
 ///
 /// At the default read level, each page is linearizable per shard, but the scan as a whole is not a
@@ -26,6 +29,8 @@ pub struct Scan {
     /// data.
     view: Bytes,
     large_maps: bool,
+    /// The number of entries that the scan may still return.
+    remaining: usize,
     done: bool,
 }
 
@@ -47,6 +52,7 @@ impl Scan {
             zone: None,
             view: Bytes::new(),
             large_maps: false,
+            remaining: usize::MAX,
             done: false,
         }
     }
@@ -75,6 +81,18 @@ impl Scan {
         Self { large_maps, ..self }
     }
 
+    /// Ends the scan after `limit` entries. Call it before the first page is fetched.
+    #[must_use]
+    pub fn with_limit(mut self, limit: usize) -> Self {
+        if self.query.page_size == 0 {
+            self.query.page_size = u32::try_from(limit).unwrap_or(u32::MAX).min(PAGE_KEYS_MAX);
+        }
+        Self {
+            remaining: limit,
+            ..self
+        }
+    }
+
     /// Returns the session token that came with the last page. It is empty unless the query had a
     /// session token.
     ///
@@ -95,7 +113,7 @@ impl Scan {
 
     /// Fetches the next page like [`Scan::next_page`], but includes expiry times and map fields.
     pub async fn next_entries(&mut self) -> Result<Option<Vec<Entry>>, Error> {
-        if self.done {
+        if self.done || self.remaining == 0 {
             return Ok(None);
         }
         let mut scan = self.query.to_wire(self.token.clone());
@@ -106,7 +124,7 @@ impl Scan {
             self.zone = response.served_by.as_ref().map(|by| by.zone.clone());
         }
         self.session = response.session.clone().into();
-        let (entries, token) = parse_scan_response(response);
+        let (mut entries, token) = parse_scan_response(response);
         if !token.is_empty() && token == self.token {
             self.done = true;
             return Err(Error::bad_response(
@@ -115,6 +133,8 @@ impl Scan {
         }
         self.done = token.is_empty();
         self.token = token;
+        entries.truncate(self.remaining);
+        self.remaining -= entries.len();
         Ok(Some(entries))
     }
 

@@ -83,19 +83,26 @@ impl Keyspace {
     }
 
     async fn replace(&self, read: &Entry, change: Change) -> Result<Option<Written>, Error> {
-        let (value, ttl) = match change {
-            Change::Keep => return Ok(None),
-            Change::Put(value) => (Some(value), None),
-            Change::PutFor(value, ttl) => (Some(value), Some(ttl)),
-            Change::Delete => (None, None),
-        };
-        let options = WriteOptions {
+        let mut options = WriteOptions {
             intent: Intent::IfContext(read.context.clone()),
-            ttl,
             ..WriteOptions::default()
         };
         let client = self.client();
         let scope = Some(client.inner().widest_scope());
+        let value = match change {
+            Change::Keep => return Ok(None),
+            Change::PutKeepingTtl(value) => {
+                return Box::pin(client.put_with_expiry_of(read, value, &options, scope))
+                    .await
+                    .map(Some);
+            }
+            Change::Put(value) => Some(value),
+            Change::PutFor(value, ttl) => {
+                options.ttl = Some(ttl);
+                Some(value)
+            }
+            Change::Delete => None,
+        };
         let written = client.write(read.key.clone(), value, &options, scope);
         written.await.map(Some)
     }

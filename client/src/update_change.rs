@@ -17,6 +17,8 @@ pub enum Change {
     Put(Bytes),
     /// Stores this value with a TTL.
     PutFor(Bytes, Duration),
+    /// Stores this value, which expires when the values that it replaces would have.
+    PutKeepingTtl(Bytes),
     /// Deletes the key.
     Delete,
     /// Leaves the key unchanged.
@@ -24,6 +26,11 @@ pub enum Change {
 }
 
 impl Change {
+    /// Returns a change that stores `value` and keeps the expiry time of the key.
+    pub fn put_keeping_ttl(value: impl AsRef<[u8]>) -> Self {
+        Self::PutKeepingTtl(Bytes::copy_from_slice(value.as_ref()))
+    }
+
     /// Returns a change that stores `value` with a TTL.
     pub fn put_for(value: impl AsRef<[u8]>, ttl: Duration) -> Self {
         Self::PutFor(Bytes::copy_from_slice(value.as_ref()), ttl)

@@ -15,6 +15,7 @@ mod invalidation;
 pub(crate) mod registry;
 mod store;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,6 +31,7 @@ use crate::entry::Entry;
 use crate::error::Error;
 use crate::key_operations::copy_bytes;
 use crate::keyspace::Keyspace;
+use crate::many_keys::read_each;
 use crate::options::ReadLevel;
 use invalidation::LastPoll;
 use registry::CacheState;
@@ -146,6 +148,22 @@ impl Cache {
             Some(entry) => Ok(entry),
             None => self.read(copy_bytes(key)).await,
         }
+    }
+
+    /// Reads several keys like [`Cache::get`], and returns their entries in the order of `keys`. Misses are read concurrently.
+    pub async fn get_many(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Vec<Entry>, Error> {
+        read_each(keys.into_iter().map(copy_bytes).collect(), |key| {
+            self.get(key)
+        })
+        .await
+    }
+
+    /// Reads all fields of a map like [`Keyspace::fields`], from memory if possible.
+    pub async fn fields(&self, key: impl AsRef<[u8]>) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+        self.get(key).await?.fields()
     }
 
     /// Returns the cached entry for a key, or `None` on a miss. It never sends a request.

@@ -10,23 +10,28 @@
 //! original stamp again. This is harmless for a transaction that writes. A read-only transaction
 //! should use a snapshot (`View`) instead.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
+use super::buffered_write::{BufferedWrite, absent_entry};
+use super::field_changes::FieldChanges;
 use super::key_range::KeyRange;
 use super::options::TxnOptions;
 use super::outcome::{Committed, TransactionOutcome};
 use super::read_set::{ReadSet, range_size_bytes, read_conflict_error};
-use super::write_set::{BufferedWrite, WriteSet};
+use super::ttl_change::TtlChange;
+use super::write_set::WriteSet;
 use crate::client::{Client, wrong_result_type};
-use crate::entry::Entry;
+use crate::entry::{Entry, Expiry};
 use crate::error::{Error, ErrorKind};
 use crate::key_operations::copy_bytes;
+use crate::map::Fields;
 use crate::reason;
 use crate::results::{Versions, parse_scan_response};
 
@@ -111,14 +116,26 @@ impl Txn {
         self.read(copy_bytes(key)).await
     }
 
-    async fn read(&self, key: Bytes) -> Result<Entry, Error> {
-        let entry = self.read_before_adds(key).await?;
-        self.state().writes.apply_add(entry)
+    /// Reads all fields of a map, taking the transaction's own writes into account.
+    pub async fn fields(&self, key: impl AsRef<[u8]>) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+        self.entry(key).await?.fields()
     }
 
-    async fn read_before_adds(&self, key: Bytes) -> Result<Entry, Error> {
-        if let Some(local_entry) = self.local_entry(&key)? {
-            return Ok(local_entry);
+    async fn read(&self, key: Bytes) -> Result<Entry, Error> {
+        let is_replaced = self.lock_if_active()?.writes.replaces(&key);
+        let stored = if is_replaced {
+            absent_entry(key)
+        } else {
+            self.read_stored(key).await?
+        };
+        self.state().writes.apply(stored)
+    }
+
+    /// Reads a key without the transaction's own writes.
+    async fn read_stored(&self, key: Bytes) -> Result<Entry, Error> {
+        let known = self.lock_if_active()?.reads.entry(&key).cloned();
+        if let Some(entry) = known {
+            return Ok(entry);
         }
         let (entry, stamp, span) = self.stamped_get(key).await?;
         let earlier = {
@@ -138,13 +155,6 @@ impl Txn {
             .reads
             .record_entries(std::slice::from_ref(&entry));
         Ok(entry)
-    }
-
-    /// Returns the entry for a key from the write set or the read set, if it is in either.
-    fn local_entry(&self, key: &[u8]) -> Result<Option<Entry>, Error> {
-        let state = self.lock_if_active()?;
-        let buffered = state.writes.entry(key);
-        Ok(buffered.or_else(|| state.reads.entry(key).cloned()))
     }
 
     async fn stamped_get(
@@ -239,36 +249,78 @@ impl Txn {
         }
     }
 
-    /// Buffers a put, which is applied at the commit.
+    /// Buffers a put, which is applied at the commit. It removes the TTL of the key.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.write(copy_bytes(key), |_| {
-            Ok(BufferedWrite::Put(copy_bytes(value)))
-        })
+        self.write(
+            key,
+            BufferedWrite::Put(copy_bytes(value), TtlChange::Remove),
+        )
     }
 
-    /// Buffers an increment of a counter, which is applied at the commit.
+    /// Buffers a put of a value that expires `ttl` after the commit.
+    pub fn put_for(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<(), Error> {
+        self.write(
+            key,
+            BufferedWrite::Put(copy_bytes(value), TtlChange::After(ttl)),
+        )
+    }
+
+    /// Buffers a put that keeps the expiry time of the key. The commit reads the key, unless the transaction already has.
+    pub fn put_keeping_ttl(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<(), Error> {
+        self.write(key, BufferedWrite::Put(copy_bytes(value), TtlChange::Keep))
+    }
+
+    /// Buffers an increment of a counter, which is applied at the commit. The counter keeps its TTL.
     ///
     /// Unless the transaction also reads the key, concurrent increments do not cause a conflict.
     pub fn add(&self, key: impl AsRef<[u8]>, by: i64) -> Result<(), Error> {
-        let key = copy_bytes(key);
-        self.write(key.clone(), |writes| writes.combine_add(&key, by))
+        self.write(key, BufferedWrite::Add(by, TtlChange::Keep))
+    }
+
+    /// Buffers changes to fields of a map. The map keeps its other fields and its TTL.
+    pub fn change_fields(&self, key: impl AsRef<[u8]>, fields: Fields) -> Result<(), Error> {
+        if fields.changes.is_empty() {
+            return Err(Error::invalid(
+                "a map update must specify at least one field",
+            ));
+        }
+        let ttl = fields
+            .expires_at_ms
+            .map_or(TtlChange::Keep, |at_ms| TtlChange::At(Expiry::at(at_ms)));
+        self.write(
+            key,
+            BufferedWrite::Fields(FieldChanges(fields.changes), ttl),
+        )
+    }
+
+    /// Buffers a change of the key's TTL, or its removal if `ttl` is `None`.
+    ///
+    /// The commit fails with `KEY_NOT_FOUND` if the key is absent and the transaction does not create it.
+    pub fn expire(&self, key: impl AsRef<[u8]>, ttl: Option<Duration>) -> Result<(), Error> {
+        self.write(key, BufferedWrite::Expire(TtlChange::replacing(ttl)))
     }
 
     /// Buffers a delete, which is applied at the commit.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.write(copy_bytes(key), |_| Ok(BufferedWrite::Delete))
+        self.write(key, BufferedWrite::Delete)
     }
 
-    fn write(
-        &self,
-        key: Bytes,
-        write: impl FnOnce(&WriteSet) -> Result<BufferedWrite, Error>,
-    ) -> Result<(), Error> {
+    fn write(&self, key: impl AsRef<[u8]>, write: BufferedWrite) -> Result<(), Error> {
+        let key = copy_bytes(key);
         if key.is_empty() {
             return Err(Error::invalid("the key must not be empty"));
         }
         let mut state = self.lock_if_active()?;
-        let write = write(&state.writes)?;
+        let write = state.writes.combine(&key, write)?;
         let (keys, bytes) = state.writes.size_with(&key, &write);
         let operations = state.reads.len() + keys;
         let bytes = state.reads.size_bytes() + bytes;
@@ -303,6 +355,10 @@ impl Txn {
     /// If the error's effect is unknown, the transaction may have been committed. [`Error::op_id`]
     /// then identifies the commit.
     pub async fn commit(self) -> Result<Committed<()>, Error> {
+        let keys = self.lock_if_active()?.writes.keys_with_kept_ttl();
+        for key in keys {
+            Box::pin(self.read_stored(key)).await?;
+        }
         let needs_validation = self.lock_if_active()?.reads.has_unvalidated_reads();
         let transact = self.finish()?;
         if transact.then.is_empty() {

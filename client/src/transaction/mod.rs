@@ -20,7 +20,9 @@
 //! `write_set` the read and write sets, `one_shot` one-shot transactions, and `snapshot_view`
 //! read-only snapshots.
 
+mod buffered_write;
 mod conflict_retry;
+mod field_changes;
 mod interactive;
 mod key_range;
 mod one_shot;
@@ -30,6 +32,7 @@ mod read_interval;
 mod read_set;
 mod shard_routing;
 mod snapshot_view;
+mod ttl_change;
 mod write_set;
 
 pub use interactive::Txn;

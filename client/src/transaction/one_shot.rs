@@ -8,10 +8,11 @@ use meridian_proto::kv::v1 as wire;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
+use super::buffered_write::BufferedWrite;
 use super::conflict_retry::{is_conflict, wait_before_restart};
 use super::options::TxnOptions;
 use super::outcome::TransactionOutcome;
-use super::write_set::add_action;
+use super::ttl_change::TtlChange;
 use crate::client::{Client, wrong_result_type};
 use crate::error::Error;
 use crate::key_operations::copy_bytes;
@@ -262,11 +263,13 @@ impl Transaction {
     pub(super) fn to_wire(&self) -> wire::Transact {
         let actions = |list: &[Action]| list.iter().map(Action::to_wire).collect();
         let mut then: Vec<wire::Action> = actions(&self.then);
-        then.extend(
-            self.adds
-                .iter()
-                .map(|(key, by)| add_action(key.clone(), *by)),
-        );
+        then.extend(self.adds.iter().map(|(key, by)| {
+            BufferedWrite::Add(*by, TtlChange::Keep).to_action(
+                key.clone(),
+                wire::Intent::Blind,
+                None,
+            )
+        }));
         wire::Transact {
             compare: self.compare.iter().map(Compare::to_wire).collect(),
             then,
@@ -290,6 +293,33 @@ impl Client {
         if !wire.compare.is_empty() {
             return self.transact_wire(wire).await;
         }
+        self.transact_until_unlocked(wire).await
+    }
+
+    /// Deletes all versions of a key that this zone has, and returns whether the key existed.
+    ///
+    /// It is a transaction, so it never fails over to another zone.
+    pub async fn delete_if_exists(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
+        let key = copy_bytes(key);
+        let delete = Action::Delete {
+            key: key.clone(),
+            intent: Intent::Overwrite,
+        };
+        let transaction = Transaction::new()
+            .when(Compare::Exists(key.clone()))
+            .then(delete)
+            .otherwise(Action::Get(key));
+        Ok(self
+            .transact_until_unlocked(transaction.to_wire())
+            .await?
+            .succeeded)
+    }
+
+    /// Executes a transaction that only the lock of another transaction can fail with `CONFLICT`, and retries it in that case.
+    async fn transact_until_unlocked(
+        &self,
+        wire: wire::Transact,
+    ) -> Result<TransactionOutcome, Error> {
         let options = TxnOptions::default();
         let deadline = Instant::now() + options.duration_max;
         let mut attempts = 1;

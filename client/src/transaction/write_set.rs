@@ -2,37 +2,15 @@
 //! transaction until the commit.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
+use super::buffered_write::{BufferedWrite, absent_entry};
 use super::key_range::KeyRange;
 use super::read_set::ReadSet;
-use crate::entry::{Entry, not_a_number, parse_counter};
-use crate::error::{Error, ErrorKind};
-use crate::options::ReadLevel;
-use crate::reason;
-use crate::results::{ServedBy, Sibling, Versions};
-use crate::tokens_and_op_ids::{Context, SessionToken};
-
-/// A buffered write to one key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum BufferedWrite {
-    Put(Bytes),
-    Delete,
-    /// An increment of the stored counter, which the transaction need not have read.
-    Add(i64),
-}
-
-impl BufferedWrite {
-    fn size_bytes(&self) -> usize {
-        match self {
-            Self::Put(value) => value.len(),
-            Self::Delete | Self::Add(_) => 0,
-        }
-    }
-}
+use crate::entry::Entry;
+use crate::error::Error;
 
 /// The last buffered write for each key.
 #[derive(Debug, Default)]
@@ -44,19 +22,21 @@ impl WriteSet {
     }
 
     /// Returns the single write that is equivalent to the buffered write for `key`, if any,
-    /// followed by an increment of `by`.
-    pub(super) fn combine_add(&self, key: &[u8], by: i64) -> Result<BufferedWrite, Error> {
-        let sum = |number: i64| number.checked_add(by).ok_or_else(out_of_range);
-        let text = |number: i64| BufferedWrite::Put(number.to_string().into());
+    /// followed by `write`.
+    pub(super) fn combine(&self, key: &[u8], write: BufferedWrite) -> Result<BufferedWrite, Error> {
         match self.0.get(key) {
-            None => Ok(BufferedWrite::Add(by)),
-            Some(BufferedWrite::Add(before)) => sum(*before).map(BufferedWrite::Add),
-            Some(BufferedWrite::Delete) => Ok(text(by)),
-            Some(BufferedWrite::Put(value)) => {
-                let number = parse_counter(value).ok_or_else(not_a_number)?;
-                sum(number).map(text)
-            }
+            Some(earlier) => write.after(earlier),
+            None => Ok(write),
         }
+    }
+
+    /// Returns the keys that must be read before the commit, because a put keeps their TTL.
+    pub(super) fn keys_with_kept_ttl(&self) -> Vec<Bytes> {
+        let puts = self
+            .0
+            .iter()
+            .filter(|(_, write)| write.needs_stored_expiry());
+        puts.map(|(key, _)| key.clone()).collect()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -80,35 +60,19 @@ impl WriteSet {
         self.0.iter().map(bytes).sum()
     }
 
-    /// Returns the entry that a read of `key` sees after the buffered write, or `None` if there is
-    /// no such write or it is an increment.
-    pub(super) fn entry(&self, key: &[u8]) -> Option<Entry> {
-        let (key, write) = self.0.get_key_value(key)?;
-        match write {
-            BufferedWrite::Put(value) => Some(buffered_entry(key.clone(), Some(value.clone()))),
-            BufferedWrite::Delete => Some(buffered_entry(key.clone(), None)),
-            BufferedWrite::Add(_) => None,
-        }
+    /// Returns whether the buffered write of `key` determines its state, whatever is stored.
+    pub(super) fn replaces(&self, key: &[u8]) -> bool {
+        self.0
+            .get(key)
+            .is_some_and(|write| !write.depends_on_stored())
     }
 
-    /// Applies the transaction's buffered increment of the key, if there is one, to an entry that
-    /// was read.
-    pub(super) fn apply_add(&self, read: Entry) -> Result<Entry, Error> {
-        let Some(BufferedWrite::Add(by)) = self.0.get(&read.key) else {
-            return Ok(read);
-        };
-        let number = if read.found {
-            read.value()
-                .and_then(parse_counter)
-                .ok_or_else(not_a_number)?
-        } else {
-            0
-        };
-        let sum = number.checked_add(*by).ok_or_else(out_of_range)?;
-        Ok(buffered_entry(
-            read.key.clone(),
-            Some(sum.to_string().into()),
-        ))
+    /// Applies the buffered write of the key, if there is one, to its stored entry.
+    pub(super) fn apply(&self, stored: Entry) -> Result<Entry, Error> {
+        match self.0.get(&stored.key) {
+            Some(write) => write.apply(stored),
+            None => Ok(stored),
+        }
     }
 
     /// Merges the buffered writes within `range` into the result of a scan.
@@ -122,18 +86,13 @@ impl WriteSet {
             .map(|entry| (entry.key.clone(), entry))
             .collect();
         for (key, write) in self.0.iter().filter(|(key, _)| range.contains(key)) {
-            let entry = match write {
-                BufferedWrite::Delete => {
-                    merged.remove(key);
-                    continue;
-                }
-                BufferedWrite::Put(value) => buffered_entry(key.clone(), Some(value.clone())),
-                BufferedWrite::Add(_) => {
-                    let read = merged.remove(key);
-                    self.apply_add(read.unwrap_or_else(|| buffered_entry(key.clone(), None)))?
-                }
-            };
-            merged.insert(key.clone(), entry);
+            let stored = merged
+                .remove(key)
+                .unwrap_or_else(|| absent_entry(key.clone()));
+            let entry = write.apply(stored)?;
+            if entry.found {
+                merged.insert(key.clone(), entry);
+            }
         }
         Ok(merged.into_values().collect())
     }
@@ -149,85 +108,24 @@ impl WriteSet {
             } else {
                 wire::Intent::Blind
             };
-            build_action(key.clone(), write.clone(), intent)
+            write.to_action(
+                key.clone(),
+                intent,
+                reads.entry(key).and_then(Entry::last_expiry),
+            )
         };
         self.0.iter().map(action).collect()
     }
 }
 
-fn build_action(key: Bytes, write: BufferedWrite, intent: wire::Intent) -> wire::Action {
-    let action = match write {
-        BufferedWrite::Add(by) => return add_action(key, by),
-        BufferedWrite::Put(value) => wire::action::Action::Put(wire::Put {
-            key,
-            value,
-            intent: intent.into(),
-            ..wire::Put::default()
-        }),
-        BufferedWrite::Delete => wire::action::Action::Delete(wire::Delete {
-            key,
-            intent: intent.into(),
-            ..wire::Delete::default()
-        }),
-    };
-    wire::Action {
-        action: Some(action),
-    }
-}
-
-fn out_of_range() -> Error {
-    let message = "the increment would overflow the counter, which is a signed 64-bit integer";
-    Error::new(ErrorKind::InvalidArgument, reason::OUT_OF_RANGE, message)
-}
-
-/// Builds the entry that a transaction sees when it reads its own buffered write. It has no dot
-/// (write id), because no node has applied it yet.
-fn buffered_entry(key: Bytes, value: Option<Bytes>) -> Entry {
-    let sibling = |value| Sibling {
-        value,
-        deleted: false,
-        dot: String::new(),
-        dots: Vec::new(),
-        zone: String::new(),
-        written_at_ms: 0,
-        age: Duration::ZERO,
-        op_id: None,
-        held_by: Vec::new(),
-    };
-    let siblings: Vec<Sibling> = value.into_iter().map(sibling).collect();
-    let versions = Versions {
-        key,
-        found: !siblings.is_empty(),
-        siblings,
-        context: Context::default(),
-        level: ReadLevel::Linearizable,
-        served_by: ServedBy::default(),
-        staleness: Some(Duration::ZERO),
-        zones: Vec::new(),
-        mirror: None,
-        mirrors: Vec::new(),
-        session: SessionToken::default(),
-    };
-    versions.into()
-}
-
-/// Returns the protobuf action that adds to a counter.
-pub(super) fn add_action(key: Bytes, by: i64) -> wire::Action {
-    wire::Action {
-        action: Some(wire::action::Action::Add(wire::Add {
-            key,
-            by,
-            ..wire::Add::default()
-        })),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::buffered_write::buffered_entry;
+    use super::super::ttl_change::TtlChange;
     use super::*;
 
-    fn value(text: &'static str) -> Bytes {
-        Bytes::from_static(text.as_bytes())
+    fn put(text: &'static str) -> BufferedWrite {
+        BufferedWrite::Put(text.into(), TtlChange::Remove)
     }
 
     fn key_value_pairs(versions: &[Entry]) -> Vec<(String, String)> {
@@ -240,12 +138,12 @@ mod tests {
 
     #[test]
     fn buffered_writes_override_scan_results() {
-        let read = ["a", "b", "c"].map(|key| buffered_entry(key.into(), Some(value("old"))));
+        let read = ["a", "b", "c"].map(|key| buffered_entry(key.into(), Some("old".into()), None));
         let mut writes = WriteSet::default();
-        writes.set("b".into(), BufferedWrite::Put(value("new")));
+        writes.set("b".into(), put("new"));
         writes.set("c".into(), BufferedWrite::Delete);
-        writes.set("d".into(), BufferedWrite::Add(3));
-        writes.set("z".into(), BufferedWrite::Put(value("outside")));
+        writes.set("d".into(), BufferedWrite::Add(3, TtlChange::Keep));
+        writes.set("z".into(), put("outside"));
         let merged = writes
             .merge_into_scan(read.into(), &KeyRange::between("a", "e"))
             .unwrap();
@@ -257,37 +155,12 @@ mod tests {
     #[test]
     fn only_last_write_of_a_key_counts() {
         let mut writes = WriteSet::default();
-        writes.set("k".into(), BufferedWrite::Put(value("long value")));
-        assert_eq!(
-            writes.size_with(b"k", &BufferedWrite::Put(value("v"))),
-            (1, 2)
-        );
+        writes.set("k".into(), put("long value"));
+        assert_eq!(writes.size_with(b"k", &put("v")), (1, 2));
         assert_eq!(writes.size_with(b"other", &BufferedWrite::Delete), (2, 16));
         writes.set("k".into(), BufferedWrite::Delete);
         assert_eq!((writes.len(), writes.size_bytes()), (1, 1));
-        assert!(!writes.entry(b"k").unwrap().found);
-        assert!(writes.entry(b"other").is_none());
-    }
-
-    #[test]
-    fn adds_are_combined_with_buffered_writes() {
-        let mut writes = WriteSet::default();
-        assert_eq!(writes.combine_add(b"k", 2).unwrap(), BufferedWrite::Add(2));
-        writes.set("k".into(), BufferedWrite::Add(2));
-        assert_eq!(
-            writes.combine_add(b"k", -5).unwrap(),
-            BufferedWrite::Add(-3)
-        );
-        let read = writes.apply_add(buffered_entry("k".into(), Some(value("40"))));
-        assert_eq!(read.unwrap().value().unwrap(), "42");
-        writes.set("k".into(), BufferedWrite::Put(value("7")));
-        assert_eq!(
-            writes.combine_add(b"k", 1).unwrap(),
-            BufferedWrite::Put(value("8"))
-        );
-        writes.set("k".into(), BufferedWrite::Put(value("text")));
-        let error = writes.combine_add(b"k", 1).unwrap_err();
-        assert_eq!(error.reason(), reason::NOT_A_NUMBER);
+        assert!(writes.replaces(b"k") && !writes.replaces(b"other"));
     }
 
     #[test]
@@ -296,10 +169,10 @@ mod tests {
         reads
             .add_key("read".into(), Bytes::from_static(&[0]), None)
             .unwrap();
-        reads.record_entries(&[buffered_entry("scanned".into(), Some(value("1")))]);
+        reads.record_entries(&[buffered_entry("scanned".into(), Some("1".into()), None)]);
         let mut writes = WriteSet::default();
-        writes.set("read".into(), BufferedWrite::Put(value("2")));
-        writes.set("scanned".into(), BufferedWrite::Put(value("2")));
+        writes.set("read".into(), put("2"));
+        writes.set("scanned".into(), put("2"));
         writes.set("unread".into(), BufferedWrite::Delete);
         let intents: Vec<_> = writes.actions(&reads).into_iter().map(intent).collect();
         let (overwrite, blind) = (wire::Intent::Overwrite, wire::Intent::Blind);

@@ -16,6 +16,8 @@ mod broken;
 #[cfg(test)]
 mod certs;
 #[cfg(test)]
+mod client_api;
+#[cfg(test)]
 mod cluster;
 #[cfg(test)]
 mod connections;

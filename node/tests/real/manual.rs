@@ -65,7 +65,7 @@ async fn add(carts: &Keyspace, cart: &str, item: &str) -> Result<(), Error> {
 
 async fn empty(carts: &Keyspace, cart: &str) -> Result<(), Error> {
     let emptied = carts.update(cart, |entry| match entry.expiry(0) {
-        Some(expiry) => Change::PutFor("".into(), expiry.left),
+        Some(_) => Change::put_keeping_ttl(""),
         None => Change::Delete,
     });
     emptied.await?;
