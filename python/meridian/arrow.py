@@ -10,13 +10,13 @@ from .errors import BadValue
 try:
     import pyarrow
     import pyarrow.compute
-    import pyarrow.json
+
+    from .json_columns import parse_objects
 except ImportError as missing:
     raise ImportError("batches of Arrow need pyarrow: pip install 'meridian[arrow]'") from missing
 
 _TIME = pyarrow.timestamp("ms", "UTC")
 _FACTS = {"_written_at": "written_at_ms", "_expires_at": "expires_at_ms", "_versions": "versions"}
-_WRAPPED = "v"
 
 
 class Columns:
@@ -55,7 +55,7 @@ class Columns:
     def batch(self, rows: Dict[str, Any]) -> pyarrow.RecordBatch:
         """Of what the native module has read."""
         keys, values = _bytes_of(rows, "key"), _bytes_of(rows, "value")
-        members = self._fitting(keys, values, lambda some: _parsed(some, self._members)) if self._members else None
+        members = self._fitting(keys, values, lambda some: parse_objects(some, self._members)) if self._members else None
 
         def column(field: pyarrow.Field) -> pyarrow.Array:
             if self._names.get(field.name) == "key":
@@ -121,35 +121,8 @@ def _each(keys: pyarrow.Array, values: pyarrow.Array, convert: Callable[[Any], A
     return pyarrow.concat_arrays([_each(keys[half], values[half], convert, refuses=refuses) for half in halves])
 
 
-def _parsed(values: pyarrow.Array, members: Any) -> pyarrow.Array:
-    """One struct for each value. Wrapped, none can vanish or run into the next: so as many rows are the same rows."""
-    values.cast(pyarrow.string())
-    lines = pyarrow.compute.binary_join_element_wise(
-        f'{{"{_WRAPPED}":'.encode(), values.fill_null(b"null"), b"}\n", b""
-    )
-    text = lines.buffers()[2][: pyarrow.compute.sum(pyarrow.compute.binary_length(lines)).as_py()]
-    table = pyarrow.json.read_json(
-        pyarrow.BufferReader(text),
-        pyarrow.json.ReadOptions(use_threads=False, block_size=len(text) + 1),
-        pyarrow.json.ParseOptions(
-            explicit_schema=pyarrow.schema({_WRAPPED: pyarrow.struct(map(_as_read, members))}),
-            newlines_in_values=True,
-            unexpected_field_behavior="ignore",
-        ),
-    )
-    if table.num_rows != len(values):
-        raise pyarrow.ArrowInvalid("it is more than one JSON object")
-    return table[_WRAPPED].combine_chunks().cast(pyarrow.struct(field.with_nullable(True) for field in members))
-
-
-def _as_read(field: pyarrow.Field) -> pyarrow.Field:
-    """Arrow's reader takes a date for a number, and JSON has it as text."""
-    kind = pyarrow.string() if pyarrow.types.is_date(field.type) else field.type
-    return pyarrow.field(field.name, kind)
-
-
 def _check_readable(members: Any) -> None:
     try:
-        _parsed(pyarrow.array([b"{}"]), members)
+        parse_objects(pyarrow.array([b"{}"]), members)
     except pyarrow.ArrowException as error:
         raise ValueError(f"JSON cannot become these columns: {error}") from None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 from datetime import date
 from decimal import Decimal
@@ -74,7 +75,7 @@ class _Reader(datasource.DataSourceReader):
         self._options = options
         self._key, value = _names(options)
         bad_values = options.get("bad_values", "refuse")
-        self._columns = Columns(to_arrow_schema(schema), key=self._key, value=value, bad_values=bad_values)
+        self._columns = Columns(_arrow_schema(schema), key=self._key, value=value, bad_values=bad_values)
         self._start, self._end = options.get("start", "").encode(), options.get("end", "").encode()
 
     def partitions(self) -> Sequence[Any]:
@@ -110,7 +111,6 @@ class _Narrowed(_Reader):
 
 class _Writer(datasource.DataSourceArrowWriter):
     def __init__(self, options: Dict[str, Any], schema: Any) -> None:
-        self._options = options
         self._key, self._value = _names(options)
         self._ttl = float(options["ttl"]) if "ttl" in options else None
         kinds = {field.name: field.dataType.typeName() for field in schema}
@@ -120,6 +120,9 @@ class _Writer(datasource.DataSourceArrowWriter):
         for name in (self._key, self._value):
             if kinds.get(name, "string") not in ("string", "binary"):
                 raise ValueError(f"column {name!r} is string or binary, not {kinds[name]}: cast it")
+        # This runs on the driver. Tasks that each chose their nearest zone could write one key in two zones.
+        with _connect(options) as client:
+            self._options = {**options, "zone": client.zone}
 
     def write(self, iterator: Iterator[pyarrow.RecordBatch]) -> Any:
         with _connect(self._options) as client:
@@ -135,6 +138,12 @@ class _Writer(datasource.DataSourceArrowWriter):
         if key is None or value is None:
             raise ValueError(f"the row of key {key!r} has a null for its key or value: filter such rows out")
         return key, value
+
+
+def _arrow_schema(schema: Any) -> Any:
+    """Converts a Spark schema. Later versions of Spark need a time zone for its timestamps, and 4.1 accepts none."""
+    needs_zone = "timezone" in inspect.signature(to_arrow_schema).parameters
+    return to_arrow_schema(schema, timezone="UTC") if needs_zone else to_arrow_schema(schema)
 
 
 def _json(members: Dict[str, Any]) -> str:

@@ -3,7 +3,7 @@
 import unittest
 from typing import Any, List
 
-from cluster import EAST, ENDPOINTS, HAS_ENGINES, ClusterTest
+from cluster import EAST, ENDPOINTS, HAS_ENGINES, NODES, ClusterTest
 
 
 @unittest.skipUnless(HAS_ENGINES, "make analytics-check")
@@ -74,6 +74,21 @@ class Spark(ClusterTest):
         self.assertEqual(
             self.source(self.spark.read, prefix=self.prefix).schema(schema).load().collect(), frame.collect()
         )
+
+    def test_nested_dates_maps_and_timestamps_are_read_again(self) -> None:
+        columns = "named_struct('day', date '2026-01-31') s, map('a', 1L) m, timestamp '2026-01-31 10:00:00.5' t"
+        frame = self.spark.sql(f"select '{self.key()}' key, {columns}")
+        self.source(frame.write).mode("append").save()
+        schema = "key string, s struct<day:date>, m map<string,long>, t timestamp"
+        read = self.source(self.spark.read, prefix=self.prefix).schema(schema).load()
+        self.assertEqual(read.collect(), frame.collect())
+
+    def test_the_driver_chooses_the_zone_of_all_writing_tasks(self) -> None:
+        from meridian.spark import Meridian
+
+        schema = self.spark.sql("select 'k' key, 'v' value").schema
+        writer = Meridian({"endpoints": ",".join(ENDPOINTS)}).writer(schema, overwrite=False)
+        self.assertIn(writer._options["zone"], NODES)
 
     def test_what_is_not_understood_is_refused(self) -> None:
         self.assertRaisesRegex(
