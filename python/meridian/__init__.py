@@ -37,6 +37,7 @@ from .errors import (
     ViewLost,
 )
 from .feeds import Follow, Scan, Watch
+from .keyspaces import KeyspaceInfo
 from .levels import Level, ReadLevel, WriteLevel, bounded, zones
 from .locks import Lock
 from .parts import Part, Parts, Row
@@ -64,6 +65,7 @@ __all__ = [
     "Key",
     "KeyInConflict",
     "Keyspace",
+    "KeyspaceInfo",
     "Level",
     "LevelNotReached",
     "Lock",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from types import TracebackType
-from typing import NamedTuple, Optional, Type, TypeVar
+from typing import Dict, Iterable, List, NamedTuple, Optional, Type, TypeVar
 
 from . import _native, arguments
 from .arguments import Data, Time
@@ -58,3 +58,15 @@ class Cache(Cached):
         """What a key holds. `staleness` of the entry says how old it may be."""
         wanted = arguments.key(key)
         return entry_of(self._native.in_memory(wanted) or self._native.get(wanted).wait())
+
+    def get_many(self, keys: Iterable[Data]) -> List[Entry]:
+        """Returns the entries of several keys, in their order. Misses are read concurrently."""
+        return [entry_of(facts) for facts in self._native.get_many(arguments.keys(keys)).wait()]
+
+    def fields(self, key: Data) -> Dict[bytes, bytes]:
+        """Returns the fields of a map, from memory if possible."""
+        return self._native.fields(arguments.key(key)).wait()
+
+    def text_fields(self, key: Data) -> Dict[str, str]:
+        """Returns the same as `fields`, as text."""
+        return self._native.text_fields(arguments.key(key)).wait()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import time
 from types import TracebackType
-from typing import Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Tuple, Type, TypeVar
+from typing import Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
 
 from . import _native, arguments, options
 from .arguments import AnyKey, Data, File, Time
@@ -13,6 +13,7 @@ from .cache import Cache
 from .collections import Operation
 from .errors import TransactionConflict, check_all_written
 from .feeds import Follow, Scan, Watch
+from .keyspaces import ConflictPolicy, KeyspaceInfo, Mode, keyspace_settings
 from .levels import ReadLevel, WriteLevel, read_level
 from .locks import Held, Lock
 from .options import Seen
@@ -58,6 +59,7 @@ class Keyspace:
         value: Data,
         *,
         ttl: Optional[Time] = None,
+        keep_ttl: bool = False,
         context: Optional[Seen] = None,
         overwrite: bool = False,
         if_absent: bool = False,
@@ -69,7 +71,8 @@ class Keyspace:
     ) -> Written:
         """Stores a value, in place of the one there is.
 
-        ttl: how long it stays.
+        ttl: the time after which the value expires. Without it, the put removes the TTL of the key.
+        keep_ttl: the value expires when the current one would have.
         context: replaces exactly what this entry has shown; what came meanwhile stands beside it.
         overwrite: replaces everything there is, read or not.
         if_absent, if_context, if_value: only if there is nothing, nothing but what this entry has shown, or this one
@@ -86,6 +89,7 @@ class Keyspace:
             if_value=if_value,
             level=level,
             ttl=ttl,
+            keep_ttl=keep_ttl,
             lease=lock.lease if lock else None,
             op_id=op_id,
         )
@@ -121,6 +125,21 @@ class Keyspace:
         )
         return written_of(self._native.delete(arguments.key(key), writing).wait())
 
+    def delete_if_exists(self, key: Data) -> bool:
+        """Deletes all versions of a key that this zone has, and returns whether the key existed."""
+        return self._native.delete_if_exists(arguments.key(key)).wait()
+
+    def delete_prefix(self, prefix: Data) -> int:
+        """Deletes the keys that start with a prefix, and returns their number.
+
+        It is not atomic: after an error, call it again. An empty prefix is rejected.
+        """
+        return self._native.delete_prefix(arguments.data(prefix, "a prefix")).wait()
+
+    def count_keys(self, prefix: Data = b"", *, level: Optional[ReadLevel] = None) -> int:
+        """Counts the keys that start with a prefix. It scans them, so the time grows with their number."""
+        return self._native.count_keys(arguments.data(prefix, "a prefix"), read_level(level)).wait()
+
     def delete_many(self, keys: Iterable[Data]) -> None:
         """Removes many keys; not as one: see `transact`. Raises `NotAllWritten`."""
         gone = [(key, None) for key in dict.fromkeys(arguments.keys(keys))]
@@ -146,13 +165,17 @@ class Keyspace:
         writing = options.writing(ttl=ttl, level=level, op_id=op_id)
         return self._native.add(arguments.key(key), by, writing).wait()
 
-    def count(self, key: Data) -> int:
+    def count(self, key: Data, *, level: Optional[ReadLevel] = None) -> int:
         """A number; 0 where the key holds nothing."""
-        return self._native.count(arguments.key(key)).wait()
+        return self._native.count(arguments.key(key), read_level(level)).wait()
 
     def fields(self, key: Data, *, level: Optional[ReadLevel] = None) -> Dict[bytes, bytes]:
         """The fields of a map; none where the key holds nothing. `get` shows them as JSON text."""
-        return dict(self._native.fields(arguments.key(key), read_level(level)).wait())
+        return self._native.fields(arguments.key(key), read_level(level)).wait()
+
+    def text_fields(self, key: Data, *, level: Optional[ReadLevel] = None) -> Dict[str, str]:
+        """Returns the fields of a map as text. Raises `Refused` if a name or a value is not UTF-8."""
+        return self._native.text_fields(arguments.key(key), read_level(level)).wait()
 
     def get_field(self, key: Data, name: Data, *, level: Optional[ReadLevel] = None) -> Optional[bytes]:
         """Returns one field of a map, or None. Its cost does not depend on the size of the map."""
@@ -233,13 +256,15 @@ class Keyspace:
         writing = options.writing(level=level, op_id=op_id)
         return self._native.add_to_field(arguments.key(key), arguments.field(name), by, writing).wait()
 
-    def update(self, key: Data, change: Callable[[Entry], Said]) -> Optional[Written]:
+    def update(self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = False) -> Optional[Written]:
         """Reads a key, asks `change` what it is to hold instead, and writes that in place of all that was read.
 
         When another write came first it begins anew, so `change` may be asked several times. It returns a value;
         `Put(value, ttl)`; `None` to delete the key; or the entry itself to leave it as it is. Then this returns `None`.
+
+        keep_ttl: a plain value expires when the current one would have. Without it, the TTL is removed.
         """
-        written = self._native.update(arguments.key(key), asked(change)).wait()
+        written = self._native.update(arguments.key(key), asked(change, keep_ttl)).wait()
         return None if written is None else written_of(written)
 
     def scan(
@@ -251,10 +276,11 @@ class Keyspace:
         keys_only: bool = False,
         conflicts_only: bool = False,
         level: Optional[ReadLevel] = None,
+        limit: Optional[int] = None,
     ) -> Scan:
-        """The entries whose keys begin so, in order, from `start` on and before `end`."""
+        """The entries whose keys begin so, in order, from `start` on and before `end`; at most `limit` of them."""
         keys = options.key_range(prefix, start, end)
-        scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level))
+        scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level), options.scan_limit(limit))
         return Scan(_native.Feed.entries(self._native, scanning))
 
     def parts(
@@ -370,6 +396,33 @@ class Client(Keyspace):
 
     def __getitem__(self, keyspace: str) -> Keyspace:
         return Keyspace(self._native.keyspace(arguments.name(keyspace)))
+
+    def create_keyspace(
+        self,
+        name: str,
+        *,
+        mode: Mode = "async",
+        shards: Optional[int] = None,
+        zones: Sequence[str] = (),
+        home: Optional[str] = None,
+        conflicts: Optional[ConflictPolicy] = None,
+        pops: Optional[str] = None,
+    ) -> Keyspace:
+        """Creates a keyspace and returns it. Raises `AlreadyExists` if the name is taken.
+
+        The arguments are the options of `kv keyspace create`.
+        """
+        settings = keyspace_settings(mode, shards, zones, home, conflicts, pops)
+        _native.create_keyspace(self._native, arguments.name(name), settings).wait()
+        return self[name]
+
+    def list_keyspaces(self) -> List[KeyspaceInfo]:
+        """Returns the name, mode and number of shards of each keyspace."""
+        return [KeyspaceInfo(*listed) for listed in _native.list_keyspaces(self._native).wait()]
+
+    def delete_keyspace(self, name: str, *, missing_ok: bool = False) -> None:
+        """Permanently deletes a keyspace and its data. Raises `NotFound` for an unknown name, unless `missing_ok` is set."""
+        _native.delete_keyspace(self._native, arguments.name(name), missing_ok).wait()
 
     def close(self) -> None:
         """Ends it, with all of its keyspaces."""

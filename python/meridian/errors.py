@@ -12,6 +12,15 @@ from typing import TYPE_CHECKING, Dict, List, Mapping, Optional, Tuple
 if TYPE_CHECKING:
     from .results import Entry
 
+_HINTS = {
+    "NOT_HOME_ZONE": 'to read this zone\'s read-only copy, pass level="eventual"; '
+    "to send reads and writes to the home zone, connect with forward=True",
+    "TXN_TOO_MANY_OPERATIONS": "to allow up to 4096, pass operations_max to transact or transaction",
+    "KEYSPACE_NOT_FOUND": "to create the keyspace, call create_keyspace on the client",
+    "MAP_TOO_LARGE": "to read it in pages, use scan_fields or scan_members",
+    "CORRUPTION": "to find the node with the damage, run: kv health",
+}
+
 
 class MeridianError(Exception):
     """Something was not done as asked."""
@@ -41,9 +50,15 @@ class MeridianError(Exception):
         self.details = dict(details or {})
         """Further facts, by name."""
 
+    @property
+    def hint(self) -> Optional[str]:
+        """Advice for an error that always has the same remedy. It is part of the error's text."""
+        return _HINTS.get(self.reason)
+
     def __str__(self) -> str:
         message = super().__str__()
-        return f"{message} ({self.reason})" if self.reason else message
+        message = f"{message} ({self.reason})" if self.reason else message
+        return f"{message}; {self.hint}" if self.hint else message
 
 
 class InvalidArgument(MeridianError, ValueError):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import List, NamedTuple, Optional, Sequence, Tuple, Union
 
-from .arguments import Data, File, Time, data, key, millis, name, value
+from .arguments import Data, File, Time, data, key, millis, name, number, value
 from .levels import Level, WriteLevel, write_level
 from .results import Entry, Written
 
@@ -25,6 +25,7 @@ class Writing(NamedTuple):
     ttl_ms: Optional[int]
     lease: Optional[Tuple[bytes, int]]
     op_id: Optional[str]
+    keep_ttl: bool
 
 
 def writing(
@@ -38,6 +39,7 @@ def writing(
     ttl: Optional[Time] = None,
     lease: Optional[Tuple[bytes, int]] = None,
     op_id: Optional[str] = None,
+    keep_ttl: bool = False,
 ) -> Writing:
     """How a key is written, as the arguments of `put` and `delete` say it."""
     ways = {
@@ -55,10 +57,18 @@ def writing(
         context=_context(if_context if context is None else context),
         expected=b"" if if_value is None else value(if_value),
         level=write_level(level),
-        ttl_ms=None if ttl is None else millis(ttl, "a ttl"),
+        ttl_ms=ttl_millis(ttl, keep_ttl),
         lease=lease,
         op_id=op_id,
+        keep_ttl=bool(keep_ttl),
     )
+
+
+def ttl_millis(ttl: Optional[Time], keep_ttl: bool = False) -> Optional[int]:
+    """Returns a TTL in milliseconds. Rejects it if the write is also to keep the current TTL."""
+    if ttl is not None and keep_ttl:
+        raise ValueError("ttl and keep_ttl cannot be combined")
+    return None if ttl is None else millis(ttl, "a ttl")
 
 
 def _context(seen: Optional[Seen]) -> str:
@@ -86,6 +96,12 @@ class Scanning(NamedTuple):
     keys_only: bool = False
     conflicts_only: bool = False
     level: Optional[Level] = None
+    limit: Optional[int] = None
+
+
+def scan_limit(limit: Optional[int]) -> Optional[int]:
+    """Checks the maximum number of entries of a scan."""
+    return None if limit is None else number(limit, "limit")
 
 
 def key_range(prefix: Data, start: Data, end: Data) -> Range:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import random
 import time
 from types import TracebackType
-from typing import List, Optional, Type
+from typing import Dict, List, Optional, Type
 
 from . import _native, arguments, options
 from .arguments import Data, Time
+from .buffered_writes import BufferedWrites
 from .errors import TransactionConflict
 from .feeds import Scan
 from .results import Entry, entry_of
@@ -18,15 +19,12 @@ _WAIT_FIRST_S = 0.005
 _WAIT_MAX_S = 0.5
 
 
-class Transaction:
+class Transaction(BufferedWrites):
     """Reads that all hold together, and writes that are done at the end of the `with` block, all or none.
 
     When something that was read has changed meanwhile, a read or the end of the block raises `TransactionConflict`, and
     nothing was done. An exception that leaves the block ends the transaction without effect.
     """
-
-    def __init__(self, native: _native.Transaction) -> None:
-        self._native = native
 
     def get(self, key: Data) -> Entry:
         """What a key holds, with the transaction's own writes."""
@@ -37,13 +35,13 @@ class Transaction:
         keys = options.key_range(prefix, start, end)
         return [entry_of(facts) for facts in self._native.scan(keys).wait()]
 
-    def put(self, key: Data, value: Data) -> None:
-        """Stores a value at the end."""
-        self._native.put(arguments.key(key), arguments.value(value))
+    def fields(self, key: Data) -> Dict[bytes, bytes]:
+        """Returns the fields of a map, including the transaction's own writes."""
+        return self._native.fields(arguments.key(key)).wait()
 
-    def delete(self, key: Data) -> None:
-        """Removes a key at the end."""
-        self._native.delete(arguments.key(key))
+    def text_fields(self, key: Data) -> Dict[str, str]:
+        """Returns the same as `fields`, as text."""
+        return self._native.text_fields(arguments.key(key)).wait()
 
     def __enter__(self) -> Transaction:
         return self

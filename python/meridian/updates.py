@@ -24,23 +24,23 @@ A value, `Put`, `None` to delete the key, or the entry itself to leave it as it 
 """
 
 
-def asked(change: Callable[[Entry], Said]) -> Callable[[Dict[str, Any]], Any]:
+def asked(change: Callable[[Entry], Said], keep_ttl: bool) -> Callable[[Dict[str, Any]], Any]:
     """The function of an `update`, as the native module asks it.
 
-    A value or `None`, and its time to live; `None` alone leaves the key.
+    It returns the value or `None`, its TTL, and whether the key keeps its TTL. `None` alone leaves the key unchanged.
     """
 
-    def ask(facts: Dict[str, Any]) -> Optional[Tuple[Optional[bytes], Optional[int]]]:
+    def ask(facts: Dict[str, Any]) -> Optional[Tuple[Optional[bytes], Optional[int], bool]]:
         entry = entry_of(facts)
         said = change(entry)
         if said is entry:
             return None
         if said is None:
-            return None, None
+            return None, None, False
         if isinstance(said, Put):
-            return value(said.value), millis(said.ttl, "a ttl")
+            return value(said.value), millis(said.ttl, "a ttl"), False
         if isinstance(said, Entry):
             raise TypeError("the function of an update returns a value, not another entry")
-        return value(said), None
+        return value(said), None, bool(keep_ttl)
 
     return ask

@@ -94,6 +94,25 @@ impl Cache {
         }))
     }
 
+    fn get_many(&self, py: Python<'_>, keys: Vec<Vec<u8>>) -> PyResult<Pending> {
+        let cache = self.local_cache(py)?;
+        Ok(Pending::new(async move {
+            Ok(EntryDict::from_all(cache.get_many(keys).await?))
+        }))
+    }
+
+    fn fields(&self, py: Python<'_>, key: Vec<u8>) -> PyResult<Pending> {
+        let cache = self.local_cache(py)?;
+        Ok(Pending::new(async move { Ok(cache.fields(key).await?) }))
+    }
+
+    fn text_fields(&self, py: Python<'_>, key: Vec<u8>) -> PyResult<Pending> {
+        let cache = self.local_cache(py)?;
+        Ok(Pending::new(async move {
+            Ok(cache.get(key).await?.text_fields()?)
+        }))
+    }
+
     /// Returns the hits, the misses, the size in bytes, and the error (if any) that prevents the
     /// cache from receiving invalidations.
     fn stats(&self, py: Python<'_>) -> PyResult<(u64, u64, usize, Option<ErrorValue>)> {

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_client::{
-    Client, Entry, FieldSelection, Fields, Session, SessionToken, Write, WriteOptions, reason,
+    Client, FieldSelection, Fields, Session, SessionToken, Write, WriteOptions, reason,
 };
 use pyo3::prelude::*;
 
 use crate::collections::{MemberRequest, to_pairs};
 use crate::connection::Connection;
-use crate::errors::{CallError, ErrorValue};
+use crate::errors::ErrorValue;
 use crate::options::{
-    ConnectionSettings, ConsistencyLevel, WriteParams, read_options, value_error,
+    ConnectionSettings, ConsistencyLevel, WriteParams, field_changes, read_options, value_error,
 };
 use crate::pending_call::Pending;
 use crate::results::{EntryDict, WriteResultDict};
@@ -64,6 +64,13 @@ impl Keyspace {
     /// Returns an error if the client has been closed.
     pub(crate) fn check_open(&self) -> PyResult<()> {
         self.connection.local_client().map(drop)
+    }
+
+    fn reading(&self, level: Option<ConsistencyLevel>) -> PyResult<meridian_client::Keyspace> {
+        Ok(self
+            .client()?
+            .open_here()
+            .reading(read_options(level.as_ref())?))
     }
 
     fn change_fields(
@@ -146,19 +153,20 @@ impl Keyspace {
 
     /// Reads several keys. The call resolves to their entries, in the order of `keys`.
     fn get_many(&self, keys: Vec<Vec<u8>>, level: Option<ConsistencyLevel>) -> PyResult<Pending> {
-        let (client, read) = (self.client()?, read_options(level.as_ref())?);
-        let keys = keys.into_iter().map(Bytes::from).collect();
+        let keyspace = self.reading(level)?;
         Ok(Pending::new(async move {
-            let read = client.batch_get(keys, &read).await.into_iter();
-            let entries = read.map(|versions| Ok(EntryDict::from(Entry::from(versions?))));
-            entries.collect::<Result<Vec<_>, CallError>>()
+            Ok(EntryDict::from_all(keyspace.get_many(keys).await?))
         }))
     }
 
     fn put(&self, key: Vec<u8>, value: Vec<u8>, writing: WriteParams) -> PyResult<Pending> {
-        let (client, options) = (self.client()?, writing.options()?);
+        let (keep_ttl, client, options) = (writing.keep_ttl, self.client()?, writing.options()?);
         Ok(Pending::new(async move {
-            let written = client.put(key, value, &options).await?;
+            let written = if keep_ttl {
+                Box::pin(client.put_keeping_ttl(key, value, &options)).await?
+            } else {
+                client.put(key, value, &options).await?
+            };
             Ok(WriteResultDict::from(written))
         }))
     }
@@ -195,9 +203,30 @@ impl Keyspace {
         }))
     }
 
-    fn count(&self, key: Vec<u8>) -> PyResult<Pending> {
-        let keyspace = meridian_client::Keyspace::from(self.client()?);
+    fn count(&self, key: Vec<u8>, level: Option<ConsistencyLevel>) -> PyResult<Pending> {
+        let keyspace = self.reading(level)?;
         Ok(Pending::new(async move { Ok(keyspace.count(key).await?) }))
+    }
+
+    fn count_keys(&self, prefix: Vec<u8>, level: Option<ConsistencyLevel>) -> PyResult<Pending> {
+        let keyspace = self.reading(level)?;
+        Ok(Pending::new(async move {
+            Ok(keyspace.count_keys(prefix).await?)
+        }))
+    }
+
+    fn delete_if_exists(&self, key: Vec<u8>) -> PyResult<Pending> {
+        let client = self.client()?;
+        Ok(Pending::new(async move {
+            Ok(client.delete_if_exists(key).await?)
+        }))
+    }
+
+    fn delete_prefix(&self, prefix: Vec<u8>) -> PyResult<Pending> {
+        let keyspace = self.reading(None)?;
+        Ok(Pending::new(async move {
+            Ok(keyspace.delete_prefix(prefix).await?)
+        }))
     }
 
     /// Sets or removes the TTL of a key. The call resolves to whether the key exists.
@@ -212,17 +241,17 @@ impl Keyspace {
         }))
     }
 
-    /// Reads a map. The call resolves to the names and values of its fields.
+    /// Reads a map. The call resolves to a dictionary of its fields.
     fn fields(&self, key: Vec<u8>, level: Option<ConsistencyLevel>) -> PyResult<Pending> {
-        let (client, read) = (self.client()?, read_options(level.as_ref())?);
-        Ok(Pending::new(async move {
-            let entry = client.entry(key, &read).await?;
-            let fields = entry
-                .only_map()?
-                .into_iter()
-                .flat_map(|map| map.fields.clone());
-            Ok(fields.collect::<Vec<_>>())
-        }))
+        let keyspace = self.reading(level)?;
+        Ok(Pending::new(async move { Ok(keyspace.fields(key).await?) }))
+    }
+
+    fn text_fields(&self, key: Vec<u8>, level: Option<ConsistencyLevel>) -> PyResult<Pending> {
+        let keyspace = self.reading(level)?;
+        Ok(Pending::new(
+            async move { Ok(keyspace.text_fields(key).await?) },
+        ))
     }
 
     /// Reads the fields `names` of a map or, if `limit` is above 0, the page that starts at `start`. The
@@ -289,13 +318,7 @@ impl Keyspace {
         values: Vec<(Vec<u8>, Option<Vec<u8>>)>,
         writing: WriteParams,
     ) -> PyResult<Pending> {
-        let fields = values
-            .into_iter()
-            .fold(Fields::new(), |fields, (name, value)| match value {
-                Some(value) => fields.put(name, value),
-                None => fields.delete(name),
-            });
-        self.change_fields(key, fields, writing)
+        self.change_fields(key, field_changes(values), writing)
     }
 
     fn add_to_field(

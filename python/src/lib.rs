@@ -28,6 +28,7 @@ mod collections;
 mod connection;
 mod errors;
 mod keyspace;
+mod keyspace_admin;
 mod lease;
 mod options;
 mod parallel_read;
@@ -51,6 +52,8 @@ mod _native {
     use super::cache::Cache;
     #[pymodule_export]
     use super::keyspace::{Keyspace, connect, unconnected};
+    #[pymodule_export]
+    use super::keyspace_admin::{create_keyspace, delete_keyspace, list_keyspaces};
     #[pymodule_export]
     use super::lease::{Lease, acquire};
     #[pymodule_export]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use meridian_client::{
-    Client, ClientBuilder, Intent, KeyRange, LeaseRef, ReadLevel, ReadOptions, ScanQuery,
+    Client, ClientBuilder, Fields, Intent, KeyRange, LeaseRef, ReadLevel, ReadOptions, ScanQuery,
     WriteLevel, WriteOptions,
 };
 use pyo3::exceptions::PyValueError;
@@ -42,6 +42,7 @@ pub(crate) struct WriteParams {
     expected: Vec<u8>,
     level: Option<ConsistencyLevel>,
     ttl_ms: Option<u64>,
+    pub(crate) keep_ttl: bool,
     lease: Option<(Vec<u8>, u64)>,
     op_id: Option<String>,
 }
@@ -62,6 +63,7 @@ pub(crate) struct ScanParams {
     keys_only: bool,
     conflicts_only: bool,
     level: Option<ConsistencyLevel>,
+    pub(crate) limit: Option<usize>,
 }
 
 impl ConnectionSettings {
@@ -176,6 +178,16 @@ impl ScanParams {
             ..ScanQuery::default()
         })
     }
+}
+
+/// Returns the changes that set each field of a map, or delete it if its value is `None`.
+pub(crate) fn field_changes(values: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> Fields {
+    values
+        .into_iter()
+        .fold(Fields::new(), |fields, (name, value)| match value {
+            Some(value) => fields.put(name, value),
+            None => fields.delete(name),
+        })
 }
 
 /// Converts the error from parsing a string argument, such as a session token or a causal context,

@@ -78,7 +78,11 @@ impl Feed {
     /// Returns a stream of the entries that a scan finds, in key order.
     #[staticmethod]
     fn entries(keyspace: &Keyspace, scanning: ScanParams) -> PyResult<Self> {
-        Ok(Self::from_scan(keyspace.client()?.scan(scanning.query()?)))
+        let (limit, scan) = (scanning.limit, keyspace.client()?.scan(scanning.query()?));
+        Ok(Self::from_scan(match limit {
+            Some(limit) => scan.with_limit(limit),
+            None => scan,
+        }))
     }
 
     /// Returns a stream of the changes to a key or a prefix, starting now or after the revision

@@ -55,6 +55,12 @@ pub(crate) struct WatchEventDict {
     revision: String,
 }
 
+impl EntryDict {
+    pub(crate) fn from_all(entries: Vec<Entry>) -> Vec<Self> {
+        entries.into_iter().map(Self::from).collect()
+    }
+}
+
 impl From<Entry> for EntryDict {
     fn from(entry: Entry) -> Self {
         let expiries: Vec<_> = (0..entry.siblings.len())

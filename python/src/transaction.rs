@@ -1,14 +1,14 @@
-//! One attempt of an interactive transaction. `meridian/transaction.py` retries the transaction
+//! One attempt of an interactive transaction. `meridian/transactions.py` retries the transaction
 //! after a conflict.
 
 use std::time::Duration;
 
-use meridian_client::{KeyRange, Txn, TxnOptions};
+use meridian_client::{Error, Fields, KeyRange, Txn, TxnOptions};
 use pyo3::prelude::*;
 
 use crate::errors::CallError;
 use crate::keyspace::Keyspace;
-use crate::options::KeyRangeParams;
+use crate::options::{KeyRangeParams, field_changes};
 use crate::pending_call::Pending;
 use crate::results::EntryDict;
 use crate::runtime::ProcessLocal;
@@ -16,6 +16,13 @@ use crate::runtime::ProcessLocal;
 /// The Python handle to one attempt of a transaction.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Transaction(ProcessLocal<Txn>);
+
+impl Transaction {
+    fn buffer(&self, write: impl FnOnce(&Txn) -> Result<(), Error>) -> PyResult<()> {
+        write(self.0.get()?)
+            .map_err(|error| Python::attach(|py| CallError::from(error).into_exception(py)))
+    }
+}
 
 #[pymethods]
 impl Transaction {
@@ -40,19 +47,55 @@ impl Transaction {
     fn scan(&self, range: KeyRangeParams) -> PyResult<Pending> {
         let (txn, range) = (self.0.get()?.clone(), KeyRange::from(range));
         Ok(Pending::new(async move {
-            let entries = txn.entries(&range).await?.into_iter();
-            Ok(entries.map(EntryDict::from).collect::<Vec<_>>())
+            Ok(EntryDict::from_all(txn.entries(&range).await?))
         }))
     }
 
-    fn put(&self, py: Python<'_>, key: Vec<u8>, value: Vec<u8>) -> PyResult<()> {
-        let put = self.0.get()?.put(key, value);
-        put.map_err(|error| CallError::from(error).into_exception(py))
+    fn fields(&self, key: Vec<u8>) -> PyResult<Pending> {
+        let txn = self.0.get()?.clone();
+        Ok(Pending::new(async move { Ok(txn.fields(key).await?) }))
     }
 
-    fn delete(&self, py: Python<'_>, key: Vec<u8>) -> PyResult<()> {
-        let deleted = self.0.get()?.delete(key);
-        deleted.map_err(|error| CallError::from(error).into_exception(py))
+    fn text_fields(&self, key: Vec<u8>) -> PyResult<Pending> {
+        let txn = self.0.get()?.clone();
+        Ok(Pending::new(async move {
+            Ok(txn.entry(key).await?.text_fields()?)
+        }))
+    }
+
+    fn put(
+        &self,
+        key: Vec<u8>,
+        value: Vec<u8>,
+        ttl_ms: Option<u64>,
+        keep_ttl: bool,
+    ) -> PyResult<()> {
+        self.buffer(|txn| match ttl_ms {
+            Some(ttl_ms) => txn.put_for(key, value, Duration::from_millis(ttl_ms)),
+            None if keep_ttl => txn.put_keeping_ttl(key, value),
+            None => txn.put(key, value),
+        })
+    }
+
+    fn delete(&self, key: Vec<u8>) -> PyResult<()> {
+        self.buffer(|txn| txn.delete(key))
+    }
+
+    fn add(&self, key: Vec<u8>, by: i64) -> PyResult<()> {
+        self.buffer(|txn| txn.add(key, by))
+    }
+
+    fn expire(&self, key: Vec<u8>, ttl_ms: Option<u64>) -> PyResult<()> {
+        self.buffer(|txn| txn.expire(key, ttl_ms.map(Duration::from_millis)))
+    }
+
+    /// Sets fields of a map, and deletes those whose value is `None`.
+    fn write_fields(&self, key: Vec<u8>, values: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> PyResult<()> {
+        self.buffer(|txn| txn.change_fields(key, field_changes(values)))
+    }
+
+    fn add_to_field(&self, key: Vec<u8>, name: Vec<u8>, by: i64) -> PyResult<()> {
+        self.buffer(|txn| txn.change_fields(key, Fields::new().add(name, by)))
     }
 
     fn commit(&self) -> PyResult<Pending> {

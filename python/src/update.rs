@@ -15,9 +15,9 @@ use crate::pending_call::Pending;
 use crate::results::{EntryDict, WriteResultDict};
 
 /// The return value of the Python callback that computes a key's new value. `None` leaves the key
-/// unchanged. Otherwise it is the new value and its TTL in milliseconds, where a missing value
-/// deletes the key.
-type UpdateCallbackResult = Option<(Option<Vec<u8>>, Option<u64>)>;
+/// unchanged. Otherwise it is the new value, its TTL in milliseconds, and whether the key keeps
+/// its TTL. A missing value deletes the key.
+type UpdateCallbackResult = Option<(Option<Vec<u8>>, Option<u64>, bool)>;
 
 /// Updates `key` with the callback `change`. The call resolves to `None` if the key was left
 /// unchanged.
@@ -53,10 +53,13 @@ fn run_callback(change: &Py<PyAny>, entry: &Entry) -> PyResult<Change> {
         .map_or(Change::Keep, to_change))
 }
 
-fn to_change(result: (Option<Vec<u8>>, Option<u64>)) -> Change {
+fn to_change(result: (Option<Vec<u8>>, Option<u64>, bool)) -> Change {
     match result {
-        (None, _) => Change::Delete,
-        (Some(value), None) => Change::Put(value.into()),
-        (Some(value), Some(ttl_ms)) => Change::PutFor(value.into(), Duration::from_millis(ttl_ms)),
+        (None, ..) => Change::Delete,
+        (Some(value), None, false) => Change::Put(value.into()),
+        (Some(value), None, true) => Change::PutKeepingTtl(value.into()),
+        (Some(value), Some(ttl_ms), _) => {
+            Change::PutFor(value.into(), Duration::from_millis(ttl_ms))
+        }
     }
 }

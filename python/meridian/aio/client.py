@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from types import TracebackType
-from typing import AsyncIterator, Awaitable, Callable, Dict, Generator, Iterable, List, Mapping, Optional, Tuple, Type, TypeVar
+from typing import AsyncIterator, Awaitable, Callable, Dict, Generator, Iterable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
 
 from .. import _native, arguments, options
 from ..arguments import AnyKey, Data, File, Time
 from ..collections import Operation
 from ..errors import TransactionConflict, check_all_written
+from ..keyspaces import ConflictPolicy, KeyspaceInfo, Mode, keyspace_settings
 from ..levels import ReadLevel, WriteLevel, read_level
 from ..locks import Held
 from ..options import Seen
@@ -57,6 +58,7 @@ class Keyspace:
         value: Data,
         *,
         ttl: Optional[Time] = None,
+        keep_ttl: bool = False,
         context: Optional[Seen] = None,
         overwrite: bool = False,
         if_absent: bool = False,
@@ -75,6 +77,7 @@ class Keyspace:
             if_value=if_value,
             level=level,
             ttl=ttl,
+            keep_ttl=keep_ttl,
             lease=lock.lease if lock else None,
             op_id=op_id,
         )
@@ -107,6 +110,18 @@ class Keyspace:
         )
         return written_of(await answered(self._native.delete(arguments.key(key), writing)))
 
+    async def delete_if_exists(self, key: Data) -> bool:
+        """Deletes all versions of a key that this zone has, and returns whether the key existed."""
+        return await answered(self._native.delete_if_exists(arguments.key(key)))
+
+    async def delete_prefix(self, prefix: Data) -> int:
+        """Deletes the keys that start with a prefix, and returns their number."""
+        return await answered(self._native.delete_prefix(arguments.data(prefix, "a prefix")))
+
+    async def count_keys(self, prefix: Data = b"", *, level: Optional[ReadLevel] = None) -> int:
+        """Counts the keys that start with a prefix. It scans them, so the time grows with their number."""
+        return await answered(self._native.count_keys(arguments.data(prefix, "a prefix"), read_level(level)))
+
     async def delete_many(self, keys: Iterable[Data]) -> None:
         """Removes many keys; not as one: see `transact`. Raises `NotAllWritten`."""
         gone = [(key, None) for key in dict.fromkeys(arguments.keys(keys))]
@@ -132,13 +147,17 @@ class Keyspace:
         writing = options.writing(ttl=ttl, level=level, op_id=op_id)
         return await answered(self._native.add(arguments.key(key), by, writing))
 
-    async def count(self, key: Data) -> int:
+    async def count(self, key: Data, *, level: Optional[ReadLevel] = None) -> int:
         """A number; 0 where the key holds nothing."""
-        return await answered(self._native.count(arguments.key(key)))
+        return await answered(self._native.count(arguments.key(key), read_level(level)))
 
     async def fields(self, key: Data, *, level: Optional[ReadLevel] = None) -> Dict[bytes, bytes]:
         """The fields of a map; none where the key holds nothing. `get` shows them as JSON text."""
-        return dict(await answered(self._native.fields(arguments.key(key), read_level(level))))
+        return await answered(self._native.fields(arguments.key(key), read_level(level)))
+
+    async def text_fields(self, key: Data, *, level: Optional[ReadLevel] = None) -> Dict[str, str]:
+        """Returns the fields of a map as text. Raises `Refused` if a name or a value is not UTF-8."""
+        return await answered(self._native.text_fields(arguments.key(key), read_level(level)))
 
     async def get_field(self, key: Data, name: Data, *, level: Optional[ReadLevel] = None) -> Optional[bytes]:
         """Returns one field of a map, or None. Its cost does not depend on the size of the map."""
@@ -221,12 +240,12 @@ class Keyspace:
         writing = options.writing(level=level, op_id=op_id)
         return await answered(self._native.add_to_field(arguments.key(key), arguments.field(name), by, writing))
 
-    async def update(self, key: Data, change: Callable[[Entry], Said]) -> Optional[Written]:
+    async def update(self, key: Data, change: Callable[[Entry], Said], *, keep_ttl: bool = False) -> Optional[Written]:
         """Reads a key, asks `change` what it is to hold instead, and writes that in place of all that was read.
 
         `change` is an ordinary function, and may be asked several times. See `meridian.Keyspace.update`.
         """
-        written = await answered(self._native.update(arguments.key(key), asked(change)))
+        written = await answered(self._native.update(arguments.key(key), asked(change, keep_ttl)))
         return None if written is None else written_of(written)
 
     def scan(
@@ -238,10 +257,11 @@ class Keyspace:
         keys_only: bool = False,
         conflicts_only: bool = False,
         level: Optional[ReadLevel] = None,
+        limit: Optional[int] = None,
     ) -> Scan:
         """The entries whose keys begin so, in order: `async for entry in keyspace.scan("cart/"): …`"""
         keys = options.key_range(prefix, start, end)
-        scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level))
+        scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level), options.scan_limit(limit))
         return Scan(_native.Feed.entries(self._native, scanning))
 
     async def parts(
@@ -335,6 +355,30 @@ class Client(Keyspace):
 
     def __getitem__(self, keyspace: str) -> Keyspace:
         return Keyspace(self._native.keyspace(arguments.name(keyspace)))
+
+    async def create_keyspace(
+        self,
+        name: str,
+        *,
+        mode: Mode = "async",
+        shards: Optional[int] = None,
+        zones: Sequence[str] = (),
+        home: Optional[str] = None,
+        conflicts: Optional[ConflictPolicy] = None,
+        pops: Optional[str] = None,
+    ) -> Keyspace:
+        """Creates a keyspace and returns it. Raises `AlreadyExists` if the name is taken."""
+        settings = keyspace_settings(mode, shards, zones, home, conflicts, pops)
+        await answered(_native.create_keyspace(self._native, arguments.name(name), settings))
+        return self[name]
+
+    async def list_keyspaces(self) -> List[KeyspaceInfo]:
+        """Returns the name, mode and number of shards of each keyspace."""
+        return [KeyspaceInfo(*listed) for listed in await answered(_native.list_keyspaces(self._native))]
+
+    async def delete_keyspace(self, name: str, *, missing_ok: bool = False) -> None:
+        """Permanently deletes a keyspace and its data. Raises `NotFound` for an unknown name, unless `missing_ok` is set."""
+        await answered(_native.delete_keyspace(self._native, arguments.name(name), missing_ok))
 
     def close(self) -> None:
         """Ends it, with all of its keyspaces."""

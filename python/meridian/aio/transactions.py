@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 from types import TracebackType
-from typing import List, Optional, Type
+from typing import Dict, List, Optional, Type
 
 from .. import _native, arguments, options
 from ..arguments import Data
+from ..buffered_writes import BufferedWrites
 from ..results import Entry, entry_of
 from .feeds import Scan
 from .waiting import answered
 
 
-class Transaction:
+class Transaction(BufferedWrites):
     """Reads that all hold together, and writes that are done at the end of the `async with` block.
 
-    See `meridian.Transaction`. `put` and `delete` are not awaited: nothing is sent before the end.
+    See `meridian.Transaction`. Writes are not awaited, because they are buffered until the commit.
     """
-
-    def __init__(self, native: _native.Transaction) -> None:
-        self._native = native
 
     async def get(self, key: Data) -> Entry:
         """What a key holds, with the transaction's own writes."""
@@ -30,13 +28,13 @@ class Transaction:
         keys = options.key_range(prefix, start, end)
         return [entry_of(facts) for facts in await answered(self._native.scan(keys))]
 
-    def put(self, key: Data, value: Data) -> None:
-        """Stores a value at the end."""
-        self._native.put(arguments.key(key), arguments.value(value))
+    async def fields(self, key: Data) -> Dict[bytes, bytes]:
+        """Returns the fields of a map, including the transaction's own writes."""
+        return await answered(self._native.fields(arguments.key(key)))
 
-    def delete(self, key: Data) -> None:
-        """Removes a key at the end."""
-        self._native.delete(arguments.key(key))
+    async def text_fields(self, key: Data) -> Dict[str, str]:
+        """Returns the same as `fields`, as text."""
+        return await answered(self._native.text_fields(arguments.key(key)))
 
     async def __aenter__(self) -> Transaction:
         return self
