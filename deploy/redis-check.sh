@@ -6,7 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 export PATH="${1:?usage: redis-check.sh BIN_DIR}:$PATH"
 deploy/prerequisites.sh redis-server php-cli php-redis php-illuminate-cache php-illuminate-redis ruby ruby-redis ruby-activesupport \
-    ruby-sidekiq php-illuminate-queue php-symfony-cache php-symfony-lock
+    ruby-sidekiq php-illuminate-queue php-symfony-cache php-symfony-lock openssl
 tools=$(python/venv.sh redis 'redis>=8,<9' 'django>=5.2,<7' 'django-redis>=6,<8' 'celery>=5.5,<6' 'limits>=5,<6' 'throttled-py>=3,<4' \
     'dogpile.cache>=1.3,<2' 'flask-session>=0.8,<1' 'flask-caching>=2,<3' 'channels-redis>=4,<5' 'python-socketio>=5,<6' 'ruff>=0.6,<1')
 # arq requires an older redis-py.
@@ -29,6 +29,7 @@ host=${KV_ENDPOINTS%%:*}
 "$tools/bin/python" -B deploy/redis/hashes.py "$work"
 "$tools/bin/python" -B deploy/redis/large_hashes.py "$work" "$work/redis.sock"
 "$tools/bin/python" -B deploy/redis/members.py "$work" "$work/redis.sock"
+"$tools/bin/python" -B deploy/redis/migration.py "$work"
 "$tools/bin/python" -B deploy/redis/job_queues.py "$work"
 "$queue_tools/bin/python" -B deploy/redis/collection_programs.py "$work"
 "$tools/bin/python" -B deploy/redis/zones.py

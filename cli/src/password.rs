@@ -48,7 +48,7 @@ fn prompt_hidden(prompt: &str) -> Result<String, Failure> {
 
 /// Reads a password from the first line of `file`, or of standard input for `-`. The line break
 /// that editors add is removed.
-fn from_file(file: &Path) -> Result<String, Failure> {
+pub(crate) fn from_file(file: &Path) -> Result<String, Failure> {
     let read_failure = |error: io::Error| {
         Failure::other(format!(
             "cannot read password file {}: {error}",

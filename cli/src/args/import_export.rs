@@ -10,7 +10,7 @@ use crate::parse;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// File to import, optionally gzip-compressed, or `-` for standard input
+    /// File to import, optionally gzip-compressed; `-` for standard input; or a running Redis, as redis://HOST:PORT/DB (rediss:// for TLS)
     pub(crate) file: PathBuf,
     /// Show the first records and the detected format options without importing anything
     #[arg(long)]
@@ -33,6 +33,38 @@ pub(crate) struct ImportArgs {
     /// [default: reject the whole file if a row cannot be parsed, and stop after 1000 other failures]
     #[arg(long, value_name = "N")]
     pub(crate) max_failures: Option<u64>,
+    /// Put this text in front of every key
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) key_prefix: Option<String>,
+    #[command(flatten)]
+    pub(crate) redis: RedisSourceArgs,
+}
+
+/// Options of an import from a running Redis.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+#[command(next_help_heading = "Import from Redis")]
+pub(crate) struct RedisSourceArgs {
+    /// After the import, compare every key with Redis
+    #[arg(long, conflicts_with = "preview")]
+    pub(crate) verify: bool,
+    /// Compare every key with Redis, and import nothing
+    #[arg(long, conflicts_with_all = ["preview", "verify"])]
+    pub(crate) verify_only: bool,
+    /// Exit with 0 although keys were skipped for these reasons, such as `stream`
+    #[arg(long, value_name = "REASON,...", value_delimiter = ',')]
+    pub(crate) allow_skipped: Vec<String>,
+    /// File whose first line is the password of Redis [default: the password in the URL, or $REDISCLI_AUTH]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) redis_password_file: Option<PathBuf>,
+    /// CA certificate that signed the certificate of Redis [default: the system's CAs]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) redis_ca: Option<PathBuf>,
+    /// Client certificate for Redis
+    #[arg(long, value_name = "FILE", requires = "redis_key")]
+    pub(crate) redis_cert: Option<PathBuf>,
+    /// Private key of --redis-cert
+    #[arg(long, value_name = "FILE", requires = "redis_cert")]
+    pub(crate) redis_key: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -56,17 +88,26 @@ pub(crate) struct ExportArgs {
 }
 
 /// Options that control how an imported file is parsed, if its content is ambiguous.
-#[derive(Clone, Debug, Default, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct ParseArgs {
     /// Input format [default: detected from the file's content and name]
     #[arg(long, value_enum)]
     pub(crate) format: Option<ImportFormat>,
-    /// Column (name or number) or JSON field that contains the keys
+    /// Column (name or number) or JSON field that contains the keys. With --row, several can be separated by commas
     #[arg(long, value_name = "FIELD")]
     pub(crate) key: Option<String>,
     /// Column (name or number) or JSON field that contains the values. `2-` means column 2 and all later columns
     #[arg(long, value_name = "FIELD")]
     pub(crate) value: Option<String>,
+    /// Store each whole row under its key, as a JSON object or as a map
+    #[arg(long, value_enum, requires = "key", conflicts_with_all = ["value", "json_values", "base64"])]
+    pub(crate) row: Option<RowEncoding>,
+    /// Text between the parts of a key that --row builds from several fields [default: a colon]
+    #[arg(long, value_name = "TEXT", requires = "row", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) key_separator: Option<String>,
+    /// Import only this database of a JSON dump of Redis
+    #[arg(long, value_name = "N")]
+    pub(crate) database: Option<u32>,
     /// Input fields to leave out of the import. `--ignore deleted` is a special case: it skips every record that is marked as
     /// deleted, for example with `"deleted": true`
     #[arg(long, value_name = "FIELD,...", value_delimiter = ',')]
@@ -117,7 +158,7 @@ pub(crate) struct ParseArgs {
     /// Time zone of timestamps that do not specify one: UTC, or an offset such as +02:00
     #[arg(long, value_name = "ZONE", value_parser = parse::utc_offset_ms, allow_hyphen_values = true)]
     pub(crate) time_zone: Option<i64>,
-    /// How to import a value that is JSON `null`, or `\N` in a database dump
+    /// How to import a value that is JSON `null`, or `\N` or `NULL` in a database dump
     #[arg(long, value_enum)]
     pub(crate) nulls: Option<Nulls>,
     /// Whether to unwrap values that a spreadsheet saved as text formulas, so that `="007"` is imported as 007
@@ -156,6 +197,17 @@ pub(crate) enum ImportFormat {
     Csv,
     /// Keys and values on alternating lines, as printed by `etcdctl get`
     Turns,
+    /// `NAME=VALUE` lines with optional quotes and comments, as in a `.env` file
+    Env,
+}
+
+/// How a whole row is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum RowEncoding {
+    /// One value, which is a JSON object
+    Json,
+    /// A map (Redis hash) with one field per column
+    Map,
 }
 
 /// The character encoding with which an input file is decoded.

@@ -49,7 +49,7 @@ pub(crate) use fault::{FaultArgs, FaultCommand, ZonePairArgs};
 pub(crate) use help_sections::{command_list, command_sections};
 pub(crate) use import_export::{
     Base64Fields, ExportArgs, ExportFormat, ImportArgs, ImportFormat, InputEncoding, Nulls,
-    ParseArgs, TtlUnit,
+    ParseArgs, RedisSourceArgs, RowEncoding, TtlUnit,
 };
 pub(crate) use keys::{
     ConflictsArgs, DeleteArgs, GetArgs, KeyArgs, PutArgs, RangeArgs, ResolveArgs, ScanArgs,
@@ -216,7 +216,7 @@ pub(crate) enum ClusterCommand {
     Txn(TxnArgs),
     /// Stream changes to a key or a prefix
     Watch(WatchArgs),
-    /// Import keys and values from a JSON, CSV or TSV file
+    /// Import keys from a JSON, CSV or TSV file, or from Redis
     Import(ImportArgs),
     /// Export keys and values to a JSON, CSV or TSV file
     Export(ExportArgs),

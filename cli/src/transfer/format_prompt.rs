@@ -4,14 +4,14 @@
 //! yields and the command that selects it. A user at a terminal can choose one with a single key
 //! press.
 
-use std::borrow::Cow;
-
 use clap::Parser as _;
 use console::{Key, Term};
 use serde_json::Value;
 
 use super::import_preview;
-use super::source::{ImportSource, OptionProposal, RejectedImportSource, SourceOptions};
+use super::source::{
+    ImportSource, OptionProposal, RejectedImportSource, SourceOptions, shell_quote,
+};
 use crate::app::App;
 use crate::args::{Cli, ClusterCommand, Command, ImportArgs};
 use crate::commands::confirm::is_interactive;
@@ -80,11 +80,11 @@ fn parse_import_args(line: &[String], options: &[String]) -> Option<ImportArgs> 
 fn format_command(app: &App<'_>, proposal: &OptionProposal) -> String {
     let mut words = insert_options(&app.command_line, &proposal.options);
     words.retain(|word| word != "--preview");
-    let quoted = |word: &String| shlex::try_quote(word).map_or(word.clone(), Cow::into_owned);
-    let program = (!app.is_in_shell).then(|| "kv".to_owned());
+    let program = (!app.is_in_shell).then_some("kv");
     let words: Vec<_> = program
+        .map(str::to_owned)
         .into_iter()
-        .chain(words.iter().map(quoted))
+        .chain(words.iter().map(|word| shell_quote(word)))
         .collect();
     words.join(" ")
 }

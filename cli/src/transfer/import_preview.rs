@@ -104,7 +104,7 @@ fn summary_lines(findings: &ValidationSummary) -> Vec<String> {
     }
     if findings.excluded > 0 {
         notes.push(format!(
-            "{} would be skipped (marked as deleted, or with a null value)",
+            "{} would be skipped (null value, marked as deleted, or in another database)",
             human_format::pluralize(findings.excluded, "other record", "other records")
         ));
     }

@@ -2,11 +2,37 @@
 
 use std::time::Instant;
 
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use crate::exit::Failure;
 use crate::human_format;
 use crate::output_streams::OutputStreams;
+
+/// The unit in which an import counts its input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ImportUnit {
+    /// The records of a file. `position` is the word for a position in it: "line" or "record".
+    Record { position: &'static str },
+    /// The keys of a Redis, of which a large one takes several records.
+    Key,
+}
+
+impl ImportUnit {
+    pub(super) fn pluralize(self, count: u64) -> String {
+        match self {
+            Self::Record { .. } => human_format::records(count),
+            Self::Key => human_format::keys(count),
+        }
+    }
+
+    /// Prefixes a message about the record `number` with its position, if the input has positions.
+    pub(super) fn locate(self, number: u64, message: &str) -> String {
+        match self {
+            Self::Record { position } => format!("{position} {number}: {message}"),
+            Self::Key => message.to_owned(),
+        }
+    }
+}
 
 /// The reason why an import stopped reading its input.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +46,8 @@ pub(super) enum StopReason {
     /// Piped input, which cannot be validated entirely in advance, contained a record that does not
     /// match the detected format. Holds the error message.
     FormatMismatch(String),
+    /// The input could not be read to its end. Holds the error message.
+    ReadFailed(String),
 }
 
 #[derive(Debug)]
@@ -32,14 +60,15 @@ pub(super) struct ImportStats {
     /// The number of records skipped because their key already existed (`--if-absent`).
     pub(super) skipped: u64,
     pub(super) expired: u64,
-    /// The number of records that were skipped because their value is null or the file marks them
-    /// as deleted.
+    /// The number of records that were skipped because their value is null, the file marks them
+    /// as deleted, or they belong to another Redis database.
     pub(super) excluded: u64,
+    unit: ImportUnit,
     started_at: Instant,
 }
 
 impl ImportStats {
-    pub(super) fn new(imported_earlier: u64) -> Self {
+    pub(super) fn new(unit: ImportUnit, imported_earlier: u64) -> Self {
         Self {
             imported: imported_earlier,
             imported_earlier,
@@ -47,15 +76,21 @@ impl ImportStats {
             skipped: 0,
             expired: 0,
             excluded: 0,
+            unit,
             started_at: Instant::now(),
         }
     }
 
-    pub(super) fn report(&self, out: &mut OutputStreams, end: &StopReason) -> Result<(), Failure> {
+    pub(super) fn report(
+        &self,
+        out: &mut OutputStreams,
+        end: &StopReason,
+        details: Map<String, Value>,
+    ) -> Result<(), Failure> {
         let seconds = self.started_at.elapsed().as_secs_f64();
         let imported = self.imported - self.imported_earlier;
         if out.json {
-            out.object(&json!({
+            let mut summary = json!({
                 "imported": imported,
                 "failed": self.failed,
                 "skipped": self.skipped,
@@ -64,21 +99,25 @@ impl ImportStats {
                 "resumed_after": self.imported_earlier,
                 "complete": *end == StopReason::Complete,
                 "seconds": seconds,
-            }))?;
+            });
+            if let Some(fields) = summary.as_object_mut() {
+                fields.extend(details);
+            }
+            out.object(&summary)?;
             return Ok(());
         }
         let rate = records_per_second(imported, seconds);
         let failed = self.failed;
         let mut line = format!(
             "imported {} in {seconds:.1} s ({rate:.0}/s), {failed} failed",
-            human_format::records(imported)
+            self.unit.pluralize(imported)
         );
         for (count, label) in [
             (self.skipped, "skipped (key already exists)"),
             (self.expired, "skipped (expired)"),
             (
                 self.excluded,
-                "skipped (null value, or marked as deleted in the input)",
+                "skipped (null value, marked as deleted, or in another database)",
             ),
         ] {
             if count > 0 {

@@ -84,7 +84,7 @@ impl PendingWrite {
     }
 
     pub(super) fn size(&self) -> usize {
-        self.record.key.len() + self.record.value.len()
+        self.record.key.len() + self.record.content_bytes()
     }
 
     pub(super) fn attempt(

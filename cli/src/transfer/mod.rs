@@ -1,4 +1,5 @@
-//! The `kv import` and `kv export` commands, which copy records between a keyspace and a file.
+//! The `kv import` and `kv export` commands, which copy records between a keyspace and a file,
+//! or from a running Redis.
 
 mod export;
 mod export_destination;
@@ -6,9 +7,11 @@ mod flow_control;
 mod format_prompt;
 mod import;
 mod import_preview;
+mod import_run;
 mod import_stats;
 mod import_writes;
 mod records;
+mod redis;
 mod resume;
 mod sibling_tracker;
 mod source;
@@ -67,6 +70,19 @@ fn progress_bar(out: &OutputStreams, bytes: Option<u64>) -> ProgressBar {
         ),
         None => (ProgressBar::no_length(), "{spinner} {msg}"),
     };
+    styled(out, bar, template)
+}
+
+/// Creates a progress bar that counts up to about `keys` keys.
+fn key_progress_bar(out: &OutputStreams, keys: u64) -> ProgressBar {
+    styled(
+        out,
+        ProgressBar::new(keys),
+        "{bar:40} {percent}% {msg} {eta}",
+    )
+}
+
+fn styled(out: &OutputStreams, bar: ProgressBar, template: &str) -> ProgressBar {
     if !out.progress {
         bar.set_draw_target(ProgressDrawTarget::hidden());
     }

@@ -16,9 +16,9 @@ use crate::json::{set_bytes, set_fields, set_members, time};
 pub(super) struct Record {
     pub(super) key: Bytes,
     pub(super) value: Bytes,
-    /// The map's fields, if the record is a map. In that case `value` holds the map as text.
+    /// The map's fields, if the record is a map. In that case `value` may hold the map as text.
     pub(super) fields: Option<BTreeMap<Bytes, Bytes>>,
-    /// The members, if the record is a set, a sorted set or a list. `value` then holds them as text.
+    /// The members, if the record is a set, a sorted set or a list. `value` then may hold them as text.
     pub(super) members: Option<RecordMembers>,
     /// For a large collection that is split into several records, the 1-based number of this one. Otherwise 0.
     pub(super) part: u32,
@@ -41,6 +41,18 @@ pub(super) struct RecordMembers {
 impl Eq for RecordMembers {}
 
 impl Record {
+    /// Returns the size of the value, the fields or the members.
+    pub(super) fn content_bytes(&self) -> usize {
+        match (&self.fields, &self.members) {
+            (Some(fields), _) => fields
+                .iter()
+                .map(|(name, value)| name.len() + value.len())
+                .sum(),
+            (None, Some(part)) => part.members.iter().map(|member| member.value.len()).sum(),
+            (None, None) => self.value.len(),
+        }
+    }
+
     /// Creates a record without siblings or an expiry time. Fails if the key is empty.
     pub(super) fn new(key: Bytes, value: Bytes) -> Result<Self, String> {
         if key.is_empty() {

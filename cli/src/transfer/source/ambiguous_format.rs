@@ -51,43 +51,11 @@ impl Ambiguity {
         values.iter().fold(self, add_suggestion)
     }
 
-    /// Adds suggestions for `--key` and `--value`, using the most likely pairs of the field names
-    /// in `names`.
-    pub(super) fn or_field_pairs(self, names: &[&str]) -> Self {
-        let keys = rank_by_suffix(names, &["key", "name", "id"]);
-        let values = rank_by_suffix(names, &["value", "data", "json", "body"]);
-        let pairs = [(0, 0), (0, 1), (1, 0), (0, 2), (1, 1), (0, 3)].into_iter();
-        let pairs = pairs.filter_map(|(key, value)| keys.get(key).zip(values.get(value)));
-        let add_suggestion = |ambiguity: Self, (key, value): (&&str, &&str)| {
-            ambiguity.or(&["--key", key]).and(&["--value", value])
-        };
-        pairs
-            .filter(|(key, value)| key != value)
-            .fold(self, add_suggestion)
-    }
-
     /// Prefixes the message with the line or field that it refers to.
     pub(super) fn at(self, position: impl fmt::Display) -> Self {
         let message = format!("{position}: {}", self.message);
         Self { message, ..self }
     }
-}
-
-/// Ranks the field `names` of an import file as candidates for the key or the value. Names with one
-/// of the suffixes in `endings` come first, in the order of `endings`.
-///
-/// The suffix `name` indicates a key only if another name ends with `value`. Otherwise that field
-/// is more likely to be the value.
-fn rank_by_suffix<'n>(names: &[&'n str], endings: &[&str]) -> Vec<&'n str> {
-    let has_suffix = |name: &str, ending: &str| name.to_lowercase().ends_with(ending);
-    let has_value = names.iter().any(|name| has_suffix(name, "value"));
-    let rank = |name: &&str| {
-        let is_match = |ending: &&str| has_suffix(name, ending) && (has_value || *ending != "name");
-        endings.iter().position(is_match).unwrap_or(endings.len())
-    };
-    let mut names = names.to_vec();
-    names.sort_by_key(rank);
-    names
 }
 
 impl From<String> for Ambiguity {

@@ -1,13 +1,23 @@
-//! Converts a JSON array that `kv export` has written into the members of a set, a sorted set or a list.
+//! Converts a JSON array from `kv export` or from a dump of Redis into the members of a set, a sorted set or a list.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use meridian_client::collections::{CollectionType, Member};
+use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::ambiguous_format::Ambiguity;
+
+/// A member of a sorted set, written as an object or as a pair.
+#[derive(Deserialize)]
+struct ScoredMember<'a> {
+    #[serde(borrow)]
+    member: &'a RawValue,
+    #[serde(borrow)]
+    score: &'a RawValue,
+}
 
 pub(super) fn parse_members(
     json: &str,
@@ -22,7 +32,10 @@ pub(super) fn parse_members(
             });
         }
         // The standard library reads every digit of the score exactly.
-        let (value, score): (&RawValue, &RawValue) = serde_json::from_str(item.get()).ok()?;
+        let ScoredMember {
+            member: value,
+            score,
+        } = serde_json::from_str(item.get()).ok()?;
         let score = score
             .get()
             .trim_matches('"')
@@ -39,7 +52,7 @@ pub(super) fn parse_members(
         .and_then(|items| items.into_iter().map(member).collect());
     let message = "a set or a list must be an array with at least one string, and a sorted set an array of pairs of a string and a score; \
         use --json-values to store the array as JSON text";
-    members.ok_or_else(|| Ambiguity::new(message.to_owned()).or(&["--json-values"]))
+    members.ok_or_else(|| message.into())
 }
 
 fn parse_value(item: &RawValue) -> Option<Bytes> {

@@ -3,16 +3,16 @@
 
 use std::io;
 
-use super::alternating_lines;
+use super::ambiguous_format::Ambiguity;
 use super::decode::TextReader;
-use super::export_tsv;
 use super::field_mapping::Rules;
 use super::json::{self, Json};
 use super::lines::LineReader;
 use super::options::{SourceError, SourceOptions};
-use super::parsed_entry::EntrySink;
+use super::parsed_entry::{EntrySink, ParsedEntry};
 use super::rewindable_input::RewindableInput;
 use super::table::{self, Table};
+use super::{alternating_lines, env_file, export_tsv};
 use crate::args::{ImportFormat, ParseArgs};
 
 /// The format of an import file, with all settings that are needed to parse it.
@@ -28,10 +28,35 @@ pub(in crate::transfer) enum DetectedFormat {
     /// `kv export`.
     Export,
     Turns,
+    Env,
+    /// Another format, with a prefix for every key.
+    Prefixed(String, Box<Self>),
 }
 
 impl DetectedFormat {
     pub(super) fn detect(
+        input: &mut RewindableInput,
+        options: &SourceOptions,
+    ) -> Result<Self, SourceError> {
+        let format = Self::detect_syntax(input, options)?;
+        let (reading, is_json) = (&options.reading, matches!(format, Self::Json(_)));
+        if reading.row.is_some() && !is_json && !matches!(format, Self::Table(_)) {
+            return Err(SourceError::Ambiguous(
+                "--row applies only to tables and JSON objects; omit --row".into(),
+            ));
+        }
+        if reading.database.is_some() && !is_json {
+            return Err(SourceError::Ambiguous(
+                "--database applies only to JSON dumps of Redis; omit --database".into(),
+            ));
+        }
+        Ok(match &options.key_prefix {
+            Some(prefix) => Self::Prefixed(prefix.clone(), Box::new(format)),
+            None => format,
+        })
+    }
+
+    fn detect_syntax(
         input: &mut RewindableInput,
         options: &SourceOptions,
     ) -> Result<Self, SourceError> {
@@ -45,6 +70,7 @@ impl DetectedFormat {
             Some(ImportFormat::Jsonl | ImportFormat::Json | ImportFormat::Map) => true,
             Some(ImportFormat::Tsv | ImportFormat::Csv) => false,
             Some(ImportFormat::Turns) => return Ok(Self::Turns),
+            Some(ImportFormat::Env) => return Ok(Self::Env),
             None if input.has_export_marker() => false,
             None => {
                 let has_jsonl_extension = options.extension_format == Some(ImportFormat::Jsonl);
@@ -70,19 +96,31 @@ impl DetectedFormat {
         if input.has_export_marker() && is_export_compatible(&options.reading) {
             return Ok(Self::Export);
         }
-        Ok(Self::Table(table::detect(input, options)?))
+        let mut table = table::detect(input, options);
+        if let Err(SourceError::Ambiguous(error) | SourceError::Malformed(error)) = &mut table
+            && requested.is_none()
+            && options.reading.delimiter.is_none()
+            && env_file::is_env_file(input.sample())
+        {
+            let message = "the file has NAME=VALUE lines; use --format env to read quotes, comments and `export` as in a .env \
+                file, or --delimiter = --header no to import them as data";
+            *error = Ambiguity::new(message).or(&["--format", "env"]);
+        }
+        table.map(Self::Table)
     }
 
     /// Returns the word that messages use for a position in the file: "line" or "record".
     pub(in crate::transfer) const fn position_unit(&self) -> &'static str {
         match self {
             Self::Json(json) => json.position_unit(),
-            Self::Table(_) | Self::Export | Self::Turns => "line",
+            Self::Table(_) | Self::Export | Self::Turns | Self::Env => "line",
+            Self::Prefixed(_, format) => format.position_unit(),
         }
     }
 
     pub(super) const fn is_etcd(&self) -> bool {
         matches!(self, Self::Json(json) if json.is_etcd())
+            || matches!(self, Self::Prefixed(_, format) if format.is_etcd())
     }
 
     /// Returns the value of `--format` that selects this format.
@@ -92,6 +130,8 @@ impl DetectedFormat {
             Self::Table(table) => table.format_name(),
             Self::Export => "tsv",
             Self::Turns => "turns",
+            Self::Env => "env",
+            Self::Prefixed(_, format) => format.name(),
         }
     }
 
@@ -100,7 +140,12 @@ impl DetectedFormat {
         match self {
             Self::Json(json) => [vec![format_option], json.options()].concat(),
             Self::Table(table) => [vec![format_option], table.options()].concat(),
-            Self::Export | Self::Turns => vec![format_option],
+            Self::Export | Self::Turns | Self::Env => vec![format_option],
+            Self::Prefixed(prefix, format) => [
+                format.options(),
+                vec![format!("--key-prefix {}", table::shell_quote(prefix))],
+            ]
+            .concat(),
         }
     }
 
@@ -114,6 +159,13 @@ impl DetectedFormat {
             Self::Table(table) => table.read(text, sink),
             Self::Export => export_tsv::read(text, sink),
             Self::Turns => alternating_lines::read(text, sink),
+            Self::Env => env_file::read(text, sink),
+            Self::Prefixed(prefix, format) => format.read(text, &mut |mut entry: ParsedEntry| {
+                if let Ok(Some(record)) = &mut entry.record {
+                    record.key = [prefix.as_bytes(), &record.key].concat().into();
+                }
+                sink(entry)
+            }),
         }
     }
 }

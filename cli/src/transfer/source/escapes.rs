@@ -11,6 +11,8 @@ pub(super) enum BackslashUsage {
     /// Every backslash starts a valid escape sequence, as in `CORP\nora`, so both interpretations
     /// are possible.
     Ambiguous,
+    /// Like `Ambiguous`, but there is a `\0`, which only MySQL writes as an escape sequence.
+    EscapedNul,
     /// At least one backslash does not start a valid escape sequence, so all of them are literal.
     Literal,
     /// A field is exactly `\N`, which database exports write for null. Other backslashes in such a
@@ -26,10 +28,11 @@ impl BackslashUsage {
         let mut usage = Self::None;
         let mut rest = text.iter();
         while rest.any(|byte| *byte == b'\\') {
-            usage = Self::Ambiguous;
-            if rest.next().copied().and_then(decode_escape).is_none() {
-                return Self::Literal;
-            }
+            usage = usage.max(match rest.next().copied().and_then(decode_escape) {
+                Some(0) => Self::EscapedNul,
+                Some(_) => Self::Ambiguous,
+                None => return Self::Literal,
+            });
         }
         usage
     }
@@ -42,6 +45,7 @@ const fn decode_escape(letter: u8) -> Option<u8> {
         b't' => Some(b'\t'),
         b'n' => Some(b'\n'),
         b'r' => Some(b'\r'),
+        b'0' => Some(0),
         b'\\' => Some(b'\\'),
         _ => None,
     }
@@ -61,7 +65,7 @@ pub(super) fn unescape(field: &[u8], is_export: bool) -> Result<Vec<u8>, String>
             b'f' if is_export => Some(b'\x0c'),
             letter => decode_escape(letter),
         });
-        decoded.push(escaped.ok_or("a backslash is not followed by t, n, r or another backslash; use --escapes no to treat \
+        decoded.push(escaped.ok_or("a backslash is not followed by t, n, r, 0 or another backslash; use --escapes no to treat \
             backslashes as ordinary characters")?);
     }
     Ok(decoded)

@@ -165,6 +165,7 @@ impl ExporterDialect {
             }
             (Self::Map, "fields_base64") => FieldRole::ValueBase64,
             (Self::Redis, "type") => FieldRole::Type,
+            (Self::Redis, "hash" | "values" | "members" | "entries") => FieldRole::Value,
             (
                 Self::Redis,
                 "db" | "size" | "event" | "time" | "mem" | "memoryUsage" | "encoding",

@@ -1,15 +1,17 @@
 //! Maps the fields of a record to roles according to the command-line options: which fields are the
 //! key and the value, and which are ignored.
 
+use std::fmt;
+
 use super::exporter_dialect::{ExporterDialect, FieldRole, common_role};
-use crate::args::{Base64Fields, Nulls, ParseArgs, TtlUnit};
+use crate::args::{Base64Fields, Nulls, ParseArgs, RowEncoding, TtlUnit};
 
 /// The command-line options that control how the fields of a record are interpreted.
 ///
 /// The names of this struct and its fields, and the variant names of `Nulls`, `Base64Fields` and
 /// `TtlUnit`, are part of the `Debug` form of `DetectedFormat`. That form is stored in resume files
 /// that must keep working across releases. Do not rename any of them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) key: Option<String>,
     pub(super) value: Option<String>,
@@ -21,6 +23,35 @@ pub(super) struct Rules {
     pub(super) base64: Option<Base64Fields>,
     pub(super) ttl_unit: Option<TtlUnit>,
     pub(super) json_values: bool,
+    pub(super) row: Option<RowEncoding>,
+    pub(super) key_separator: Option<String>,
+    pub(super) database: Option<u32>,
+    /// Whether an unquoted `NULL` in a table means null, as in the output of `mysql`.
+    pub(super) has_null_words: bool,
+}
+
+/// Omits the last four fields while they are unset, so that resume files without them still match.
+impl fmt::Debug for Rules {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut form = f.debug_struct("Rules");
+        form.field("key", &self.key)
+            .field("value", &self.value)
+            .field("ignore", &self.ignore)
+            .field("drop_marked", &self.drop_marked)
+            .field("under", &self.under)
+            .field("nulls", &self.nulls)
+            .field("time_zone_ms", &self.time_zone_ms)
+            .field("base64", &self.base64)
+            .field("ttl_unit", &self.ttl_unit)
+            .field("json_values", &self.json_values);
+        if self.row.is_some() || self.database.is_some() || self.has_null_words {
+            form.field("row", &self.row)
+                .field("key_separator", &self.key_separator)
+                .field("database", &self.database)
+                .field("has_null_words", &self.has_null_words);
+        }
+        form.finish()
+    }
 }
 
 impl Rules {
@@ -36,6 +67,10 @@ impl Rules {
             base64: reading.base64,
             ttl_unit: reading.ttl_unit,
             json_values: reading.json_values,
+            row: reading.row,
+            key_separator: reading.key_separator.clone(),
+            database: reading.database,
+            has_null_words: false,
         }
     }
 
@@ -46,6 +81,7 @@ impl Rules {
             ("--under", &self.under),
             ("--key", &self.key),
             ("--value", &self.value),
+            ("--key-separator", &self.key_separator),
         ];
         let given = given.into_iter();
         let named = given.filter_map(|(option, name)| Some(format!("{option} {}", name.as_ref()?)));
@@ -53,6 +89,14 @@ impl Rules {
         if !self.ignore.is_empty() {
             options.push(format!("--ignore {}", self.ignore.join(",")));
         }
+        options.extend(
+            self.row
+                .map(|encoding| format!("--row {encoding:?}").to_lowercase()),
+        );
+        options.extend(
+            self.database
+                .map(|database| format!("--database {database}")),
+        );
         if self.json_values {
             options.push("--json-values".to_owned());
         }
@@ -67,6 +111,27 @@ impl Rules {
             nulls: self.nulls,
             ..Self::default()
         }
+    }
+
+    pub(super) fn with_null_words(self, has_null_words: bool) -> Self {
+        Self {
+            has_null_words,
+            ..self
+        }
+    }
+
+    /// Returns whether `--ignore` names this field.
+    pub(super) fn ignores(&self, name: &str) -> bool {
+        self.ignore
+            .iter()
+            .any(|given| given.eq_ignore_ascii_case(name.trim()))
+    }
+
+    /// Returns whether `--drop-marked` names this field.
+    pub(super) fn drops_marked(&self, name: &str) -> bool {
+        self.drop_marked
+            .iter()
+            .any(|given| given.eq_ignore_ascii_case(name.trim()))
     }
 
     /// Returns whether `--key` or `--value` was given. If so, unknown fields are ignored.
@@ -87,12 +152,11 @@ impl Rules {
         if is_selected(&self.value) {
             return Some(FieldRole::Value);
         }
-        let is_match = |given: &String| given.eq_ignore_ascii_case(name.trim());
-        if self.drop_marked.iter().any(is_match) {
+        if self.drops_marked(name) {
             return Some(FieldRole::Deleted);
         }
         let role = dialect.specific_role(name).or_else(|| common_role(name));
-        if self.ignore.iter().any(is_match) && role != Some(FieldRole::Deleted) {
+        if self.ignores(name) && role != Some(FieldRole::Deleted) {
             return Some(FieldRole::Nothing);
         }
         match role {
@@ -113,8 +177,29 @@ impl Rules {
     /// That is the case with `--drop-marked` for this field. Ignoring any standard deletion field,
     /// as with `--ignore deleted`, has the same effect for all deletion fields.
     pub(super) fn skips_marked(&self, marker: &str) -> bool {
-        let is_match = |given: &String| given.eq_ignore_ascii_case(marker.trim());
         let is_marker = |name: &String| common_role(name) == Some(FieldRole::Deleted);
-        self.drop_marked.iter().any(is_match) || self.ignore.iter().any(is_marker)
+        self.drops_marked(marker) || self.ignore.iter().any(is_marker)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_form_matches_existing_resume_files_unless_a_later_option_is_set() {
+        let stored = "Rules { key: None, value: None, ignore: [], drop_marked: [], under: None, nulls: None, time_zone_ms: None, \
+            base64: None, ttl_unit: None, json_values: false }";
+        assert_eq!(format!("{:?}", Rules::default()), stored);
+        assert_ne!(
+            format!(
+                "{:?}",
+                Rules {
+                    database: Some(0),
+                    ..Rules::default()
+                }
+            ),
+            stored
+        );
     }
 }

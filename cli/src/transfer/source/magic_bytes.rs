@@ -62,7 +62,7 @@ const BINARY_FORMATS: [FileSignature; 23] = [
     (
         0,
         b"REDIS0",
-        "a Redis RDB dump; export the data as JSON with `redis-dump` or `rdb -c json FILE`",
+        "a Redis RDB dump; save it as an uncompressed file, for which `kv import FILE` prints the commands that import it",
     ),
     (
         0,
@@ -185,7 +185,9 @@ pub(super) fn describe_unsupported_text(prefix: &[u8]) -> Option<&'static str> {
         return Some(SQL_DUMP);
     }
     if matches!(text, [b'*', b'0'..=b'9', b'\r', b'\n', b'$', ..]) {
-        return Some("a Redis append-only file (AOF); export the data as JSON with `redis-dump`");
+        return Some(
+            "a Redis append-only file (AOF); save it as an uncompressed file, for which `kv import FILE` prints the commands that import it",
+        );
     }
     has_prefix(b"{\\rtf").then_some("an RTF document; save its table as CSV and import that file")
 }

@@ -20,8 +20,7 @@ pub(super) fn parse_fields(
     let members =
         members.ok_or("the record is a map (like a Redis hash), so its value must be a JSON object with at least one field")?;
     let field = |(name, value): (String, &RawValue)| {
-        let value = field_text(&name, value.get());
-        let value = value.map_err(|message| Ambiguity::new(message).or(&["--json-values"]))?;
+        let value = field_text(&name, value.get())?;
         Ok((
             decode_bytes(name, is_base64)?,
             decode_bytes(value, is_base64)?,

@@ -27,6 +27,8 @@ mod decode;
 mod detect_format;
 mod duplicate_detector;
 mod encoding;
+mod entry_receiver;
+mod env_file;
 mod escapes;
 mod expiry;
 mod export_tsv;
@@ -41,24 +43,25 @@ mod magic_bytes;
 mod map_fields;
 mod options;
 mod parsed_entry;
+mod proposal_filter;
 mod record_builder;
 mod rewindable_input;
+mod row_builder;
+mod row_keys;
 mod suggested_flags;
 mod table;
 mod validate;
 
 use std::io;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-
-use tokio::sync::mpsc;
+use std::sync::atomic::AtomicU64;
 
 use crate::exit::Failure;
 
 pub(super) use byte_stats::END_OF_EXPORT;
 pub(super) use detect_format::DetectedFormat;
+pub(super) use entry_receiver::EntryReceiver;
 pub(super) use export_tsv::AmbiguityDetector;
 use input::RawInput;
 use options::SourceError;
@@ -66,11 +69,8 @@ pub(super) use options::SourceOptions;
 pub(super) use parsed_entry::{ParsedEntry, RecordParseError};
 use rewindable_input::RewindableInput;
 pub(super) use suggested_flags::OptionProposal;
+pub(super) use table::shell_quote;
 pub(super) use validate::ValidationSummary;
-
-/// Maximum number of records that are parsed ahead of the import. Each may be as large as the
-/// largest value.
-const READ_AHEAD_RECORDS: usize = 64;
 
 /// An import file whose format has been detected and whose records have been validated.
 pub(super) struct ImportSource {
@@ -156,45 +156,23 @@ impl ImportSource {
     /// Starts a thread that parses the import file, and returns the receiver of its entries, each a
     /// record or a parse error.
     pub(super) fn entries(self) -> Result<EntryReceiver, Failure> {
-        let (sender, entries) = mpsc::channel(READ_AHEAD_RECORDS);
-        let read = Arc::<AtomicU64>::default();
-        let (format, count) = (self.format, Arc::clone(&read));
-        let to_failure =
-            |error: io::Error| Failure::other(format!("cannot read the import file: {error}"));
-        let text = self.input.into_lines(count).map_err(to_failure)?;
-        std::thread::spawn(move || {
-            let mut emit = |entry| match sender.blocking_send(Ok(entry)) {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(_closed) => ControlFlow::Break(()),
-            };
-            if let Err(error) = format.read(text, &mut emit) {
-                drop(sender.blocking_send(Err(error)));
-            }
-        });
-        Ok(EntryReceiver { entries, read })
+        let read_error = |error: io::Error| format!("cannot read the import file: {error}");
+        let position = Arc::<AtomicU64>::default();
+        let text = self.input.into_lines(Arc::clone(&position));
+        let (format, text) = (
+            self.format,
+            text.map_err(|error| Failure::other(read_error(error)))?,
+        );
+        Ok(EntryReceiver::spawn(position, move |sink| {
+            format
+                .read(text, sink)
+                .map_err(|error| io::Error::other(read_error(error)))
+        }))
     }
 }
 
-/// Receives the entries of an import file, each a record or a parse error, from the thread that
-/// parses it.
-pub(super) struct EntryReceiver {
-    entries: mpsc::Receiver<io::Result<ParsedEntry>>,
-    read: Arc<AtomicU64>,
-}
-
-impl EntryReceiver {
-    /// Returns the next entry, or `None` at the end of the input. Cancel-safe: dropping the future
-    /// loses no entry.
-    pub(super) async fn next(&mut self) -> io::Result<Option<ParsedEntry>> {
-        self.entries.recv().await.transpose()
-    }
-
-    /// Returns the number of bytes read from the input so far.
-    pub(super) fn bytes_read(&self) -> u64 {
-        self.read.load(Ordering::Relaxed)
-    }
-}
-
+#[cfg(test)]
+mod row_tests;
 #[cfg(test)]
 mod suggested_flags_tests;
 #[cfg(test)]

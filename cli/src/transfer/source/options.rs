@@ -17,6 +17,7 @@ pub(in crate::transfer) struct SourceOptions {
     /// Whether records that cannot be parsed are reported individually while the others are
     /// imported. Set by `--max-failures`.
     pub(in crate::transfer) allows_failures: bool,
+    pub(in crate::transfer) key_prefix: Option<String>,
 }
 
 impl SourceOptions {
@@ -25,6 +26,7 @@ impl SourceOptions {
             reading: args.parsing.clone(),
             extension_format: import_format_for(&args.file),
             allows_failures: args.max_failures.is_some(),
+            key_prefix: args.key_prefix.clone(),
         }
     }
 }

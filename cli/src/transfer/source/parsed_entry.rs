@@ -39,4 +39,4 @@ impl RecordParseError {
 
 /// A callback to which a parser passes each parsed record or parse error. Parsing stops when it
 /// returns `Break`.
-pub(super) type EntrySink<'a> = dyn FnMut(ParsedEntry) -> ControlFlow<()> + 'a;
+pub(in crate::transfer) type EntrySink<'a> = dyn FnMut(ParsedEntry) -> ControlFlow<()> + 'a;

@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use meridian_client::collections::CollectionType;
 
 use super::ambiguous_format::Ambiguity;
 use super::exporter_dialect::{ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES};
@@ -160,20 +161,29 @@ impl<'a> RecordBuilder<'a> {
         }))
     }
 
-    /// Returns the members, if the record is a set, a sorted set or a list from `kv export`.
+    /// Returns the members, if the record is a set, a sorted set or a list from `kv export` or from a dump of Redis.
     fn members(&self) -> Result<Option<RecordMembers>, Ambiguity> {
-        match (self.dialect, &self.value) {
-            (ExporterDialect::Collection(collection), Some((FieldContent::Nested(json), _)))
-                if !self.rules.json_values =>
-            {
-                Ok(Some(RecordMembers {
-                    collection,
-                    members: collection_members::parse_members(json, collection)?,
-                    index: self.index,
-                }))
-            }
-            _ => Ok(None),
+        let collection = match (self.dialect, self.redis_type.as_deref()) {
+            (ExporterDialect::Collection(collection), _) => collection,
+            (_, Some("set")) => CollectionType::Set,
+            (_, Some("zset" | "sortedset")) => CollectionType::SortedSet,
+            (_, Some("list")) => CollectionType::List,
+            _ => return Ok(None),
+        };
+        let Some((FieldContent::Nested(json), _)) =
+            self.value.as_ref().filter(|_| !self.rules.json_values)
+        else {
+            return Ok(None);
+        };
+        if self.is_base64 || self.base64_flags().1 {
+            return Err("--base64 cannot decode the members of a set, a sorted set or a list; import from redis://HOST:PORT/DB".into());
         }
+        let members = collection_members::parse_members(json, collection)?;
+        Ok(Some(RecordMembers {
+            collection,
+            members,
+            index: self.index,
+        }))
     }
 
     /// Returns whether the value is imported as a map with separate fields. This is the case if the
@@ -217,9 +227,10 @@ impl<'a> RecordBuilder<'a> {
             && !as_json
         {
             let message = format!(
-                "the value has the Redis type {kind}, which cannot be imported as a string; use --json-values to store it as JSON text"
+                "the value has the Redis type {kind}, which cannot be imported from this file; import from redis://HOST:PORT/DB, or \
+                 use --max-failures N to report such keys and import the others"
             );
-            return Err(Ambiguity::new(message).or(&["--json-values"]));
+            return Err(message.into());
         }
         match value {
             FieldContent::Null if self.dialect.omits_empty() || nulls == Some(Nulls::Empty) => {
@@ -228,7 +239,11 @@ impl<'a> RecordBuilder<'a> {
             FieldContent::Null if as_json || nulls == Some(Nulls::Text) => {
                 Ok(Bytes::from_static(b"null"))
             }
-            FieldContent::Nested(json) if as_json => Ok(minify_json(json).into()),
+            FieldContent::Nested(json)
+                if as_json || matches!(self.redis_type.as_deref(), Some("json" | "ReJSON-RL")) =>
+            {
+                Ok(minify_json(json).into())
+            }
             FieldContent::Text(_)
             | FieldContent::Literal(_)
             | FieldContent::Null
@@ -246,7 +261,7 @@ impl<'a> RecordBuilder<'a> {
             FieldContent::Text(text) => text.as_ref(),
             FieldContent::Literal(text) => text.as_bytes(),
             FieldContent::Null if name == "value" => {
-                let message = "the value is null; use --nulls skip to skip such records, --nulls empty to store an empty value, or \
+                let message = "the value is null (or MySQL's NULL); use --nulls skip to skip such records, --nulls empty to store an empty value, or \
                     --nulls text to store the null as literal text";
                 return Err(Ambiguity::new(message).or_each("--nulls", &["skip", "empty", "text"]));
             }

@@ -15,6 +15,7 @@ use super::ImportSource;
 use super::ambiguous_format::OptionSuggestion;
 use super::input::RawInput;
 use super::options::SourceOptions;
+use super::proposal_filter::is_plausible;
 
 /// Maximum number of alternative option sets that are proposed for a rejected file. More would be
 /// too many for a user to compare.
@@ -53,12 +54,26 @@ pub(super) fn find_proposals(
     let mut queue = UntriedParseOptions::default();
     queue.add(0, &[], suggestions, resolve);
     let mut found: Vec<OptionProposal> = Vec::new();
-    for _ in 0..attempts {
+    let mut row_encodings = Vec::new();
+    let mut attempted = 0;
+    while attempted < attempts {
         let Some(((rank, _), (options, resolved))) = queue.by_rank.pop_first() else {
             break;
         };
+        // The first key that works is the most likely one, and others would only differ in it.
+        if resolved
+            .reading
+            .row
+            .is_some_and(|encoding| row_encodings.contains(&encoding))
+        {
+            continue;
+        }
+        attempted += 1;
         match ImportSource::analyze(Arc::clone(input), &resolved) {
-            Ok(source) if is_distinct(&source, &found) => {
+            Ok(source)
+                if is_plausible(&source, &resolved.reading) && is_distinct(&source, &found) =>
+            {
+                row_encodings.extend(resolved.reading.row);
                 found.push(OptionProposal { options, source });
             }
             Ok(_) => {}
@@ -68,12 +83,21 @@ pub(super) fn find_proposals(
             break;
         }
     }
+    if !row_encodings.is_empty() {
+        // The other reading of such a document stores all its rows as one value.
+        found.sort_by_key(|proposal| {
+            proposal
+                .options
+                .iter()
+                .any(|option| option == "--json-values")
+        });
+    }
     found
 }
 
 fn is_distinct(source: &ImportSource, found: &[OptionProposal]) -> bool {
     let is_same = |other: &OptionProposal| other.source.findings.digest == source.findings.digest;
-    source.findings.records > 0 && !found.iter().any(is_same)
+    !found.iter().any(is_same)
 }
 
 /// The sets of command-line options with which the rejected file is still to be parsed, most

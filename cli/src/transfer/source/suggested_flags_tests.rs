@@ -38,7 +38,7 @@ fn format_records(source: &ImportSource) -> String {
 /// its records.
 ///
 /// Asserts that reopening the file with each alternative gives the previewed records.
-async fn preview_or_propose(content: &[u8], given: &str) -> Result<String, Vec<String>> {
+pub(super) async fn preview_or_propose(content: &[u8], given: &str) -> Result<String, Vec<String>> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), content).unwrap();
     let given = shlex::split(given).unwrap();
@@ -76,7 +76,7 @@ async fn intended_options_are_proposed_first() {
         ),
         (
             b"option_id\toption_name\toption_value\n1\tsite\tx\n",
-            "--header yes --key option_name --value option_value: site=x",
+            r#"--header yes --key option_id --row json: 1={"option_id":"1","option_name":"site","option_value":"x"}"#,
         ),
         (b"a\t1\\n2\nb\t\\N\n", "--escapes yes --nulls skip: a=1\n2"),
         (b"key,value\na,1\nb,\\N\n", "--nulls skip: a=1"),

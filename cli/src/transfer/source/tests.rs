@@ -40,11 +40,7 @@ fn parse_options(options: &str) -> SourceOptions {
     let words = shlex::split(options).unwrap();
     let words = ["import", "f"].map(str::to_owned).into_iter().chain(words);
     let args = ImportCommand::parse_from(words).args;
-    SourceOptions {
-        reading: args.parsing,
-        extension_format: None,
-        allows_failures: args.max_failures.is_some(),
-    }
+    SourceOptions::from_args(&args)
 }
 
 #[track_caller]
@@ -63,13 +59,13 @@ async fn expect(content: impl AsRef<[u8]>, pairs: &[&str]) {
     );
 }
 
-async fn expect_with(options: &str, content: impl AsRef<[u8]>, pairs: &[&str]) {
+pub(super) async fn expect_with(options: &str, content: impl AsRef<[u8]>, pairs: &[&str]) {
     let content = content.as_ref();
     assert_records(content, read_with(content, options).await, pairs);
 }
 
 /// Asserts that the entire file is rejected with an error message that contains `hint`.
-async fn expect_rejected(content: impl AsRef<[u8]>, options: &str, hint: &str) {
+pub(super) async fn expect_rejected(content: impl AsRef<[u8]>, options: &str, hint: &str) {
     let content = content.as_ref();
     let message = read_with(content, options).await;
     let printable = String::from_utf8_lossy(content);
@@ -118,7 +114,8 @@ async fn exports_of_other_stores_are_parsed_without_options() {
     let hash = r#"{"db":0,"key":"k","ttl":-1,"type":"hash","value":{"a":"b"},"size":1}"#;
     expect(hash, &[r#"k={"a":"b"}"#]).await;
     let list = r#"{"db":0,"key":"k","ttl":-1,"type":"list","value":["a"],"size":1}"#;
-    expect_rejected(list, "", "list").await;
+    expect(list, &[r#"k=["a"]"#]).await;
+    expect_rejected(list.replace("list", "stream"), "", "stream").await;
 }
 
 #[tokio::test]

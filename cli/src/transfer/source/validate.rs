@@ -38,7 +38,11 @@ pub(in crate::transfer) struct ValidationSummary {
     /// A hash of all records, used to recognize different parse options that would import the same
     /// data.
     pub(super) digest: u64,
-    has_value: bool,
+    pub(super) has_value: bool,
+    /// Whether any two records have different values.
+    pub(super) has_distinct_values: bool,
+    /// The number of keys that start like a comment line.
+    pub(super) comment_keys: u64,
 }
 
 impl ValidationSummary {
@@ -108,6 +112,15 @@ impl ValidationSummary {
             Ok(Some(record)) => {
                 self.records += 1;
                 self.has_value |= !record.value.is_empty();
+                self.has_distinct_values |= self
+                    .sample
+                    .first()
+                    .is_some_and(|first| first.value != record.value);
+                self.comment_keys += u64::from(
+                    ["#", "// ", "-- ", "; "]
+                        .iter()
+                        .any(|mark| record.key.starts_with(mark.as_bytes())),
+                );
                 self.digest = extend_digest(self.digest, &record);
                 let size = record.key.len() + record.value.len();
                 self.bytes += u64::try_from(size).unwrap_or(0);
@@ -138,6 +151,13 @@ impl ValidationSummary {
 fn extend_digest(previous: u64, record: &Record) -> u64 {
     let mut hasher = DefaultHasher::new();
     let hour = record.expires_at_ms.map(|ms| ms / 3_600_000);
-    (previous, &record.key, &record.value, hour).hash(&mut hasher);
+    (
+        previous,
+        &record.key,
+        &record.value,
+        record.fields.is_some(),
+        hour,
+    )
+        .hash(&mut hasher);
     hasher.finish()
 }

@@ -139,7 +139,8 @@ impl MockNode {
                 kv::outcome::Outcome::Write(kv::WriteResponse::default())
             }
             Operation::Add(add) => state.add(&add),
-            Operation::Expire(_) | Operation::ChangeFields(_) | Operation::ChangeMembers(_) => {
+            Operation::ChangeFields(change) => state.put_map(change),
+            Operation::Expire(_) | Operation::ChangeMembers(_) => {
                 transactions::error_outcome("UNSUPPORTED", kv::Effect::None, 12)
             }
             Operation::Scan(scan) => kv::outcome::Outcome::Scan(state.scan(&scan)),
@@ -189,6 +190,28 @@ impl MockNodeState {
             siblings,
             ..kv::GetResponse::default()
         }
+    }
+
+    /// Stores a new map as its JSON text.
+    fn put_map(&mut self, change: kv::ChangeFields) -> kv::outcome::Outcome {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let member = |field: &kv::FieldChange| {
+            let Some(kv::field_change::Change::Put(value)) = &field.change else {
+                unreachable!("the tests only put fields")
+            };
+            (text(&field.name), text(value))
+        };
+        let map: serde_json::Value = change.fields.iter().map(member).collect();
+        let mut outcome = self.put(kv::Put {
+            key: change.key,
+            value: map.to_string().into(),
+            intent: change.intent,
+            ..kv::Put::default()
+        });
+        if let kv::outcome::Outcome::Write(write) = &mut outcome {
+            write.number = change.fields.len().try_into().ok();
+        }
+        outcome
     }
 
     /// Executes a put. In this mock, the put's causal context is just a count of how many of the

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 
 use super::Json;
 use super::document::{Layout, walk};
+use super::dynamodb::plain_item;
 use super::object::JsonObject;
 use super::sniff::{first_line, has_key, starts_with_record};
 use crate::args::ImportFormat;
@@ -34,7 +35,18 @@ pub(in crate::transfer::source) fn detect(
     if format == Some(ImportFormat::Map) {
         return Ok(with_layout(Some(Layout::Map)));
     }
-    if starts_with_record(line, &rules) {
+    let first_object = str::from_utf8(line)
+        .ok()
+        .and_then(|line| JsonObject::parse(line).ok());
+    let is_row = |object: JsonObject<'_>| {
+        object.field("_id").is_some()
+            || (object.field("Item").is_some() && plain_item(&object).is_some())
+    };
+    // A single row with a nested id would otherwise look like a document with several keys.
+    let is_exported_row = !rules.json_values
+        && line.windows(2).any(|pair| pair == b":{")
+        && first_object.is_some_and(is_row);
+    if starts_with_record(line, &rules) || is_exported_row {
         let is_document = format == Some(ImportFormat::Json);
         return Ok(with_layout(is_document.then_some(Layout::Values)));
     }

@@ -3,7 +3,9 @@
 
 mod detect;
 mod document;
+mod dynamodb;
 mod object;
+mod redis_databases;
 mod sniff;
 
 use std::io;
@@ -14,6 +16,7 @@ use serde::de::IgnoredAny;
 pub(super) use self::detect::detect;
 use self::document::{JsonElement, Layout, walk};
 use self::object::{JsonObject, parse_content};
+use self::redis_databases::DatabaseFilter;
 pub(super) use self::sniff::{is_json, starts_with_record};
 use super::ambiguous_format::Ambiguity;
 use super::decode::TextReader;
@@ -82,7 +85,7 @@ impl Json {
         mut lines: LineReader<TextReader>,
         sink: &mut EntrySink<'_>,
     ) -> io::Result<()> {
-        let mut line = Vec::new();
+        let (mut line, mut databases) = (Vec::new(), DatabaseFilter::default());
         while lines.read(&mut line)?.is_some() {
             // Concatenated files can have a byte order mark at the start of any line.
             let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
@@ -91,7 +94,7 @@ impl Json {
             let text = text.strip_suffix(b",").unwrap_or(text);
             let number = lines.number();
             if !text.is_empty() {
-                let record = self.parse_line(text);
+                let record = self.parse_line(text, &mut databases);
                 if sink(ParsedEntry { number, record }).is_break() {
                     break;
                 }
@@ -101,14 +104,14 @@ impl Json {
         Ok(())
     }
 
-    fn parse_line(&self, line: &[u8]) -> RecordResult {
+    fn parse_line(&self, line: &[u8], databases: &mut DatabaseFilter) -> RecordResult {
         let Ok(text) = std::str::from_utf8(line) else {
             let message = "the line is not valid UTF-8; specify the file's encoding, for example --encoding windows-1252";
             return Err(RecordParseError::File(message.into()));
         };
         match JsonObject::parse(text) {
-            Ok(object) => object
-                .to_record(&self.rules)
+            Ok(object) => self
+                .parse_object(&object, databases)
                 .map_err(RecordParseError::File),
             Err(_) if serde_json::from_str::<IgnoredAny>(text).is_ok() => {
                 Err(RecordParseError::File(NOT_AN_OBJECT.into()))
@@ -130,7 +133,7 @@ impl Json {
         text: TextReader,
         sink: &mut EntrySink<'_>,
     ) -> io::Result<()> {
-        let mut number = 0;
+        let (mut number, mut databases) = (0, DatabaseFilter::default());
         let mut emit = |record: RecordResult| {
             number += 1;
             sink(ParsedEntry { number, record })
@@ -139,7 +142,7 @@ impl Json {
             (Layout::Map | Layout::Under(_), Some(name)) => emit(self.parse_member(name, &element)),
             (Layout::Map, None) => self.parse_members(&element, &mut emit),
             (Layout::Values | Layout::Kvs | Layout::Under(_), None) => {
-                emit(self.parse_element(&element))
+                emit(self.parse_element(&element, &mut databases))
             }
             (Layout::Values | Layout::Kvs, Some(name)) => {
                 match self.check_etcd_field(name, &element) {
@@ -150,12 +153,32 @@ impl Json {
         })
     }
 
-    fn parse_element(&self, element: &JsonElement<'_>) -> RecordResult {
+    fn parse_element(
+        &self,
+        element: &JsonElement<'_>,
+        databases: &mut DatabaseFilter,
+    ) -> RecordResult {
         let object = JsonObject::parse(element.value.get());
         let object = object.map_err(|_other| RecordParseError::File(NOT_AN_OBJECT.into()))?;
-        object
-            .to_record(&self.rules)
+        self.parse_object(&object, databases)
             .map_err(RecordParseError::File)
+    }
+
+    fn parse_object(
+        &self,
+        object: &JsonObject<'_>,
+        databases: &mut DatabaseFilter,
+    ) -> Result<Option<Record>, Ambiguity> {
+        if !databases.admits(object, &self.rules)? {
+            return Ok(None);
+        }
+        // With `--json-values`, a value is stored as it is written, including DynamoDB's type wrappers.
+        match dynamodb::plain_item(object).filter(|_| !self.rules.json_values) {
+            Some(item) => JsonObject::parse(&item)
+                .map_err(|error| error.to_string())?
+                .to_record(&self.rules),
+            None => object.to_record(&self.rules),
+        }
     }
 
     /// Checks a top-level field of an etcd response other than the array of records. Fails if the
@@ -183,6 +206,11 @@ impl Json {
 
     /// Parses a `"KEY": VALUE` member of a JSON object as a record.
     fn parse_member(&self, name: &str, element: &JsonElement<'_>) -> RecordResult {
+        if self.rules.row.is_some() || self.rules.database.is_some() {
+            let message = "--row and --database need a sequence of objects, but these records are the fields of one object; to store \
+                nested values as JSON text, use --json-values";
+            return Err(RecordParseError::File(message.into()));
+        }
         let json = element.value.get();
         let redis_value = JsonObject::parse(json)
             .ok()

@@ -7,11 +7,13 @@ use serde_json::value::RawValue;
 use crate::transfer::records::Record;
 use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::exporter_dialect::{
-    ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES,
+    ExporterDialect, FieldRole, REDIS_OTHER_TYPES, REDIS_STRING_TYPES, common_role,
 };
 use crate::transfer::source::field_content::FieldContent;
 use crate::transfer::source::field_mapping::Rules;
 use crate::transfer::source::record_builder::RecordBuilder;
+use crate::transfer::source::row_builder::build_row;
+use crate::transfer::source::row_keys::{suggest_pair, suggest_rows};
 
 /// The names and raw values of a JSON object's fields. Unlike a map, it preserves duplicate names.
 pub(super) struct JsonObject<'a>(pub(super) Vec<(String, &'a RawValue)>);
@@ -63,14 +65,71 @@ impl<'a> JsonObject<'a> {
         key: Option<&'a str>,
         rules: &Rules,
     ) -> Result<Option<Record>, Ambiguity> {
+        if let Some(encoding) = rules.row {
+            let fields = self
+                .0
+                .iter()
+                .map(|(name, value)| Ok((name.as_str(), parse_content(value)?)));
+            return build_row(fields.collect::<Result<_, String>>()?, encoding, rules);
+        }
         let dialect = ExporterDialect::detect_object(self.names());
+        let record = self.to_key_and_value(key, dialect, rules);
+        let is_row = dialect == ExporterDialect::Plain
+            || (dialect == ExporterDialect::Redis && self.redis_type().is_none());
+        let has_other_fields = || {
+            self.0.len() > 2
+                && self
+                    .names()
+                    .any(|name| rules.role(name, ExporterDialect::Plain).is_none())
+        };
+        record.map_err(|error| {
+            if is_row && key.is_none() && has_other_fields() {
+                self.with_row_suggestions(error)
+            } else {
+                error
+            }
+        })
+    }
+
+    /// Adds suggestions to store whole objects to `error`, ahead of those that it has, which drop fields.
+    fn with_row_suggestions(&self, error: Ambiguity) -> Ambiguity {
+        let names: Vec<_> = self.names().collect();
+        let message = format!(
+            "{}. To store whole objects, use --key FIELD --row json",
+            error.message
+        );
+        let mut combined = suggest_rows(Ambiguity::new(message), &names, false);
+        combined.suggestions.extend(error.suggestions);
+        combined
+    }
+
+    fn to_key_and_value(
+        &self,
+        key: Option<&'a str>,
+        dialect: ExporterDialect,
+        rules: &Rules,
+    ) -> Result<Option<Record>, Ambiguity> {
+        let has_plain_value = self
+            .names()
+            .any(|name| common_role(name) == Some(FieldRole::Value));
         let mut builder = RecordBuilder::new(rules, dialect);
         if let Some(key) = key {
             builder.add(FieldRole::Key, "key", key.into())?;
         }
         let mut unknown = Vec::new();
         for (name, value) in &self.0 {
-            match rules.role(name, dialect) {
+            // Fields such as `hash` hold the value only in a dump that has no field `value`.
+            let is_shadowed = dialect == ExporterDialect::Redis
+                && has_plain_value
+                && dialect.specific_role(name) == Some(FieldRole::Value);
+            match rules.role(
+                name,
+                if is_shadowed {
+                    ExporterDialect::Plain
+                } else {
+                    dialect
+                },
+            ) {
                 Some(role) => builder.add(role, name, parse_content(value)?)?,
                 None => unknown.push(name.as_str()),
             }
@@ -103,22 +162,43 @@ impl<'a> JsonObject<'a> {
         };
         let message = format!(
             "the record has no field {field:?} ({available}); select the fields with --key FIELD --value FIELD, or use --format map to \
-             import each field as a separate key"
+             import each field as a separate key (which merges the databases of a Redis dump)"
         );
-        Ambiguity::new(message)
-            .or_field_pairs(&names)
-            .or(&["--format", "map"])
+        if self.redis_type().is_some() {
+            return Ambiguity::new(message);
+        }
+        let ambiguity = suggest_pair(Ambiguity::new(message), &names);
+        if names.len() == 2 {
+            suggest_rows(ambiguity, &names, false)
+        } else {
+            ambiguity
+        }
     }
 
     /// Returns whether the object is a Redis value in the form that dump tools write under its key:
     /// `{"type":"string","value":…,"ttl":…}`.
     pub(super) fn is_redis_value(&self) -> bool {
-        let is_known = |name: &str| ["type", "value", "ttl"].contains(&name);
-        let redis_type = self.0.iter().find(|(name, _)| name == "type");
-        let redis_type = redis_type.map(|(_, redis_type)| redis_type.get().trim_matches('"'));
-        let known_types = || REDIS_STRING_TYPES.iter().chain(&REDIS_OTHER_TYPES);
-        self.names().all(is_known)
-            && redis_type.is_some_and(|redis_type| known_types().any(|known| *known == redis_type))
+        self.names()
+            .all(|name| ["type", "value", "ttl", "expireat"].contains(&name))
+            && self.redis_type().is_some()
+    }
+
+    /// Returns the field `type`, if it names a Redis data type.
+    pub(super) fn redis_type(&self) -> Option<&str> {
+        let name = self.field("type")?.trim_matches('"');
+        REDIS_STRING_TYPES
+            .iter()
+            .chain(&REDIS_OTHER_TYPES)
+            .any(|known| *known == name)
+            .then_some(name)
+    }
+
+    /// Returns the JSON text of a field.
+    pub(super) fn field(&self, name: &str) -> Option<&'a str> {
+        self.0
+            .iter()
+            .find(|field| field.0 == name)
+            .map(|field| field.1.get())
     }
 }
 

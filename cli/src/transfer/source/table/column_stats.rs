@@ -11,6 +11,7 @@ use crate::transfer::source::rewindable_input::RewindableInput;
 /// Number of leading rows that are kept and searched for a header.
 const SAMPLE_ROWS: usize = 20;
 
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 #[derive(Debug, Default)]
 pub(super) struct TableStats {
     pub(super) first_rows: Vec<Row>,
@@ -29,6 +30,10 @@ pub(super) struct TableStats {
     pub(super) has_literal_quote: bool,
     pub(super) has_doubled_quote: bool,
     pub(super) backslashes: BackslashUsage,
+    /// Whether any field after the first of its row is an unquoted `NULL`.
+    pub(super) has_null_word: bool,
+    /// Whether any field ends with an unpaired backslash, as where MySQL has escaped a tab or a line break.
+    pub(super) has_trailing_backslash: bool,
     pub(super) columns: Vec<ColumnStats>,
     pub(super) header: HeaderDetector,
 }
@@ -131,7 +136,20 @@ impl TableStats {
             self.header.add([&key.text, &value.text]);
             self.starts_with_header |= self.rows == 1 && is_header_like([&key.text, &value.text]);
         }
+        self.has_null_word |= row
+            .fields
+            .iter()
+            .skip(1)
+            .any(|field| !field.is_quoted && field.text == b"NULL");
         for field in &row.fields {
+            self.has_trailing_backslash |= field
+                .text
+                .iter()
+                .rev()
+                .take_while(|byte| **byte == b'\\')
+                .count()
+                % 2
+                == 1;
             self.has_literal_quote |= !field.is_quoted && field.text.starts_with(b"\"");
             self.backslashes = self.backslashes.max(BackslashUsage::classify(&field.text));
         }

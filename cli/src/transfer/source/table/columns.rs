@@ -11,6 +11,7 @@ use crate::transfer::source::ambiguous_format::Ambiguity;
 use crate::transfer::source::csv::{Field, Row};
 use crate::transfer::source::exporter_dialect::{ExporterDialect, FieldRole};
 use crate::transfer::source::field_mapping::Rules;
+use crate::transfer::source::row_keys::{suggest_pair, suggest_rows};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Column {
@@ -33,7 +34,8 @@ pub(super) fn has_name(field: &Field, name: &str) -> bool {
 pub(super) fn selected_names(reading: &ParseArgs) -> Vec<&str> {
     let given = [&reading.key, &reading.value].into_iter().flatten();
     let is_name = |name: &&str| name.trim_end_matches('-').parse::<usize>().is_err();
-    given.map(String::as_str).filter(is_name).collect()
+    let names = given.flat_map(|names| names.split(|ch| ch == ',' && reading.row.is_some()));
+    names.filter(is_name).collect()
 }
 
 pub(super) fn assign_roles(
@@ -47,6 +49,20 @@ pub(super) fn assign_roles(
         // Trailing columns that have neither a name nor any values are not counted.
         width: used_width(stats, first),
     };
+    if reading.row.is_some() {
+        let role = |index| {
+            if index < header.width {
+                FieldRole::Value
+            } else {
+                FieldRole::Nothing
+            }
+        };
+        let columns = (0..stats.columns.len()).map(|index| Column {
+            name: header.name(index),
+            role: role(index),
+        });
+        return Ok((columns.collect(), None));
+    }
     let (key, value) = header.key_value_columns(reading)?;
     let rest = reading
         .value
@@ -79,9 +95,15 @@ pub(super) fn assign_roles(
     }
     let unknown = unknown.join(",");
     let message = format!(
-        "the table has other columns in addition to the key and the value; use --ignore {unknown:?} to import the records without them"
+        "the table has other columns in addition to the key and the value; use --key COLUMN --row json to store whole rows, or --ignore \
+         {unknown:?} to import the records without them"
     );
-    Err(Ambiguity::new(message).or(&["--ignore", &unknown]))
+    let names: Vec<_> = columns
+        .iter()
+        .take(header.width)
+        .map(|column| column.name.as_str())
+        .collect();
+    Err(suggest_rows(Ambiguity::new(message), &names, true).or(&["--ignore", &unknown]))
 }
 
 fn used_width(stats: &TableStats, first: Option<&Row>) -> usize {
@@ -129,11 +151,15 @@ impl TableHeader<'_> {
             _ => {
                 let width = self.width;
                 let message = format!(
-                    "the table has {width} columns; select two of them by name or number with --key COLUMN --value COLUMN"
+                    "the table has {width} columns; store whole rows with --key COLUMN --row json, or select two columns by name or \
+                     number with --key COLUMN --value COLUMN"
                 );
                 let names: Vec<_> = (0..width).map(|index| self.name(index)).collect();
                 let names: Vec<_> = names.iter().map(String::as_str).collect();
-                return Err(Ambiguity::new(message).or_field_pairs(&names));
+                return Err(suggest_pair(
+                    suggest_rows(Ambiguity::new(message), &names, true),
+                    &names,
+                ));
             }
         };
         let has_selection = reading.key.is_some() || reading.value.is_some();

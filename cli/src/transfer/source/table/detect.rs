@@ -62,20 +62,23 @@ pub(in crate::transfer::source) fn detect(
     let has_header = detect_header(&look, named_at, input, reading).map_err(ambiguous)?;
     let (columns, rest) =
         columns::assign_roles(&look.stats, reading, has_header).map_err(ambiguous)?;
+    let has_null_words = detect_null_words(&look, reading, has_header);
     Ok(Table {
-        escapes: detect_escapes(&look, reading).map_err(ambiguous)?,
+        escapes: detect_escapes(&look, reading, has_header).map_err(ambiguous)?,
         trims: detect_trim(&look.stats, reading, has_header).map_err(ambiguous)?,
         // `--escapes no` makes all backslashes literal, including the one in `\N`.
         has_nulls: reading
             .nulls
-            .map_or(reading.escapes != Some(false), |it| it != Nulls::Text),
+            .map_or(reading.escapes != Some(false) || has_null_words, |it| {
+                it != Nulls::Text
+            }),
         formulas: reading.formulas,
         takes_bytes: input.allows_binary(),
         writing: look.syntax,
         has_header,
         columns,
         rest,
-        rules: Rules::from_args(reading),
+        rules: Rules::from_args(reading).with_null_words(has_null_words),
     })
 }
 
@@ -136,6 +139,13 @@ fn check_rows_consistent(
     let Some((line, found)) = stats.width_mismatch.filter(|_| !is_value_range) else {
         return Ok(());
     };
+    if candidate.syntax.delimiter == b'\t' && stats.has_trailing_backslash {
+        let message = "the line has another number of fields than the first, and the file appears to escape tabs or line breaks \
+            with a backslash, as MySQL's SELECT INTO OUTFILE does; export the table with `mysql --batch` instead";
+        return Err(SourceError::Malformed(
+            Ambiguity::new(message).at(format!("line {line}")),
+        ));
+    }
     let width = stats.columns.len();
     let mut ambiguity = field_count_error(found, width, candidate.syntax.delimiter);
     if width < 2 {
@@ -204,12 +214,30 @@ fn detect_header(
     }
 }
 
+/// Determines whether an unquoted `NULL` means null, as in the output of `mysql --batch`.
+///
+/// A file that has `\N` uses that for null, and one without a header may be from `kv export`.
+fn detect_null_words(
+    candidate: &DelimiterCandidate,
+    reading: &ParseArgs,
+    has_header: bool,
+) -> bool {
+    let is_batch_output = candidate.syntax.delimiter == b'\t'
+        && !candidate.syntax.quotes
+        && candidate.stats.backslashes != BackslashUsage::Null;
+    is_batch_output && candidate.stats.has_null_word && (has_header || reading.row.is_some())
+}
+
 /// Determines whether backslashes in a table start escape sequences such as `\n`, and fails if the
 /// user must decide with `--escapes`.
 ///
 /// Without an option, escapes are certain only in files that end with the marker that `kv export`
 /// appends. Files from other programs may contain literal text such as `CORP\nora`.
-fn detect_escapes(candidate: &DelimiterCandidate, reading: &ParseArgs) -> Result<bool, Ambiguity> {
+fn detect_escapes(
+    candidate: &DelimiterCandidate,
+    reading: &ParseArgs,
+    has_header: bool,
+) -> Result<bool, Ambiguity> {
     let is_tsv = reading.format == Some(ImportFormat::Tsv);
     if let Some(explicit) = reading.escapes.or(is_tsv.then_some(true)) {
         return Ok(explicit);
@@ -222,7 +250,16 @@ fn detect_escapes(candidate: &DelimiterCandidate, reading: &ParseArgs) -> Result
             with `--nulls skip`, `--nulls empty` or `--nulls text`; to import it unchanged, use `--escapes no`";
         return Err(Ambiguity::new(message).or_each("--escapes", &["yes", "no"]));
     }
-    if candidate.stats.backslashes == BackslashUsage::Ambiguous {
+    let has_escapes = candidate.stats.backslashes == BackslashUsage::Ambiguous;
+    if has_header
+        && (candidate.stats.backslashes == BackslashUsage::EscapedNul
+            || (has_escapes && candidate.stats.has_null_word))
+    {
+        let message = "the file appears to be output of `mysql --batch`, which writes \\t, \\n, \\0 and \\\\ as escape sequences; use \
+            --escapes yes to decode them, or --escapes no to keep them unchanged";
+        return Err(Ambiguity::new(message).or(&["--escapes", "yes"]));
+    }
+    if has_escapes {
         let message = "cannot determine whether backslashes in the file start escape sequences; use --escapes no to keep them unchanged \
             (as in the Windows path C:\\temp), or --escapes yes to decode \\t, \\n, \\r and \\\\ (for files from older releases of \
                 `kv export`)";

@@ -23,7 +23,7 @@ pub(super) fn quoted_delimiter(delimiter: u8) -> String {
 }
 
 /// Quotes `text` for a shell, if necessary.
-pub(super) fn shell_quote(text: &str) -> String {
+pub(in crate::transfer) fn shell_quote(text: &str) -> String {
     shlex::try_quote(text).map_or_else(|_| text.to_owned(), Cow::into_owned)
 }
 

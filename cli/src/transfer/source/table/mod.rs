@@ -20,11 +20,13 @@ use super::field_mapping::Rules;
 use super::lines::LineReader;
 use super::parsed_entry::{EntrySink, ParsedEntry, RecordParseError};
 use super::record_builder::RecordBuilder;
+use super::row_builder::build_row;
 use crate::transfer::records::Record;
 
 use columns::Column;
 pub(super) use detect::detect;
-use messages::{field_count_error, quoted_delimiter, shell_quote};
+pub(in crate::transfer) use messages::shell_quote;
+use messages::{field_count_error, quoted_delimiter};
 
 const NULL_MARKER: &[u8] = b"\\N";
 
@@ -75,8 +77,14 @@ impl Table {
             format!("--header {}", yes_no(self.has_header)),
         ];
         for (role, option) in [(FieldRole::Key, "--key"), (FieldRole::Value, "--value")] {
-            let column = self.columns.iter().position(|column| column.role == role);
+            let column = self
+                .columns
+                .iter()
+                .position(|column| column.role == role && self.rules.row.is_none());
             options.extend(column.map(|at| format!("{option} {}", self.column_argument(at))));
+        }
+        if self.rules.row.is_some() {
+            options.extend(self.rules.options());
         }
         options.extend(self.rest.map(|from| format!("--value {}-", from + 1)));
         if self.writing.delimiter == b'\t' {
@@ -122,6 +130,24 @@ impl Table {
 
     fn parse_row(&self, row: &Row) -> Result<Option<Record>, Ambiguity> {
         self.check_row(row)?;
+        if let Some(encoding) = self.rules.row {
+            let stored = self
+                .columns
+                .iter()
+                .zip(&row.fields)
+                .filter(|(column, _)| column.role == FieldRole::Value);
+            let fields = stored.map(|(column, field)| {
+                Ok((
+                    column.name.as_str(),
+                    self.field_content(column.role, field)?,
+                ))
+            });
+            return build_row(
+                fields.collect::<Result<_, Ambiguity>>()?,
+                encoding,
+                &self.rules,
+            );
+        }
         let mut builder = RecordBuilder::new(&self.rules, ExporterDialect::Plain);
         for (column, field) in self.columns.iter().zip(&row.fields) {
             if column.role != FieldRole::Nothing {
@@ -154,7 +180,10 @@ impl Table {
             &field.text
         };
         let is_value = matches!(role, FieldRole::Value | FieldRole::ValueBase64);
-        if text == NULL_MARKER && !field.is_quoted && role != FieldRole::Key {
+        if (text == NULL_MARKER || (text == b"NULL" && self.rules.has_null_words))
+            && !field.is_quoted
+            && role != FieldRole::Key
+        {
             let is_null = self.has_nulls || !is_value;
             return Ok(if is_null {
                 FieldContent::Null

@@ -1,0 +1,85 @@
+//! `kv import redis://HOST:PORT/DB`, which copies one database of a running Redis.
+//!
+//! `connection` connects, and `scanner` reads all keys with `SCAN`, in parts of bounded size. `copy` writes those parts to the
+//! cluster, and `verify` compares them with it. Only commands that read are sent to Redis.
+
+mod connection;
+mod copy;
+mod data_files;
+mod key_parts;
+mod scan_state;
+mod scanner;
+mod server_info;
+mod verify;
+
+use std::path::Path;
+
+pub(super) use data_files::reject_data_file;
+
+use crate::app::App;
+use crate::args::{ImportArgs, ParseArgs};
+use crate::exit::{CommandResult, CommandStatus, Failure};
+use connection::RedisAddress;
+use scanner::RedisSource;
+
+/// Returns the argument of `kv import` if it is the URL of a Redis.
+pub(super) fn as_url(source: &Path) -> Option<&str> {
+    let schemes = ["redis://", "rediss://", "redis+unix://"];
+    source
+        .to_str()
+        .filter(|text| schemes.iter().any(|scheme| text.starts_with(scheme)))
+}
+
+pub(super) async fn import(app: &mut App<'_>, args: &ImportArgs, url: &str) -> CommandResult {
+    check_options(args)?;
+    let address = RedisAddress::new(url, &args.redis)?;
+    let source = interruptible(RedisSource::open(
+        address,
+        args.key_prefix.as_deref().unwrap_or_default(),
+    ))
+    .await?;
+    if let Some(note) = source.info.scope_note(source.address.database()) {
+        app.out.hint(&note);
+    }
+    let state = if args.preview {
+        interruptible(copy::preview(app.out, source)).await?
+    } else {
+        let client = app.client().await?;
+        let copied = if args.redis.verify_only {
+            None
+        } else {
+            Some(Box::pin(copy::run(app, args, client.clone(), source.clone())).await?)
+        };
+        match copied {
+            Some(copied) if !args.redis.verify => copied,
+            Some(_) | None => {
+                interruptible(Box::pin(verify::run(app.out, &client, source))).await?
+            }
+        }
+    };
+    state.report_skipped(app.out, &args.redis.allow_skipped)?;
+    Ok(CommandStatus::Success)
+}
+
+fn check_options(args: &ImportArgs) -> Result<(), Failure> {
+    if args.parsing != ParseArgs::default() {
+        return Err(Failure::usage(
+            "options that describe the format of a file do not apply to an import from Redis: omit them",
+        ));
+    }
+    if args.if_absent {
+        return Err(Failure::usage(
+            "--if-absent does not apply to an import from Redis, because a partly copied collection would count as existing; \
+             import into an empty keyspace, or use --key-prefix",
+        ));
+    }
+    Ok(())
+}
+
+/// Runs `work` until it ends or the user presses Ctrl-C.
+async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    tokio::select! {
+        result = work => result,
+        _ = tokio::signal::ctrl_c() => Err(Failure::other("the command was interrupted")),
+    }
+}
