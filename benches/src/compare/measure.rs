@@ -9,26 +9,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{try_join, try_join_all};
 use hdrhistogram::Histogram;
+use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep_until};
 
 use super::store::{StoreClient, StoreConfig};
+use super::workload::{KeyPicker, Workload};
 use crate::cpu_usage::CpuSample;
 use crate::latency::{self, LatencySummary};
 use crate::value_generator::ValueGenerator;
 
 /// Number of concurrent puts that preload the keys before gets are measured.
 const FILL_IN_FLIGHT: usize = 64;
-
-/// The operation to measure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Workload {
-    /// Durable, replicated writes.
-    Put,
-    /// Reads of existing keys: linearizable in Meridian and etcd, from the primary in Redis.
-    Get,
-}
 
 /// The parameters of one measurement: the operation, the value size, the concurrency, the number of
 /// keys and the duration.
@@ -121,12 +113,17 @@ impl MeasurementCase {
         recorder: &MeasurementRecorder,
     ) -> Result<(), String> {
         let mut rng = SmallRng::seed_from_u64(seed);
+        let picker = KeyPicker::new(self.workload, self.keys)?;
         while Instant::now() < recorder.window.end {
-            let key = key(rng.random_range(0..self.keys));
+            let (key, is_read) = (
+                key(picker.pick(&mut rng)),
+                self.workload.picks_read(&mut rng),
+            );
             let sent = Instant::now();
-            let outcome = match self.workload {
-                Workload::Put => client.put(key, recorder.values.next()).await,
-                Workload::Get => client.get(key).await,
+            let outcome = if is_read {
+                client.get(key).await
+            } else {
+                client.put(key, recorder.values.next()).await
             };
             match outcome {
                 Ok(()) => recorder.record_success(sent),

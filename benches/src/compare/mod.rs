@@ -10,13 +10,15 @@ mod measure;
 mod redis;
 mod store;
 mod table;
+mod workload;
 
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use self::measure::{Measurement, MeasurementCase, Workload};
+use self::measure::{Measurement, MeasurementCase};
 use self::store::StoreConfig;
+use self::workload::Workload;
 
 /// Options of `kv-bench compare`.
 #[derive(Debug, clap::Args)]
@@ -98,7 +100,7 @@ impl CompareArgs {
         for round in 0..self.rounds.get() {
             for (store, rounds) in self.stores.iter().zip(&mut results) {
                 let add_store_name = |error| format!("{}: {error}", store.name);
-                if round == 0 && case.workload == Workload::Get {
+                if round == 0 && case.workload != Workload::Put {
                     case.fill(store).await.map_err(add_store_name)?;
                 }
                 rounds.push(case.measure(store).await.map_err(add_store_name)?);

@@ -1,7 +1,7 @@
 //! Formats the results of `kv-bench compare` as a Markdown table. Each measurement is repeated for
 //! several rounds, and a cell shows the median.
 
-use super::measure::{Measurement, MeasurementCase, Workload};
+use super::measure::{Measurement, MeasurementCase};
 
 pub(super) const HEADER: &str = "\
 | operation | value bytes | in flight | store | per second (range) | ratio | p50 ms | p99 ms | CPU µs per op | disk bytes per op | failed |
@@ -26,12 +26,8 @@ pub(super) fn row(
     let ratios = rates
         .zip(baseline)
         .map(|(rate, base)| rate / base.per_second);
-    let operation = match case.workload {
-        Workload::Put => "put",
-        Workload::Get => "get",
-    };
     let cells = [
-        operation.to_owned(),
+        case.workload.name().to_owned(),
         case.value_bytes.to_string(),
         case.in_flight.to_string(),
         store.to_owned(),
@@ -74,6 +70,7 @@ fn format_median(values: impl Iterator<Item = f64>, decimals: usize) -> String {
 mod tests {
     use std::time::Duration;
 
+    use super::super::workload::Workload;
     use super::*;
 
     const CASE: MeasurementCase = MeasurementCase {
