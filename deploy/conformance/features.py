@@ -12,6 +12,7 @@ import meridian
 from meridian.collections import lists as list_ops
 from meridian.collections import sets as set_ops
 from meridian.collections import sorted_sets as sorted_set_ops
+from meridian.levels import read_level
 from cluster import CLIENT_PORT, CONSOLE_PORT, wait_until
 from targets import EXISTING_KEYS, Cell
 
@@ -166,7 +167,14 @@ def large_maps(cell):
         cell.home.put_fields(key, {name: fields[name]})
     wait_until(lambda: cell.client.count_fields(key, level="eventual") == len(fields), "the map to be complete")
     wait_until(lambda: dict(cell.client.scan_fields(key, level="eventual")) == fields, "the pages to have all fields")
-    assert cell.client.get_field(key, "f7", level="eventual") == b"1"
+
+    def has_named_field() -> bool:
+        # The next eventual read may use an older replica, so the field is checked against the count in the same response.
+        found, count, _ = cell.client._native.read_fields(key.encode(), [b"f7"], b"", 0, read_level("eventual")).wait()
+        assert found == ([(b"f7", b"1")] if count else []), (found, count)
+        return count > 0
+
+    wait_until(has_named_field, "a field to be readable by name")
     cell.home.delete(key)
     cell.home.put_fields(key, {"new": "1"})
     wait_until(lambda: dict(cell.client.scan_fields(key, level="eventual")) == {b"new": b"1"}, "the map to be replaced")
