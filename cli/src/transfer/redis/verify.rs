@@ -28,7 +28,7 @@ use crate::transfer::records::{Record, RecordMembers};
 /// The number of parts that are compared concurrently. Each may be as large as the largest value.
 const IN_FLIGHT: usize = 128;
 const PAGE_KEYS: u32 = 1000;
-/// The difference between two expiry times that counts as none. Redis reports a TTL, whose end is computed anew in each pass.
+/// The tolerance for comparing expiry times. Each pass computes the expiry time from the TTL that Redis reports.
 const EXPIRY_TOLERANCE_MS: u64 = 5000;
 
 /// The keys that differ, by the kind of difference.
