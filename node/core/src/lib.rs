@@ -61,6 +61,7 @@ mod turn;
 
 pub use api::inputs_outputs::{Input, Outputs, TurnBatch};
 pub use config::CoreConfig;
+pub use control::remaining_moves;
 pub use core::Core;
 pub use error::{Error, OpenError};
 pub use time::Now;

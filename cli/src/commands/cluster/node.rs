@@ -269,8 +269,7 @@ async fn list(app: &mut App<'_>, admin: &Admin) -> CommandResult {
     app.out.line(&human_format::table(header, &rows))?;
     if topology.moving > 0 {
         let moving = topology.moving;
-        app.out
-            .hint(&format!("shards whose replicas are being moved: {moving}"));
+        app.out.hint(&format!("shards left to move: {moving}"));
     }
     for reason in health
         .problem_lines()

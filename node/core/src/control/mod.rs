@@ -56,6 +56,7 @@ use crate::store::write_workspace::WriteWorkspace;
 pub(crate) use keyspace_restore::RestoreOp;
 pub(crate) use mirror_moves::{MirrorMovePlan, next_mirrors};
 pub(crate) use node_failures::FailureVerdict;
+pub use replica_balancing::remaining_moves;
 pub(crate) use replica_balancing::{AbsentNodes, next_moves};
 pub(crate) use replica_placement::{
     control_learners, control_voters, initial_catalog, spread_control_voters,

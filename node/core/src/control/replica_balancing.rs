@@ -105,6 +105,25 @@ pub(crate) fn next_moves(catalog: &Catalog, absent: &AbsentNodes) -> Vec<GroupMo
     planner.plans
 }
 
+/// Returns the number of groups and mirrors that are moving, plus the groups that must move but have
+/// not started yet, because they have the wrong number of replicas or one on a draining node.
+///
+/// Only a few groups move at a time, so the catalog can list no move at all between two rounds of
+/// the planner. A group that still has a single replica must not look safe at that moment.
+pub fn remaining_moves(catalog: &Catalog) -> usize {
+    let mut planner = ReplicaMovePlanner {
+        catalog,
+        absent: &AbsentNodes::default(),
+        loads: replicas_per_node(catalog),
+        moves_left: usize::MAX,
+        plans: Vec::new(),
+    };
+    if catalog.supports_membership_changes() {
+        planner.plan_repairs();
+    }
+    catalog.pending_moves().saturating_add(planner.plans.len())
+}
+
 /// Returns the number of replicas that the catalog assigns to each node.
 pub(super) fn replicas_per_node(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
     let mut loads: BTreeMap<NodeId, usize> = catalog.nodes.keys().map(|node| (*node, 0)).collect();
@@ -453,6 +472,34 @@ mod tests {
             0,
             "the last copy has nowhere to go"
         );
+    }
+
+    #[test]
+    fn groups_that_lack_replicas_count_as_remaining_between_planner_rounds() {
+        let mut catalog = catalog(1, Mode::Async);
+        assert_eq!(remaining_moves(&catalog), 0);
+        (11..13).for_each(|node| join(&mut catalog, node));
+        for moved in (0..32).step_by(GROUPS_MOVING_MAX) {
+            assert_eq!(catalog.pending_moves(), 0);
+            assert_eq!(remaining_moves(&catalog), 32 - moved);
+            for plan in next_moves(&catalog, &AbsentNodes::default()) {
+                nodes::start_move(&mut catalog, &plan);
+            }
+            assert_eq!(remaining_moves(&catalog), 32 - moved);
+            catalog.members.reconfigurations.clear();
+        }
+        assert_eq!(remaining_moves(&catalog), 0);
+    }
+
+    #[test]
+    fn groups_that_cannot_move_do_not_count_as_remaining() {
+        let mut last_node = catalog(1, Mode::Async);
+        last_node.members.draining.insert(NodeId(10));
+        assert_eq!(remaining_moves(&last_node), 0);
+        let mut old = catalog(1, Mode::Async);
+        (11..13).for_each(|node| join(&mut old, node));
+        old.level = FeatureLevel::EQUAL_SIBLINGS;
+        assert_eq!(remaining_moves(&old), 0);
     }
 
     #[test]

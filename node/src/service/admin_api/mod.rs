@@ -379,7 +379,7 @@ impl AdminService {
             leaders: Vec::new(),
             zone: shared.zone_name.clone(),
             node: shared.node_name.clone(),
-            moving: saturating_u32(catalog.pending_moves()),
+            moving: saturating_u32(meridian_core::remaining_moves(&catalog)),
             dead_after_ms: node_failures::dead_after_ms(&catalog),
         };
         // Leaders are only hints, so those that do not fit are omitted. A client without a hint
