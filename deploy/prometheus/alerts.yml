@@ -51,6 +51,14 @@ groups:
           summary: "{{ $value }} replicas on dead nodes cannot be replaced"
           todo: "Run `kv status` to see the reason. Start the dead node, or add a node to its zone."
 
+      - alert: MeridianWitnessLogFilling
+        expr: max(meridian_witness_log_ratio) > 0.5
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "A witness log is {{ $value | humanizePercentage }} full"
+          todo: "Bring the missing site back, or raise `bounds.witness_log_bytes`. When the log is full, the shard rejects writes or degrades."
+
       - alert: MeridianLag
         expr: max by (zone, to, keyspace) (meridian_lag_seconds) > 30
         for: 1m

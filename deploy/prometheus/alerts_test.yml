@@ -94,3 +94,20 @@ tests:
       - eval_time: 4m
         alertname: MeridianDamagedValues
         exp_alerts: []
+
+  - name: a witness log fills while one site is down
+    interval: 15s
+    input_series:
+      - series: 'meridian_witness_log_ratio{zone="us-east", node="n1"}'
+        values: "0.4+0x8 0.75+0x12"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MeridianWitnessLogFilling
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: MeridianWitnessLogFilling
+        exp_alerts:
+          - exp_labels: { severity: page }
+            exp_annotations:
+              summary: "A witness log is 75% full"
+              todo: "Bring the missing site back, or raise `bounds.witness_log_bytes`. When the log is full, the shard rejects writes or degrades."

@@ -122,6 +122,20 @@ fn metrics_reference_matches_the_code() {
     assert!(found.is_empty(), "{PAGE}:\n{}", found.join("\n"));
 }
 
+fn alerts_without_a_panel(dashboard: &str) -> Vec<String> {
+    let words: BTreeSet<&str> = dashboard.split(|c: char| !c.is_alphanumeric()).collect();
+    let alerts = alerts().into_iter();
+    alerts.filter(|alert| !words.contains(&**alert)).collect()
+}
+
+#[test]
+fn dashboard_names_every_alert_and_a_missing_one_is_detected() {
+    let dashboard = read_file("deploy/grafana/meridian.json");
+    assert_eq!(alerts_without_a_panel(&dashboard), [""; 0]);
+    let edited = dashboard.replace("MeridianNodeDead", "MeridianNodeDeadline");
+    assert_eq!(alerts_without_a_panel(&edited), ["MeridianNodeDead"]);
+}
+
 #[test]
 fn missing_extra_and_wrong_rows_of_the_metrics_reference_are_detected() {
     let page = read_file(PAGE);
