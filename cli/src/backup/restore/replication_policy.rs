@@ -54,10 +54,11 @@ pub(in crate::backup) fn applicable_args(args: &PolicyArgs, original_mode: &str)
     if mode == "async" {
         args.home = None;
     } else {
-        (args.max_lag, args.on_breach) = (None, None);
+        (args.max_lag, args.on_breach, args.pops) = (None, None, None);
     }
     if mode != "sync" {
         (args.ack, args.on_zone_loss, args.witness) = (None, None, None);
+        args.read_leases = None;
     }
     if mode != "snapshot" {
         args.interval = None;
@@ -238,6 +239,22 @@ mod tests {
             ..overrides.clone()
         };
         assert_eq!(applicable_args(&all_async, "snapshot").home, None);
+    }
+
+    #[test]
+    fn read_leases_apply_only_to_sync_and_pops_only_to_async_keyspaces() {
+        let overrides = PolicyArgs {
+            read_leases: Some("leader".to_owned()),
+            pops: Some("anywhere".to_owned()),
+            ..PolicyArgs::default()
+        };
+        let applies = |mode| {
+            let args = applicable_args(&overrides, mode);
+            (args.read_leases.is_some(), args.pops.is_some())
+        };
+        assert_eq!(applies("sync"), (true, false));
+        assert_eq!(applies("async"), (false, true));
+        assert_eq!(applies("snapshot"), (false, false));
     }
 
     #[test]
