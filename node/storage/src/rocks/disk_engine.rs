@@ -26,9 +26,9 @@ const VALUE_BYTES_MIN: usize = 4 << 10;
 /// files) rather than into RocksDB. The value log costs an extra fsync, and for fewer bytes the WAL
 /// is equally fast.
 const WRITE_BYTES_MIN: usize = 32 << 10;
-/// The minimum size at which a write's only new value goes to the value log (separate files) rather
-/// than into RocksDB. A single client then waits for two fsyncs instead of one. From this size on,
-/// writing the value to the WAL takes longer than the second fsync.
+/// The minimum total size of the copies of a write's only new value for it to go to the value log
+/// (separate files) rather than into RocksDB. A single client then waits for two fsyncs instead of
+/// one. From this size on, writing the copies to the WAL takes longer than the second fsync.
 const SINGLE_VALUE_BYTES_MIN: usize = 256 << 10;
 /// The size of each file that stores large values. Garbage-collecting a file temporarily needs up
 /// to this much free space.

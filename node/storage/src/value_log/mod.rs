@@ -75,9 +75,9 @@ pub struct ValueLogOptions {
     /// The minimum total size of the new values in one write. Below this size the values stay
     /// inline, because they do not justify a second fsync.
     pub write_bytes_min: usize,
-    /// The minimum size at which a value goes to a value file if it is the only new value in its
-    /// write. It applies instead of `write_bytes_min`, because such a write has a single client,
-    /// which waits for each fsync.
+    /// The minimum total size of a value's copies if it is the only new value in its write. It
+    /// applies instead of `write_bytes_min`, because such a write usually has a single client, which
+    /// waits for each fsync.
     pub single_value_bytes_min: usize,
     /// The size at which a value file stops receiving values and a new file is started.
     pub file_bytes: u64,

@@ -121,14 +121,16 @@ impl ValueLogEngine {
     }
 
     /// Appends and syncs the values that are not in a value file yet, if their total size justifies
-    /// an extra fsync. Equal values are written only once.
+    /// an extra fsync. Equal values are written only once, but each counts toward that size, because the
+    /// WAL would store every copy.
     fn store_new_values(&self, large: &mut [LargeRecord<'_>]) -> Result<(), StorageError> {
-        let mut new_values = BTreeMap::new();
+        let (mut new_values, mut bytes) = (BTreeMap::new(), 0);
         for record in &*large {
-            let unstored = record.values.iter().filter(|value| value.pointer.is_none());
-            new_values.extend(unstored.map(|value| (record.content(value), None)));
+            for value in record.values.iter().filter(|value| value.pointer.is_none()) {
+                new_values.insert(record.content(value), None);
+                bytes += value.range.len();
+            }
         }
-        let bytes: usize = new_values.keys().map(|(_, value)| value.len()).sum();
         let bytes_min = match new_values.len() {
             0 => return Ok(()),
             1 => self.options.single_value_bytes_min,

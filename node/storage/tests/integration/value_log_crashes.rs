@@ -155,6 +155,29 @@ fn value_shared_by_many_records_is_written_once() {
 }
 
 #[test]
+fn copies_of_one_value_go_to_a_value_file_only_if_their_total_size_justifies_it() {
+    let disk = ValueLogDisk::default();
+    let options = meridian_storage::ValueLogOptions {
+        locate: value_log_fixture::locate,
+        value_bytes_min: 2,
+        write_bytes_min: 8,
+        single_value_bytes_min: 24,
+        file_bytes: 64,
+        injected_bugs: InjectedValueBugs::default(),
+    };
+    let engine = ValueLogEngine::open(disk.records.clone(), disk.files.clone(), options).unwrap();
+    engine.enable_value_log();
+    let stored_bytes = |keys: &[u8]| -> u64 {
+        put(&engine, keys, b"samesame");
+        let files = disk.files.list().unwrap();
+        files.iter().map(|(_, bytes)| bytes).sum()
+    };
+    assert_eq!(stored_bytes(&[1, 2]), 0);
+    assert_eq!(stored_bytes(&[1, 2, 3]), 4);
+    assert_eq!(engine.get(&[3]).unwrap().unwrap(), "samesame");
+}
+
+#[test]
 fn only_the_active_file_remains_after_all_records_are_deleted() {
     let disk = ValueLogDisk::default();
     let engine = disk.open(InjectedValueBugs::default());
