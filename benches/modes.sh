@@ -4,7 +4,7 @@
 #     benches/modes.sh BIN_DIR [FLAG...]
 #
 # BIN_DIR holds release builds of kv, kv-node and kv-bench. The flags go to `kv-bench compare`, for example `--value-bytes 100,1024`.
-# The client is in zone z1, which has the leaders of the sync keyspace and is the home zone of the snapshot keyspace.
+# The client is in zone z1, which has the leaders of the sync keyspaces and is the home zone of the snapshot keyspace.
 set -euo pipefail
 # shellcheck source=benches/servers.sh
 source "$(dirname "${BASH_SOURCE[0]}")/servers.sh" "${1:?usage: modes.sh BIN_DIR [FLAG...]}"
@@ -19,5 +19,8 @@ for mode in async sync snapshot; do
     "$bin/kv" --endpoints "$net.1:7400" keyspace create "$mode" --mode "$mode" "${home_flags[@]}" >/dev/null
     stores+=(--store "$meridian,name=$mode,keyspace=$mode,zone=z1")
 done
+
+"$bin/kv" --endpoints "$net.1:7400" keyspace create leased --mode sync --home z1 --read-leases leader >/dev/null
+stores+=(--store "$meridian,name=sync with a leader lease,keyspace=leased,zone=z1")
 
 "$bin/kv-bench" compare "${stores[@]}" "${@:2}"

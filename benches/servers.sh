@@ -62,6 +62,11 @@ write_cluster_file() {
     } >"$work/cluster.toml"
 }
 
+# start_node NUMBER HOST: starts one node of the cluster file. It serves Redis clients on port 7403.
+start_node() {
+    start "n$1" "$bin/kv-node" --cluster "$work/cluster.toml" --node "n$1" --data "$work/n$1" --core-threads 1 --redis-addr "$2:7403"
+}
+
 # start_meridian ZONE:HOST...: starts a cluster on loopback, and sets $meridian to its settings for `kv-bench compare --store`.
 start_meridian() {
     local node id=0
@@ -69,10 +74,28 @@ start_meridian() {
     meridian=kind=meridian
     for node in "$@"; do
         id=$((id + 1))
-        start "n$id" "$bin/kv-node" --cluster "$work/cluster.toml" --node "n$id" --data "$work/n$id" --core-threads 1
+        start_node "$id" "${node#*:}"
         meridian+=",addr=${node#*:}:7400,pid=$!"
     done
     for id in $(seq $#); do await "n$id" grep -q ^READY "$work/n$id.log"; done
+}
+
+redis_replicas_are_online() { [[ $(redis-cli -h "$1" info replication | grep -c state=online) == 2 ]]; }
+
+# start_redis PRIMARY REPLICA REPLICA: starts Redis with `appendfsync always` on three hosts, and sets $redis like $meridian.
+start_redis() {
+    local host replica_flags=()
+    "$benches/../deploy/prerequisites.sh" redis-server >&2
+    redis-server --version >&2
+    redis=kind=redis,addr=$1:6379,wait=2
+    for host in "$@"; do
+        mkdir "$work/redis-$host"
+        start "redis-$host" redis-server --bind "$host" --port 6379 --dir "$work/redis-$host" --save '' --appendonly yes \
+            --appendfsync always --protected-mode no --repl-diskless-sync-delay 0 "${replica_flags[@]}"
+        redis+=",pid=$!"
+        replica_flags=(--replicaof "$1" 6379)
+    done
+    await "redis-$1" redis_replicas_are_online "$1"
 }
 
 # Prints the path of etcd: $ETCD, or else version 3.5 from Debian 13, unpacked into the cache. Debian 12 only has version 3.4.

@@ -20,7 +20,7 @@ use crate::latency::{self, LatencySummary};
 use crate::value_generator::ValueGenerator;
 
 /// Number of concurrent puts that preload the keys before gets are measured.
-const FILL_IN_FLIGHT: usize = 64;
+const FILL_IN_FLIGHT: usize = 256;
 
 /// The parameters of one measurement: the operation, the value size, the concurrency, the number of
 /// keys and the duration.
