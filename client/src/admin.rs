@@ -175,8 +175,8 @@ impl NodeAdmin {
         invoke node_remove = remove: NodeRemoveRequest => NodeResponse;
         /// Adds a zone that has no nodes yet.
         invoke zone_add = add_zone: ZoneAddRequest => ZoneAddResponse;
-        /// Adds a witness zone, whose nodes store no keys but vote in the Raft group that stores
-        /// the cluster's metadata.
+        /// Adds a witness zone, whose nodes store no keys but vote in the Raft groups of the
+        /// cluster's metadata and of `sync` keyspaces with two sites.
         invoke witness_add = add_witness: ZoneAddRequest => ZoneAddResponse;
         /// Removes a zone that has no nodes and no keyspaces.
         invoke zone_remove = remove_zone: ZoneRemoveRequest => ZoneRemoveResponse;

@@ -222,8 +222,7 @@ impl RoutingTable {
     }
 }
 
-/// Returns whether a zone is a witness, which stores no keys and only votes in the Raft group for
-/// the cluster's metadata.
+/// Returns whether a zone is a witness, which votes in Raft groups but stores no keys.
 pub(crate) fn is_witness(topology: &TopologyResponse, zone: &str) -> bool {
     topology
         .zones

@@ -34,7 +34,8 @@ pub(super) fn set_read_leases(
         ReadLeases::Leader | ReadLeases::All => {
             let zones = policy.zones.len();
             return Err(invalid_argument(format!(
-                "--read-leases all needs exactly {ALL_LEASES_ZONES} zones, but the keyspace has {zones}; use --read-leases leader"
+                "--read-leases all needs exactly {ALL_LEASES_ZONES} zones, including any witness, but the keyspace has {zones}; use \
+                 --read-leases leader"
             )));
         }
     }

@@ -3,7 +3,7 @@
 //! or whichever state a replica currently has.
 //!
 //! Invariant: a page reflects the point in time that the request specifies, or the request fails
-//! with `VIEW_LOST`.
+//! with `VIEW_LOST`, or with `BAD_TOKEN` after a shard split.
 
 use bytes::Bytes;
 use meridian_core::api::backup::{BackupQuery, BackupSelection};

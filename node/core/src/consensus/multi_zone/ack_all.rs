@@ -21,7 +21,7 @@ impl Group {
     /// Returns the unreachable zones if they force the group to reject writes, because the keyspace
     /// requires all zones and may not degrade.
     ///
-    /// Only the leader can detect this, because followers do not exchange messages with each other.
+    /// Only the leader can detect this, because only it sends heartbeats to every replica.
     pub(crate) fn zones_blocking_writes(&self) -> Option<Vec<ZoneId>> {
         let multi_zone = self.multi_zone.as_ref().filter(|_| self.is_leader())?;
         if multi_zone.ack != AckRequirement::All || multi_zone.on_zone_loss == OnZoneLoss::Degrade {
