@@ -95,6 +95,10 @@ pub(crate) const FRAME_MESSAGES_MAX: usize = 256;
 /// always fits.
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 20;
 
+/// Maximum size of the messages that a core thread writes to a connection itself. Copying and
+/// encrypting more would take longer than waking the link's task, and would delay the core.
+pub(crate) const DIRECT_WRITE_BYTES_MAX: usize = 32 << 10;
+
 /// Maximum size of a batch of large or bulk messages between zones. The receiver handles none of them
 /// before the batch is complete, which takes 200 ms at 5 Mbit/s. A single message always fits.
 pub(crate) const DATA_FRAME_BYTES_MAX: usize = 128 << 10;

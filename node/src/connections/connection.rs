@@ -150,6 +150,13 @@ impl Connection {
         }
     }
 
+    /// Waits until the protocol is known, and returns whether this is a framed connection.
+    pub(super) async fn is_framed(&self, first_byte: u8) -> bool {
+        let known =
+            tokio::time::timeout_at(self.timeout.deadline(), self.stream.is_framed(first_byte));
+        known.await.unwrap_or(false)
+    }
+
     pub(crate) const fn remote(&self) -> &RemoteInfo {
         &self.remote
     }

@@ -14,7 +14,8 @@ const MISC_FILES: usize = 128;
 /// ones that this node has not yet detected as closed.
 const LINKS_PER_NODE: usize = 10;
 
-/// Outgoing connections per peer: one for each traffic class and one for RPCs.
+/// Outgoing connections per peer: one for each traffic class and one for RPCs. A peer in the same zone
+/// has a framed connection instead of two of the classes.
 const OUTGOING_LINKS_PER_NODE: usize = 4;
 
 /// The maximum numbers of client and peer connections.

@@ -4,6 +4,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use meridian_tls::FRAMED_ALPN_ID;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -12,6 +13,20 @@ use tokio_rustls::server::TlsStream;
 pub(super) enum MaybeTlsStream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
+}
+
+impl MaybeTlsStream {
+    /// Returns whether the stream negotiated the framed protocol or, without TLS, starts with
+    /// `first_byte`. Consumes no input.
+    pub(super) async fn is_framed(&self, first_byte: u8) -> bool {
+        match self {
+            Self::Plain(stream) => {
+                let mut first = [0];
+                matches!(stream.peek(&mut first).await, Ok(1)) && first == [first_byte]
+            }
+            Self::Tls(stream) => stream.get_ref().1.alpn_protocol() == Some(FRAMED_ALPN_ID),
+        }
+    }
 }
 
 /// Evaluates an expression on the underlying stream, whether that is plain TCP or TLS.

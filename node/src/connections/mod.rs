@@ -12,6 +12,7 @@
 mod acceptor;
 mod connection;
 pub(crate) mod fd_budget;
+pub(crate) mod framed;
 mod maybe_tls_stream;
 mod serve;
 

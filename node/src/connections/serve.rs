@@ -8,6 +8,7 @@
 use std::convert::Infallible;
 use std::future::ready;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -18,6 +19,7 @@ use tokio::time::{Instant, sleep_until};
 use tonic::transport::server::Router;
 use tower::layer::util::{Identity, Stack};
 
+use super::framed::{PREFACE, UnclaimedConnections};
 use super::{Connection, LimitedListener};
 use crate::access::AccessLayer;
 
@@ -29,9 +31,11 @@ const CLOSE_BEFORE_EXPIRY: Duration = Duration::from_secs(10);
 pub(crate) type GrpcRouter = Router<Stack<AccessLayer, Identity>>;
 
 /// Serves connections until `shutdown` is set, and then waits for the open connections to close.
+/// With `framed`, the port also accepts framed connections.
 pub(crate) async fn serve(
     mut port: LimitedListener,
     services: GrpcRouter,
+    framed: Option<Arc<UnclaimedConnections>>,
     shutdown: watch::Receiver<bool>,
 ) {
     let mut open = JoinSet::new();
@@ -40,7 +44,13 @@ pub(crate) async fn serve(
         tokio::select! {
             () = &mut stopped => break,
             connection = port.next_connection() => {
-                open.spawn(serve_connection(connection, services.clone(), shutdown.clone()));
+                let (services, framed, shutdown) = (services.clone(), framed.clone(), shutdown.clone());
+                open.spawn(async move {
+                    match framed {
+                        Some(framed) if connection.is_framed(PREFACE[0]).await => framed.hold(connection).await,
+                        Some(_) | None => serve_connection(connection, services, shutdown).await,
+                    }
+                });
             }
             Some(_) = open.join_next() => {}
         }

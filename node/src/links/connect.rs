@@ -86,7 +86,7 @@ fn endpoint(addr: &str) -> Result<Endpoint, Status> {
 
 /// Returns whether `error` indicates a peer without TLS. Such a peer replies to the TLS hello with
 /// non-TLS data, or closes the connection.
-fn is_plain_text_peer(error: &io::Error) -> bool {
+pub(super) fn is_plain_text_peer(error: &io::Error) -> bool {
     let closed_kinds = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
     HandshakeError::from_io(error) == Some(HandshakeError::UnexpectedPlaintext)
         || closed_kinds.contains(&error.kind())

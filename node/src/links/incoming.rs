@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
@@ -27,6 +28,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::Links;
 use super::acl_propagation;
 use super::chunks::ChunkDecoder;
+use super::framed_reader::FramedReader;
 use super::handshake::{
     LinkRejection, PROTOCOL, check_certificate, rejection_status, validate_handshake,
 };
@@ -36,6 +38,7 @@ use super::peer_status::StatusProvider;
 use crate::access::Caller;
 use crate::clock::PeerClockReport;
 use crate::connections::RemoteInfo;
+use crate::connections::framed::UnclaimedConnections;
 use crate::convert::wire_helpers::WireError;
 use crate::convert::{clocks, peer};
 use crate::core_client::CoreClient;
@@ -56,6 +59,7 @@ pub(crate) struct PeerService {
     pub(crate) shared: Arc<NodeState>,
     pub(crate) cores: Arc<Cores>,
     pub(crate) links: Arc<Links>,
+    pub(crate) framed: Arc<UnclaimedConnections>,
     rejection_log: Arc<LogLimiter>,
     status_provider: StatusProvider,
     page_reader: PageReader,
@@ -83,6 +87,7 @@ impl PeerService {
             links,
             status_provider,
             page_reader: PageReader(engine),
+            framed: Arc::default(),
             rejection_log: Arc::default(),
         }
     }
@@ -162,11 +167,19 @@ impl PeerService {
         frames: &mut Streaming<Frame>,
         from: NodeId,
         address: &PeerAddress,
+        caller: &Caller,
     ) -> Result<(), Status> {
         let mut last_condition = None;
-        while let Some(frame) = frames.message().await? {
-            let batch = match frame.frame {
-                Some(Body::Batch(batch)) => batch,
+        let ticket = loop {
+            let Some(frame) = frames.message().await? else {
+                return Ok(());
+            };
+            match frame.frame {
+                Some(Body::Batch(batch)) => {
+                    self.receive_batch(batch, from, address, &mut last_condition)
+                        .await?;
+                }
+                Some(Body::FramedTicket(ticket)) => break ticket,
                 Some(Body::Handshake(_)) => {
                     return Err(Status::invalid_argument("unexpected second handshake"));
                 }
@@ -176,36 +189,56 @@ impl PeerService {
                     ));
                 }
                 // The frame is of a kind that only newer releases know.
-                None => {
-                    self.shared.metrics.record_dropped_in(1);
-                    continue;
-                }
+                None => self.shared.metrics.record_dropped_in(1),
+            }
+        };
+        let mut reader =
+            FramedReader::new(self.framed.claim(&ticket, caller).ok_or_else(|| {
+                Status::invalid_argument("this peer has no framed connection with that ticket")
+            })?);
+        loop {
+            let batch = tokio::select! {
+                biased;
+                batch = reader.next() => batch?,
+                frame = frames.message() => match frame? {
+                    Some(_) => return Err(Status::invalid_argument("unexpected frame after a ticket")),
+                    None => None,
+                },
             };
-            if !self.accepts_messages(from, address)? {
-                continue;
-            }
-            self.links.record_peer_load(from, &batch);
-            if batch.wall_ms > 0 {
-                let clocks = clocks::from_wire(batch.wall_ms, batch.clocks);
-                let stamp_ms = batch.stamp_ms;
-                self.shared.clock.receive_report(
-                    from,
-                    PeerClockReport {
-                        cluster: clocks,
-                        stamp_ms,
-                    },
-                );
-                self.shared.reachability.record_message(from);
-            }
-            let condition = peer::condition_from_wire(batch.fitness);
-            if last_condition.replace(condition) != Some(condition) {
-                self.cores.report_condition(from, condition);
-            }
-            self.deliver_batch(batch, from)
-                .await
-                .map_err(|error| Status::invalid_argument(error.to_string()))?;
+            let Some(batch) = batch else {
+                return Ok(());
+            };
+            self.receive_batch(batch, from, address, &mut last_condition)
+                .await?;
         }
-        Ok(())
+    }
+
+    /// Handles one batch of a main link. `last_condition` is the sender's condition in the previous one.
+    async fn receive_batch(
+        &self,
+        batch: Batch,
+        from: NodeId,
+        address: &PeerAddress,
+        last_condition: &mut Option<NodeCondition>,
+    ) -> Result<(), Status> {
+        if !self.accepts_messages(from, address)? {
+            return Ok(());
+        }
+        self.links.record_peer_load(from, &batch);
+        if batch.wall_ms > 0 {
+            let report = PeerClockReport {
+                cluster: clocks::from_wire(batch.wall_ms, batch.clocks),
+                stamp_ms: batch.stamp_ms,
+            };
+            self.shared.clock.receive_report(from, report);
+            self.shared.reachability.record_message(from);
+        }
+        let condition = peer::condition_from_wire(batch.fitness);
+        if last_condition.replace(condition) != Some(condition) {
+            self.cores.report_condition(from, condition);
+        }
+        let delivered = self.deliver_batch(batch, from).await;
+        delivered.map_err(|error| Status::invalid_argument(error.to_string()))
     }
 
     /// Receives the chunks of a data link until the stream ends, breaks or carries a malformed frame.
@@ -451,7 +484,10 @@ impl Peer for PeerService {
             }
             let (versions, cores) = (&service.links.peer_versions, &service.cores);
             let link = versions.on_link_opened(node, announcement, cores);
-            let received = service.receive(&mut frames, node, &address).await;
+            let caller = remote
+                .as_ref()
+                .map_or(&Caller::NoCertificate, |info| &info.caller);
+            let received = service.receive(&mut frames, node, &address, caller).await;
             versions.on_link_closed(node, link, cores);
             // Only a malformed message is logged, because broken connections are routine.
             if let Err(status) = received

@@ -11,7 +11,8 @@
 //! `outgoing` is the sending side and `incoming` the receiving side. `connect` opens TLS or
 //! plain-text connections, `framing` handles oversized messages, and `fault_injection` holds the
 //! injected faults. `data_links` distributes messages by class, and `data_link` sends one class with
-//! `chunks`, `pacing` and `delivery_tracker`. See `docs/internals/links.md`.
+//! `chunks`, `pacing` and `delivery_tracker`. Within a zone, batches bypass HTTP/2 through
+//! `framed_sender`, `framed_writer` and `framed_reader`. See `docs/internals/links.md`.
 
 mod acl_propagation;
 mod chunks;
@@ -21,6 +22,9 @@ mod data_links;
 mod delay_queue;
 mod delivery_tracker;
 pub(crate) mod fault_injection;
+mod framed_reader;
+mod framed_sender;
+mod framed_writer;
 mod framing;
 mod handshake;
 mod incoming;

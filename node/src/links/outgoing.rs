@@ -1,10 +1,13 @@
 //! The sending side of a link. It connects, performs the handshake and sends frames until the
 //! connection breaks, and then reconnects.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures::FutureExt as _;
 use meridian_causal::ZoneId;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::traffic_class::TrafficClass;
@@ -27,6 +30,8 @@ use super::data_link::{DataLink, LinkContext};
 use super::data_links::PeerDataLinks;
 use super::delay_queue::DelayQueue;
 use super::fault_injection::{FaultInjector, FaultRule, apply_faults, new_rng};
+use super::framed_sender::FramedSender;
+use super::framed_writer::FramedWriter;
 use super::framing;
 use super::handshake::PROTOCOL;
 use super::log_limiter::LogLimiter;
@@ -63,6 +68,7 @@ pub(super) struct OutgoingLink {
     /// Pub/sub messages that are waiting to be sent. They are queued separately, so that a flood of
     /// them cannot displace Raft and replication messages.
     pub(super) published: PubSubMailbox,
+    framed: FramedSender,
     connected: AtomicBool,
     closed: AtomicBool,
     /// Notified when the peer opens a link to this node, to cut the reconnect backoff short.
@@ -88,6 +94,7 @@ impl OutgoingLink {
             address: Mutex::new(address),
             queue: SendQueue::new(shared.memory.link_queue_bytes()),
             published: PubSubMailbox::default(),
+            framed: FramedSender::default(),
             connected: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             peer_seen: Notify::new(),
@@ -106,6 +113,10 @@ impl OutgoingLink {
         if messages.is_empty() {
             return;
         }
+        let to_batch = |messages| self.batch(messages);
+        let Err(messages) = self.framed.try_send(&self.queue, messages, to_batch) else {
+            return;
+        };
         let dropped = self.queue.push(messages);
         if dropped > 0 {
             self.shared.metrics.record_dropped_out(dropped);
@@ -186,6 +197,7 @@ impl OutgoingLink {
             let address = policy.select_address(self.address());
             let started = Instant::now();
             let Err(status) = self.connect_and_send(&address, &mut rng).await;
+            *self.framed.lock().await = None;
             let was_connected = self.connected.swap(false, Ordering::Relaxed);
             self.record_rejection(&status);
             if let Some(suppressed) = self.log_limiter.allow() {
@@ -367,7 +379,12 @@ impl OutgoingLink {
         self.faults.rule(self.shared.zone, address.zone)
     }
 
-    async fn send_batch(&self, frames: &FrameSender, batch: Batch) -> Result<(), Status> {
+    async fn send_batch(
+        &self,
+        frames: &FrameSender,
+        mut framed: Option<&mut FramedWriter>,
+        batch: Batch,
+    ) -> Result<(), Status> {
         let (batches, dropped) = framing::split_batch(batch, frames.limit);
         if dropped > 0 {
             self.shared.metrics.record_dropped_out(dropped);
@@ -382,7 +399,10 @@ impl OutgoingLink {
                     self.pacer.await_fault(frames.zone, bytes, bits_per_s).await;
                 }
             }
-            send(&frames.sender, Body::Batch(batch)).await?;
+            match &mut framed {
+                Some(writer) => writer.write_now(&batch),
+                None => send(&frames.sender, Body::Batch(batch)).await?,
+            }
         }
         Ok(())
     }
@@ -400,8 +420,10 @@ impl OutgoingLink {
         clocks_due.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut delay_due = interval(Duration::from_millis(DELAY_REPORT_MS));
         delay_due.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut connecting = pin!(FramedSender::connect(&self.shared, address).fuse());
         loop {
-            let next = tokio::select! {
+            let mut has_messages = false;
+            let mut next = tokio::select! {
                 biased;
                 _ = clocks_due.tick() => {
                     let has_moved = !self.address().has_addr(&address.peer_addr);
@@ -410,9 +432,17 @@ impl OutgoingLink {
                     }
                     Some((self.clock_batch(), 0))
                 }
-                () = self.wait_for_messages(), if delayed.has_capacity() => {
-                    self.take_batch(self.fault_rule(address), rng)
+                (ticket, writer) = &mut connecting => {
+                    send(&frames.sender, Body::FramedTicket(Bytes::copy_from_slice(&ticket))).await?;
+                    *self.framed.lock().await = Some(writer);
+                    tracing::info!(node = address.name, "switched the link to a framed connection");
+                    None
                 }
+                () = self.wait_for_messages(), if delayed.has_capacity() => {
+                    has_messages = true;
+                    None
+                }
+                () = self.framed.wait_for_remainder() => None,
                 () = delayed.wait_until_due() => None,
                 _ = delay_due.tick(), if self.data.is_some() => {
                     (self.bulk_delay_ms() >= DELAY_REPORT_MS).then(|| (self.batch(Vec::new()), 0))
@@ -422,14 +452,22 @@ impl OutgoingLink {
                     return Err(Status::unavailable("the peer closed the connection"));
                 }
             };
+            let mut framed = self.framed.lock().await;
             let (rule, now) = (self.fault_rule(address), Instant::now());
+            if has_messages {
+                next = self.take_batch(rule, rng);
+            }
             if let Some((batch, bytes)) = next.filter(|_| !rule.blocked) {
                 delayed.push(now, rule.delay, batch, bytes);
             }
             while let Some(batch) = delayed.pop_due(now) {
                 if !rule.blocked {
-                    self.send_batch(frames, batch).await?;
+                    self.send_batch(frames, framed.as_mut(), batch).await?;
                 }
+            }
+            if let Some(writer) = framed.as_mut() {
+                let flushed = writer.flush().await;
+                flushed.map_err(|error| Status::unavailable(error.to_string()))?;
             }
         }
     }

@@ -265,7 +265,6 @@ impl BoundListeners {
         max_connections: ConnectionLimits,
         tls: &Arc<NodeTls>,
     ) -> Result<Self, RunError> {
-        let grpc = || Acceptor::new(tls, AppProtocol::Http2);
         let metrics = if config.listen_metrics.is_empty() {
             None
         } else {
@@ -274,7 +273,8 @@ impl BoundListeners {
             Some(bind("metrics", addresses, (SCRAPERS_MAX, 0), acceptor).await?)
         };
         let limits = (max_connections.clients, EXCESS_CONNECTIONS_MAX);
-        let clients = bind("kv.v1", &config.listen, limits, grpc()).await?;
+        let grpc = Acceptor::new(tls, AppProtocol::Http2);
+        let clients = bind("kv.v1", &config.listen, limits, grpc).await?;
         let redis = if config.listen_redis.is_empty() {
             None
         } else {
@@ -290,7 +290,7 @@ impl BoundListeners {
                 "peer.v1",
                 &config.listen_peer,
                 (max_connections.links.max(PEER_CONNECTIONS_MIN), 0),
-                grpc(),
+                Acceptor::new(tls, AppProtocol::Http2OrFramed),
             )
             .await?,
             metrics,

@@ -226,7 +226,7 @@ fn client_server(
         action: "set up gRPC reflection",
         detail: error.to_string(),
     })?;
-    Ok(serve(listener, services, shutdown))
+    Ok(serve(listener, services, None, shutdown))
 }
 
 /// Returns a future that serves the Redis protocol, or that completes immediately if no Redis
@@ -275,10 +275,12 @@ fn peer_server(
         status,
         Arc::clone(&node.engine),
     );
+    let framed = Arc::clone(&links.framed);
     let peer = PeerServer::new(links).max_decoding_message_size(LINK_MESSAGE_BYTES_MAX);
     tokio::spawn(serve(
         listener,
         server_builder(access).add_service(peer),
+        Some(framed),
         shutdown,
     ))
 }

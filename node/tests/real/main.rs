@@ -26,6 +26,8 @@ mod damaged_values;
 #[cfg(test)]
 mod disk_loss;
 #[cfg(test)]
+mod framed_links;
+#[cfg(test)]
 mod grants;
 #[cfg(test)]
 mod health;

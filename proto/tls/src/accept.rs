@@ -19,11 +19,16 @@ use crate::handshake_error::HandshakeError;
 use crate::identity::{self, Identity};
 use crate::provider;
 
+/// The ALPN identifier of a connection between two nodes that carries length-prefixed frames.
+pub const FRAMED_ALPN_ID: &[u8] = b"meridian-framed/1";
+
 /// The application protocol that a listener negotiates through ALPN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppProtocol {
     /// HTTP/2, for gRPC.
     Http2,
+    /// HTTP/2 or length-prefixed frames, as used by other nodes.
+    Http2OrFramed,
     /// HTTP/1.1, as used by the metrics endpoint.
     Http1,
     /// A protocol without an ALPN identifier, such as the Redis protocol.
@@ -31,11 +36,12 @@ pub enum AppProtocol {
 }
 
 impl AppProtocol {
-    const fn alpn_id(self) -> Option<&'static [u8]> {
+    const fn alpn_ids(self) -> &'static [&'static [u8]] {
         match self {
-            Self::Http2 => Some(b"h2"),
-            Self::Http1 => Some(b"http/1.1"),
-            Self::NoAlpn => None,
+            Self::Http2 => &[b"h2"],
+            Self::Http2OrFramed => &[b"h2", FRAMED_ALPN_ID],
+            Self::Http1 => &[b"http/1.1"],
+            Self::NoAlpn => &[],
         }
     }
 }
@@ -108,8 +114,7 @@ fn server_config(
         .map_err(|error| invalid(&error))?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key))));
-    let alpn = protocol.alpn_id();
-    config.alpn_protocols = alpn.into_iter().map(<[u8]>::to_vec).collect();
+    config.alpn_protocols = protocol.alpn_ids().iter().map(|id| id.to_vec()).collect();
     // Disable resumption, because a resumed session could outlive its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

@@ -30,6 +30,7 @@ use tokio_rustls::client::TlsStream;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt as _};
 
+use crate::accept::FRAMED_ALPN_ID;
 use crate::credentials::Credentials;
 use crate::diagnostic_stream::DiagnosticStream;
 use crate::handshake_error::HandshakeError;
@@ -69,20 +70,30 @@ impl Dialer {
         &self,
         authority: &str,
     ) -> io::Result<DiagnosticStream<TlsStream<TcpStream>>> {
+        await_first_bytes(self.handshake(authority, b"h2").await?).await
+    }
+
+    /// Connects to the peer port at `authority`, for a connection that carries length-prefixed frames.
+    ///
+    /// # Errors
+    /// Fails like [`Dialer::connect`], except that the first read reports a rejected client certificate.
+    pub async fn connect_framed(&self, authority: &str) -> io::Result<TlsStream<TcpStream>> {
+        self.handshake(authority, FRAMED_ALPN_ID).await
+    }
+
+    async fn handshake(&self, authority: &str, alpn_id: &[u8]) -> io::Result<TlsStream<TcpStream>> {
         let stream = connect_plain(authority).await?;
         let config = client_config(&self.reloader.current(), self.node.clone());
-        let config = config.map_err(io::Error::other)?;
+        let mut config = config.map_err(io::Error::other)?;
+        config.alpn_protocols = vec![alpn_id.to_vec()];
         let connecting = TlsConnector::from(Arc::new(config)).connect(sni_name(authority), stream);
-        let stream = match timeout(HANDSHAKE_TIMEOUT, connecting).await {
-            Ok(connected) => connected.map_err(HandshakeError::explain)?,
-            Err(_elapsed) => {
-                return Err(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    HandshakeError::Timeout,
-                ));
-            }
-        };
-        await_first_bytes(stream).await
+        match timeout(HANDSHAKE_TIMEOUT, connecting).await {
+            Ok(connected) => connected.map_err(HandshakeError::explain),
+            Err(_elapsed) => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                HandshakeError::Timeout,
+            )),
+        }
     }
 }
 
@@ -179,7 +190,6 @@ fn client_config(
         }
         None => builder.with_no_client_auth(),
     };
-    config.alpn_protocols = vec![b"h2".to_vec()];
     config.resumption = Resumption::disabled();
     Ok(config)
 }

@@ -38,7 +38,7 @@ mod parse_error_redaction;
 mod pem;
 mod reload;
 
-pub use accept::{AcceptedStream, AppProtocol, PeerCert, accept};
+pub use accept::{AcceptedStream, AppProtocol, FRAMED_ALPN_ID, PeerCert, accept};
 pub use cert_files::{CertFiles, TlsError};
 pub use cert_info::CertInfo;
 pub use credentials::{Credentials, OwnCert};

@@ -125,6 +125,9 @@ impl FeatureLevel {
     /// A `sync` keyspace can have two zones and a witness. Same level as `HANDOVER`.
     pub const WITNESS_REPLICAS: Self = Self::HANDOVER;
 
+    /// Links within a zone can bypass HTTP/2. Same level as `HANDOVER`.
+    pub const FRAMED_LINKS: Self = Self::HANDOVER;
+
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self::HANDOVER;
 
