@@ -174,9 +174,9 @@ fn key_with_crlf_line_breaks_or_among_other_keys_is_accepted() {
 #[test]
 fn debug_output_of_credentials_and_ca_omits_private_keys() {
     let certs = TempCertDir::new();
-    // Check only a line of the key's body, because certificates have the same dashes in their first
-    // and last lines.
-    let body = |name: &str| certs.read(name).lines().nth(1).unwrap().to_owned();
+    // Check only base64 characters that encode the secret number. The curve's identifier before it and
+    // the public key after it also appear in the certificate.
+    let body = |name: &str| certs.read(name).lines().skip(1).collect::<String>()[48..88].to_owned();
     let debug = format!("{:?}", certs.load().unwrap());
     assert_not_leaked(&debug, body("n1.key").as_bytes());
     let debug = format!("{:?}", CertAuthority::open(certs.dir.path()).unwrap());
