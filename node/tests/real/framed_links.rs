@@ -16,12 +16,13 @@ use crate::cluster::{Cluster, eventually};
 
 const TICKET: [u8; 16] = [7; 16];
 
-/// Waits until the log of node `index` reports at least `count` switches to a framed connection.
+/// Waits until the log of node `index` reports `count` more switches to a framed connection.
 async fn wait_for_switches(cluster: &Cluster, index: usize, count: usize) {
+    let mut log = String::new();
     let has_switched = async || {
-        let log = cluster.log(index);
+        log.push_str(&cluster.log(index));
         let switches = log.matches("switched the link to a framed").count();
-        (switches >= count).then_some(()).ok_or(log)
+        (switches >= count).then_some(()).ok_or(log.clone())
     };
     eventually(has_switched).await.unwrap();
 }
@@ -71,7 +72,7 @@ async fn links_within_a_zone_become_framed_again_after_a_restart_and_carry_value
     cluster.spawn(2);
     cluster.wait_ready(2);
     for index in 0..2 {
-        wait_for_switches(&cluster, index, 3).await;
+        wait_for_switches(&cluster, index, 1).await;
     }
     for (index, bytes) in [1, 100_000, 1 << 20].into_iter().enumerate() {
         let (key, value) = (format!("k{bytes}"), "v".repeat(bytes));
