@@ -57,10 +57,11 @@ def free_subnet(hosts: int) -> str:
 
 
 class Cluster:
-    def __init__(self, topology: Topology, directory: Path, redis_databases: list[str]):
+    def __init__(self, topology: Topology, directory: Path, redis_databases: list[str], settings: str = ""):
         self.topology = topology
         self.directory = directory
         self.redis_databases = redis_databases
+        self.settings = settings
         zones = [zone for zone in topology.zones for _ in range(topology.nodes_per_zone)]
         zones += [topology.witness] if topology.witness else []
         subnet = free_subnet(len(zones))
@@ -76,7 +77,7 @@ class Cluster:
             lines += ["[[node]]", f'name = "{node.name}"', f"id = {number}", f'zone = "{node.zone}"']
             lines += [f'addr = "{node.host}:{CLIENT_PORT}"', f'peer_addr = "{node.host}:{PEER_PORT}"']
         (self.directory / "cluster.toml").write_text("\n".join(lines))
-        (self.directory / "node.toml").write_text(f"redis_databases = {self.redis_databases}")
+        (self.directory / "node.toml").write_text(f"redis_databases = {self.redis_databases}\n{self.settings}")
         try:
             for node in self.nodes:
                 self.start(node)

@@ -31,7 +31,11 @@ def start_worker(stack: ExitStack, command: list[str], url: str, name: str) -> N
     stack.callback(worker.kill)
 
 
-with Cluster(Topology("three zones", ("us-east", "eu-west", "ap-south"), 1), directory, ["jobs"]) as cluster, ExitStack() as stack:
+# Celery runs a job again if its acknowledgment fails, so the nodes must retry a command for longer than a failover takes. The time
+# stays below the 5 s after which Sidekiq's client resends a command.
+SETTINGS = "redis_answer_ms = 4500"
+
+with Cluster(Topology("three zones", ("us-east", "eu-west", "ap-south"), 1), directory, ["jobs"], SETTINGS) as cluster, ExitStack() as stack:
     cluster.kv("keyspace", "create", "jobs", "--mode", "sync", "--home", "ap-south")
     cluster.wait_until_healthy()
     urls = [f"redis://{node.host}:{REDIS_PORT}/0" for node in cluster.nodes[:2]]
