@@ -176,9 +176,17 @@ fn debug_output_of_credentials_and_ca_omits_private_keys() {
     let certs = TempCertDir::new();
     // Check only base64 characters that encode the secret number. The curve's identifier before it and
     // the public key after it also appear in the certificate.
-    let body = |name: &str| certs.read(name).lines().skip(1).collect::<String>()[48..88].to_owned();
+    let body = |name: &str| {
+        certs
+            .read(name)
+            .lines()
+            .skip(1)
+            .flat_map(str::bytes)
+            .collect::<Vec<u8>>()[48..88]
+            .to_vec()
+    };
     let debug = format!("{:?}", certs.load().unwrap());
-    assert_not_leaked(&debug, body("n1.key").as_bytes());
+    assert_not_leaked(&debug, &body("n1.key"));
     let debug = format!("{:?}", CertAuthority::open(certs.dir.path()).unwrap());
-    assert_not_leaked(&debug, body("ca.key").as_bytes());
+    assert_not_leaked(&debug, &body("ca.key"));
 }
