@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Grows a zone from three nodes to nine, splits its keyspace and scrubs it, under load. Prints the latency of each phase, and the keys,
-# leaders and disk use of each node. Fails if a history is not linearizable, or if an imported record has changed.
+# Grows a zone from three nodes to nine, splits its keyspace, scrubs it and drains three nodes, under load. Prints the latency of each
+# phase, and the keys, leaders and disk use of each node. Fails if a history is not linearizable, or if an imported record has changed.
 #
 #     benches/growth.sh BIN_DIR
 #
@@ -60,6 +60,12 @@ add_nodes() {
     kv node settle --wait 5m
 }
 
+drain_nodes() {
+    local n
+    for n in 7 8 9; do kv node drain "n$n"; done
+    kv node settle --wait 5m
+}
+
 start_meridian "z1:$net.1" "z1:$net.2" "z1:$net.3"
 await n1 kv health
 awk -v keys="$keys" 'BEGIN { for (n = 0; n < keys; n++) printf "record-%d\t%0200d\n", n, n }' | sort >"$work/records.tsv"
@@ -74,6 +80,7 @@ phase "split into $shards shards" 70 kv keyspace alter default --shards "$shards
 phase "nine nodes" 12 sleep 10
 print_nodes
 phase "scrub on all nodes" 40 kv scrub
+phase "three nodes are drained" 40 drain_nodes
 
 kv export "$work/found.tsv" >/dev/null 2>&1 || fail "the export failed"
 grep '^record-' "$work/found.tsv" | sort | cmp -s - "$work/records.tsv" || fail "the imported records have changed"

@@ -16,16 +16,9 @@ start_meridian "z:$net.1" "z:$net.2" "z:$net.3"
 # The gets come first, because kv-bench writes every key before them.
 "$bin/kv-bench" compare --store "$meridian" --keys "$keys" --workloads get,put "${@:3}"
 
-for id in 1 2 3; do
-    memory=$(awk '/^VmRSS/ { printf "%.0f", $2 / 1024 }' "/proc/${pids[id - 1]}/status")
-    echo "n$id: $memory MiB of memory, $(du --summarize --block-size=1M "$work/n$id" | cut -f 1) MiB on disk"
-done
+for id in 1 2 3; do print_usage "$id" "n$id"; done
 
-kill -9 "${pids[2]}"
-wait "${pids[2]}" 2>/dev/null || (($? == 137))
-unset 'pids[2]'
-rm "$work/n3.log"
+kill_node 3
 started_ms=$(date +%s%3N)
-start_node 3 "$net.3"
-await n3 grep -q ^READY "$work/n3.log"
+restart_node 3 "$net.3"
 echo "n3 is ready $(($(date +%s%3N) - started_ms)) ms after a restart"

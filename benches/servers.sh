@@ -13,17 +13,21 @@ mkdir -p "$cache"
 work=$(mktemp -d "$cache/run.XXXX")
 pids=()
 namespaces=()
+mounts=()
+# The process id of each Meridian node, by its number.
+node_pids=()
 
 # A profile or variable of the user must not point kv at another cluster.
 for name in $(compgen -e KV_); do unset "$name"; done
 export XDG_CONFIG_HOME=$work XDG_STATE_HOME=$work
 
 clean_up() {
-    local code=$? namespace
+    local code=$? namespace mount
     if ((${#pids[@]})); then
         { kill -9 "${pids[@]}" && wait "${pids[@]}"; } 2>/dev/null || true
     fi
     for namespace in "${namespaces[@]}"; do ip netns delete "$namespace"; done
+    for mount in "${mounts[@]}"; do umount "$mount"; done
     if [[ -n ${KEEP:-} ]]; then echo "data and logs: $work" >&2; else rm -rf "$work"; fi
     exit "$code"
 }
@@ -65,6 +69,33 @@ write_cluster_file() {
 # start_node NUMBER HOST: starts one node of the cluster file. It serves Redis clients on port 7403.
 start_node() {
     start "n$1" "$bin/kv-node" --cluster "$work/cluster.toml" --node "n$1" --data "$work/n$1" --core-threads 1 --redis-addr "$2:7403"
+    node_pids[$1]=$!
+}
+
+# kill_node NUMBER: ends a node with SIGKILL.
+kill_node() {
+    local index
+    kill -9 "${node_pids[$1]}"
+    wait "${node_pids[$1]}" 2>/dev/null || (($? == 137))
+    for index in "${!pids[@]}"; do
+        if [[ ${pids[index]} == "${node_pids[$1]}" ]]; then unset 'pids[index]'; fi
+    done
+}
+
+# restart_node NUMBER HOST: starts a killed node, and waits until it is ready.
+restart_node() {
+    rm "$work/n$1.log"
+    start_node "$1" "$2"
+    await "n$1" grep -q ^READY "$work/n$1.log"
+}
+
+# print_usage NUMBER LABEL: prints a node's resident memory and the size of its data directory.
+print_usage() {
+    local memory disk
+    memory=$(awk '/^VmRSS/ { printf "%.0f", $2 / 1024 }' "/proc/${node_pids[$1]}/status")
+    # Unlike du, find tolerates the files that a compaction deletes meanwhile.
+    disk=$(find "$work/n$1" -ignore_readdir_race -type f -printf '%k\n' | awk '{ kib += $1 } END { printf "%.0f", kib / 1024 }')
+    echo "$2: $memory MiB of memory, $disk MiB on disk"
 }
 
 # start_meridian ZONE:HOST...: starts a cluster on loopback, and sets $meridian to its settings for `kv-bench compare --store`.
