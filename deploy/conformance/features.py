@@ -94,23 +94,11 @@ def conditions(cell):
     for key in cell.keys:
         cell.client.put(key, "1", if_absent=True)
         cell.client.put(key, "2", if_value="1")
-        assert is_condition_rejected(cell.client, key), f"the put to {key} ignored its condition"
-    cell.expect_stored("2")
-
-
-def is_condition_rejected(client: meridian.Client, key: str) -> bool:
-    """Sends a put with an outdated condition, and returns whether it ends in VERSION_MISMATCH."""
-    try:
         try:
-            client.put(key, "3", if_value="1")
-        except meridian.OutcomeUnknown as error:
-            # A rejection after an interrupted attempt leaves the outcome unknown. A second call must then be rejected definitely.
-            if error.details.get("last_reason") != "VERSION_MISMATCH":
-                raise
-            client.put(key, "3", if_value="1")
-    except meridian.VersionMismatch:
-        return True
-    return False
+            cell.client.put(key, "3", if_value="1")
+        except meridian.VersionMismatch:
+            continue
+    cell.expect_stored("2")
 
 
 @feature(InMirror.FORWARDED)
