@@ -275,10 +275,14 @@ impl Error {
         self
     }
 
-    /// Changes an error that reports that nothing was written into `OUTCOME_UNKNOWN`, because an
-    /// earlier attempt of the operation may have taken effect.
-    pub(crate) fn after_unknown_attempt(mut self) -> Self {
+    /// Changes an error that reports that nothing was written into `OUTCOME_UNKNOWN`, because the
+    /// attempt that failed with `earlier` may have taken effect.
+    pub(crate) fn after_unknown_attempt(mut self, earlier: &Self) -> Self {
         if self.0.effect == Effect::None {
+            self.0.message = format!(
+                "{}; an earlier attempt was interrupted: {}",
+                self.0.message, earlier.0.message
+            );
             let last_reason =
                 std::mem::replace(&mut self.0.reason, reason::OUTCOME_UNKNOWN.to_owned());
             self.0
@@ -472,7 +476,7 @@ mod tests {
     fn rejection_after_an_attempt_without_response_has_unknown_outcome() {
         let rejection = Error::unreachable("connection refused");
         assert_eq!(rejection.effect(), Effect::None);
-        let error = rejection.after_unknown_attempt();
+        let error = rejection.after_unknown_attempt(&Error::outcome_unknown("timeout"));
         assert_eq!(error.effect(), Effect::Unknown);
         assert_eq!(error.reason(), "OUTCOME_UNKNOWN");
         assert_eq!(error.metadata().get("last_reason").unwrap(), "UNREACHABLE");

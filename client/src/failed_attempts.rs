@@ -13,6 +13,8 @@ pub(crate) struct FailedAttempts {
     /// The most recent error that was not `UNREACHABLE`, and so came from an attempt that may have
     /// reached a node.
     last_response: Option<Error>,
+    /// The error of the first attempt that may have taken effect.
+    first_unknown: Option<Error>,
 }
 
 impl FailedAttempts {
@@ -22,6 +24,9 @@ impl FailedAttempts {
             Effect::Applied => wire::Effect::Applied,
             Effect::Unknown => wire::Effect::Unknown,
         });
+        if error.effect() == Effect::Unknown {
+            self.first_unknown.get_or_insert_with(|| error.clone());
+        }
         if error.reason() != reason::UNREACHABLE {
             self.last_response = Some(error.clone());
         }
@@ -49,10 +54,9 @@ impl FailedAttempts {
         self.record(&last);
         let is_unknown = self.is_outcome_unknown();
         let error = self.last_response.unwrap_or(last);
-        if is_unknown {
-            error.after_unknown_attempt()
-        } else {
-            error
+        match self.first_unknown {
+            Some(earlier) if is_unknown => error.after_unknown_attempt(&earlier),
+            _ => error,
         }
     }
 }
@@ -97,5 +101,23 @@ mod tests {
             final_reason_and_effect(&[Error::outcome_unknown("timeout"), lease_held_error()]),
             expected
         );
+    }
+
+    #[test]
+    fn unknown_outcome_names_the_attempt_that_caused_it() {
+        let mut failures = FailedAttempts::default();
+        failures.record(&Error::unreachable("connection refused"));
+        failures.record(&Error::outcome_unknown("stream closed"));
+        failures.record(&Error::outcome_unknown("timeout"));
+        let error = failures.finish(lease_held_error());
+        assert!(error.message().starts_with("held; "), "{error}");
+        assert!(error.message().contains("stream closed"), "{error}");
+    }
+
+    #[test]
+    fn definite_rejection_keeps_its_message() {
+        let mut failures = FailedAttempts::default();
+        failures.record(&Error::unreachable("connection refused"));
+        assert_eq!(failures.finish(lease_held_error()).message(), "held");
     }
 }

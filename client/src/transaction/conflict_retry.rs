@@ -137,7 +137,8 @@ mod tests {
     fn only_conflict_without_effect_restarts_the_transaction() {
         let conflict = Error::conflict("met another");
         assert!(is_conflict(&conflict));
-        assert!(!is_conflict(&conflict.after_unknown_attempt()));
+        let earlier = Error::outcome_unknown("timeout");
+        assert!(!is_conflict(&conflict.after_unknown_attempt(&earlier)));
         assert!(!is_conflict(&Error::abort("not wanted")));
     }
 }
