@@ -229,12 +229,14 @@ impl Core {
             }
             Input::VersionAnnounced { node, announcement } => {
                 self.members.record_announcement(node, announcement);
-                self.members.record_connection(node, announcement.is_some());
+                self.members
+                    .record_connection(node, announcement.is_some(), self.node.now);
                 self.members
                     .update_peer_routes(&mut self.node, &mut self.tracker);
             }
             Input::NodeCondition { node, condition } => {
                 self.members.record_condition(node, condition);
+                self.tracker.record_condition(node, condition);
                 self.members.share_conditions(&self.node, &mut self.groups);
             }
             Input::PeerRoutes(routes) => self.tracker.set_routes(&mut self.node, routes),

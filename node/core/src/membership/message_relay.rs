@@ -31,7 +31,7 @@ use std::sync::Arc;
 use meridian_causal::ZoneId;
 
 use super::Membership;
-use super::reachability::Reachability;
+use super::reachability::{REPORT_DELAY_MS_MAX, Reachability};
 use crate::api::core_routing;
 use crate::api::message_relay::{PeerRoutes, RelayRoutes, RelayedMessage};
 use crate::api::node_condition::{NodeCondition, UnhealthyNodes};
@@ -41,6 +41,7 @@ use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::NODES_MAX;
 use crate::node_context::NodeContext;
+use crate::time::Now;
 use crate::tracker::RequestTracker;
 
 /// Returns whether every node supports relayed messages, so that heartbeats (hellos) may list the
@@ -131,10 +132,16 @@ impl Membership {
         let nodes = &node.catalog.nodes;
         self.unknown_node_relays
             .retain(|other, _| !nodes.contains_key(other));
-        self.stopped.retain(|other| nodes.contains_key(other));
+        self.stopped_until_ns
+            .retain(|other, _| nodes.contains_key(other));
+        // A relay to a node that has just stopped is based on a peer's outdated report.
+        let has_working_relay = |other: &NodeId| {
+            let until_ns = self.stopped_until_ns.get(other);
+            relays.contains_key(other) && until_ns.is_none_or(|until| *until <= node.now.mono_ns)
+        };
         let silent = self.reachability.silent_nodes(node.now);
-        let silent = silent.chain(self.stopped.iter().copied());
-        let down = silent.filter(|other| !relays.contains_key(other)).collect();
+        let silent = silent.chain(self.stopped_until_ns.keys().copied());
+        let down = silent.filter(|other| !has_working_relay(other)).collect();
         let routes = PeerRoutes { relays, down };
         if *node.routes != routes {
             tracker.set_routes(node, Arc::new(routes));
@@ -144,11 +151,12 @@ impl Membership {
 
     /// Records that the link from `peer` has connected or closed. If it closes after the peer has
     /// announced a stop, the peer is down without any missed heartbeat.
-    pub(crate) fn record_connection(&mut self, peer: NodeId, is_connected: bool) {
+    pub(crate) fn record_connection(&mut self, peer: NodeId, is_connected: bool, now: Now) {
         if is_connected {
-            self.stopped.remove(&peer);
+            self.stopped_until_ns.remove(&peer);
         } else if self.ineligible.get(&peer) == Some(&NodeCondition::Stopping) {
-            self.stopped.insert(peer);
+            let until_ns = now.after_ms(REPORT_DELAY_MS_MAX);
+            self.stopped_until_ns.entry(peer).or_insert(until_ns);
         }
     }
 

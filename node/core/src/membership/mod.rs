@@ -42,7 +42,7 @@ pub(crate) mod upgrade;
 pub(crate) mod zone_fencing;
 mod zone_retirement;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::api::message_relay::RelayRoutes;
@@ -73,8 +73,9 @@ pub(crate) struct Membership {
     reachability: Reachability,
     contacts: ContactTracker,
     failure_detector: FailureDetector,
-    /// The nodes that announced a stop and have then closed their link. Tracked only on core 0.
-    stopped: BTreeSet<NodeId>,
+    /// The nodes that announced a stop and have then closed their link, each with the time until
+    /// which peers may still report it as reachable. Tracked only on core 0.
+    stopped_until_ns: BTreeMap<NodeId, u64>,
     /// Relay routes to nodes that are not in this node's catalog yet: for each, the node that
     /// relayed its last message.
     unknown_node_relays: RelayRoutes,

@@ -21,6 +21,10 @@ const CHECK_INTERVAL_MS: u64 = 1_000;
 /// as unreachable.
 const MISSED_CHECKS_MAX: u32 = 2;
 
+/// Time after a node's last response by which all peers have reported it as unreachable. That takes
+/// three checks and a heartbeat; the rest is a margin for busy nodes.
+pub(super) const REPORT_DELAY_MS_MAX: u64 = 6 * CHECK_INTERVAL_MS;
+
 /// Number of consecutive checks with a response after which an unreachable node is reachable again.
 /// A flapping link therefore counts as down.
 const RECOVERY_CHECKS_MIN: u32 = 5;

@@ -4,6 +4,7 @@
 //! That replica may forward such a request once more, but only to another zone, so a request cannot
 //! circulate.
 
+use crate::api::node_condition::NodeCondition;
 use crate::api::request::Request;
 use crate::api::request_origin::RequestOrigin;
 use crate::catalog::feature_level::FeatureLevel;
@@ -38,7 +39,7 @@ impl NodeContext {
 
 impl RequestTracker {
     /// Returns the node with this zone's replica of `group`, unless this core has a replica itself
-    /// or that node has recently failed.
+    /// or that node has recently failed or is stopping.
     pub(super) fn zone_replica(&self, node: &NodeContext, group: GroupId) -> Option<NodeId> {
         if self.has_local_replica(group) {
             return None;
@@ -53,7 +54,18 @@ impl RequestTracker {
             .bypassed_until_ns
             .get(&replica)
             .is_some_and(|until_ns| node.now.mono_ns < *until_ns);
-        (replica != node.config.node && !is_bypassed && !node.is_down(replica)).then_some(replica)
+        let is_available = !node.is_down(replica) && !self.stopping_nodes.contains(&replica);
+        (replica != node.config.node && !is_bypassed && is_available).then_some(replica)
+    }
+
+    /// Records whether `peer` is stopping. Requests bypass such a node, because the writes that it is
+    /// relaying when it exits have an unknown outcome.
+    pub(crate) fn record_condition(&mut self, peer: NodeId, condition: NodeCondition) {
+        if condition == NodeCondition::Stopping {
+            self.stopping_nodes.insert(peer);
+        } else {
+            self.stopping_nodes.remove(&peer);
+        }
     }
 
     /// Sends requests directly to their leaders instead of through `replica` for a while.

@@ -11,7 +11,7 @@ use meridian_core::api::request::{
 };
 use meridian_core::api::watch::{ChangesQuery, ChangesRequest, WatchResult};
 use meridian_core::catalog::{AckRequirement, Mode, Policy, shard_of};
-use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_core::ids::{KeyspaceId, RequestId, ShardId};
 use meridian_core::reads::watch::ChangePosition;
 use meridian_core::{Error, Input};
 
@@ -354,6 +354,94 @@ fn request_to_a_dead_leader_fails_as_soon_as_the_node_counts_as_down() {
             "{response:?}"
         );
     }
+}
+
+/// Returns a cluster with a `sync` keyspace and two nodes per zone, a node without a replica of the
+/// shard of `key(0)`, and the follower in that node's zone.
+fn forwarder_and_follower() -> (SimulatedZones, usize, usize) {
+    let mut world = new_cluster(2, sync_policy(AckRequirement::Majority));
+    let (keyspace, shard) = (world.keyspace(0), shard_of(key(0).as_bytes(), SHARDS));
+    let leader_at = |node: usize| {
+        let core = world.nodes[node].core.as_ref().unwrap();
+        core.shard_leader(keyspace, shard).map(cores::index)
+    };
+    let is_follower = |node: &usize| leader_at(*node).is_some_and(|leader| leader != *node);
+    let follower = (0..2 * ZONES).find(is_follower).unwrap();
+    let forwarder = follower ^ 1;
+    assert_eq!(leader_at(forwarder), None);
+    write_all(&mut world, forwarder, "v");
+    (world, forwarder, follower)
+}
+
+fn announce(world: &mut SimulatedZones, to: usize, from: usize, condition: NodeCondition) {
+    let node = cores::node_id(from);
+    world.input(to, Input::NodeCondition { node, condition });
+}
+
+fn close_link(world: &mut SimulatedZones, to: usize, from: usize) {
+    let (node, announcement) = (cores::node_id(from), None);
+    world.input(to, Input::VersionAnnounced { node, announcement });
+}
+
+/// Sends a write of `key(0)` to `node`, and returns the nodes to which it is forwarded.
+fn write_receivers(world: &mut SimulatedZones, node: usize) -> Vec<usize> {
+    let input = Input::Request {
+        id: RequestId(u64::from(u32::MAX)),
+        deadline_ns: world.now().after_ms(1_000),
+        request: world.write_request(node, &key(0), "w"),
+    };
+    world.deliver_all();
+    world.input(node, input);
+    world.messages.iter().map(|(_, to, _)| *to).collect()
+}
+
+#[test]
+fn writes_bypass_the_replica_of_their_zone_only_while_its_node_is_stopping() {
+    for is_cancelled in [false, true] {
+        let (mut world, forwarder, follower) = forwarder_and_follower();
+        announce(&mut world, forwarder, follower, NodeCondition::Stopping);
+        if is_cancelled {
+            announce(&mut world, forwarder, follower, NodeCondition::Healthy);
+        }
+        let receivers = write_receivers(&mut world, forwarder);
+        assert_eq!(receivers.len(), 1);
+        assert_eq!(receivers == [follower], is_cancelled);
+    }
+}
+
+#[test]
+fn stopped_node_stays_down_while_peers_still_report_it_as_reachable() {
+    let (mut world, forwarder, follower) = forwarder_and_follower();
+    announce(&mut world, forwarder, follower, NodeCondition::Stopping);
+    stop(&mut world, follower);
+    close_link(&mut world, forwarder, follower);
+    // Without the condition, only the node's being down keeps the writes away from it.
+    announce(&mut world, forwarder, follower, NodeCondition::Healthy);
+    for elapsed_ms in (0..SETTLE_MS).step_by(200) {
+        let write = world.write_request(forwarder, &key(0), "w");
+        let response = world.request(forwarder, write);
+        assert!(
+            matches!(response, Some(Ok(Response::Written(_)))),
+            "after {elapsed_ms} ms: {response:?}"
+        );
+        world.run(200);
+    }
+}
+
+#[test]
+fn node_that_announced_a_stop_but_is_only_disconnected_is_reached_through_a_relay() {
+    let mut world = new_cluster(5, Policy::default());
+    let (forwarder, leader) = forwarder_and_leader(&mut world);
+    announce(&mut world, forwarder, leader, NodeCondition::Stopping);
+    world
+        .blocked_links
+        .extend([(forwarder, leader), (leader, forwarder)]);
+    close_link(&mut world, forwarder, leader);
+    world.run(SETTLE_MS);
+    let first = world.write(forwarder, &key(0), "w");
+    first
+        .or_else(|_| world.write(forwarder, &key(0), "w"))
+        .unwrap();
 }
 
 /// Returns the request of a watch on `node` for the changes of the first shard.
