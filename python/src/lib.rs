@@ -12,6 +12,7 @@
 //!
 //! * A thread never waits for the cluster while it holds the GIL, and never waits for the GIL while
 //!   it holds a lock.
+//! * Only Python's own threads call Python, so none does while the interpreter shuts down.
 //! * Every resource in a response is either handed to an owner or released. A cancelled call leaks
 //!   no lease and no view (read-only snapshot), and a cancelled iteration resumes where it stopped.
 //! * A forked process does not touch any object that its parent created. It opens its own
@@ -66,4 +67,6 @@ mod _native {
     use super::snapshot_view::{View, open_view};
     #[pymodule_export]
     use super::transaction::Transaction;
+    #[pymodule_export]
+    use super::waker::Wakeups;
 }

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use crate::errors::CallError;
 use crate::runtime::{ProcessLocal, runtime};
-use crate::waker::waker;
+use crate::waker::Wakeups;
 
 /// Interval at which a blocking call checks for signals. It bounds the time to react to Ctrl-C.
 const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -79,12 +79,12 @@ impl Pending {
 
     /// Polls the call once. If it is complete, returns its result in a 1-tuple.
     ///
-    /// Otherwise returns `None`, and `wake` is called from an arbitrary thread when the call can
+    /// Otherwise returns `None`, and `wakeups` receives the id `task` when the call can
     /// make progress.
-    fn step(&self, py: Python<'_>, wake: Py<PyAny>) -> PyResult<Option<(Py<PyAny>,)>> {
+    fn step(&self, py: Python<'_>, wakeups: &Wakeups, task: u64) -> PyResult<Option<(Py<PyAny>,)>> {
         let _context = runtime(py)?.enter();
         let mut future = self.take()?;
-        let waker = waker(py, wake)?;
+        let waker = wakeups.waker(task);
         match py.detach(|| future.as_mut().poll(&mut Context::from_waker(&waker))) {
             Poll::Ready(result) => Ok(Some((into_py_result(py, result)?,))),
             Poll::Pending => {

@@ -1,66 +1,83 @@
 //! Wakes Python event loop tasks from Rust.
 //!
-//! A dedicated thread calls the Python wake callbacks. The thread that triggers a wake-up may hold
-//! a lock of its connection, so it must not wait for the GIL: the thread that holds the GIL may be
-//! waiting for that lock.
+//! A wake-up records the task's id and writes to a socket that the event loop watches. The thread that
+//! triggers it never calls Python. It may hold a lock for which the holder of the GIL waits, and it keeps
+//! running while the interpreter shuts down.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::collections::BTreeSet;
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::{AsRawFd as _, RawFd};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Wake, Waker};
-use std::thread;
 
 use pyo3::prelude::*;
 
-use crate::runtime::PerProcess;
+/// The wake-ups of the tasks of one event loop.
+#[pyclass(frozen, module = "meridian._native")]
+pub(crate) struct Wakeups(Arc<WakeupQueue>);
 
-/// A waker that queues a Python callback, at most once, for the dedicated thread that runs such
-/// callbacks.
-struct CallbackWaker {
-    wake: Py<PyAny>,
-    is_woken: AtomicBool,
-    queue: Sender<Arc<Self>>,
+/// Invariant: while `tasks` is locked by no thread, the socket holds one byte if there are tasks, and none otherwise.
+struct WakeupQueue {
+    tasks: Mutex<BTreeSet<u64>>,
+    reader: UnixStream,
+    writer: UnixStream,
 }
 
-/// Returns a `Waker` that wakes a task by calling the Python callback `wake`, which must be
-/// callable from any thread.
-pub(crate) fn waker(py: Python<'_>, wake: Py<PyAny>) -> PyResult<Waker> {
-    static QUEUE: PerProcess<Sender<Arc<CallbackWaker>>> = PerProcess::new();
-    let queue = QUEUE.get(py, || {
-        let (queue, receiver) = channel();
-        thread::spawn(move || run_callbacks(&receiver));
-        Ok(queue)
-    })?;
-    Ok(Waker::from(Arc::new(CallbackWaker {
-        wake,
-        is_woken: AtomicBool::new(false),
-        queue,
-    })))
+struct TaskWaker {
+    task: u64,
+    /// A waker can outlive its event loop, and must not keep the sockets open.
+    queue: Weak<WakeupQueue>,
 }
 
-impl Wake for CallbackWaker {
+#[pymethods]
+impl Wakeups {
+    #[new]
+    fn new() -> io::Result<Self> {
+        let (reader, writer) = UnixStream::pair()?;
+        Ok(Self(Arc::new(WakeupQueue {
+            tasks: Mutex::default(),
+            reader,
+            writer,
+        })))
+    }
+
+    /// Returns a file descriptor that is readable while there are tasks to take.
+    fn fileno(&self) -> RawFd {
+        self.0.reader.as_raw_fd()
+    }
+
+    /// Removes and returns the ids of the tasks that can make progress.
+    fn take(&self) -> io::Result<BTreeSet<u64>> {
+        let mut tasks = self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        if !tasks.is_empty() {
+            (&self.0.reader).read_exact(&mut [0])?;
+        }
+        Ok(std::mem::take(&mut *tasks))
+    }
+}
+
+impl Wakeups {
+    /// Returns a `Waker` for the task with the id `task`.
+    pub(crate) fn waker(&self, task: u64) -> Waker {
+        let queue = Arc::downgrade(&self.0);
+        Waker::from(Arc::new(TaskWaker { task, queue }))
+    }
+}
+
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if !self.is_woken.swap(true, Ordering::AcqRel) {
-            // The waker thread keeps receiving for the lifetime of the process.
-            drop(self.queue.send(Arc::clone(self)));
+        let Some(queue) = self.queue.upgrade() else {
+            return;
+        };
+        let mut tasks = queue.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        // The socket is empty, so the write can fail only if the program has closed its descriptor.
+        if !tasks.is_empty() || (&queue.writer).write_all(&[0]).is_ok() {
+            tasks.insert(self.task);
         }
-    }
-}
-
-/// Runs the thread that wakes Python tasks. It calls all queued callbacks in one acquisition of the
-/// GIL. Once the interpreter is shutting down, callbacks are skipped.
-fn run_callbacks(receiver: &Receiver<Arc<CallbackWaker>>) {
-    while let Ok(first) = receiver.recv() {
-        Python::try_attach(|py| {
-            for queued in std::iter::once(first).chain(receiver.try_iter()) {
-                if let Err(error) = queued.wake.call0(py) {
-                    error.write_unraisable(py, None);
-                }
-            }
-        });
     }
 }

@@ -1,5 +1,6 @@
 """Single keys: what is stored, under which condition, and what is refused."""
 
+import uuid
 from datetime import timedelta
 
 from cluster import ClusterTest, ensure_keyspace
@@ -87,6 +88,13 @@ class Keys(ClusterTest):
         again = self.kv.put(self.key(), "1", op_id=first.op_id)
         self.assertEqual(again.dot, first.dot)
         self.assertEqual(self.kv.get(self.key()).text, "2")
+
+    def test_retried_add_returns_the_first_sum(self) -> None:
+        stamp = str(self.kv.put(self.key(), "0").op_id).split("-")[0]
+        op_id = f"{stamp}-{uuid.uuid4().hex}"
+        self.assertEqual(self.kv.add(self.key(), op_id=op_id), 1)
+        self.assertEqual(self.kv.add(self.key()), 2)
+        self.assertEqual(self.kv.add(self.key(), op_id=op_id), 1)
 
     def test_many_keys_come_in_the_order_asked_and_scanned_ones_in_their_own(self) -> None:
         values = {self.key(f"{number:04}"): str(number) for number in range(1500)}
