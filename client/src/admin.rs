@@ -207,7 +207,7 @@ impl NodeAdmin {
         invoke restore_begin = restore_begin: RestoreBeginRequest => RestoreBeginResponse;
         /// Writes a batch of backed-up key versions to a keyspace that is being restored. Returns
         /// the sequence number up to which earlier calls have been stored. The call is idempotent.
-        read restore_write = restore_write: RestoreWriteRequest => RestoreWriteResponse;
+        invoke restore_write = restore_write: RestoreWriteRequest => RestoreWriteResponse;
         /// Finishes a restore by giving the keyspace its final name, or aborts the restore.
         invoke restore_end = restore_end: RestoreEndRequest => RestoreEndResponse;
     }
@@ -256,7 +256,7 @@ impl NodeAdmin {
             node: String::new(),
             addr: addr.to_owned(),
             channel: TransportSettings::default().channel(&NodeAddress::unnamed(addr))?,
-            timeout,
+            timeout: crate::retry::bounded_timeout(timeout),
             fault_for_ms: 0,
         })
     }

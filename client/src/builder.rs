@@ -11,6 +11,7 @@ use crate::endpoints::Endpoints;
 use crate::error::Error;
 use crate::node_address::TransportSettings;
 use crate::password_auth::LoginInterceptor;
+use crate::retry::bounded_timeout;
 use crate::routes::RoutingTable;
 use crate::topology_discovery::discover_initial;
 
@@ -105,10 +106,11 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the deadline of each call, including its retries. The default is 5 seconds.
+    /// Sets the deadline of each call, including its retries. The default is 5 seconds, and
+    /// `Duration::MAX` means no deadline.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = bounded_timeout(timeout);
         self
     }
 

@@ -277,7 +277,7 @@ impl Error {
 
     /// Changes an error that reports that nothing was written into `OUTCOME_UNKNOWN`, because the
     /// attempt that failed with `earlier` may have taken effect.
-    pub(crate) fn after_unknown_attempt(mut self, earlier: &Self) -> Self {
+    pub fn after_unknown_attempt(mut self, earlier: &Self) -> Self {
         if self.0.effect == Effect::None {
             self.0.message = format!(
                 "{}; an earlier attempt was interrupted: {}",
@@ -289,6 +289,16 @@ impl Error {
                 .metadata
                 .insert("last_reason".to_owned(), last_reason);
             self.0.kind = ErrorKind::Unavailable;
+            self.0.effect = Effect::Unknown;
+        }
+        self
+    }
+
+    /// Records that the error ended an operation of several steps, after an earlier step had changed
+    /// the cluster. `done` describes that change. The error then no longer reports no effect.
+    pub fn after_change(mut self, done: &str) -> Self {
+        self.0.message = format!("{done}, but a later step failed: {}", self.0.message);
+        if self.0.effect == Effect::None {
             self.0.effect = Effect::Unknown;
         }
         self

@@ -126,6 +126,8 @@ reasons! {
     /// Replication lag exceeds the keyspace's `--max-lag`, or parallel reads have reached the
     /// node's bandwidth limit.
     RATE_LIMITED,
+    /// An earlier attempt applied the write, but its result, such as a counter's value, is not available.
+    RESULT_LOST,
     /// The client's session has read or made writes that were permanently lost when a zone was
     /// destroyed.
     SESSION_LOST,

@@ -13,6 +13,14 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// that may be permanent.
 pub(crate) const ATTEMPTS_MAX: u32 = 24;
 
+/// Maximum time that a call waits, about 100 years. A longer one could overflow a deadline or gRPC's timeout header.
+const TIMEOUT_MAX: Duration = Duration::from_hours(100 * 365 * 24);
+
+/// Limits a timeout that the application has chosen, so that `Duration::MAX` means no timeout.
+pub(crate) fn bounded_timeout(timeout: Duration) -> Duration {
+    timeout.min(TIMEOUT_MAX)
+}
+
 /// Minimum timeout of one attempt, unless less time is left before the deadline.
 const ATTEMPT_MIN: Duration = Duration::from_millis(250);
 

@@ -198,8 +198,8 @@ impl Client {
         options: &LeaseOptions,
     ) -> Result<LeaseHeld, Error> {
         let started_at = Instant::now();
-        let wait_deadline = started_at + options.wait;
-        let deadline = started_at + options.wait.max(self.inner().timeout);
+        let wait_deadline = started_at + crate::retry::bounded_timeout(options.wait);
+        let deadline = wait_deadline.max(started_at + self.inner().timeout);
         let op_id = match options.op_id {
             Some(op_id) => op_id,
             None => OpId::fresh(self.fetch_stamp_ms(&name, deadline).await?),

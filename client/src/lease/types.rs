@@ -78,6 +78,6 @@ impl LeaseHeld {
     /// Returns the time from which the holder must treat the lease as lost unless it has renewed
     /// it: 90% of the TTL after `asked_at`.
     pub fn good_until(&self) -> Instant {
-        self.asked_at + self.ttl.mul_f64(0.9)
+        self.asked_at + crate::retry::bounded_timeout(self.ttl).mul_f64(0.9)
     }
 }

@@ -8,6 +8,7 @@ use super::outcome::Committed;
 use crate::client::Client;
 use crate::error::{Effect, Error};
 use crate::reason;
+use crate::retry::bounded_timeout;
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
@@ -16,7 +17,7 @@ impl Client {
     /// Starts a transaction that the caller must commit. Unlike [`Client::txn`], it is not retried
     /// after a conflict.
     pub fn begin(&self, options: &TxnOptions) -> Txn {
-        let deadline = Instant::now() + options.duration_max;
+        let deadline = Instant::now() + bounded_timeout(options.duration_max);
         Txn::new(self.clone(), *options, deadline)
     }
 
@@ -54,7 +55,7 @@ where
     F: FnOnce(Txn) -> Fut + Clone,
     Fut: Future<Output = Result<T, Error>>,
 {
-    let deadline = Instant::now() + options.duration_max;
+    let deadline = Instant::now() + bounded_timeout(options.duration_max);
     let mut attempts = 1;
     loop {
         let txn = Txn::new(client.clone(), options, deadline);

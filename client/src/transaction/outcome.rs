@@ -13,8 +13,8 @@ pub struct TransactionOutcome {
     /// True if all comparisons were true and the `then` actions were executed, false if the
     /// `otherwise` actions were executed.
     pub succeeded: bool,
-    /// One result per executed action. The list is empty if the request was a retry of a
-    /// transaction that had already committed (`repeated`).
+    /// One result per executed action. After a retry of a transaction that had already committed
+    /// (`repeated`), the list is empty if the transaction has no reads, or if they were not stored.
     pub results: Vec<ActionOutcome>,
     /// The number of shards that took part in the transaction.
     pub parts: u32,
@@ -28,8 +28,8 @@ pub struct TransactionOutcome {
     pub degraded: bool,
     /// The op id (idempotency key) of the transaction.
     pub op_id: Option<OpId>,
-    /// Whether an earlier attempt had already been committed. If so, the results of its reads are
-    /// no longer available.
+    /// Whether an earlier attempt had already been committed. The `results` are then those of that
+    /// attempt.
     pub repeated: bool,
     /// The node that served the transaction.
     pub served_by: ServedBy,

@@ -40,6 +40,24 @@ async fn put_if_absent(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
+#[tokio::test]
+async fn largest_timeout_means_no_deadline() {
+    let nodes = cluster(&[]).await;
+    let client = connect_with_timeout(&nodes[0], Duration::MAX).await;
+    put(&client).await.unwrap();
+
+    let options = meridian_client::TxnOptions {
+        duration_max: Duration::MAX,
+        ..meridian_client::TxnOptions::default()
+    };
+    let body = |_txn| async { Ok::<_, Error>(()) };
+    Box::pin(client.txn(&options, body)).await.unwrap();
+
+    let admin = meridian_client::NodeAdmin::at(&nodes[0].addr.to_string(), Duration::MAX).unwrap();
+    let request = meridian_client::proto::admin::v1::TopologyRequest {};
+    admin.topology(request).await.unwrap();
+}
+
 fn op_ids(node: &MockNode) -> Vec<Option<kv::OpId>> {
     let received = node.received().into_iter();
     received
