@@ -27,16 +27,19 @@ pub enum Role {
     User,
     /// A client that may also administer the cluster.
     Operator,
+    /// A client that reads metrics, and has no access to data.
+    Monitor,
 }
 
 impl Role {
-    const ALL: [Self; 3] = [Self::Node, Self::User, Self::Operator];
+    const ALL: [Self; 4] = [Self::Node, Self::User, Self::Operator, Self::Monitor];
 
     const fn as_str(self) -> &'static str {
         match self {
             Self::Node => "node",
             Self::User => "user",
             Self::Operator => "operator",
+            Self::Monitor => "monitor",
         }
     }
 }
