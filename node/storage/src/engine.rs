@@ -14,7 +14,7 @@ use crate::{Batch, DamagedRecord, PartialRecord, StorageError};
 pub type ScanCallback<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// The callback that [`Read::scan_partial`] invokes with each key and record. The third argument is
-/// true if the record contains placeholder bytes in place of a damaged value.
+/// true if the record contains placeholder bytes in place of a value.
 pub type PartialScanCallback<'a> = dyn FnMut(&[u8], &[u8], bool) -> ControlFlow<()> + 'a;
 
 /// Read access to an engine (its latest state) or to a view (a fixed state).
@@ -68,6 +68,17 @@ pub trait Read {
     ) -> Result<(), StorageError> {
         self.scan(from, to, &mut |key, record| visit(key, record, false))
     }
+
+    /// Like [`Read::scan_partial`], but any large value may be replaced by placeholder bytes, so that
+    /// the separate files that hold them are not read.
+    fn scan_without_values(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialScanCallback<'_>,
+    ) -> Result<(), StorageError> {
+        self.scan_partial(from, to, visit)
+    }
 }
 
 /// A read-only snapshot of an engine. Later writes to the engine do not affect it.
@@ -112,6 +123,18 @@ pub trait Engine: Read + Send + Sync + 'static {
 
     /// Returns the approximate number of bytes that the engine occupies on disk.
     fn size_bytes(&self) -> Result<u64, StorageError>;
+
+    /// Estimates the disk space of the records in each of the key `ranges`, with their large values.
+    /// The cost does not grow with the number of records. The latest writes may be left out.
+    ///
+    /// The default is for engines that use no disk.
+    fn estimate_bytes(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<u64>, StorageError> {
+        Ok(vec![0; ranges.len()])
+    }
+
+    /// Sets whether writes may use most of the disk space that the engine keeps in reserve. The
+    /// caller allows this only while it writes nothing but what is needed to free space.
+    fn set_reserve_usable(&self, _is_usable: bool) {}
 
     /// Allows the engine to store large values in separate files (the value log), a format that
     /// earlier releases cannot read. Until this call, the engine writes only data that those

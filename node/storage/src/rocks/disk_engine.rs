@@ -50,6 +50,7 @@ const PAUSE_FACTOR: u32 = 3;
 pub struct DiskEngine {
     _gc_thread: GcThread,
     engine: Arc<ValueLogEngine>,
+    files: Arc<DiskValueFiles>,
 }
 
 impl DiskEngine {
@@ -89,6 +90,7 @@ impl DiskEngine {
         Ok(Self {
             _gc_thread: GcThread::start(&engine, is_low_on_space)?,
             engine,
+            files,
         })
     }
 }
@@ -161,6 +163,15 @@ impl Engine for DiskEngine {
 
     fn size_bytes(&self) -> Result<u64, StorageError> {
         self.engine.size_bytes()
+    }
+
+    fn estimate_bytes(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<u64>, StorageError> {
+        self.engine.estimate_bytes(ranges)
+    }
+
+    fn set_reserve_usable(&self, is_usable: bool) {
+        self.engine.set_reserve_usable(is_usable);
+        self.files.set_reserve_usable(is_usable);
     }
 
     fn enable_value_log(&self) {

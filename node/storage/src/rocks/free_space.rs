@@ -8,7 +8,7 @@
 //! credit of bytes that can be written without another query. The credit shrinks as the disk fills.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::errors;
 use super::options::RESERVE_DIVISOR;
@@ -27,6 +27,10 @@ const RECORD_OVERHEAD_BYTES: u64 = 32;
 /// 1/`HEADROOM_DIVISOR` of the file system free. That is more than the 10 % below which operators
 /// are alerted.
 const HEADROOM_DIVISOR: u64 = 8;
+
+/// While the reserve is usable, writes still leave 1/`LAST_RESERVE_DIVISOR` of it free. That is
+/// enough to flush a write buffer.
+const LAST_RESERVE_DIVISOR: u64 = 16;
 
 /// The directory in which earlier releases kept hard links to the database's files. Each link
 /// prevents the space of a deleted file from being freed.
@@ -75,6 +79,12 @@ impl FreeSpace {
         self.free_bytes < self.effective_reserve(reserve_bytes).saturating_mul(3)
     }
 
+    /// Returns `true` if the free space is less than five times the reserve. A node pauses copying
+    /// data within that range.
+    pub(super) fn is_scarce(self, reserve_bytes: u64) -> bool {
+        self.free_bytes < self.effective_reserve(reserve_bytes).saturating_mul(5)
+    }
+
     /// Returns `true` if free space is so low that garbage collection must reclaim the space of
     /// deleted and overwritten large values.
     ///
@@ -95,6 +105,7 @@ pub(super) struct SpaceBudget {
     /// The assumed disk usage per byte written.
     amplification: u64,
     credit_bytes: AtomicU64,
+    is_reserve_usable: AtomicBool,
 }
 
 impl SpaceBudget {
@@ -104,12 +115,17 @@ impl SpaceBudget {
             reserve_bytes,
             amplification,
             credit_bytes: AtomicU64::new(0),
+            is_reserve_usable: AtomicBool::new(false),
         }
     }
 
     /// Returns the configured amount of disk space that writes must leave free.
     pub(super) const fn reserve_bytes(&self) -> u64 {
         self.reserve_bytes
+    }
+
+    pub(super) fn set_reserve_usable(&self, is_usable: bool) {
+        self.is_reserve_usable.store(is_usable, Ordering::Relaxed);
     }
 
     /// Claims disk space for `batch`, or returns `DiskFull`.
@@ -129,7 +145,12 @@ impl SpaceBudget {
         {
             return Ok(());
         }
-        let (disk, reserve_bytes) = (FreeSpace::measure(&self.path)?, self.reserve_bytes);
+
+        let disk = FreeSpace::measure(&self.path)?;
+        let mut reserve_bytes = disk.effective_reserve(self.reserve_bytes);
+        if self.is_reserve_usable.load(Ordering::Relaxed) {
+            reserve_bytes /= LAST_RESERVE_DIVISOR;
+        }
         let credit = grant_credit(disk, reserve_bytes, self.amplification, bytes)?;
         self.credit_bytes.store(credit, Ordering::Relaxed);
         Ok(())

@@ -16,6 +16,7 @@
 
 mod background_threads;
 mod column_family;
+mod deleted_ranges;
 mod disk_engine;
 mod errors;
 mod free_space;
@@ -39,6 +40,7 @@ use rocksdb::{
 
 use crate::{Batch, DamagedRecord, Durability, Engine, Op, Read, ScanCallback, StorageError, View};
 use column_family::ColumnFamilyId;
+use deleted_ranges::DeletedRanges;
 use free_space::SpaceBudget;
 use reclaim_space::SpaceReclaimer;
 use scan::ScanDirection;
@@ -77,6 +79,7 @@ struct SharedDb {
     /// a torn tail.
     synced_to: AtomicU64,
     space: SpaceBudget,
+    deleted_ranges: DeletedRanges,
     point_read: ReadOptions,
     synced_write: WriteOptions,
     buffered_write: WriteOptions,
@@ -112,6 +115,7 @@ impl RocksEngine {
             cache,
             cache_bytes,
             space: SpaceBudget::new(path, options.reserve_bytes, free_space::AMPLIFICATION),
+            deleted_ranges: DeletedRanges::default(),
             point_read,
             synced_write: synced,
             buffered_write: WriteOptions::default(),
@@ -205,7 +209,14 @@ impl SharedDb {
             Durability::Buffered => {
                 self.poison_on_error(self.db.write_opt(encoded, &self.buffered_write))
             }
+        }?;
+
+        for op in batch {
+            if let Op::DeleteRange { from, to } = op {
+                self.record_deleted_range(from, to);
+            }
         }
+        Ok(())
     }
 
     /// Runs `sync`, which writes `writes` operations and fsyncs the WAL, and then advances
@@ -233,6 +244,22 @@ impl SharedDb {
             self.poisoned.store(true, Ordering::Release);
             error
         })
+    }
+
+    /// Returns the approximate size of `[from, to)` in the SST files, according to their indexes.
+    fn table_bytes(&self, from: &[u8], to: &[u8]) -> Result<u64, StorageError> {
+        let mut total = 0;
+        for family in ColumnFamilyId::ALL {
+            if let Some((from, to)) = family.clip(from, to) {
+                let (handle, range) = (self.family_handle(family)?, rocksdb::Range::new(from, to));
+                total += self
+                    .db
+                    .get_approximate_sizes_cf(handle, &[range])
+                    .iter()
+                    .sum::<u64>();
+            }
+        }
+        Ok(total)
     }
 
     /// Returns the total size of the files in the directory. Files that are deleted during the
@@ -331,6 +358,18 @@ impl Engine for RocksEngine {
 
     fn size_bytes(&self) -> Result<u64, StorageError> {
         self.inner.size_bytes()
+    }
+
+    fn estimate_bytes(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<u64>, StorageError> {
+        self.inner.check_poison()?;
+        ranges
+            .iter()
+            .map(|(from, to)| self.inner.table_bytes(from, to))
+            .collect()
+    }
+
+    fn set_reserve_usable(&self, is_usable: bool) {
+        self.inner.space.set_reserve_usable(is_usable);
     }
 
     fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {

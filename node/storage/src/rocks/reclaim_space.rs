@@ -12,8 +12,8 @@
 //! writes no more than fits into the reserve (`options.rs`), and a range that would need more space
 //! than is free is skipped.
 //!
-//! Limitation: a range deletion counts as a single record. RocksDB accounts for range deletions
-//! itself, and when space is low they are compacted together with the other records.
+//! A range deletion counts as a single record here. The same thread handles those in
+//! `deleted_ranges`.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Weak};
@@ -98,6 +98,8 @@ impl SharedDb {
     /// In each column family, compacts the key range that frees the most space, if any range would
     /// free enough. Returns `true` if disk space is low.
     pub(super) fn reclaim_space(&self) -> Result<bool, StorageError> {
+        self.compact_deleted_ranges()?;
+
         let disk = FreeSpace::measure(&self.path)?;
         let is_low_on_space = disk.is_low(self.space.reserve_bytes());
         for family in ColumnFamilyId::ALL {

@@ -57,6 +57,10 @@ impl DiskValueFiles {
             .map_err(|error| self.write_error("create", &self.dir, &error))
     }
 
+    pub(super) fn set_reserve_usable(&self, is_usable: bool) {
+        self.space.set_reserve_usable(is_usable);
+    }
+
     /// Converts an I/O error from creating or appending to a value file. No record points to the
     /// new bytes yet, so a write to a full disk has had no effect and fails with `DiskFull`.
     fn write_error(&self, action: &str, path: &Path, error: &std::io::Error) -> StorageError {

@@ -20,8 +20,8 @@
 //! This module starts no thread. The owner of the engine calls [`ValueLogEngine::collect_garbage`]
 //! periodically.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
 
@@ -51,12 +51,22 @@ const RELOCATE_CHUNK_RECORDS: usize = 64;
 /// repaired. Each record can hold megabytes.
 const RECHECK_RECORDS_MAX: usize = 32;
 
+/// An estimate is outdated once the log has grown by one part in this many since it was made. That
+/// bounds the share of garbage that GC does not know of, whatever the size of the log.
+const OUTDATED_GROWTH_DIVISOR: usize = 8;
+
+/// The maximum number of outdated estimates that one GC call renews. They share the cost of listing the
+/// files.
+const ESTIMATES_PER_STEP_MAX: usize = 16;
+
 /// An estimate of the live data in one value file.
 #[derive(Clone, Copy, Debug, Default)]
 struct LiveDataEstimate {
     live_bytes: u64,
     /// The number of writes that the engine had received when the estimate was made.
     write_count: u64,
+    /// The number of the newest full file at that time.
+    newest_file: u32,
 }
 
 /// The latest estimate of the live data in each value file that no longer receives values, by file
@@ -69,9 +79,9 @@ pub(super) struct GcEstimates {
 impl ValueLogEngine {
     /// Runs one GC step, and returns `true` if there may be more work.
     ///
-    /// The step estimates the live data of the file whose estimate is oldest, and then collects the
-    /// file with the least live data if a collection is due. With `is_low_on_space`, a collection
-    /// is due whenever it frees space. `pause` is called between chunks of work.
+    /// The step renews the oldest estimate of a file's live data and further outdated ones, and then
+    /// collects the file with the least live data if a collection is due. With `is_low_on_space`, a
+    /// collection is due whenever it frees space. `pause` is called between chunks of work.
     ///
     /// # Errors
     /// Returns disk errors. Work that was completed before the error remains valid.
@@ -84,7 +94,17 @@ impl ValueLogEngine {
         self.recheck_damage()?;
         let mut sealed = self.files.list_sealed()?;
         sealed.retain(|(file, _)| !self.damage.has_file(*file));
+        let numbers: BTreeSet<u32> = sealed.iter().map(|(file, _)| *file).collect();
+        self.lock_estimates()
+            .retain(|number, _| numbers.contains(number));
+
         let has_estimated = self.refresh_oldest_estimate(&sealed)?;
+        for _ in 1..ESTIMATES_PER_STEP_MAX {
+            if !self.has_outdated_estimate(&numbers) || !self.refresh_oldest_estimate(&sealed)? {
+                break;
+            }
+        }
+
         let victim = self.pick_file_to_collect(&sealed, is_low_on_space);
         if let Some(number) = victim {
             // If the file stays, it counts as fully live until its next estimate, so that the other
@@ -92,7 +112,19 @@ impl ValueLogEngine {
             self.lock_estimates().entry(number).or_default().live_bytes = u64::MAX;
             self.collect_file(number, pause)?;
         }
-        Ok(victim.is_some() || (is_low_on_space && has_estimated))
+        let needs_estimates = is_low_on_space || self.has_outdated_estimate(&numbers);
+        Ok(victim.is_some() || (needs_estimates && has_estimated))
+    }
+
+    /// Returns whether one of the `sealed` files has no estimate, or an outdated one.
+    fn has_outdated_estimate(&self, sealed: &BTreeSet<u32>) -> bool {
+        let growth_max = u32::try_from(sealed.len() / OUTDATED_GROWTH_DIVISOR).unwrap_or(u32::MAX);
+        let newest = sealed.last().copied().unwrap_or(0);
+        let estimates = self.lock_estimates();
+        sealed.iter().any(|file| {
+            let estimate = estimates.get(file);
+            estimate.is_none_or(|estimate| newest.saturating_sub(estimate.newest_file) > growth_max)
+        })
     }
 
     /// Reads some of the records that are listed as damaged again, and removes those that are now
@@ -113,8 +145,7 @@ impl ValueLogEngine {
     /// of them were estimated.
     fn refresh_oldest_estimate(&self, sealed: &[(u32, u64)]) -> Result<bool, StorageError> {
         let write_count = self.write_count.load(Ordering::Relaxed);
-        let mut estimates = self.lock_estimates();
-        estimates.retain(|number, _| sealed.iter().any(|(file, _)| file == number));
+        let estimates = self.lock_estimates();
         let estimated_at =
             |(file, _): &&(u32, u64)| estimates.get(file).map(|estimates| estimates.write_count);
         let oldest = sealed.iter().min_by_key(estimated_at).copied();
@@ -128,6 +159,7 @@ impl ValueLogEngine {
             let estimate = LiveDataEstimate {
                 live_bytes,
                 write_count,
+                newest_file: sealed.iter().map(|(file, _)| *file).max().unwrap_or(0),
             };
             self.lock_estimates().insert(file, estimate);
             estimated?;

@@ -34,6 +34,7 @@ mod partial_record;
 mod pointer;
 mod pointer_resolver;
 mod relocation_tracker;
+mod size_estimate;
 mod value_files;
 mod value_separation;
 
@@ -409,6 +410,21 @@ impl Engine for ValueLogEngine {
         Ok(self.records.size_bytes()? + self.files.size_bytes()?)
     }
 
+    fn estimate_bytes(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<u64>, StorageError> {
+        self.check_failed()?;
+        let records = self.records.estimate_bytes(ranges)?;
+        let values = self.estimate_value_bytes(ranges)?;
+        Ok(records
+            .iter()
+            .zip(values)
+            .map(|(records, values)| records + values)
+            .collect())
+    }
+
+    fn set_reserve_usable(&self, is_usable: bool) {
+        self.records.set_reserve_usable(is_usable);
+    }
+
     fn enable_value_log(&self) {
         self.is_enabled.store(true, Ordering::Release);
     }
@@ -496,6 +512,25 @@ impl Read for ValueLogView {
         visit_partial(visit, self.resolver(), |visit_stored| {
             self.records.scan(from, to, visit_stored)
         })
+    }
+
+    fn scan_without_values(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialScanCallback<'_>,
+    ) -> Result<(), StorageError> {
+        let has_stand_ins = std::cell::Cell::new(false);
+        let resolve = |_: &[u8], record: &[u8]| {
+            has_stand_ins.set(true);
+            pointer_resolver::with_stand_ins(Bytes::copy_from_slice(record))
+                .map(ResolvedRecord::inline)
+        };
+        visit_partial(
+            &mut |key, record, _| visit(key, record, has_stand_ins.take()),
+            resolve,
+            |visit_stored| self.records.scan(from, to, visit_stored),
+        )
     }
 }
 

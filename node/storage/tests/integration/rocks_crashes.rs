@@ -332,6 +332,42 @@ fn torn_manifest_edit_is_discarded() {
     }
 }
 
+/// Applies `damage` to the manifest and the WAL of a crashed store, and asserts that it then fails to
+/// open and that both files are unchanged.
+fn assert_rejected_without_changes(damage: fn(&mut Vec<u8>, &mut Vec<u8>)) {
+    let dir = crashed_store();
+    let name = fs::read_to_string(dir.path().join("CURRENT")).unwrap();
+    let paths = [
+        dir.path().join(name.trim_end()),
+        wal_files(dir.path()).pop().unwrap(),
+    ];
+    let read = || paths.each_ref().map(|path| fs::read(path).unwrap());
+    let [mut manifest, mut log] = read();
+    damage(&mut manifest, &mut log);
+    fs::write(&paths[0], &manifest).unwrap();
+    fs::write(&paths[1], &log).unwrap();
+
+    assert_eq!(try_open(dir.path(), BATCHES), RecoveryResult::Corrupt);
+
+    assert!(read() == [manifest, log], "a file was modified");
+}
+
+#[test]
+fn torn_manifest_is_kept_if_the_wal_is_corrupt() {
+    assert_rejected_without_changes(|manifest, log| {
+        manifest.extend([1, 2, 3, 4, 0xe8, 3, 1, 0]);
+        log[100] ^= 1;
+    });
+}
+
+#[test]
+fn torn_wal_is_kept_if_the_manifest_is_corrupt() {
+    assert_rejected_without_changes(|manifest, log| {
+        manifest[10] ^= 1;
+        log.truncate(log.len() - 10);
+    });
+}
+
 /// The previous release did not record in each batch how far the WAL had been synced. Its WAL still
 /// opens, and a torn tail is truncated, but any other damage could be either a crash or corruption.
 #[test]

@@ -285,3 +285,24 @@ fn write_to_a_full_disk_can_be_retried_and_wastes_no_file() {
     assert_eq!(engine.get(&[1]).unwrap().unwrap(), "aaaaaabbbbbb");
     assert_eq!(files.list().unwrap(), [(0, 12)]);
 }
+
+#[test]
+fn size_estimate_counts_only_the_live_values_of_each_range() {
+    let engine = open(&ValueLogDisk::default());
+    for key in 0..200_u8 {
+        put(&engine, key, format!("{key:06}{key:>6x}").as_bytes());
+    }
+    let mut batch = Batch::new();
+    batch.delete_range(vec![150], vec![200]);
+    engine.write(&batch, Durability::Synced).unwrap();
+
+    let ranges =
+        [(0, 100), (100, 200), (200, 250), (9, 1)].map(|(from, to)| (vec![from], vec![to]));
+    let sizes = engine.estimate_bytes(&ranges).unwrap();
+
+    assert!(
+        sizes[0].abs_diff(1_200) < 120 && sizes[1].abs_diff(600) < 120,
+        "{sizes:?}"
+    );
+    assert_eq!(sizes[2..], [0, 0]);
+}

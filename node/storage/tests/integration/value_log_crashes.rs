@@ -193,6 +193,50 @@ fn only_the_active_file_remains_after_all_records_are_deleted() {
 }
 
 #[test]
+fn garbage_in_a_large_log_is_found_without_a_pause_per_file() {
+    let disk = ValueLogDisk::default();
+    let engine = disk.open(InjectedValueBugs::default());
+    let write = |keys: std::ops::Range<u8>, round: u32| {
+        keys.for_each(|key| {
+            put(
+                &engine,
+                &[key],
+                format!("{key:03}a{round:02}{key:03}b{round:02}").as_bytes(),
+            );
+        });
+        while engine.collect_garbage(false, &mut || {}).unwrap() {}
+        disk.files.list().unwrap().len()
+    };
+    let files = write(0..200, 0);
+    assert!(files >= 50);
+
+    // Only the newest files get garbage, and their estimates are the last to be renewed.
+    for round in 1..10 {
+        assert!(write(150..200, round) < files * 3 / 2);
+    }
+}
+
+#[test]
+fn scan_without_values_reads_no_value_file() {
+    let disk = ValueLogDisk::default();
+    let engine = disk.open(InjectedValueBugs::default());
+    put(&engine, &[1], b"what is said");
+    put(&engine, &[2], b"");
+
+    let mut seen = Vec::new();
+    let mut visit = |key: &[u8], record: &[u8], is_partial| {
+        seen.push((key[0], record.len(), record == b"what is said", is_partial));
+        ControlFlow::Continue(())
+    };
+    engine
+        .view()
+        .unwrap()
+        .scan_without_values(&[1], &[3], &mut visit)
+        .unwrap();
+    assert_eq!(seen, [(1, 12, false, true), (2, 0, false, false)]);
+}
+
+#[test]
 fn record_with_the_empty_key_keeps_its_file_alive() {
     let engine = ValueLogDisk::default().open(InjectedValueBugs::default());
     let mut batch = Batch::new();

@@ -2,7 +2,7 @@
 //! the closed WAL files.
 //!
 //! A manifest is a list of edits in the record format of the WAL. An edit takes effect only after
-//! it is synced, so a torn edit at the end never took effect. Such an edit is truncated here,
+//! it is synced, so a torn edit at the end never took effect. Such an edit must be truncated,
 //! because RocksDB treats it as corruption unless the file ends inside it.
 //!
 //! ```text
@@ -13,7 +13,7 @@
 //! Fields have a fixed order, and the WAL fields precede the SST files. Parsing of an edit
 //! therefore stops at the first SST file.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::records::{is_end, is_torn, parse_record};
 use super::{WalPosition, as_u64, read_file, truncate_file};
@@ -35,11 +35,23 @@ pub(super) struct ManifestWalState {
     pub(super) first_wal: u64,
     /// The position up to which the WAL is known to have been synced.
     pub(super) synced: WalPosition,
+    path: PathBuf,
+    end: ManifestEnd,
+}
+
+/// The bytes after the last valid edit of a manifest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ManifestEnd {
+    #[default]
+    Clean,
+    /// An edit that a crash has torn starts at this offset.
+    Torn(u64),
+    /// A corrupt edit starts at this offset, so the later edits are unknown.
+    Damaged(u64),
 }
 
 impl ManifestWalState {
-    /// Reads the manifest that RocksDB's `CURRENT` file names. Truncates its last record if a crash
-    /// has torn it.
+    /// Reads the manifest that RocksDB's `CURRENT` file names. Modifies no file.
     pub(super) fn read(dir: &Path) -> Result<Self, StorageError> {
         let current = dir.join("CURRENT");
         let name = std::fs::read_to_string(&current)
@@ -57,14 +69,34 @@ impl ManifestWalState {
                 Err(fault_offset) => {
                     let is_last =
                         (offset + 1..file.len()).all(|offset| parse_record(&file, offset).is_err());
-                    if is_last && is_torn(&file, fault_offset) {
-                        truncate_file(&path, as_u64(offset))?;
-                    }
+                    manifest.end = if is_last && is_torn(&file, fault_offset) {
+                        ManifestEnd::Torn(as_u64(offset))
+                    } else {
+                        ManifestEnd::Damaged(as_u64(offset))
+                    };
                     break;
                 }
             }
         }
-        Ok(manifest)
+        Ok(Self { path, ..manifest })
+    }
+
+    /// Fails if the manifest is corrupt. It then cannot show that a part of the WAL was never synced.
+    pub(super) fn check_intact(&self) -> Result<(), StorageError> {
+        match self.end {
+            ManifestEnd::Clean | ManifestEnd::Torn(_) => Ok(()),
+            ManifestEnd::Damaged(at) => Err(StorageError::Corruption {
+                detail: format!("{} is damaged, starting at byte {at}", self.path.display()),
+            }),
+        }
+    }
+
+    /// Truncates the last edit if a crash has torn it.
+    pub(super) fn truncate_torn_edit(&self) -> Result<(), StorageError> {
+        match self.end {
+            ManifestEnd::Torn(at) => truncate_file(&self.path, at),
+            ManifestEnd::Clean | ManifestEnd::Damaged(_) => Ok(()),
+        }
     }
 
     /// Applies the WAL fields of one edit (a record of the manifest). Returns `None` when it

@@ -38,7 +38,7 @@ pub(super) fn repair(dir: &Path, accept_loss: bool) -> Result<(), StorageError> 
         scan.scan_file(*number, &read_file(path)?);
     }
     let Some((position, reason)) = scan.finish() else {
-        return Ok(());
+        return manifest.truncate_torn_edit();
     };
     let fault_location = || (dir.join(format!("{:06}.log", position.0)), position.1);
     match reason {
@@ -55,7 +55,11 @@ pub(super) fn repair(dir: &Path, accept_loss: bool) -> Result<(), StorageError> 
             let (log, at) = fault_location();
             Err(StorageError::Torn { log, at })
         }
-        WalFaultCause::Ambiguous | WalFaultCause::Crash => truncate_wal(&wal_files, position),
+        WalFaultCause::Ambiguous | WalFaultCause::Crash => {
+            manifest.check_intact()?;
+            manifest.truncate_torn_edit()?;
+            truncate_wal(&wal_files, position)
+        }
     }
 }
 

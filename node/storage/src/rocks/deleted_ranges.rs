@@ -1,0 +1,106 @@
+//! Frees the disk space of deleted key ranges while space is scarce.
+//!
+//! A range deletion is a single record, so `reclaim_space` does not notice how much it has deleted,
+//! and RocksDB compacts it only after further writes. Cancelling a copy must free its space without
+//! those.
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use super::column_family::ColumnFamilyId;
+use super::free_space::FreeSpace;
+use super::scan::{self, ScanDirection};
+use super::{SharedDb, errors};
+use crate::StorageError;
+
+/// The maximum number of deletions that wait for a check. A keyspace of 256 shards deletes about 20
+/// ranges per shard.
+const RANGES_MAX: usize = 8_192;
+
+/// The minimum size of a deleted range that is worth a compaction.
+const RANGE_BYTES_MIN: u64 = 256 << 10;
+
+/// A range deletion, and a sequence number from which snapshots include it.
+pub(super) struct DeletedRange {
+    from: Bytes,
+    to: Bytes,
+    sequence: u64,
+}
+
+/// The range deletions that have not been checked yet, oldest first.
+pub(super) type DeletedRanges = Mutex<VecDeque<DeletedRange>>;
+
+impl SharedDb {
+    /// Records a range deletion that has been written.
+    pub(super) fn record_deleted_range(&self, from: &Bytes, to: &Bytes) {
+        let (from, to) = (from.clone(), to.clone());
+        let sequence = self.db.latest_sequence_number();
+
+        let mut ranges = self.lock_deleted_ranges();
+        if ranges.len() >= RANGES_MAX {
+            ranges.pop_front();
+        }
+        ranges.push_back(DeletedRange { from, to, sequence });
+    }
+
+    /// Compacts the deleted ranges that no open snapshot still reads, if disk space is scarce.
+    pub(super) fn compact_deleted_ranges(&self) -> Result<(), StorageError> {
+        if !FreeSpace::measure(&self.path)?.is_scarce(self.space.reserve_bytes()) {
+            self.lock_deleted_ranges().clear();
+            return Ok(());
+        }
+
+        let oldest = self
+            .db
+            .property_int_value("rocksdb.oldest-snapshot-sequence");
+        let oldest = oldest.map_err(|error| errors::from_rocksdb(&error))?;
+        let oldest = oldest.filter(|sequence| *sequence > 0).unwrap_or(u64::MAX);
+
+        // A compaction frees nothing that a snapshot still reads, so such ranges stay in the queue.
+        let mut ranges = self.lock_deleted_ranges();
+        let count = ranges
+            .iter()
+            .take_while(|range| range.sequence <= oldest)
+            .count();
+        let due: Vec<DeletedRange> = ranges.drain(..count).collect();
+        drop(ranges);
+
+        due.iter()
+            .try_for_each(|range| self.compact_if_empty(range))
+    }
+
+    fn compact_if_empty(&self, range: &DeletedRange) -> Result<(), StorageError> {
+        if self.table_bytes(&range.from, &range.to)? < RANGE_BYTES_MIN {
+            return Ok(());
+        }
+
+        // Rewriting a range that has been filled again would take space instead of freeing it.
+        let mut is_empty = true;
+        scan::scan_latest(
+            self,
+            (&range.from, &range.to),
+            ScanDirection::Forward,
+            &mut |_, _| {
+                is_empty = false;
+                ControlFlow::Break(())
+            },
+        )?;
+
+        for family in ColumnFamilyId::ALL.into_iter().filter(|_| is_empty) {
+            if let Some((from, to)) = family.clip(&range.from, &range.to) {
+                self.db
+                    .compact_range_cf(self.family_handle(family)?, Some(from), Some(to));
+            }
+        }
+        Ok(())
+    }
+
+    fn lock_deleted_ranges(&self) -> MutexGuard<'_, VecDeque<DeletedRange>> {
+        self.deleted_ranges
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
