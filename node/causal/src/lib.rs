@@ -52,9 +52,9 @@ mod write_context;
 pub use clear::Clear;
 pub use codec::DecodeError;
 pub use collection::{
-    AddCondition, CollectionKind, ListEnd, MEMBER_PREFIX, Member, MemberAction, MemberChange,
-    MemberFailure, MemberOp, MemberRange, MemberResult, RangeBounds, Score, ScoreState,
-    StoredMember, member_suffix, results_digest,
+    AddCondition, CollectionKind, INLINE_BYTES_MAX, ListEnd, MEMBER_PREFIX, Member, MemberAction,
+    MemberChange, MemberFailure, MemberOp, MemberRange, MemberResult, RangeBounds, Score,
+    ScoreState, StoredMember, member_suffix, results_digest,
 };
 pub use context::CausalContext;
 pub use context_token::{TokenError, TokenKey, TokenScope};

@@ -7,8 +7,9 @@ use super::{CollectionKind, Score, ScoreState};
 use crate::map::Map;
 use crate::sibling_set::SiblingSet;
 
-/// The length up to which a member is its own suffix. Longer members that start alike sort by their hash.
-const INLINE_BYTES_MAX: usize = 256;
+/// The length up to which a member is its own suffix. Longer members that share this many bytes are stored in the
+/// order of their hashes.
+pub const INLINE_BYTES_MAX: usize = 256;
 
 /// A member of a set or a sorted set, or an element of a list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -86,6 +87,12 @@ impl StoredMember {
                 .into(),
             None => self.suffix.clone(),
         }
+    }
+
+    /// Returns the key by which clients expect a sorted set to be ordered: the score and the whole content.
+    pub fn content_order(&self) -> (Score, Bytes) {
+        let Member { value, score } = self.to_member();
+        (score, value)
     }
 
     /// Returns the member as clients see it.

@@ -20,7 +20,7 @@ mod score;
 
 use serde::{Deserialize, Serialize};
 
-pub use member::{Member, StoredMember, member_suffix};
+pub use member::{INLINE_BYTES_MAX, Member, StoredMember, member_suffix};
 pub use operation::{
     AddCondition, ListEnd, MemberAction, MemberChange, MemberOp, MemberRange, RangeBounds,
 };

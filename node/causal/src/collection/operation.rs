@@ -133,6 +133,26 @@ pub enum MemberAction {
     RemoveEqual(Bytes, ListEnd, u64),
     /// Removes all elements except those with the ranks from the first through the second number.
     Trim(i64, i64),
+    /// Performs another action on a sorted set, and orders members with equal scores by their whole content.
+    /// Without this, long members that share their start are in the order of their hashes.
+    InContentOrder(Box<Self>),
+}
+
+impl MemberAction {
+    /// Returns the action without its [`Self::InContentOrder`].
+    pub fn unwrapped(&self) -> &Self {
+        if let Self::InContentOrder(action) = self {
+            return action;
+        }
+        self
+    }
+
+    const fn depends_on_order(&self) -> bool {
+        matches!(
+            self,
+            Self::Count(_) | Self::Read(_) | Self::RemoveRange(_) | Self::Rank(..) | Self::Pop(..)
+        )
+    }
 }
 
 /// One operation on a collection of a given type.
@@ -145,6 +165,15 @@ pub struct MemberOp {
 }
 
 impl MemberOp {
+    /// Applies [`MemberAction::InContentOrder`] if the operation depends on the order of a sorted set.
+    #[must_use]
+    pub fn in_content_order(mut self) -> Self {
+        if self.kind == CollectionKind::SortedSet && self.action.depends_on_order() {
+            self.action = MemberAction::InContentOrder(Box::new(self.action));
+        }
+        self
+    }
+
     /// Returns whether the type supports the action.
     pub fn is_supported(&self) -> bool {
         use MemberAction as Action;
@@ -165,14 +194,17 @@ impl MemberOp {
             | Action::Replace(..)
             | Action::RemoveEqual(..)
             | Action::Trim(..) => self.kind == CollectionKind::List,
+            Action::InContentOrder(action) => {
+                self.kind == CollectionKind::SortedSet && action.depends_on_order()
+            }
         }
     }
 
     /// Returns whether the operation can change the collection.
-    pub const fn is_write(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         use MemberAction as Action;
         !matches!(
-            self.action,
+            self.action.unwrapped(),
             Action::Count(_)
                 | Action::Read(_)
                 | Action::Find(_)
@@ -197,7 +229,7 @@ impl MemberOp {
     /// Returns the members that the operation names.
     pub fn named_members(&self) -> Vec<&Bytes> {
         use MemberAction as Action;
-        match &self.action {
+        match self.action.unwrapped() {
             Action::Count(range) | Action::Read(range) | Action::RemoveRange(range) => {
                 match &range.bounds {
                     RangeBounds::Member(low, high) => {
@@ -220,7 +252,8 @@ impl MemberOp {
             Action::Sample { .. }
             | Action::Pop(..)
             | Action::PopRandom { .. }
-            | Action::Trim(..) => Vec::new(),
+            | Action::Trim(..)
+            | Action::InContentOrder(_) => Vec::new(),
         }
     }
 

@@ -11,6 +11,7 @@
 //! written after the cutoff, by a zone that had not received the expiry, belongs to a new map and
 //! stays visible.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -179,7 +180,8 @@ impl SiblingSet {
     /// a map.
     ///
     /// If both zones have incremented a field, the result has the sum from the zone that
-    /// incremented it last.
+    /// incremented it last. The results do not show which of two TTLs is newer, so the caller must
+    /// settle a difference with [`SiblingSet::with_map_expiry`].
     pub(crate) fn merge_maps(&mut self, other: &Self) {
         // The fields that a partial map omits are indistinguishable from deleted ones.
         if other.map_extent().is_some() {
@@ -207,10 +209,7 @@ impl SiblingSet {
             .max();
         let mut plain = self.without_map();
         plain.merge(&other.without_map());
-        *self = match Map::from_versions(versions, seen) {
-            Some(map) => plain.with_map(map, expiry.flatten()),
-            None => plain,
-        };
+        *self = plain.with_map_versions(versions, seen, expiry.flatten());
     }
 
     /// Returns the field versions of this set that survive a merge with `other`: those that `other`
@@ -228,7 +227,70 @@ impl SiblingSet {
         ours.filter(|field| survives(field.dot)).collect()
     }
 
-    fn map_expires_at_ms(&self) -> Option<u64> {
+    /// Removes the fields of a complete map that another zone has superseded. That zone has returned `other`
+    /// for the key, and has received the writes in `theirs_seen`.
+    ///
+    /// A map's context lacks the writes that were replaced, so a merge alone would restore their fields.
+    #[must_use]
+    pub fn without_superseded_fields(self, other: &Self, theirs_seen: &VersionVector) -> Self {
+        let Some(map) = self.map().filter(|map| map.extent().is_none()) else {
+            return self;
+        };
+        if other.map_extent().is_some() {
+            return self;
+        }
+
+        let theirs = other.map().into_iter().flat_map(Map::versions);
+        let theirs: BTreeSet<Dot> = theirs.map(|field| field.dot).collect();
+        let survives =
+            |field: &&FieldVersion| theirs.contains(&field.dot) || !theirs_seen.covers(field.dot);
+        let versions = map.versions().filter(survives).cloned().collect();
+        self.with_map_versions(versions, map.seen.clone(), self.map_expires_at_ms())
+    }
+
+    /// Returns the set with the TTL of its map taken from `expiry`, the record that stores that TTL.
+    #[must_use]
+    pub fn with_map_expiry(self, expiry: &Self) -> Self {
+        let mut siblings = self.siblings().to_vec();
+        let cutoff_ms = expiry.expiry_cutoff_ms();
+        for sibling in siblings
+            .iter_mut()
+            .filter(|sibling| sibling.content.map().is_some())
+        {
+            sibling.expires_at_ms = expiry.pending_expiry_ms();
+        }
+        let set = Self::from_valid_parts(self.context().clone(), siblings);
+
+        match set
+            .map()
+            .filter(|map| cutoff_ms > 0 && map.extent().is_none())
+        {
+            Some(map) => {
+                let current = map
+                    .versions()
+                    .filter(|field| field.written_at.wall_ms() >= cutoff_ms);
+                set.with_map_versions(current.cloned().collect(), map.seen.clone(), None)
+            }
+            None => set,
+        }
+    }
+
+    /// Returns the set with its map replaced by one with these field versions, if there are any.
+    fn with_map_versions(
+        &self,
+        versions: Vec<FieldVersion>,
+        seen: VersionVector,
+        expires_at_ms: Option<u64>,
+    ) -> Self {
+        let plain = self.without_map();
+        match Map::from_versions(versions, seen) {
+            Some(map) => plain.with_map(map, expires_at_ms),
+            None => plain,
+        }
+    }
+
+    /// Returns the expiry time of the set's map, if it has a map with a TTL.
+    pub fn map_expires_at_ms(&self) -> Option<u64> {
         let mut siblings = self.siblings().iter();
         siblings
             .find(|sibling| sibling.content.map().is_some())?

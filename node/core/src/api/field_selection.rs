@@ -50,7 +50,7 @@ impl FieldSelection {
 
 /// Returns an upper bound on the number of members that `op` visits.
 fn members_visited(op: &MemberOp) -> u64 {
-    match &op.action {
+    match op.action.unwrapped() {
         MemberAction::Read(range) | MemberAction::RemoveRange(range) => match range.bounds {
             RangeBounds::Rank(start, stop) if (start < 0) == (stop < 0) => {
                 range.limit.min(stop.abs_diff(start) + 1)
@@ -60,7 +60,9 @@ fn members_visited(op: &MemberOp) -> u64 {
         MemberAction::Sample { count, .. }
         | MemberAction::PopRandom { count, .. }
         | MemberAction::Pop(_, count) => *count,
-        MemberAction::RemoveEqual(..) | MemberAction::Trim(..) => u64::MAX,
+        MemberAction::RemoveEqual(..)
+        | MemberAction::Trim(..)
+        | MemberAction::InContentOrder(_) => u64::MAX,
         MemberAction::Count(_)
         | MemberAction::Find(_)
         | MemberAction::Rank(..)

@@ -54,6 +54,19 @@ impl Writer {
     }
 }
 
+/// The state with which `content_order` sorts long members.
+#[derive(Debug, Default)]
+pub(super) struct ContentOrder {
+    /// Whether the current operation uses that order.
+    pub(super) is_enabled: bool,
+    /// The members that have been loaded for sorting, by suffix. A suffix determines the content.
+    pub(super) contents: BTreeMap<Bytes, Bytes>,
+    /// The total size of `contents`.
+    pub(super) bytes: usize,
+    /// The number of members that have been sorted.
+    pub(super) members: usize,
+}
+
 /// A collection on which operations are evaluated. Its changes stay in memory.
 #[derive(Debug)]
 pub struct Draft<S> {
@@ -61,6 +74,7 @@ pub struct Draft<S> {
     source: Option<S>,
     pub(super) kind: CollectionKind,
     pub(super) writer: Writer,
+    pub(super) order: ContentOrder,
     size: u64,
     /// The sort keys that the source has and the draft does not.
     removed: BTreeSet<Bytes>,
@@ -81,6 +95,7 @@ impl<S: MemberSource> Draft<S> {
             source: extent.map(|_| source),
             kind,
             writer,
+            order: ContentOrder::default(),
             size,
             removed: BTreeSet::new(),
             added: BTreeSet::new(),
@@ -130,8 +145,13 @@ impl<S: MemberSource> Draft<S> {
 
     /// Returns the sort keys of the members with these ranks.
     pub(super) fn sort_keys(&mut self, ranks: Range<u64>) -> Result<Vec<Bytes>, Error> {
-        let count = usize::try_from(ranks.end.saturating_sub(ranks.start)).unwrap_or(usize::MAX);
-        self.charge(count, 0)?;
+        self.charge(rank_count(&ranks), 0)?;
+        self.uncharged_sort_keys(ranks)
+    }
+
+    /// Like `sort_keys`, for a caller that has its own limit.
+    pub(super) fn uncharged_sort_keys(&self, ranks: Range<u64>) -> Result<Vec<Bytes>, Error> {
+        let count = rank_count(&ranks);
         if count == 0 {
             return Ok(Vec::new());
         }
@@ -156,16 +176,19 @@ impl<S: MemberSource> Draft<S> {
 
     /// Returns the members with these ranks.
     pub(super) fn members(&mut self, ranks: Range<u64>) -> Result<Vec<StoredMember>, Error> {
-        let missing = || Error::Corruption {
-            detail: "the index of a collection lists a member that is not stored".to_owned(),
-        };
         let keys = self.sort_keys(ranks)?;
-        keys.iter()
-            .map(|key| self.get(&self.suffix_of(key))?.ok_or_else(missing))
+        self.load_all(&keys)
+    }
+
+    /// Returns the existing members with these sort keys.
+    pub(super) fn load_all(&mut self, sort_keys: &[Bytes]) -> Result<Vec<StoredMember>, Error> {
+        sort_keys
+            .iter()
+            .map(|key| self.get(&self.suffix_of(key))?.ok_or_else(missing_member))
             .collect()
     }
 
-    fn suffix_of(&self, sort_key: &Bytes) -> Bytes {
+    pub(super) fn suffix_of(&self, sort_key: &Bytes) -> Bytes {
         let score_bytes = if self.kind == CollectionKind::SortedSet {
             size_of::<u64>()
         } else {
@@ -175,15 +198,20 @@ impl<S: MemberSource> Draft<S> {
     }
 
     pub(super) fn get(&mut self, suffix: &[u8]) -> Result<Option<StoredMember>, Error> {
-        let member = match self.changes.get(&self.kind.field_name(suffix)) {
-            Some(changed) => changed.clone(),
+        let member = self.uncharged_get(suffix)?;
+        self.charge(0, member.as_ref().map_or(0, |member| member.value.len()))?;
+        Ok(member)
+    }
+
+    /// Like `get`, for a caller that has its own limit.
+    pub(super) fn uncharged_get(&self, suffix: &[u8]) -> Result<Option<StoredMember>, Error> {
+        match self.changes.get(&self.kind.field_name(suffix)) {
+            Some(changed) => Ok(changed.clone()),
             None => self
                 .source
                 .as_ref()
-                .map_or(Ok(None), |source| source.load(suffix))?,
-        };
-        self.charge(0, member.as_ref().map_or(0, |member| member.value.len()))?;
-        Ok(member)
+                .map_or(Ok(None), |source| source.load(suffix)),
+        }
     }
 
     /// Stores `member`. `replaced` is the sort key that it has had, if it exists.
@@ -241,6 +269,16 @@ impl<S: MemberSource> Draft<S> {
             ));
         }
         Ok(())
+    }
+}
+
+pub(super) fn rank_count(ranks: &Range<u64>) -> usize {
+    usize::try_from(ranks.end.saturating_sub(ranks.start)).unwrap_or(usize::MAX)
+}
+
+pub(super) fn missing_member() -> Error {
+    Error::Corruption {
+        detail: "the index of a collection lists a member that is not stored".to_owned(),
     }
 }
 

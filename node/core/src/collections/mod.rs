@@ -8,9 +8,11 @@
 //! | `source` | the stored members, and a copy in memory |
 //! | `draft` | the stored members together with the changes of earlier operations |
 //! | `ranges` | operations on consecutive members, for all types |
+//! | `content_order` | the order of long members that share their score and their start |
 //! | `sets`, `sorted_sets`, `lists` | the other operations of each type |
 //! | `validation` | the checks of a request |
 
+mod content_order;
 mod draft;
 mod lists;
 mod ranges;
@@ -39,7 +41,21 @@ impl<S: MemberSource> Draft<S> {
         if !self.select_kind(op.kind) {
             return Ok(failed(MemberFailure::WrongType));
         }
-        let result = match &op.action {
+
+        self.order.is_enabled = false;
+        let result = self.perform(&op.action)?;
+        Ok(MemberResult {
+            size: self.size(),
+            ..result
+        })
+    }
+
+    fn perform(&mut self, action: &MemberAction) -> Result<MemberResult, Error> {
+        match action {
+            MemberAction::InContentOrder(action) => {
+                self.order.is_enabled = true;
+                self.perform(action)
+            }
             MemberAction::Count(range) => self.count_range(range),
             MemberAction::Read(range) => self.read_range(range),
             MemberAction::RemoveRange(range) => self.remove_range(range),
@@ -70,11 +86,7 @@ impl<S: MemberSource> Draft<S> {
                 self.remove_equal(element, *end, *limit)
             }
             MemberAction::Trim(start, stop) => self.trim(*start, *stop),
-        }?;
-        Ok(MemberResult {
-            size: self.size(),
-            ..result
-        })
+        }
     }
 }
 

@@ -2,8 +2,7 @@
 
 use std::ops::{Bound, Range};
 
-use bytes::Bytes;
-use meridian_causal::{ListEnd, MemberRange, MemberResult, RangeBounds, Score, member_suffix};
+use meridian_causal::{ListEnd, MemberRange, MemberResult, RangeBounds, Score};
 
 use super::draft::check_changed;
 use super::{Draft, MemberSource, counted, returned};
@@ -17,7 +16,7 @@ impl<S: MemberSource> Draft<S> {
 
     pub(super) fn read_range(&mut self, range: &MemberRange) -> Result<MemberResult, Error> {
         let ranks = self.resolve(range)?;
-        let mut members = self.members(ranks)?;
+        let mut members = self.ordered_members(ranks)?;
         if range.is_reversed {
             members.reverse();
         }
@@ -32,7 +31,7 @@ impl<S: MemberSource> Draft<S> {
     pub(super) fn remove_ranks(&mut self, ranks: Range<u64>) -> Result<u64, Error> {
         let count = ranks.end - ranks.start;
         check_changed(count)?;
-        self.sort_keys(ranks)?
+        self.select(ranks)?
             .into_iter()
             .try_for_each(|key| self.remove(key))?;
         Ok(count)
@@ -41,7 +40,7 @@ impl<S: MemberSource> Draft<S> {
     pub(super) fn pop(&mut self, end: ListEnd, count: u64) -> Result<MemberResult, Error> {
         let count = count.min(self.size());
         check_changed(count)?;
-        let mut members = self.members(self.ranks_from(end, 0..count))?;
+        let mut members = self.ordered_members(self.ranks_from(end, 0..count))?;
         if end == ListEnd::Back {
             members.reverse();
         }
@@ -78,9 +77,13 @@ impl<S: MemberSource> Draft<S> {
         let within = match &range.bounds {
             RangeBounds::Rank(start, stop) => self.ranks_from(end, self.clamp_ranks(*start, *stop)),
             RangeBounds::Score(low, high) => {
-                let edges =
-                    |score: &Score| [score.to_sortable().to_vec(), score.sortable_end().to_vec()];
-                self.ranks_between(low.as_ref().map(edges), high.as_ref().map(edges))?
+                self.ranks_between(low, high, |draft, score: &Score, is_after| {
+                    draft.rank(&if is_after {
+                        score.sortable_end()
+                    } else {
+                        score.to_sortable()
+                    })
+                })?
             }
             RangeBounds::Member(low, high) => {
                 let first = self
@@ -88,11 +91,9 @@ impl<S: MemberSource> Draft<S> {
                     .pop()
                     .unwrap_or_default();
                 let score = first.get(..size_of::<u64>()).unwrap_or_default();
-                let edges = |member: &Bytes| {
-                    let key = [score, &member_suffix(member)].concat();
-                    [key.clone(), [&key[..], &[0]].concat()]
-                };
-                self.ranks_between(low.as_ref().map(edges), high.as_ref().map(edges))?
+                self.ranks_between(low, high, |draft, member, is_after| {
+                    draft.rank_of_content(score, member, is_after)
+                })?
             }
         };
         let skipped = range.offset.min(within.end - within.start);
@@ -103,18 +104,22 @@ impl<S: MemberSource> Draft<S> {
         })
     }
 
-    /// Returns the ranks between two bounds. Each has the sort keys just before and just after its value.
-    fn ranks_between(
-        &self,
-        low: Bound<[Vec<u8>; 2]>,
-        high: Bound<[Vec<u8>; 2]>,
+    /// Returns the ranks between two bounds. `rank` returns the rank just before a bound's value or, if its last
+    /// argument is set, just after it.
+    fn ranks_between<T>(
+        &mut self,
+        low: &Bound<T>,
+        high: &Bound<T>,
+        rank: impl Fn(&mut Self, &T, bool) -> Result<u64, Error>,
     ) -> Result<Range<u64>, Error> {
         let start = match low {
-            Bound::Included([key, _]) | Bound::Excluded([_, key]) => self.rank(&key)?,
+            Bound::Included(value) => rank(self, value, false)?,
+            Bound::Excluded(value) => rank(self, value, true)?,
             Bound::Unbounded => 0,
         };
         let end = match high {
-            Bound::Included([_, key]) | Bound::Excluded([key, _]) => self.rank(&key)?,
+            Bound::Included(value) => rank(self, value, true)?,
+            Bound::Excluded(value) => rank(self, value, false)?,
             Bound::Unbounded => self.size(),
         };
         Ok(start..end.max(start))

@@ -30,7 +30,8 @@ impl<S: MemberSource> Draft<S> {
         let Some(found) = self.get(&member_suffix(member))? else {
             return Ok(MemberResult::default());
         };
-        let rank = self.rank(&found.sort_key())?;
+        let score = found.to_member().score.to_sortable();
+        let rank = self.rank_of_content(&score, member, false)?;
         Ok(MemberResult {
             count: self.ranks_from(end, rank..rank + 1).start,
             ..returned(&[found])

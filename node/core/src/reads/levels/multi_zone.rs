@@ -3,7 +3,8 @@
 //!
 //! * `async`: each zone returns its latest state, using a read index at its leader. The responses
 //!   are merged with a CRDT join, so a version that any of those zones knows to be superseded does
-//!   not reappear.
+//!   not reappear. A map's TTL has versions of its own, which a response lacks. If the zones
+//!   disagree on the TTL or on the map's existence, a second round therefore reads and joins the record that stores it.
 //! * `sync` and `snapshot`: all zones follow one log. Each zone returns the state that it has
 //!   (`zone_key_state`), except that the home zone of a `snapshot` keyspace uses a read index. The
 //!   response from the latest point in the log is returned. A version that only an earlier response
@@ -16,7 +17,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, SiblingSet, VersionVector, ZoneId};
+use meridian_causal::{Dot, SiblingSet, Subkey, SubkeyKind, VersionVector, ZoneId};
 
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::read_levels::{AnnotatedRead, ShardSession, ZoneKeyState};
@@ -56,6 +57,8 @@ struct MultiZoneRead {
     /// The number of calls that may still return a response.
     outstanding: usize,
     responses: ZoneResponses,
+    /// In the second round, the responses of the first, which disagree on a map.
+    map_responses: Option<ZoneResponses>,
 }
 
 /// The zones to query for one read, each with the target of its request, and the key to read.
@@ -79,6 +82,13 @@ impl MultiZoneRead {
                 || combined_vector(&self.responses, self.single_log).includes(&session.after)
         });
         self.responses.len() >= self.required && covers_session
+    }
+
+    /// Returns whether the responses are of the first round, and disagree on the existence or the TTL of a map.
+    fn needs_expiry_round(&self) -> bool {
+        let expiry = |state: &ZoneKeyState| state.set.map().map(|_| state.set.map_expires_at_ms());
+        let expiries = || self.responses.values().map(expiry);
+        !self.single_log && self.map_responses.is_none() && expiries().min() != expiries().max()
     }
 
     fn build_call(&self, call: ZoneReadCall) -> InternalCall {
@@ -148,7 +158,6 @@ impl MultiZoneReads {
             let what = "the table of pending multi-zone reads".to_owned();
             return Err(Error::Overloaded { what });
         }
-        self.next_id = self.next_id.saturating_add(1);
         let pending = MultiZoneRead {
             origin: routed.origin,
             group: routed.group,
@@ -157,9 +166,21 @@ impl MultiZoneReads {
             key,
             required: usize::from(count),
             single_log,
-            outstanding: targets.len(),
+            outstanding: 0,
             responses: ZoneResponses::new(),
+            map_responses: None,
         };
+        Ok(self.start_round(pending, targets))
+    }
+
+    /// Registers a read under a new id, so that late responses of an earlier round are ignored.
+    fn start_round(
+        &mut self,
+        mut pending: MultiZoneRead,
+        targets: Vec<(ZoneId, ZoneReadTarget)>,
+    ) -> Vec<InternalCall> {
+        self.next_id = self.next_id.saturating_add(1);
+        pending.outstanding = targets.len();
         let calls = targets.into_iter().map(|(zone, targets)| {
             pending.build_call(ZoneReadCall {
                 id: self.next_id,
@@ -170,27 +191,45 @@ impl MultiZoneReads {
         });
         let calls = calls.collect();
         self.reads.insert(self.next_id, pending);
-        Ok(calls)
+        calls
     }
 
-    /// Handles one zone's response or failure, and completes the read if possible. Returns a retry
-    /// if the request reached a node that is not the leader.
+    /// Starts the second round of a read, which requests the record of its map's TTL from all zones.
+    fn start_expiry_round(
+        &mut self,
+        node: &NodeContext,
+        mut pending: MultiZoneRead,
+    ) -> Vec<InternalCall> {
+        let expiry = Subkey {
+            key: &pending.key,
+            kind: SubkeyKind::Expiry,
+        };
+        pending.read.query = Query::Get { key: expiry.name() };
+        pending.map_responses = Some(std::mem::take(&mut pending.responses));
+        let targets = node.async_zone_targets(pending.group);
+        self.start_round(pending, targets)
+    }
+
+    /// Handles one zone's response or failure, and completes the read if possible. Returns further
+    /// calls: a retry if the request reached a node that is not the leader, or the second round.
     pub(crate) fn handle_response(
         &mut self,
         node: &NodeContext,
         tracker: &mut RequestTracker,
         call: ZoneReadCall,
         result: Result<Response, Error>,
-    ) -> Option<InternalCall> {
+    ) -> Vec<InternalCall> {
         let names_leader = matches!(result, Err(Error::NotLeader { leader: Some(_) }));
         let targets_leader = matches!(call.target, ZoneReadTarget::Leader(_));
-        let pending = self.reads.get_mut(&call.id)?;
+        let Some(pending) = self.reads.get_mut(&call.id) else {
+            return Vec::new();
+        };
         let can_retry = call.attempts < ATTEMPTS_MAX && node.now.mono_ns < pending.deadline_ns;
         if targets_leader && names_leader && can_retry {
-            return Some(pending.build_call(ZoneReadCall {
+            return vec![pending.build_call(ZoneReadCall {
                 attempts: call.attempts.saturating_add(1),
                 ..call
-            }));
+            })];
         }
         pending.outstanding = pending.outstanding.saturating_sub(1);
         if let Some(state) = result.ok().and_then(extract_key_state) {
@@ -199,10 +238,14 @@ impl MultiZoneReads {
                 pending.responses.insert(call.zone, state);
             }
         }
+        if pending.is_satisfied() && pending.needs_expiry_round() {
+            let pending = self.reads.remove(&call.id);
+            return pending.map_or_else(Vec::new, |pending| self.start_expiry_round(node, pending));
+        }
         if pending.is_satisfied() || pending.outstanding == 0 {
             self.finish(node, tracker, call.id);
         }
-        None
+        Vec::new()
     }
 
     fn finish(&mut self, node: &NodeContext, tracker: &mut RequestTracker, id: u64) {
@@ -210,8 +253,14 @@ impl MultiZoneReads {
             return;
         };
         let result = if pending.is_satisfied() {
-            let combined =
-                combine_responses(pending.responses, pending.single_log, node.config.node);
+            let combined = match pending.map_responses {
+                Some(maps) => {
+                    let set = join_responses(&maps, &pending.responses)
+                        .with_map_expiry(&join_expiries(&pending.responses));
+                    annotate(set, &maps, false, node.config.node)
+                }
+                None => combine_responses(pending.responses, pending.single_log, node.config.node),
+            };
             Ok(Response::Read(ReadResult::Annotated(Box::new(combined))))
         } else if pending.responses.len() >= pending.required {
             Err(Error::Stale {
@@ -362,17 +411,57 @@ fn combined_vector(responses: &ZoneResponses, single_log: bool) -> VersionVector
 /// Combines the zones' responses into one result. If all zones follow one log, the latest response
 /// is used. Otherwise all responses are joined.
 fn combine_responses(responses: ZoneResponses, single_log: bool, by: NodeId) -> AnnotatedRead {
-    let seen = combined_vector(&responses, single_log);
-    let mut set = SiblingSet::new();
-    if single_log {
-        if let Some(latest) = latest_response(&responses) {
-            set.clone_from(&latest.set);
-        }
+    let set = if single_log {
+        latest_response(&responses).map_or_else(SiblingSet::new, |latest| latest.set.clone())
     } else {
-        for state in responses.values() {
-            set.merge(&state.set);
-        }
+        join_responses(&responses, &ZoneResponses::new())
+    };
+    annotate(set, &responses, single_log, by)
+}
+
+/// Joins the zones' states of a key, without the map fields that any of the zones has superseded.
+/// `expiries` are the responses of the second round, if there was one.
+fn join_responses(responses: &ZoneResponses, expiries: &ZoneResponses) -> SiblingSet {
+    // A zone without a map may only be hiding expired fields, whose TTL another zone has extended.
+    let proves_deletions = |zone: &ZoneId, state: &ZoneKeyState| {
+        let has_no_ttl =
+            |expiry: &ZoneKeyState| !expiry.set.has_live() && expiry.set.expiry_cutoff_ms() == 0;
+        let mut maps = responses.values().filter_map(|other| other.set.map());
+        state.set.map().is_some()
+            || expiries.get(zone).is_some_and(has_no_ttl)
+            || maps.all(|map| state.seen.includes(map.context().vector()))
+    };
+
+    let mut joined = SiblingSet::new();
+    for (zone, state) in responses {
+        let others = responses
+            .iter()
+            .filter(|(other, theirs)| *other != zone && proves_deletions(other, theirs));
+        joined.merge(&others.fold(state.set.clone(), |set, (_, other)| {
+            set.without_superseded_fields(&other.set, &other.seen)
+        }));
     }
+    joined
+}
+
+/// Joins the zones' states of the record that stores a map's TTL.
+fn join_expiries(responses: &ZoneResponses) -> SiblingSet {
+    let (mut joined, mut seen) = (SiblingSet::new(), VersionVector::new());
+    for state in responses.values() {
+        joined.join_at(&state.set, &seen, &state.seen);
+        seen.join(&state.seen);
+    }
+    joined
+}
+
+/// Adds to `set`, the result of `responses`, the zones that have each of its siblings.
+fn annotate(
+    set: SiblingSet,
+    responses: &ZoneResponses,
+    single_log: bool,
+    by: NodeId,
+) -> AnnotatedRead {
+    let seen = combined_vector(responses, single_log);
     let zones_with = |dot: Dot| {
         let has_dot = |state: &ZoneKeyState| {
             state

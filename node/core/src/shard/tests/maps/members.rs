@@ -164,6 +164,137 @@ fn indexed_collections_behave_like_those_in_memory() {
     }
 }
 
+fn in_content_order(action: MemberAction) -> MemberAction {
+    MemberAction::InContentOrder(Box::new(action))
+}
+
+/// Draws a member that shares its first 256 bytes with many others.
+fn draw_long_name(rng: &mut SmallRng) -> String {
+    let start = ["a", "b"][rng.random_range(0..2)].repeat(rng.random_range(255..258));
+    format!("{start}{}", rng.random_range(0..20))
+}
+
+/// Draws an action that depends on the order, and returns it with the members of `model` that it selects.
+fn draw_ordered_action(rng: &mut SmallRng, model: &[String]) -> (MemberAction, Vec<String>) {
+    use std::ops::{Bound, RangeBounds as _};
+
+    let (offset, limit) = (rng.random_range(0..30_u8), rng.random_range(1..5_u8));
+    let bounds = [(); 2].map(|()| match (draw_long_name(rng), rng.random()) {
+        (name, true) => Bound::Included(name),
+        (name, false) => Bound::Excluded(name),
+    });
+    let (bounds, offset): ((Bound<String>, Bound<String>), _) = match rng.random_range(0..3) {
+        0 => ((Bound::Unbounded, Bound::Unbounded), offset),
+        _ => (bounds.into(), 0),
+    };
+    let is_reversed = rng.random();
+    let mut selected: Vec<String> = model
+        .iter()
+        .filter(|name| bounds.contains(*name))
+        .cloned()
+        .collect();
+    if is_reversed {
+        selected.reverse();
+    }
+
+    let range = MemberRange {
+        bounds: RangeBounds::Member(bounds.0.map(Bytes::from), bounds.1.map(Bytes::from)),
+        is_reversed,
+        offset: offset.into(),
+        limit: limit.into(),
+    };
+    let action = if rng.random() {
+        MemberAction::Read(range)
+    } else {
+        MemberAction::RemoveRange(range)
+    };
+    (
+        action,
+        selected
+            .into_iter()
+            .skip(offset.into())
+            .take(limit.into())
+            .collect(),
+    )
+}
+
+#[test]
+fn long_members_with_the_same_start_are_ordered_by_content() {
+    let (mut rng, mut zone) = (SmallRng::seed_from_u64(1), TestZone::with_counters(1));
+    let members = |names: &[String]| {
+        names
+            .iter()
+            .map(|name| member(name, 0.0))
+            .collect::<Vec<_>>()
+    };
+    let mut model: Vec<String> = Vec::new();
+    for _ in 0..60 {
+        let names = [(); 4].map(|()| draw_long_name(&mut rng));
+        for name in &names {
+            zone.run(SortedSet, add(name, 0.0));
+        }
+        model.extend(names.clone());
+        model.sort();
+        model.dedup();
+
+        let rank = in_content_order(MemberAction::Rank(bytes(&names[0]), ListEnd::Front));
+        assert_eq!(
+            zone.run(SortedSet, rank).count,
+            model.binary_search(&names[0]).unwrap() as u64
+        );
+
+        let (action, selected) = draw_ordered_action(&mut rng, &model);
+        let result = zone.run(SortedSet, in_content_order(action.clone()));
+        if matches!(action, MemberAction::Read(_)) {
+            assert_eq!(result.members, members(&selected));
+        } else {
+            model.retain(|name| !selected.contains(name));
+        }
+
+        let popped = zone.run(
+            SortedSet,
+            in_content_order(MemberAction::Pop(ListEnd::Back, 1)),
+        );
+        assert_eq!(popped.members, members(model.pop().as_slice()));
+
+        let action = in_content_order(MemberAction::Read(MemberRange::ranks(0, -1)));
+        assert_eq!(
+            zone.dry_run(&[MemberOp {
+                kind: SortedSet,
+                action
+            }])[0]
+                .members,
+            members(&model)
+        );
+    }
+}
+
+#[test]
+fn too_many_bytes_to_sort_are_rejected_but_can_be_removed_by_score() {
+    let mut draft = Draft::new(MemoryMembers::default(), Writer::DRY_RUN);
+    let mut run = |action| {
+        draft.run(
+            &MemberOp {
+                kind: SortedSet,
+                action,
+            }
+            .in_content_order(),
+        )
+    };
+    let start = "m".repeat(crate::limits::TIED_MEMBERS_BYTES_MAX / 9);
+    (0..10).for_each(|number| drop(run(add(&format!("{start}{number}"), 0.0)).unwrap()));
+
+    let popped = run(MemberAction::Pop(ListEnd::Front, 1));
+    assert!(matches!(popped, Err(Error::TooLarge { .. })));
+
+    let score = std::ops::Bound::Included(Score::ZERO);
+    let range = MemberRange {
+        bounds: RangeBounds::Score(score, score),
+        ..MemberRange::ranks(0, -1)
+    };
+    assert_eq!(run(MemberAction::RemoveRange(range)).unwrap().count, 10);
+}
+
 #[test]
 fn a_set_is_an_observed_remove_set() {
     for seed in 0..30 {
