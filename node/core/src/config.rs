@@ -107,15 +107,21 @@ pub struct ConfigurableLimits {
     /// The maximum bytes of committed writes that a shard keeps for zones that have not received
     /// them. A zone that is further behind catches up by anti-entropy.
     pub outbox_bytes_max: u64,
+    /// Whether `outbox_bytes_max` follows the disk: an outbox may exceed it within `catch_up_bytes`,
+    /// and shrinks while disk space is short.
+    pub is_outbox_elastic: bool,
+    /// The disk space that a core may use for members and zones that are behind: Raft log entries
+    /// that do not fit in memory, and outboxes beyond their limit. The server derives it from the
+    /// size of the disk.
+    pub catch_up_bytes: u64,
     /// The bytes of recent writes that a shard keeps so that watches can resume, even if all zones
     /// have received them. A watch that is further behind gets an error that the history is no
     /// longer available.
     pub watch_bytes: u64,
-    /// The maximum bytes of Raft log that a group keeps for lagging followers. A follower that is
-    /// further behind gets a Raft snapshot. A leader keeps up to eight times as much while a follower
-    /// needs it.
+    /// The maximum bytes of Raft log that a group keeps in memory. A leader keeps up to eight times as
+    /// much while a follower needs it. Older entries count toward `catch_up_bytes`.
     pub log_bytes_max: u64,
-    /// The maximum number of Raft log entries that a group keeps.
+    /// The maximum number of Raft log entries that a group keeps in memory.
     pub log_entries_max: u64,
     /// The maximum number of op ids (idempotency keys) that a shard retains to recognize retried
     /// writes.
@@ -132,12 +138,20 @@ pub struct ConfigurableLimits {
     /// The maximum bytes of Raft log that a witness stores for an unavailable zone. All shards that
     /// have a witness get an equal share.
     pub witness_log_bytes: u64,
+    /// The memory in which a core lists the keys that have changed since its mirrors' last cuts. A
+    /// shard with more changes is scanned.
+    pub changed_keys_bytes: u64,
+    /// The size of a page of a Raft snapshot. Only the simulator changes it, so that its small shards
+    /// need several pages.
+    pub snapshot_page_bytes: usize,
 }
 
 impl Default for ConfigurableLimits {
     fn default() -> Self {
         Self {
             outbox_bytes_max: 256 << 20,
+            is_outbox_elastic: false,
+            catch_up_bytes: 0,
             watch_bytes: 16 << 20,
             log_bytes_max: 8 << 20,
             log_entries_max: 4096,
@@ -146,6 +160,8 @@ impl Default for ConfigurableLimits {
             record_cache_bytes: 64 << 20,
             output_value_bytes_max: usize::MAX,
             witness_log_bytes: 1 << 30,
+            changed_keys_bytes: 32 << 20,
+            snapshot_page_bytes: crate::limits::SNAPSHOT_PAGE_BYTES_MAX,
         }
     }
 }
@@ -298,6 +314,14 @@ pub struct InjectedBugs {
     pub repair_without_quorum: BugSwitch,
     /// A rebuild is granted without being recorded, so that a second one is granted too.
     pub rebuild_two_at_once: BugSwitch,
+    /// A node erases its copy of a replaced keyspace although the catalog retains it.
+    pub erase_retained_copies: BugSwitch,
+    /// A replica serves reads before it has the data with which an alter filled its group.
+    pub unfilled_replica_serves: BugSwitch,
+    /// A replica erases its state when the first page of a Raft snapshot arrives.
+    pub erase_before_snapshot: BugSwitch,
+    /// A comparison of key hashes omits its last difference.
+    pub omit_last_difference: BugSwitch,
     /// A scrub compares replicas without waiting for the one that is behind.
     pub check_at_wrong_index: BugSwitch,
     /// A parent shard merges the writes that its children relay during a split.
@@ -317,6 +341,10 @@ pub struct InjectedBugs {
     pub index_skips_readded: BugSwitch,
     /// A retried pop returns no element.
     pub pop_retry_forgets: BugSwitch,
+    /// A retried increment returns the counter's current value.
+    pub retry_reads_counter: BugSwitch,
+    /// The successor of an alter or a split discards the results of writes that it already has.
+    pub handover_drops_results: BugSwitch,
     /// The elements that zones push at the same position get the same name.
     pub pushes_share_names: BugSwitch,
     /// All zones add their increments of a score to one total.

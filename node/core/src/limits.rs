@@ -39,6 +39,13 @@ pub const FIELD_READ_FIELDS_MAX: usize = 65_536;
 /// Maximum total size of the field names and values that one read selects.
 pub const FIELD_READ_BYTES_MAX: usize = 8 << 20;
 
+/// Maximum number of long members of a sorted set that one request sorts because they share their score
+/// and their start. It bounds the request's time like that of a read.
+pub const TIED_MEMBERS_MAX: usize = FIELD_READ_FIELDS_MAX;
+
+/// Maximum total size of those members, which are held in memory.
+pub const TIED_MEMBERS_BYTES_MAX: usize = FIELD_READ_BYTES_MAX;
+
 /// Maximum number of records that a read visits for each field that it may return. It bounds the time
 /// spent on deleted fields where there is no member index, as in a mirror.
 pub const VISITS_PER_FIELD_MAX: usize = 16;
@@ -151,19 +158,48 @@ pub const COMMIT_NOTIFY_DELAY_MS: u64 = 3;
 /// delaying other work. One write and the rest of its transaction always fit.
 pub const REPLICATION_CHUNK_BYTES: usize = 32 << 10;
 
-/// Number of messages (chunks) of replication backlog that are sent to another zone in response to
-/// one acknowledgment. Two chunks per acknowledged chunk let the window grow. More would stall the
-/// core while it reads them.
+/// Number of messages (chunks) of replication backlog that are sent to another zone for each chunk
+/// that it acknowledges, and in response to any other subscription. Two let the window grow.
 pub const BACKLOG_CHUNKS_PER_ACK: usize = 2;
 
-/// Replication backlog is sent to a zone only while fewer than this many bytes of a shard's writes
-/// are in flight to it. This allows 1.8 MB/s per shard at a round-trip time of 140 ms. With a
-/// larger window, more writes would be read, sent and received in one burst after a partition
-/// heals, only to queue at the receiver.
+/// Maximum number of chunks of replication backlog that are sent at once. More would stall the core
+/// while it reads them.
+pub const BACKLOG_BURST_CHUNKS_MAX: usize = 16;
+
+/// The initial window for replication backlog, per shard and zone. It grows by the acknowledged bytes,
+/// up to [`REPLICATION_WINDOW_BYTES`]. A large initial window would be read, sent and received in one
+/// burst after a partition heals, only to queue at the receiver.
 pub const REPLICATION_BACKLOG_BYTES: usize = 256 << 10;
+
+/// The limit of an elastic outbox while a disk of its group is short of space. It still covers a
+/// brief interruption, and the changes that are kept for watches.
+pub const OUTBOX_TIGHT_BYTES: u64 = 32 << 20;
 
 /// Maximum bytes of writes in one replication message. A single write always fits.
 pub const REPLICATION_BATCH_BYTES_MAX: usize = 2 << 20;
+
+/// Maximum number of appends in flight to one member. The groups of a core whose members are far behind
+/// share this number, and each gets at most half.
+pub const APPENDS_IN_FLIGHT_MAX: usize = 64;
+
+/// Size from which an append to a member that is far behind takes no more entries. Together with their
+/// number, it keeps a core's catch-up at 16 MiB in flight, which a link's queue can hold.
+pub const CATCH_UP_APPEND_BYTES: u64 = 256 << 10;
+
+/// Size of a log below which its appends need no such limit.
+pub const CATCH_UP_LOG_BYTES_MIN: u64 = 4 << 20;
+
+/// Number of log entries by which a member may trail and still count as caught up, so that it may vote,
+/// lead or be waited for. So few arrive almost immediately.
+pub const CAUGHT_UP_ENTRIES: u64 = 64;
+
+/// Age of the entries that such a member may lack, however many they are. A busy group has more than
+/// [`CAUGHT_UP_ENTRIES`] in flight during one round trip.
+pub const CAUGHT_UP_MS: u64 = 300;
+
+/// Lag from which a member, a zone or a mirror's copy is reported as catching up. It is above any round
+/// trip, and above the delay of a congested link.
+pub const CATCH_UP_LAG_MS_MIN: u64 = 3_000;
 
 /// Maximum bytes of replicated writes that may be unacknowledged, per shard and destination zone.
 /// Covers 140 ms at 15 MB/s per shard.
@@ -177,8 +213,25 @@ pub const UNCOUNTED_VALUE_BYTES_MAX: usize = 1 << 10;
 /// Number of keys in a range whose hash anti-entropy compares.
 pub const ANTI_ENTROPY_RANGE_KEYS: usize = 256;
 
-/// Maximum number of consecutive differing ranges that anti-entropy fetches with one request. Each
-/// request costs a round trip, but hashing and reading the ranges occupies a core.
+/// Size of the hash of one key in a range that differs. A false match would lose a write, and has a
+/// probability of 2^-72 per differing key.
+pub const ANTI_ENTROPY_KEY_HASH_BYTES: usize = 10;
+
+/// Maximum number of key hashes in one anti-entropy message. It also bounds the local keys that one join
+/// visits.
+pub const ANTI_ENTROPY_KEY_HASHES_MAX: usize = 32_768;
+
+/// Maximum number of differing keys in one anti-entropy message. At a round trip of 100 ms, they arrive
+/// about as fast as a group applies them.
+pub const ANTI_ENTROPY_DIFFERENCES_MAX: usize = 4_096;
+
+/// Bytes of records from which a message of range hashes is full. Reading and hashing them occupies a
+/// core for about 10 ms.
+pub const ANTI_ENTROPY_HASHED_BYTES_MAX: usize = 8 << 20;
+
+/// Maximum number of consecutive differing ranges that anti-entropy fetches with one request, if the
+/// sender cannot compare single keys. Each request costs a round trip, but reading the ranges occupies a
+/// core.
 pub const ANTI_ENTROPY_FETCH_RANGES: usize = 4;
 
 /// Number of keys or op ids that an anti-entropy round may have proposed and not applied before it
@@ -202,10 +255,18 @@ pub const ANTI_ENTROPY_STATES_BYTES_MAX: usize = 2 << 20;
 /// Maximum number of op ids (idempotency keys) that are scanned for one anti-entropy message. A
 /// zone that was only briefly unreachable already has the writes of most of them, and the scan must
 /// not keep the core busy.
-pub const ANTI_ENTROPY_OP_IDS_MAX: usize = 8_192;
+pub const ANTI_ENTROPY_OP_IDS_MAX: usize = 32_768;
 
 /// Maximum bytes of records in one page of a Raft snapshot.
 pub const SNAPSHOT_PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Maximum number of pages of one Raft snapshot in flight. This allows 80 MB/s at a round-trip time of
+/// 100 ms.
+pub const SNAPSHOT_WINDOW_PAGES: usize = 8;
+
+/// Number of pages in flight that the Raft snapshots of one core share. It bounds their memory, and
+/// leaves most of a link's queue to other traffic.
+pub const SNAPSHOT_PAGES_IN_FLIGHT_MAX: usize = 16;
 
 /// Maximum number of views (read-only storage snapshots) that a core keeps open for Raft snapshots
 /// and anti-entropy combined. An open view keeps old files on disk.
@@ -233,18 +294,30 @@ pub const KEEP_LOSERS_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1000;
 /// last-writer-wins conflict and whose retention period has ended.
 pub const LOSER_SCAN_KEYS_MAX: usize = 256;
 
-/// Maximum number of tombstones that one log entry drops.
+/// Maximum number of tombstones that one operation drops.
 pub const TOMBSTONES_DROPPED_MAX: usize = 512;
 
-/// Maximum number of log indexes whose op ids (idempotency keys of past writes) one log entry
-/// evicts.
-pub const OP_ID_EVICTIONS_MAX: u64 = 512;
+/// Maximum size of a shard's op id records, including their results. Beyond it, the oldest are
+/// evicted. A million op ids without large results need less than half of it.
+pub const OP_ID_BYTES_MAX: usize = 256 << 20;
+
+/// Maximum size of the reads that a transaction stores with its op id, for retries. Every replica of
+/// the anchor shard writes them. It fits the counters of the largest transaction.
+pub const TRANSACTION_STORED_READS_BYTES_MAX: usize = 256 << 10;
+
+/// Maximum number of log indexes whose op ids (idempotency keys of past writes) one
+/// operation evicts. It is applied as well as proposed, so it must be equal in all releases.
+pub const OP_ID_EVICTIONS_MAX: usize = 512;
 
 /// Maximum number of shards in a keyspace. Each shard is one Raft group per zone.
 pub const SHARDS_MAX: u16 = 256;
 
 /// Maximum number of keyspaces in a cluster. Each keyspace has groups on every node.
 pub const KEYSPACES_MAX: usize = 256;
+
+/// Maximum number of old copies of one keyspace that a zone retains. Each alter adds one while the
+/// zone is down, and all but the first are normally empty.
+pub const RETAINED_COPIES_MAX: usize = 8;
 
 /// Maximum number of users, excluding deleted ones. A change to a role visits every user.
 pub const USERS_MAX: usize = 1_000;
@@ -331,6 +404,10 @@ pub const LEASED_KEYS_DELETED_MAX: usize = 512;
 /// that replaces it. Together with the page's op ids, they fit in one log entry.
 pub const HANDOVER_LEASE_BYTES_MAX: usize = 512 << 10;
 
+/// The bytes of op id records at which a page of the handover is full. A page must cross a slow link
+/// before the deadline of its request.
+pub const HANDOVER_OP_ID_BYTES_MAX: usize = 512 << 10;
+
 /// Maximum number of leases that a shard checks in one pass, when it asks other shards whether the
 /// leases to which its keys are attached have ended.
 pub const LEASES_CHECKED_MAX: usize = 256;
@@ -339,7 +416,15 @@ pub const LEASES_CHECKED_MAX: usize = 256;
 /// a few milliseconds, which bounds the delay for clients even if many keys expire simultaneously.
 pub const CLEANUP_PER_TICK: usize = 150;
 
-/// Maximum number of versions that one log entry expires.
+/// Number of additional records that each kind of cleanup may handle for each write, while it has a
+/// backlog. One would only keep the backlog from growing.
+pub const CLEANUP_PER_WRITE: usize = 2;
+
+/// Maximum number of those additional records in one round of a shard. This allows 80,000 per second,
+/// or 25,000 if a commit takes 150 ms.
+pub const CLEANUP_CREDIT_MAX: usize = 4096;
+
+/// Maximum number of versions that one operation expires.
 pub const EXPIRE_KEYS_MAX: usize = 512;
 
 /// Maximum time that a strongly consistent operation on a multi-zone group waits for other zones. A
@@ -391,12 +476,21 @@ pub const ZONE_READS_MAX: usize = 4096;
 /// Enough for half a second of a shard's load.
 pub const THROTTLED_WRITES_MAX: usize = 4096;
 /// Maximum number of open cuts (consistent snapshots for mirrors) per keyspace: one that slow zones
-/// are still receiving, and a newer one for the other zones.
+/// are still receiving, and a newer one for the other zones. A cut that is kept for a zone that has
+/// lost contact does not count.
 pub const CUTS_OPEN_MAX: usize = 2;
 
 /// Time after which a cut (a consistent snapshot for mirrors) that no zone is receiving is closed.
 /// An open cut keeps old versions on disk.
 pub const CUT_IDLE_MS: u64 = 4_000;
+
+/// Time for which a partly received cut stays open for a zone that has lost contact, unless disk space
+/// is short. It covers a restart or a failover of the link.
+pub const CUT_RESUME_MS: u64 = 10 * 60 * 1000;
+
+/// Bytes of a cut that a zone must have received for it to be kept open. Sending less again costs less
+/// than serving an outdated cut first.
+pub const CUT_RESUME_BYTES_MIN: u64 = 512 << 10;
 
 /// If no mirror zone has made contact for this long, the home zone stops taking snapshots for its
 /// mirrors, because no zone would receive them.
@@ -412,6 +506,10 @@ pub const MIRROR_PAGE_BYTES: usize = 1 << 20;
 /// page blocks the core.
 pub const MIRROR_PAGE_VISITS: usize = 16_384;
 
+/// Maximum number of listed keys that are looked up for one mirror page. It is about a full page of
+/// small records, which were written recently and are therefore likely to be cached.
+pub const MIRROR_PAGE_LOOKUPS: usize = 8_192;
+
 /// Maximum number of concurrent page fetches per core in a mirror zone. Together with the page
 /// size, this bounds their memory use.
 pub const MIRROR_FETCHES_MAX: usize = 8;
@@ -419,6 +517,10 @@ pub const MIRROR_FETCHES_MAX: usize = 8;
 /// Number of consecutive failed page fetches after which a mirror abandons the snapshot that it is
 /// copying.
 pub const MIRROR_FETCH_FAILURES_MAX: u32 = 5;
+
+/// Replaces [`MIRROR_FETCH_FAILURES_MAX`] once a mirror has stored pages of the snapshot. The retries
+/// outlast the time in which a failed link is detected, after which failures do not count.
+pub const MIRROR_RESUME_FAILURES_MAX: u32 = 50;
 
 /// Maximum number of keys whose old versions a mirror deletes in one event loop iteration.
 pub const MIRROR_SWEEP_KEYS: usize = 1024;
@@ -567,3 +669,7 @@ pub const LOCAL_READ_WAIT_MS_MAX: u64 = 250;
 /// Time before a version's expiry from which only the leader serves linearizable reads of it. The
 /// nodes' agreed clocks differ by less, so an expired key cannot reappear in another zone.
 pub const EXPIRY_MARGIN_MS: u64 = 3_000;
+
+/// Number of recent write times that a group remembers for entries that it has discarded although
+/// a zone is missing them. They bound the lag of a zone that advances among those entries.
+pub const WRITE_TIME_SAMPLES_MAX: usize = 16;

@@ -1,6 +1,6 @@
 //! Messages of the handover: when an alter replaces a keyspace with a successor, the old Raft
-//! groups transfer their leases and the op ids (idempotency keys) of their transactions to the new
-//! groups. See "Handover" in `docs/internals/mode-changes.md`.
+//! groups transfer their leases, the op ids (idempotency keys) of their transactions and the
+//! results of their writes to the new groups. See "Handover" in `docs/internals/mode-changes.md`.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, OpId};
@@ -79,7 +79,8 @@ pub struct HandoverPage {
     pub increment_floor_ms: u64,
     /// An upper bound of the lease fencing tokens that the sending group has issued.
     pub last_token: u64,
-    /// Transaction op ids, 16 bytes each, with their encoded records.
+    /// The op ids of transactions and of writes with a stored result, 16 bytes each, with their
+    /// encoded records.
     pub operations: Vec<(Bytes, Bytes)>,
     /// Leases with their names.
     pub leases: Vec<(Bytes, LeaseRecord)>,

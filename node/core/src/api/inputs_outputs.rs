@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, OpId};
+use meridian_causal::{Dot, MemberResult, OpId};
 use meridian_storage::{Batch, Durability, View};
 
 use crate::api::live_versions::LiveVersions;
@@ -17,7 +17,7 @@ use crate::api::request::{Query, ReadLevel, ReadResult, Request, Response};
 use crate::api::store_validity::StoreValidity;
 use crate::api::transaction::TransactionId;
 use crate::catalog::Catalog;
-use crate::catalog::feature_level::VersionAnnouncement;
+use crate::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use crate::catalog::users::Users;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId};
@@ -251,6 +251,20 @@ pub enum Observation {
         agreed_ms: u64,
         /// The earliest expiry time among the live versions that the entry found in the key.
         earliest_expiry_ms: Option<u64>,
+    },
+    /// This replica executed a client's write that returns a number or the results of operations on
+    /// members. A retry of an executed write is not reported.
+    WriteResult {
+        /// The replica's group.
+        group: GroupId,
+        /// The feature level of the group's log.
+        level: FeatureLevel,
+        /// The write's op id.
+        op_id: OpId,
+        /// The new value of a counter, or the number of changed map fields.
+        number: Option<i64>,
+        /// The result of each operation on members.
+        results: Vec<MemberResult>,
     },
     /// A multi-shard transaction, the opening of a snapshot or a mirror update has reached a point
     /// at which the simulator may crash this node.

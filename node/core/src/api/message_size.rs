@@ -68,6 +68,14 @@ fn replication_size(body: &ReplicationMessage) -> usize {
             ranges.iter().map(|(to, _)| to.len() + OVERHEAD).sum()
         }
         ReplicationMessage::AntiEntropyStates { states, .. } => pairs_size(states),
+        ReplicationMessage::AntiEntropyCompareKeys { ranges, .. } => ranges
+            .iter()
+            .map(|range| range.from.len() + range.to.len() + range.hashes.len() + OVERHEAD)
+            .sum(),
+        ReplicationMessage::AntiEntropyDifferences { differences, .. } => differences
+            .iter()
+            .map(|range| range.from.len() + range.to.len() + pairs_size(&range.states) + OVERHEAD)
+            .sum(),
         ReplicationMessage::AntiEntropyOpIds { operations, .. } => pairs_size(operations),
         ReplicationMessage::NeedsAntiEntropy
         | ReplicationMessage::AntiEntropyOpen { .. }

@@ -6,6 +6,7 @@
 pub mod alter_handover;
 pub mod backup;
 pub mod cache_invalidation;
+pub mod catch_up;
 pub mod core_routing;
 pub mod fast_path;
 pub mod field_selection;
@@ -31,6 +32,7 @@ pub mod replica_health;
 pub mod request;
 pub(crate) mod request_origin;
 pub mod store_validity;
+pub mod stored_reads;
 pub mod traffic_class;
 pub mod transaction;
 pub mod users;

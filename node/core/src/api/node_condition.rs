@@ -25,6 +25,16 @@ pub enum NodeCondition {
     /// The store contains a damaged value. The node accepts all requests, but other nodes should
     /// lead.
     Damaged,
+    /// The disk is close to `DiskLow`. The node accepts all requests and may lead, but planned
+    /// operations copy no data to it.
+    DiskTight,
+}
+
+impl NodeCondition {
+    /// Returns whether planned operations must not copy data to a node in this condition.
+    pub const fn is_short_of_space(self) -> bool {
+        matches!(self, Self::DiskTight | Self::DiskLow | Self::DiskFull)
+    }
 }
 
 /// The nodes that are not healthy, each with its condition.

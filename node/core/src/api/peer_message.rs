@@ -175,6 +175,26 @@ pub enum ReplicationMessage {
         /// The keys and their encoded sibling sets.
         states: Vec<(Bytes, Bytes)>,
     },
+    /// From the receiver: requests the parts of ranges in which the sender's keys differ from its own.
+    /// Replaces `AntiEntropyFetch` from
+    /// [`FeatureLevel::KEY_COMPARISON`](crate::catalog::feature_level::FeatureLevel::KEY_COMPARISON) on.
+    AntiEntropyCompareKeys {
+        /// The id of the anti-entropy round.
+        session: u64,
+        /// The ranges, in key order.
+        ranges: Vec<RangeKeyHashes>,
+    },
+    /// From the sender: the parts of the requested ranges that differ.
+    AntiEntropyDifferences {
+        /// The id of the anti-entropy round.
+        session: u64,
+        /// The first key of the first requested range.
+        from: Bytes,
+        /// The parts that differ, in key order.
+        differences: Vec<RangeStates>,
+        /// The first key that was not compared, if the response is full.
+        next: Option<Bytes>,
+    },
     /// From the receiver: requests the op id (idempotency key) records in the sender's snapshot for
     /// the writes that the receiver is missing.
     ///
@@ -208,6 +228,29 @@ pub enum ReplicationMessage {
         /// The id of the anti-entropy round.
         session: u64,
     },
+}
+
+/// The hashes of all keys that a shard has in a range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RangeKeyHashes {
+    /// The first key of the range.
+    pub from: Bytes,
+    /// The end of the range (exclusive). Empty means the end of the shard.
+    pub to: Bytes,
+    /// The concatenated hashes, in key order. Each has
+    /// [`ANTI_ENTROPY_KEY_HASH_BYTES`](crate::limits::ANTI_ENTROPY_KEY_HASH_BYTES).
+    pub hashes: Bytes,
+}
+
+/// The states of all keys that a shard has in a range.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RangeStates {
+    /// The first key of the range.
+    pub from: Bytes,
+    /// The end of the range (exclusive). Empty means the end of the shard.
+    pub to: Bytes,
+    /// The keys and their encoded sibling sets, in key order.
+    pub states: Vec<(Bytes, Bytes)>,
 }
 
 /// The messages of a Raft snapshot transfer, in which the follower pulls pages from a storage

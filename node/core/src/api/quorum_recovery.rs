@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::api::fast_path::LogPosition;
 use crate::catalog::NodeRecord;
 use crate::catalog::quorum_recovery::RecoveryFence;
-use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, StoreGeneration};
+use crate::catalog::zone_copies::{RetainedCopyId, RetainedState};
+use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId, StoreGeneration};
 
 /// One step of a recovery, for one core of a surviving node. Every step is idempotent, and its
 /// response is a [`CoreSurvey`].
@@ -132,6 +133,43 @@ pub struct TransactionTrace {
 }
 
 impl ReplicaSurvey {
+    /// Describes a state of a retained shard. The survey's layout is released, so the state travels
+    /// as a replica that has no data and no voters, with its cut as the only entry of its tail.
+    pub(crate) fn of_retained(
+        ((keyspace, zone), shard, holder): (RetainedCopyId, ShardId, NodeId),
+        state: RetainedState,
+    ) -> Self {
+        let (index, term) = state.cut;
+        Self {
+            group: GroupId {
+                keyspace,
+                shard,
+                zone,
+                epoch: 0,
+            },
+            replica: ReplicaId::new(holder, 0),
+            compacted: state.index,
+            tail: vec![LogPosition { term, index }],
+            complete_at_ms: state.complete_at_ms,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the arguments of [`Self::of_retained`], if that has created this survey.
+    pub(crate) fn as_retained(&self) -> Option<((RetainedCopyId, ShardId, NodeId), RetainedState)> {
+        let cut = self
+            .tail
+            .first()
+            .filter(|_| !self.has_data && self.voter_sets.is_empty())?;
+        let state = RetainedState {
+            cut: (cut.index, cut.term),
+            index: self.compacted,
+            complete_at_ms: self.complete_at_ms,
+        };
+        let copy = (self.group.keyspace, self.group.zone);
+        Some(((copy, self.group.shard, self.replica.node()), state))
+    }
+
     /// Returns the position of the last entry.
     pub fn last(&self) -> LogPosition {
         self.tail.last().copied().unwrap_or(self.committed)

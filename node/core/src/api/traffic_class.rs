@@ -125,6 +125,8 @@ impl TrafficClassifier {
                 body,
                 ReplicationMessage::Effects { .. }
                     | ReplicationMessage::AntiEntropyRanges { .. }
+                    | ReplicationMessage::AntiEntropyCompareKeys { .. }
+                    | ReplicationMessage::AntiEntropyDifferences { .. }
                     | ReplicationMessage::AntiEntropyStates { .. }
                     | ReplicationMessage::AntiEntropyOpIds { .. }
             ),

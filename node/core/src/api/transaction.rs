@@ -147,7 +147,8 @@ pub enum TransactionAction {
 pub struct TransactionResult {
     /// Whether all comparisons held. If so, `then` was executed, and if not, `otherwise`.
     pub succeeded: bool,
-    /// The result of each executed action, in order. Empty if `repeated` is set.
+    /// The result of each executed action, in order. With `repeated`, it is empty unless the
+    /// transaction's reads were stored with its op id.
     pub results: Vec<ActionResult>,
     /// The number of participating shards.
     pub parts: u16,
@@ -155,8 +156,7 @@ pub struct TransactionResult {
     pub zones: Vec<ZoneId>,
     /// The op id of the request.
     pub op_id: OpId,
-    /// Whether an earlier attempt with the same op id had already taken effect. The results of its
-    /// reads are no longer known.
+    /// Whether an earlier attempt with the same op id had already taken effect.
     pub repeated: bool,
     /// Whether `ack = all` was relaxed to a majority for this response, because zones were
     /// unavailable.

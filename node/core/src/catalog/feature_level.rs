@@ -16,6 +16,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::grant_policy::GrantPolicy;
 use crate::error::Error;
 
 /// A cluster-wide version number that enables new stored formats and messages.
@@ -128,8 +129,41 @@ impl FeatureLevel {
     /// Links within a zone can bypass HTTP/2. Same level as `HANDOVER`.
     pub const FRAMED_LINKS: Self = Self::HANDOVER;
 
+    /// The catalog's record ends with optional numbered sections.
+    pub const CATALOG_SECTIONS: Self = Self(12);
+
+    /// The catalog records that the cluster requires grants. Same level as `CATALOG_SECTIONS`.
+    pub const CLUSTER_GRANTS: Self = Self::CATALOG_SECTIONS;
+
+    /// A zone keeps its copy of a replaced keyspace until its new copy is complete, and the catalog
+    /// records which copies are. Same level as `CATALOG_SECTIONS`.
+    pub const RETAINED_COPIES: Self = Self::CATALOG_SECTIONS;
+
+    /// Sorted sets order long members by their whole content. Same level as `CATALOG_SECTIONS`.
+    pub const CONTENT_ORDER: Self = Self::CATALOG_SECTIONS;
+
+    /// Op id records store counter values and the reads of transactions, and an alter hands over the
+    /// results of writes. Same level as `CATALOG_SECTIONS`.
+    pub const STORED_RESULTS: Self = Self::CATALOG_SECTIONS;
+
+    /// Groups keep their Raft log on disk for members that are behind. An earlier release would load
+    /// such a log into memory. Same level as `CATALOG_SECTIONS`.
+    pub const LOG_RETENTION: Self = Self::CATALOG_SECTIONS;
+
+    /// A replica stores the pages of a Raft snapshot beside its old state. Same level as
+    /// `CATALOG_SECTIONS`.
+    pub const STAGED_SNAPSHOTS: Self = Self::CATALOG_SECTIONS;
+
+    /// Anti-entropy compares the hashes of single keys before it transfers them. Same level as
+    /// `CATALOG_SECTIONS`.
+    pub const KEY_COMPARISON: Self = Self::CATALOG_SECTIONS;
+
+    /// A shard stores the times of the writes that its outbox drops before every zone has them. Same
+    /// level as `CATALOG_SECTIONS`.
+    pub const TRIMMED_WRITES: Self = Self::CATALOG_SECTIONS;
+
     /// The newest level that this release supports.
-    pub const NEWEST: Self = Self::HANDOVER;
+    pub const NEWEST: Self = Self::CATALOG_SECTIONS;
 
     /// Returns the level if this release supports it, or an error if the data was written by a
     /// newer release.
@@ -153,7 +187,7 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// The version information that a node announces to the other nodes.
+/// The version information and the cluster-wide settings that a node announces to the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionAnnouncement {
     /// The newest feature level that the node supports.
@@ -161,6 +195,8 @@ pub struct VersionAnnouncement {
     /// Whether only an operator may raise the cluster's feature level, which disables the automatic
     /// upgrade.
     pub manual_upgrade: bool,
+    /// The node's `grants` setting.
+    pub grants: GrantPolicy,
 }
 
 impl Default for VersionAnnouncement {
@@ -168,6 +204,7 @@ impl Default for VersionAnnouncement {
         Self {
             level: FeatureLevel::NEWEST,
             manual_upgrade: false,
+            grants: GrantPolicy::default(),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_causal::{VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
+use super::zone_copies::RetainedReport;
 use crate::ids::{GroupId, KeyspaceId, ReplicaId};
 
 /// The progress of an alter (a change of the replication policy) that replaces a keyspace with a
@@ -181,6 +182,19 @@ pub enum GroupReport {
         /// The round of the recovery.
         round: u64,
     },
+    /// During an alter, a new `sync` group has nearly caught up, but waits for its replicas in zones
+    /// that are reachable.
+    LaggingZones(BTreeSet<ZoneId>),
+    /// The progress of a group's replicas and mirrors after its keyspace has opened.
+    Copied {
+        /// The log index from which a replica has the data with which the group was filled.
+        index: u64,
+        /// The zones whose copy of the shard has become complete.
+        zones: BTreeSet<ZoneId>,
+    },
+    /// The retained shards of one core. Sent on behalf of the first group of the keyspace that needs
+    /// a fallback.
+    Retained(RetainedReport),
 }
 
 /// A group's report that updates [`LeaseGraceState`](super::lease_grace_period::LeaseGraceState),

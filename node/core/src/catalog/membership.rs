@@ -104,7 +104,7 @@ impl Catalog {
     }
 
     /// Returns the mirrors that hold data, each with its keyspace and zone. A keyspace that has been
-    /// replaced keeps its placements, but the nodes have erased its mirrors.
+    /// replaced keeps its placements, but its mirrors are erased, or retained without ever moving.
     pub fn stored_mirrors(
         &self,
     ) -> impl Iterator<Item = (&(KeyspaceId, ZoneId), &MirrorPlacement)> {

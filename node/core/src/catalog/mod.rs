@@ -6,12 +6,14 @@
 
 pub mod conflict_policy;
 pub mod feature_level;
+pub mod grant_policy;
 mod keyspace_alter;
 pub mod lease_grace_period;
 pub mod lease_transfer;
 pub mod membership;
 pub mod mirror_placement;
 pub mod node_failures;
+mod planned_copies;
 pub mod pop_policy;
 pub mod quorum_recovery;
 pub mod rebuilds;
@@ -20,6 +22,7 @@ pub mod replication_policy;
 pub mod shard_split;
 pub mod users;
 pub mod wan_settings;
+pub mod zone_copies;
 pub mod zones;
 
 use std::collections::BTreeMap;
@@ -35,6 +38,7 @@ use crate::catalog::node_failures::NodeFailures;
 use crate::catalog::quorum_recovery::RecoveryState;
 use crate::catalog::rebuilds::Rebuilds;
 use crate::catalog::wan_settings::WanSettings;
+use crate::catalog::zone_copies::ZoneCopies;
 use crate::catalog::zones::ZoneStates;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId, StoreGeneration};
 
@@ -117,6 +121,14 @@ pub struct Catalog {
     /// [`FeatureLevel::QUORUM_RECOVERY`].
     #[serde(skip)]
     pub recovery: RecoveryState,
+    /// The incomplete copies of keyspaces, and the old copies that are retained in their place. Not
+    /// part of the stored formats below [`FeatureLevel::RETAINED_COPIES`].
+    #[serde(skip)]
+    pub copies: ZoneCopies,
+    /// Whether every node denies a certificate that has no grant, whatever its own configuration.
+    /// Not part of the stored formats below [`FeatureLevel::CLUSTER_GRANTS`].
+    #[serde(skip)]
+    pub grants_required: bool,
 }
 
 /// The catalog's record of a node.
@@ -332,7 +344,12 @@ impl Keyspace {
 
 /// Returns the shard of a key in a keyspace with `shards` shards. See [`Keyspace::shard_of`].
 pub fn shard_of(key: &[u8], shards: u16) -> ShardId {
-    let shard = key_hash(key).checked_rem(u64::from(shards)).unwrap_or(0);
+    shard_of_hash(key_hash(key), shards)
+}
+
+/// Returns the shard of the key whose [`key_hash`] is `hash`.
+pub(crate) fn shard_of_hash(hash: u64, shards: u16) -> ShardId {
+    let shard = hash.checked_rem(u64::from(shards)).unwrap_or(0);
     ShardId(u16::try_from(shard).unwrap_or(0))
 }
 

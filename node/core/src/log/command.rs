@@ -12,11 +12,13 @@ use serde::{Deserialize, Serialize};
 use crate::api::alter_handover::AdoptHandoverOp;
 use crate::api::lease::{AcquireLeaseOp, LeaseRef};
 use crate::api::request::Write;
+use crate::api::stored_reads::ParticipantReads;
 use crate::api::transaction::TransactionId;
 use crate::api::write::{Effect, KeyLimitExceeded, ProposalWaiter, WriteIntent};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
+use crate::log::outbox_trim::TrimOutboxOp;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
 use crate::store::record;
 
@@ -143,7 +145,14 @@ impl Op {
             Self::Transact(op) => op.part.encoded_bytes(),
             Self::Prepare(op) => op.part.encoded_bytes(),
             Self::Decide(op) => op.part.encoded_bytes() + op.others.len() * 3,
+            Self::DecideWithReads(op, reads) => {
+                let reads = reads.then.encoded_bytes() + reads.otherwise.encoded_bytes();
+                op.part.encoded_bytes() + op.others.len() * 3 + reads
+            }
             Self::Adopt(op) => op.encoded_bytes(),
+            Self::TrimOutboxKeepingTimes(op) => {
+                (op.through.len() + op.first_missing.len() + 1) * DOT_BYTES
+            }
             Self::ForgetDecisions { ids } => ids.len() * DOT_BYTES,
             Self::EvictOpIds { .. }
             | Self::Quarantine { .. }
@@ -450,6 +459,12 @@ pub enum Op {
     /// this one replaces in a keyspace alter (`shard::handover`). Requires feature level
     /// `HANDOVER`.
     Adopt(Box<AdoptHandoverOp>),
+    /// Like [`Op::Decide`], but also stores the reads of the other shards with the transaction's op
+    /// id. Requires feature level `STORED_RESULTS`.
+    DecideWithReads(Box<DecideOp>, Box<ParticipantReads>),
+    /// Like [`Op::TrimOutbox`], but first stores the times of the oldest writes that other zones
+    /// are missing (`shard::replication::backlog`). Requires feature level `TRIMMED_WRITES`.
+    TrimOutboxKeepingTimes(Box<TrimOutboxOp>),
 }
 
 /// A stage in fencing off the writes of a zone that is permanently lost.
@@ -540,7 +555,8 @@ pub enum WriteOutcome {
         context: CausalContext,
         /// True when an earlier attempt had already taken effect.
         repeated: bool,
-        /// For a counter increment, the resulting value as known in this zone.
+        /// For a counter increment, the resulting value as known in the zone that applied it. For
+        /// another change of map fields, their number. `None` if it is no longer known.
         number: Option<i64>,
         /// For a change of members, the result of each operation. Empty if they are no longer known.
         results: Vec<meridian_causal::MemberResult>,

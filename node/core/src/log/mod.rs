@@ -2,5 +2,6 @@
 
 pub mod command;
 pub(crate) mod entry;
+pub mod outbox_trim;
 pub mod two_phase;
 pub mod value_locator;

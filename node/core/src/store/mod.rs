@@ -7,4 +7,5 @@ pub mod meta;
 pub mod record;
 pub(crate) mod record_cache;
 pub mod txn_records;
+pub mod write_times;
 pub mod write_workspace;

@@ -249,6 +249,37 @@ impl<'a> WriteWorkspace<'a> {
         before.is_some_and(|(_, end)| key < end.as_ref())
     }
 
+    /// Merges the pending writes into a scan of the engine that flags records with placeholder bytes.
+    fn scan_flagged(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialScanCallback<'_>,
+        scan: impl Fn(&mut PartialScanCallback<'_>) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        if from >= to {
+            return Ok(());
+        }
+        let is_stored_partial = Cell::new(false);
+        let mut flagged = |key: &[u8], record: &[u8]| {
+            let is_partial = if self.pending.contains_key(key) {
+                self.damaged.contains_key(key)
+            } else {
+                is_stored_partial.get()
+            };
+            visit(key, record, is_partial)
+        };
+
+        let pending = self.pending_in(from, to);
+        let scanned = self.merge_scan(pending, |a, b| a < b, &mut flagged, &mut |on_record| {
+            scan(&mut |key, record, is_partial| {
+                is_stored_partial.set(is_partial);
+                on_record(key, record)
+            })
+        });
+        self.track_damage(scanned)
+    }
+
     /// Merges the pending writes into a scan of the engine. `precedes` defines the order of the
     /// scan.
     fn merge_scan<'p>(
@@ -366,27 +397,20 @@ impl Read for WriteWorkspace<'_> {
         to: &[u8],
         visit: &mut PartialScanCallback<'_>,
     ) -> Result<(), StorageError> {
-        if from >= to {
-            return Ok(());
-        }
-        let is_stored_damaged = Cell::new(false);
-        let mut flagged = |key: &[u8], record: &[u8]| {
-            let is_damaged = if self.pending.contains_key(key) {
-                self.damaged.contains_key(key)
-            } else {
-                is_stored_damaged.get()
-            };
-            visit(key, record, is_damaged)
-        };
-        let pending = self.pending_in(from, to);
-        let scanned = self.merge_scan(pending, |a, b| a < b, &mut flagged, &mut |on_record| {
-            self.engine
-                .scan_partial(from, to, &mut |key, record, is_damaged| {
-                    is_stored_damaged.set(is_damaged);
-                    on_record(key, record)
-                })
-        });
-        self.track_damage(scanned)
+        self.scan_flagged(from, to, visit, |on_record| {
+            self.engine.scan_partial(from, to, on_record)
+        })
+    }
+
+    fn scan_without_values(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialScanCallback<'_>,
+    ) -> Result<(), StorageError> {
+        self.scan_flagged(from, to, visit, |on_record| {
+            self.engine.scan_without_values(from, to, on_record)
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
+use crate::api::catch_up::GroupBacklogs;
 use crate::error::Error;
 use crate::ids::NodeId;
 
@@ -107,6 +108,9 @@ pub struct GroupStatus {
     /// lags. Never sent to another node.
     #[serde(skip)]
     pub witness_log: Option<WitnessLogUsage>,
+    /// The catch-ups and the cleanup. Never sent to another node.
+    #[serde(skip)]
+    pub backlogs: GroupBacklogs,
 }
 
 /// The part of a shard's log that only the leader's zone and the witness have.

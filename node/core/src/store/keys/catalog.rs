@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_causal::ZoneId;
 
+use super::catalog_sections::CatalogSections;
 use super::{RecordKind, ShardPrefix, begin_key, corruption_at};
 use crate::catalog::Catalog;
 use crate::catalog::conflict_policy::ConflictPolicy;
@@ -19,12 +20,15 @@ use crate::catalog::wan_settings::WanSettings;
 use crate::catalog::zones::ZoneStates;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
-use crate::store::record::{self, RecordHeader};
+use crate::store::record::{self, RecordError, RecordHeader};
 
-/// The catalog's record format from feature level 11 on. It adds the WAN settings, the dead nodes
+/// The catalog's record format from feature level 12 on. It adds the [`CatalogSections`].
+const FORMAT: u8 = 10;
+
+/// The catalog's record format at feature level 11. It adds the WAN settings, the dead nodes
 /// with the maintenance holds, the rebuilds, the original shard counts of split keyspaces, the results
 /// of quorum recoveries, the witness of each keyspace that has one, and where lists may be popped.
-const FORMAT: u8 = 9;
+const FORMAT_WITH_WAN: u8 = 9;
 
 /// The catalog's record format at feature level 10. It contains the catalog, the feature
 /// level, the membership changes, the conflict policies, the grace periods for lost leases, and the
@@ -46,8 +50,8 @@ const FORMAT_WITH_LEVEL: u8 = 5;
 /// The format of feature level 0, which contains only the catalog.
 const FORMAT_OLDEST: u8 = 4;
 
-/// The fields that `FORMAT` adds to the previous format.
-type NewestFields = (
+/// The fields that `FORMAT_WITH_WAN` adds to the previous format.
+type WanFields = (
     WanSettings,
     NodeFailures,
     Rebuilds,
@@ -56,6 +60,34 @@ type NewestFields = (
     BTreeMap<KeyspaceId, ZoneId>,
     BTreeMap<KeyspaceId, crate::catalog::pop_policy::PopPolicy>,
 );
+
+type BodyWithMembers = (Catalog, FeatureLevel, MembershipChanges);
+type BodyWithConflicts = (BodyWithMembers, BTreeMap<KeyspaceId, ConflictPolicy>);
+type BodyWithZoneStates = (BodyWithConflicts, LeaseGraceState, ZoneStates);
+type Body = (BodyWithZoneStates, WanFields, CatalogSections);
+
+/// Decodes a record of `FORMAT_WITH_MEMBERS` or later, with defaults for the fields that its format
+/// lacks.
+fn decode_padded(record: &[u8]) -> Result<(RecordHeader, Body), RecordError> {
+    let pad_wan = |(body, wan_fields)| (body, wan_fields, CatalogSections::default());
+    let pad_zone_states = |body| pad_wan((body, WanFields::default()));
+    let pad_conflicts =
+        |body| pad_zone_states((body, LeaseGraceState::default(), ZoneStates::default()));
+    let pad_members = |body| pad_conflicts((body, BTreeMap::new()));
+
+    match record.first() {
+        Some(&FORMAT_WITH_MEMBERS) => record::decode(record, FORMAT_WITH_MEMBERS)
+            .map(|(header, body)| (header, pad_members(body))),
+        Some(&FORMAT_WITH_CONFLICTS) => record::decode(record, FORMAT_WITH_CONFLICTS)
+            .map(|(header, body)| (header, pad_conflicts(body))),
+        Some(&FORMAT_WITH_ZONE_STATES) => record::decode(record, FORMAT_WITH_ZONE_STATES)
+            .map(|(header, body)| (header, pad_zone_states(body))),
+        Some(&FORMAT_WITH_WAN) => {
+            record::decode(record, FORMAT_WITH_WAN).map(|(header, body)| (header, pad_wan(body)))
+        }
+        Some(_) | None => record::decode(record, FORMAT),
+    }
+}
 
 /// Maps `[Catalog][0][0]` to the [`Catalog`].
 pub struct CatalogKey;
@@ -91,7 +123,7 @@ impl CatalogKey {
         let witnesses: BTreeMap<KeyspaceId, ZoneId> = keyspaces
             .filter_map(|keyspace| Some((keyspace.id, keyspace.policy.witness?)))
             .collect();
-        let newest = (
+        let wan_fields = (
             &catalog.wan,
             &catalog.failures,
             &catalog.rebuilds,
@@ -100,7 +132,11 @@ impl CatalogKey {
             witnesses,
             &catalog.pop_policies,
         );
-        record::encode(FORMAT, header, &(body, newest), 1024)
+        if catalog.level < FeatureLevel::CATALOG_SECTIONS {
+            return record::encode(FORMAT_WITH_WAN, header, &(body, wan_fields), 1024);
+        }
+        let sections = CatalogSections::of(catalog);
+        record::encode(FORMAT, header, &(body, wan_fields, sections), 1024)
     }
 
     /// Decodes a catalog record in any supported format.
@@ -116,48 +152,12 @@ impl CatalogKey {
                 record::decode(record, FORMAT_WITH_LEVEL).map_err(corruption_at(store_key))?;
             return Ok((header, Catalog { level, ..catalog }));
         }
-        type BodyWithMembers = (Catalog, FeatureLevel, MembershipChanges);
-        type BodyWithConflicts = (BodyWithMembers, BTreeMap<KeyspaceId, ConflictPolicy>);
-        type BodyWithZoneStates = (BodyWithConflicts, LeaseGraceState, ZoneStates);
-        let mut newest = NewestFields::default();
-        let (header, body): (_, BodyWithZoneStates) = match record.first() {
-            Some(&FORMAT_WITH_MEMBERS) => {
-                let (header, members) = record::decode(record, FORMAT_WITH_MEMBERS)
-                    .map_err(corruption_at(store_key))?;
-                let with_conflicts = (members, BTreeMap::new());
-                (
-                    header,
-                    (
-                        with_conflicts,
-                        LeaseGraceState::default(),
-                        ZoneStates::default(),
-                    ),
-                )
-            }
-            Some(&FORMAT_WITH_CONFLICTS) => {
-                let (header, with_conflicts) = record::decode(record, FORMAT_WITH_CONFLICTS)
-                    .map_err(corruption_at(store_key))?;
-                (
-                    header,
-                    (
-                        with_conflicts,
-                        LeaseGraceState::default(),
-                        ZoneStates::default(),
-                    ),
-                )
-            }
-            Some(&FORMAT_WITH_ZONE_STATES) => {
-                record::decode(record, FORMAT_WITH_ZONE_STATES).map_err(corruption_at(store_key))?
-            }
-            Some(_) | None => {
-                let (header, (body, rest)) =
-                    record::decode(record, FORMAT).map_err(corruption_at(store_key))?;
-                newest = rest;
-                (header, body)
-            }
-        };
+
+        let (header, (body, wan_fields, sections)) =
+            decode_padded(record).map_err(corruption_at(store_key))?;
         let (((catalog, level, members), conflicts), leases, zone_states) = body;
-        let (wan, failures, rebuilds, original_shards, recovery, witnesses, pop_policies) = newest;
+        let (wan, failures, rebuilds, original_shards, recovery, witnesses, pop_policies) =
+            wan_fields;
         let mut catalog = Catalog {
             recovery,
             level: level.check_supported()?,
@@ -175,6 +175,9 @@ impl CatalogKey {
         for (id, keyspace) in &mut catalog.keyspaces {
             keyspace.policy.witness = witnesses.get(id).copied();
         }
+        sections
+            .read_into(&mut catalog)
+            .map_err(corruption_at(store_key))?;
         Ok((header, catalog))
     }
 }

@@ -47,6 +47,8 @@ pub struct LogEntryOpsSummary {
     pub stamp_ms_max: u64,
     /// The number of operations.
     pub operations: u32,
+    /// The size of the encoded record.
+    pub record_bytes: usize,
 }
 
 impl LogEntryOpsKey {
@@ -131,8 +133,13 @@ impl LogEntryOpsKey {
     ) -> Result<(RecordHeader, LogEntryOpsSummary), Error> {
         let (header, body) =
             record::parse_frame(record, FORMAT).map_err(corruption_at(store_key))?;
-        let (summary, _) =
-            parse_summary(body).ok_or_else(|| corruption_at(store_key)(truncated_error(record)))?;
+        let (stamp_ms_max, operations, _) =
+            parse_head(body).ok_or_else(|| corruption_at(store_key)(truncated_error(record)))?;
+        let summary = LogEntryOpsSummary {
+            stamp_ms_max,
+            operations,
+            record_bytes: record.len(),
+        };
         Ok((header, summary))
     }
 }
@@ -148,20 +155,17 @@ const fn truncated_error(record: &[u8]) -> RecordError {
     RecordError::Truncated { len: record.len() }
 }
 
-fn parse_summary(body: &[u8]) -> Option<(LogEntryOpsSummary, &[u8])> {
+/// Splits a body into the largest timestamp, the number of operations, and the operations.
+fn parse_head(body: &[u8]) -> Option<(u64, u32, &[u8])> {
     let (stamp, rest) = body.split_first_chunk()?;
-    let (number, rest) = rest.split_first_chunk()?;
-    let summary = LogEntryOpsSummary {
-        stamp_ms_max: u64::from_be_bytes(*stamp),
-        operations: u32::from_be_bytes(*number),
-    };
-    Some((summary, rest))
+    let (count, rest) = rest.split_first_chunk()?;
+    Some((u64::from_be_bytes(*stamp), u32::from_be_bytes(*count), rest))
 }
 
 fn parse_body(body: &[u8]) -> Option<RawLogEntryOps<'_>> {
-    let (summary, mut rest) = parse_summary(body)?;
+    let (stamp_ms_max, count, mut rest) = parse_head(body)?;
     let mut operations = Vec::new();
-    for _ in 0..summary.operations {
+    for _ in 0..count {
         let (id, after) = rest.split_first_chunk()?;
         let (bytes, after) = after.split_first_chunk()?;
         let bytes = usize::try_from(u32::from_be_bytes(*bytes)).ok()?;
@@ -170,7 +174,7 @@ fn parse_body(body: &[u8]) -> Option<RawLogEntryOps<'_>> {
         rest = after;
     }
     rest.is_empty().then_some(RawLogEntryOps {
-        stamp_ms_max: summary.stamp_ms_max,
+        stamp_ms_max,
         operations,
     })
 }

@@ -14,6 +14,7 @@
 
 mod alter_handover;
 mod catalog;
+mod catalog_sections;
 mod collection_state;
 mod commit_decision;
 mod conflict;
@@ -32,9 +33,11 @@ mod recovered_write;
 mod recovery_fence;
 mod rollback_offset;
 mod shard_meta;
+mod staged_snapshot;
 mod store_rejection;
 mod tombstone;
 mod transaction_intent;
+mod trimmed_writes;
 mod users;
 mod version;
 mod witness_index;
@@ -57,16 +60,18 @@ pub use mirror::{
     MirrorVersionKey, PartialGeneration, mirror_ranges, mirror_shard_ranges,
 };
 pub use node_identity::{NodeIdentity, NodeIdentityKey};
-pub use op_id::OpIdRecord;
+pub use op_id::{OpIdRecord, StoredResult};
 pub use outbox::{OutboxKey, OutboxRecord, RawOutboxRecord};
 pub use peer_stores::PeerStoreKey;
 pub use recovered_write::RecoveredWriteKey;
 pub use recovery_fence::RecoveryFenceKey;
 pub use rollback_offset::StoreOffsetKey;
 pub use shard_meta::ShardMetaKey;
+pub use staged_snapshot::StagedSnapshotKey;
 pub use store_rejection::StoreRejectionKey;
 pub use tombstone::TombstoneKey;
 pub use transaction_intent::IntentKey;
+pub use trimmed_writes::{FirstMissingWrites, TrimmedWrites, TrimmedWritesKey};
 pub use users::UsersKey;
 pub use version::{SubkeySummary, VersionKey};
 pub use witness_index::WitnessIndexKey;
@@ -139,6 +144,9 @@ pub enum RecordKind {
     WitnessIndex = 0x19,
     /// The pages of the index of a collection's visible members.
     MemberIndex = 0x1a,
+    /// The other zones' positions among the writes that were trimmed from the outbox, and the times
+    /// of those writes. No suffix.
+    TrimmedWrites = 0x1b,
     /// A mirror's record of a key in one generation (numbered snapshot of the home zone). Suffix:
     /// the escaped user key, then the bitwise inverted generation.
     MirrorVersion = 0x20,
@@ -156,6 +164,9 @@ pub enum RecordKind {
     /// A change that the shard made without a client write, such as an expiry, and that therefore
     /// has no `Outbox` record. Suffix: its sequence number.
     Change = 0x83,
+    /// A page of a Raft snapshot that is not installed yet. Suffix: the zone and epoch from the
+    /// group's id, then the page number.
+    StagedSnapshot = 0x84,
     /// A key that changed in one generation (numbered snapshot) of a mirror. Suffix: the
     /// generation, then the user key.
     MirrorChange = 0x90,
@@ -163,7 +174,7 @@ pub enum RecordKind {
 
 impl RecordKind {
     /// All kinds, in ascending order of their numbers.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 34] = [
         Self::Version,
         Self::Conflict,
         Self::Tombstone,
@@ -188,6 +199,7 @@ impl RecordKind {
         Self::Handover,
         Self::WitnessIndex,
         Self::MemberIndex,
+        Self::TrimmedWrites,
         Self::MirrorVersion,
         Self::MirrorShard,
         Self::MirrorPointer,
@@ -195,6 +207,7 @@ impl RecordKind {
         Self::RaftEntry,
         Self::RaftState,
         Self::Change,
+        Self::StagedSnapshot,
         Self::MirrorChange,
     ];
 
@@ -295,7 +308,7 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The kinds that make up the state of a shard and are included in its Raft snapshot.
-const SHARD_STATE: [RecordKind; 16] = [
+const SHARD_STATE: [RecordKind; 17] = [
     RecordKind::Version,
     RecordKind::Conflict,
     RecordKind::RecoveredWrite,
@@ -310,6 +323,7 @@ const SHARD_STATE: [RecordKind; 16] = [
     RecordKind::Handover,
     RecordKind::WitnessIndex,
     RecordKind::MemberIndex,
+    RecordKind::TrimmedWrites,
     RecordKind::Outbox,
     RecordKind::Change,
 ];
@@ -331,6 +345,24 @@ pub fn group_state_ranges(group: GroupId) -> Vec<(Vec<u8>, Vec<u8>)> {
     ranges.push((meta, meta_end));
     ranges.sort();
     ranges
+}
+
+/// Returns the key ranges that hold nearly all of a keyspace's data on a node, in its replicas and
+/// mirrors.
+pub fn keyspace_data_ranges(keyspace: KeyspaceId) -> [(Vec<u8>, Vec<u8>); 6] {
+    let kinds = [
+        RecordKind::Version,
+        RecordKind::Tombstone,
+        RecordKind::OpOrder,
+        RecordKind::Expiry,
+        RecordKind::MemberIndex,
+        RecordKind::MirrorVersion,
+    ];
+    kinds.map(|kind| {
+        let from = [&[kind.number()][..], &keyspace.0.to_be_bytes()].concat();
+        let to = prefix_end(&from);
+        (from, to)
+    })
 }
 
 /// Formats a storage key for an error message.

@@ -2,9 +2,11 @@
 //! result instead of taking effect again.
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Dot};
+use meridian_causal::{CausalContext, Dot, MemberResult};
 use serde::{Deserialize, Serialize};
 
+use crate::api::stored_reads::StoredReads;
+use crate::api::transaction::{ActionResult, TransactionAction};
 use crate::store::record::{self, RecordError};
 
 /// The result of an operation, retained under its op id (idempotency key) to answer retries. It is
@@ -21,9 +23,65 @@ pub struct OpIdRecord {
     /// The timestamp in the operation's op id (idempotency key): the time at which the zone issued
     /// that id.
     pub stamp_ms: u64,
-    /// The results of a change of members. If there are any, their encoding follows that of the other fields.
+    /// The result that a retry cannot reconstruct. Its encoding follows that of the other fields.
     #[serde(skip)]
-    pub results: Vec<meridian_causal::MemberResult>,
+    pub result: StoredResult,
+}
+
+/// The part of an operation's response that depends on the state in which it was applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum StoredResult {
+    /// The operation has no such result, or this group does not know it. Takes no bytes.
+    #[default]
+    None,
+    /// The results of a change of members. The list is not empty.
+    Members(Vec<MemberResult>),
+    /// The new value of a counter, or the number of map fields that were added or removed. Requires
+    /// feature level `STORED_RESULTS`.
+    Number(i64),
+    /// The reads of a transaction. Requires feature level `STORED_RESULTS`.
+    Reads(StoredReads),
+}
+
+/// The first byte of a result that has a tag. The results of members have none: they begin with
+/// their number, which is never 0.
+const TAGGED: u8 = 0;
+const NUMBER_TAG: u8 = 0;
+const READS_TAG: u8 = 1;
+
+impl StoredResult {
+    /// Returns whether there is a result.
+    pub const fn is_some(&self) -> bool {
+        !matches!(self, Self::None)
+    }
+
+    /// Returns the result of each action in the `branch` of a retried transaction, or no results if
+    /// its reads are not stored.
+    pub fn transaction_results(&self, branch: &[TransactionAction]) -> Vec<ActionResult> {
+        match self {
+            Self::Reads(reads) => reads.results(branch),
+            Self::None | Self::Members(_) | Self::Number(_) => Vec::new(),
+        }
+    }
+
+    fn append_to(&self, out: Vec<u8>) -> Vec<u8> {
+        match self {
+            Self::None => out,
+            Self::Members(results) => record::append(out, results),
+            Self::Number(number) => record::append(out, &(TAGGED, NUMBER_TAG, number)),
+            Self::Reads(reads) => record::append(out, &(TAGGED, READS_TAG, reads)),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        match bytes {
+            [] => Ok(Self::None),
+            [TAGGED, NUMBER_TAG, body @ ..] => record::decode_body(body).map(Self::Number),
+            [TAGGED, READS_TAG, body @ ..] => record::decode_body(body).map(Self::Reads),
+            [TAGGED, ..] => Err(RecordError::body("an unknown kind of result")),
+            _ => record::decode_body(bytes).map(Self::Members),
+        }
+    }
 }
 
 impl OpIdRecord {
@@ -33,12 +91,7 @@ impl OpIdRecord {
     }
 
     pub(super) fn append_to(&self, out: Vec<u8>) -> Vec<u8> {
-        let out = record::append(out, self);
-        if self.results.is_empty() {
-            out
-        } else {
-            record::append(out, &self.results)
-        }
+        self.result.append_to(record::append(out, self))
     }
 
     /// Decodes a record from postcard.
@@ -48,12 +101,35 @@ impl OpIdRecord {
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let (mut decoded, rest): (Self, _) =
             postcard::take_from_bytes(bytes).map_err(RecordError::body)?;
-        if !rest.is_empty() {
-            decoded.results = record::decode_body(rest)?;
-            if decoded.results.is_empty() {
-                return Err(RecordError::body("an empty list of results"));
-            }
-        }
+        decoded.result = StoredResult::decode(rest)?;
         Ok(decoded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_have_fixed_bytes() {
+        for (result, bytes) in [
+            (StoredResult::None, &[][..]),
+            (
+                StoredResult::Members(vec![MemberResult::default()]),
+                &[1, 0, 0, 0, 0],
+            ),
+            (StoredResult::Number(-2), &[0, 0, 3]),
+            (StoredResult::Reads(StoredReads::default()), &[0, 1, 0]),
+        ] {
+            assert_eq!(result.append_to(Vec::new()), bytes);
+            assert_eq!(StoredResult::decode(bytes), Ok(result));
+        }
+    }
+
+    #[test]
+    fn unknown_or_truncated_result_is_rejected() {
+        for bytes in [&[0][..], &[0, 0], &[0, 2, 0], &[0, 0, 3, 3], &[1]] {
+            assert!(StoredResult::decode(bytes).is_err(), "{bytes:?}");
+        }
     }
 }

@@ -55,11 +55,11 @@ fn any_header() -> impl Strategy<Value = RecordHeader> {
 }
 
 fn any_operations() -> impl Strategy<Value = Vec<(u128, OpIdRecord)>> {
-    let operation = (any::<u128>(), any_dot(), any::<u64>(), any::<u64>());
-    let operation = operation.prop_map(|(id, dot, key_hash, stamp_ms)| {
+    let operation = (any::<u128>(), any_dot(), any::<(u64, u64, Option<i64>)>());
+    let operation = operation.prop_map(|(id, dot, (key_hash, stamp_ms, number))| {
         let context = CausalContext::from_dot(dot);
         let operation = OpIdRecord {
-            results: Vec::new(),
+            result: number.map_or(StoredResult::None, StoredResult::Number),
             dot,
             context,
             key_hash,
@@ -168,7 +168,7 @@ proptest! {
         }
         let (_, summary) = LogEntryOpsKey::decode_summary(&stored, &record).unwrap();
         let operations = u32::try_from(order.operations.len()).unwrap();
-        prop_assert_eq!(summary, LogEntryOpsSummary { stamp_ms_max, operations });
+        prop_assert_eq!(summary, LogEntryOpsSummary { stamp_ms_max, operations, record_bytes: record.len() });
         prop_assert!(LogEntryOpsKey::decode_record(&stored, &record[..record.len() - 1]).is_err());
         prop_assert!(LogEntryOpsKey::decode_record(&stored, &[&record[..], &[0]].concat()).is_err());
         prop_assert_eq!(LogEntryOpsKey::decode_record(&stored, &record), Ok((header, order)));
@@ -400,6 +400,7 @@ fn kinds_have_distinct_numbers_in_the_right_column_family() {
                 | RecordKind::RaftEntry
                 | RecordKind::RaftState
                 | RecordKind::Change
+                | RecordKind::StagedSnapshot
                 | RecordKind::MirrorChange
         );
         assert_eq!(kind.number() >= LOG_FAMILY_FIRST, short_lived, "{kind:?}");

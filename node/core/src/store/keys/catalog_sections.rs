@@ -1,0 +1,100 @@
+//! The optional numbered sections at the end of the catalog's record.
+//!
+//! A feature stores its part of the catalog in a section of its own, and needs no new record format.
+//!
+//! Invariants:
+//! * a section that has its default value is omitted, so a feature changes no stored byte until it
+//!   is used;
+//! * an unknown section is an error. A node that skipped it would drop it from the next record.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::Catalog;
+use crate::store::record::{self, RecordError};
+
+// The numbers are stored, so they are never changed or reused.
+const GRANTS_REQUIRED: u16 = 1;
+const ZONE_COPIES: u16 = 2;
+
+/// The encoded sections of a catalog, by number.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct CatalogSections(BTreeMap<u16, Vec<u8>>);
+
+impl CatalogSections {
+    /// Encodes the sections of `catalog`.
+    pub(super) fn of(catalog: &Catalog) -> Self {
+        let mut sections = Self::default();
+        sections.insert(GRANTS_REQUIRED, &catalog.grants_required);
+        sections.insert(ZONE_COPIES, &catalog.copies);
+        sections
+    }
+
+    /// Decodes the sections into `catalog`, whose other sections keep their values.
+    pub(super) fn read_into(&self, catalog: &mut Catalog) -> Result<(), RecordError> {
+        for (number, bytes) in &self.0 {
+            match *number {
+                GRANTS_REQUIRED => catalog.grants_required = record::decode_body(bytes)?,
+                ZONE_COPIES => catalog.copies = record::decode_body(bytes)?,
+                unknown => {
+                    return Err(RecordError::body(format!(
+                        "the catalog has section {unknown}, which a newer release wrote; run that release"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn insert<T: Serialize + Default + PartialEq>(&mut self, number: u16, value: &T) {
+        if *value != T::default() {
+            self.0.insert(number, record::append(Vec::new(), value));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::feature_level::FeatureLevel;
+    use crate::store::keys::CatalogKey;
+    use crate::store::record::RecordHeader;
+
+    fn catalog() -> Catalog {
+        Catalog {
+            level: FeatureLevel::CATALOG_SECTIONS,
+            ..Catalog::default()
+        }
+    }
+
+    #[test]
+    fn unused_feature_has_no_section() {
+        assert!(CatalogSections::of(&catalog()).0.is_empty());
+    }
+
+    #[test]
+    fn section_survives_the_stored_record() {
+        let catalog = Catalog {
+            grants_required: true,
+            ..catalog()
+        };
+
+        let record = CatalogKey::encode_record(RecordHeader::default(), &catalog);
+        let (_, decoded) = CatalogKey::decode_record(&CatalogKey::encode(), &record).unwrap();
+
+        assert_eq!(decoded, catalog);
+    }
+
+    #[test]
+    fn unknown_or_malformed_section_is_rejected() {
+        let read = |number, bytes: &[u8]| {
+            CatalogSections([(number, bytes.to_vec())].into()).read_into(&mut catalog())
+        };
+
+        let unknown = read(999, &[1]).unwrap_err().to_string();
+        assert!(unknown.contains("section 999"), "{unknown}");
+        assert!(read(GRANTS_REQUIRED, &[7]).is_err());
+        assert!(read(GRANTS_REQUIRED, &[]).is_err());
+    }
+}
