@@ -12,6 +12,7 @@ use crate::consensus::TurnContext;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::GroupId;
+use crate::mirror::survey_retained;
 use crate::quorum_recovery::partial_transactions::recent_transactions;
 use crate::replica::Replica;
 use crate::store::keys::CatalogKey;
@@ -106,6 +107,7 @@ impl Core {
         let mut context = TurnContext {
             now: self.node.now,
             is_clock_agreed: false,
+            level: self.node.catalog.level,
             bounds: &self.node.config.bounds,
             observe: self.node.config.observe,
             work,
@@ -186,7 +188,7 @@ impl Core {
             fence: self.recovery.fence().cloned(),
             recovered_round: catalog.recovery.round(),
             node: node_survey,
-            replicas: replicas.collect(),
+            replicas: replicas.chain(survey_retained(node)?).collect(),
             transactions: transactions.collect::<Result<_, Error>>()?,
         })))
     }

@@ -13,13 +13,13 @@
 //! returns to filling and the old groups resume serving.
 //!
 //! Invariant: the name is transferred only when every group of the successor has all writes that
-//! the old groups ever made.
+//! the old groups ever made. `zone_copies` retains the old data for the zones that lag.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::ZoneId;
 
-use super::{lease_grace, promote, replica_placement, shard_split};
+use super::{fallback, lease_grace, promote, replica_placement, shard_split, zone_copies};
 use crate::api::request::{AlterAction, KeyspaceAlter, Response};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{
@@ -246,9 +246,24 @@ pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: GroupR
         return;
     }
     if report == GroupReport::Rebuilt {
-        clear_disk_lost(catalog, group);
-        return;
+        return clear_disk_lost(catalog, group);
     }
+    if let GroupReport::LaggingZones(zones) = report {
+        return zone_copies::record_lagging(catalog, group, zones);
+    }
+    if let GroupReport::Copied { index, zones } = &report {
+        return zone_copies::record_copied(catalog, group, *index, zones);
+    }
+    if let GroupReport::Retained(report) = report {
+        return fallback::record_report(catalog, group.keyspace, report);
+    }
+    apply_stage_report(catalog, group, report);
+}
+
+fn apply_stage_report(catalog: &mut Catalog, group: GroupId, report: GroupReport) {
+    let Some(keyspace) = catalog.keyspaces.get(&group.keyspace) else {
+        return;
+    };
     // A group whose only replica was wiped is recreated under a new id. Reports under the old id do
     // not count for the new group.
     let group_ids: Vec<GroupId> = keyspace.groups.iter().map(|record| record.id).collect();
@@ -295,7 +310,9 @@ pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: GroupR
         }
         GroupReport::MirrorEmpty => {
             let has_no_generation = |promotion: &MirrorPromotion| promotion.point.is_none();
-            if alter.promotion.as_ref().is_some_and(has_no_generation) {
+            if alter.promotion.as_ref().is_some_and(has_no_generation)
+                && !fallback::start_for_promotion(catalog, old)
+            {
                 abandon_alter(catalog, old);
             }
         }
@@ -307,6 +324,9 @@ pub(super) fn apply_report(catalog: &mut Catalog, group: GroupId, report: GroupR
         | GroupReport::Leases(_)
         | GroupReport::EmptyReplica { .. }
         | GroupReport::Recovered { .. }
+        | GroupReport::LaggingZones(_)
+        | GroupReport::Copied { .. }
+        | GroupReport::Retained(_)
         | GroupReport::RetirementStageDone { .. } => {}
     }
 }
@@ -387,6 +407,8 @@ fn transfer_name(catalog: &mut Catalog, old: KeyspaceId) {
         successor.divergence = diverged.or(earlier);
     }
     catalog.inherit_lease_grace(old, successor, is_promoted);
+    zone_copies::record_opened(catalog, successor);
+    zone_copies::retain_mirrors(catalog, old);
     let is_obsolete = |keyspace: &Keyspace| keyspace.moved && keyspace.alter.is_none();
     catalog
         .keyspaces
@@ -466,6 +488,10 @@ pub(super) fn drop_lingering_predecessor(catalog: &mut Catalog, current: &Keyspa
 /// Drops the groups of a keyspace that has been replaced, from which no more data is expected. The
 /// record that the keyspace has moved is kept, for requests that are still in flight to it.
 pub(super) fn drop_old_groups(catalog: &mut Catalog, old: KeyspaceId, status: WriteRecoveryStatus) {
+    if status == WriteRecoveryStatus::Complete {
+        zone_copies::retain_replicas(catalog, old);
+    }
+
     let Some(keyspace) = catalog.keyspaces.get_mut(&old) else {
         return;
     };
@@ -480,6 +506,18 @@ pub(super) fn drop_old_groups(catalog: &mut Catalog, old: KeyspaceId, status: Wr
             divergence.recovery = status;
         }
     }
+}
+
+/// Releases the retained copies that are no longer needed, and advances the fallbacks.
+pub(super) fn reconcile_copies(catalog: &mut Catalog) {
+    zone_copies::reconcile(catalog);
+    if catalog.copies.fallbacks.is_empty() {
+        return;
+    }
+    for old in fallback::reconcile(catalog) {
+        abandon_alter(catalog, old);
+    }
+    zone_copies::reconcile(catalog);
 }
 
 pub(super) fn invalid_argument(message: impl Into<String>) -> Error {

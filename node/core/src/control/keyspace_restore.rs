@@ -81,5 +81,6 @@ fn end(catalog: &mut Catalog, id: KeyspaceId, abort: bool) -> Result<Response, E
     if let Some(keyspace) = catalog.keyspaces.get_mut(&id) {
         keyspace.name = name;
     }
+    super::zone_copies::record_opened(catalog, id);
     Ok(Response::KeyspaceCreated(id))
 }

@@ -70,6 +70,11 @@ pub(crate) fn next_mirrors(catalog: &Catalog, absent: &AbsentNodes) -> Vec<Mirro
         if nodes == current || (mirror.next.is_none() && moves_left == 0) {
             continue;
         }
+        let is_optional = current.iter().all(|node| eligible.contains(node));
+        let mut targets = nodes.iter().zip(current).filter(|(to, from)| to != from);
+        if is_optional && targets.any(|(to, _)| absent.short_of_space.contains(to)) {
+            continue;
+        }
         moves_left = moves_left.saturating_sub(usize::from(mirror.next.is_none()));
         loads = new_loads;
         plans.push(MirrorMovePlan {

@@ -10,6 +10,8 @@
 //! the command.
 
 mod apply;
+pub mod copy_forecast;
+mod fallback;
 mod keyspace_alter;
 mod keyspace_restore;
 mod lease_grace;
@@ -26,6 +28,7 @@ mod shard_split;
 mod users;
 mod validation;
 mod wan_settings;
+mod zone_copies;
 mod zone_retirement;
 mod zones;
 
@@ -180,6 +183,8 @@ pub(crate) enum ControlOp {
     ReplaceReplica(ReplacementPlan),
     /// Like `Bootstrap`, with the catalog in its stored form, which has the fields of all levels.
     BootstrapRecord(Vec<u8>),
+    /// Makes every node require grants, or leaves that to each node's own setting again.
+    RequireGrants(bool),
 }
 
 impl ControlOp {

@@ -12,7 +12,8 @@ use super::apply::ACK;
 use super::replica_balancing::{GroupMovePlan, replica_count};
 use super::validation::{check_name, invalid_argument};
 use super::{
-    mirror_moves, node_failures, quorum_recovery, replica_placement, zone_retirement, zones,
+    keyspace_alter, mirror_moves, node_failures, quorum_recovery, replica_placement,
+    zone_retirement, zones,
 };
 use crate::api::node_requests::{NodeAdd, NodeRequest};
 use crate::api::request::Response;
@@ -239,6 +240,18 @@ fn mirror_count(catalog: &Catalog, node: NodeId) -> usize {
     on_node.count()
 }
 
+/// Returns the name of a keyspace of which `node` holds a retained copy.
+fn retained_on(catalog: &Catalog, node: NodeId) -> Option<&str> {
+    let held = catalog.open_keyspaces().find(|keyspace| {
+        let mut shards = catalog
+            .copies
+            .retained_of(keyspace.lineage)
+            .flat_map(|(_, copy)| &copy.shards);
+        shards.any(|shard| shard.is_held_by(node))
+    });
+    held.map(|keyspace| keyspace.name.as_str())
+}
+
 fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     let node = node_by_name(catalog, name)?;
     if !catalog.members.draining.contains(&node) {
@@ -263,6 +276,12 @@ fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
         return Err(invalid_argument(format!(
             "node {name} still stores mirrors (read-only copies) of {mirrors} keyspace(s); retry after the mirrors have moved to \
              other nodes"
+        )));
+    }
+    if let Some(keyspace) = retained_on(catalog, node).filter(|_| !catalog.is_dead(node)) {
+        return Err(invalid_argument(format!(
+            "node {name} still stores the copy of keyspace {keyspace} from before its last alter; retry after the new copies \
+             are complete: kv keyspace show {keyspace}"
         )));
     }
     let groups: Vec<&GroupRecord> = groups_on(catalog, node).collect();
@@ -370,6 +389,7 @@ pub(super) fn reconcile(catalog: &mut Catalog) {
         let exists = |id: &GroupId| *id == GroupId::CONTROL || groups.contains(id);
         catalog.members.reconfigurations.retain(|id, _| exists(id));
     }
+    keyspace_alter::reconcile_copies(catalog);
     quorum_recovery::reconcile(catalog);
     node_failures::reconcile(catalog);
     catalog.reconcile_rebuilds();

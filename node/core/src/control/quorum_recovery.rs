@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use meridian_causal::{Dot, ZoneId};
 
 use super::{
-    keyspace_alter, keyspace_restore, lost_stores, nodes, replica_placement, zone_retirement,
+    fallback, keyspace_alter, keyspace_restore, lost_stores, nodes, replica_placement,
+    zone_retirement,
 };
 use crate::api::quorum_recovery::RecoveryDecision;
 use crate::catalog::feature_level::FeatureLevel;
@@ -200,6 +201,7 @@ fn recover_keyspace(
         catalog.recovery.groups.insert(group.id, recovered);
         catalog.start_lease_grace(group.id);
     }
+    fallback::start_for_recovery(catalog, &keyspace);
     catalog.keyspaces.insert(keyspace.id, keyspace);
 }
 

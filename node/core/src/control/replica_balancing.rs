@@ -54,6 +54,8 @@ pub(crate) struct AbsentNodes {
     pub(crate) down: BTreeSet<NodeId>,
     /// The nodes that are stopping, are low on disk space, or have damaged data.
     pub(crate) unhealthy: BTreeSet<NodeId>,
+    /// The nodes on which a planned move would pause for lack of disk space.
+    pub(crate) short_of_space: BTreeSet<NodeId>,
 }
 
 impl AbsentNodes {
@@ -65,9 +67,14 @@ impl AbsentNodes {
             && !catalog.failures.holds.contains_key(&node)
     }
 
-    /// Returns whether an operator is draining `node` while it is down.
-    pub(super) fn is_drained_while_down(&self, catalog: &Catalog, node: NodeId) -> bool {
-        self.down.contains(&node) && catalog.members.draining.contains(&node)
+    /// Returns whether a move to `node` makes no progress, because it is down or short of disk space.
+    pub(super) fn is_stalled(&self, node: NodeId) -> bool {
+        self.down.contains(&node) || self.short_of_space.contains(&node)
+    }
+
+    /// Returns whether an operator is draining `node` while moves to it make no progress.
+    pub(super) fn is_drained_while_stalled(&self, catalog: &Catalog, node: NodeId) -> bool {
+        self.is_stalled(node) && catalog.members.draining.contains(&node)
     }
 
     /// Returns whether `node` can store a new replica now.
@@ -111,9 +118,15 @@ pub(crate) fn next_moves(catalog: &Catalog, absent: &AbsentNodes) -> Vec<GroupMo
 /// Only a few groups move at a time, so the catalog can list no move at all between two rounds of
 /// the planner. A group that still has a single replica must not look safe at that moment.
 pub fn remaining_moves(catalog: &Catalog) -> usize {
+    let required = required_moves(catalog, &AbsentNodes::default());
+    catalog.pending_moves().saturating_add(required.len())
+}
+
+/// Returns plans for all groups that must move but have not started yet.
+pub(super) fn required_moves(catalog: &Catalog, absent: &AbsentNodes) -> Vec<GroupMovePlan> {
     let mut planner = ReplicaMovePlanner {
         catalog,
-        absent: &AbsentNodes::default(),
+        absent,
         loads: replicas_per_node(catalog),
         moves_left: usize::MAX,
         plans: Vec::new(),
@@ -121,7 +134,7 @@ pub fn remaining_moves(catalog: &Catalog) -> usize {
     if catalog.supports_membership_changes() {
         planner.plan_repairs();
     }
-    catalog.pending_moves().saturating_add(planner.plans.len())
+    planner.plans
 }
 
 /// Returns the number of replicas that the catalog assigns to each node.
@@ -165,12 +178,12 @@ impl<'a> ReplicaMovePlanner<'a> {
 
     /// Plans moves for groups that have the wrong number of replicas, or a replica on a node that
     /// may not host any, such as a draining node. A move in progress is changed only if it waits
-    /// for a draining node that is down.
+    /// for a draining node that is down or short of disk space.
     fn plan_repairs(&mut self) {
         let (catalog, absent) = (self.catalog, self.absent);
         for group in self.stable_groups() {
             let nodes: BTreeSet<NodeId> = group.voters.iter().map(|voter| voter.node()).collect();
-            let is_stuck = |node: &NodeId| absent.is_drained_while_down(catalog, *node);
+            let is_stuck = |node: &NodeId| absent.is_drained_while_stalled(catalog, *node);
             if self.is_moving(group) && !nodes.iter().any(is_stuck) {
                 continue;
             }
@@ -252,7 +265,8 @@ impl<'a> ReplicaMovePlanner<'a> {
                 .catalog
                 .live_nodes(zone)
                 .filter(|node| !kept.contains(node));
-            kept.insert(free.min_by_key(|node| self.load(*node))?);
+            let short = &self.absent.short_of_space;
+            kept.insert(free.min_by_key(|node| (short.contains(node), self.load(*node)))?);
         }
         let others = nodes.difference(&current).copied();
         (kept != current).then(|| others.chain(kept.iter().copied()).collect())
@@ -303,7 +317,8 @@ impl<'a> ReplicaMovePlanner<'a> {
     /// returns the group with its new nodes.
     fn next_balancing_move(&self, zone: ZoneId) -> Option<(&'a GroupRecord, BTreeSet<NodeId>)> {
         let nodes = || self.catalog.live_nodes(zone);
-        let idlest = nodes().min_by_key(|node| self.load(*node))?;
+        let with_space = nodes().filter(|node| !self.absent.short_of_space.contains(node));
+        let idlest = with_space.min_by_key(|node| self.load(*node))?;
         let busiest = nodes().max_by_key(|node| self.load(*node))?;
         if self.load(busiest) < self.load(idlest).saturating_add(2) {
             return None;

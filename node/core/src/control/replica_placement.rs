@@ -15,6 +15,7 @@ use crate::catalog::node_failures::NodeFailures;
 use crate::catalog::quorum_recovery::RecoveryState;
 use crate::catalog::rebuilds::Rebuilds;
 use crate::catalog::wan_settings::WanSettings;
+use crate::catalog::zone_copies::ZoneCopies;
 use crate::catalog::zones::ZoneStates;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode, NodeRecord, Policy};
 use crate::config::ClusterSeed;
@@ -41,6 +42,8 @@ pub(crate) fn initial_catalog(
         original_shards: BTreeMap::new(),
         pop_policies: BTreeMap::new(),
         recovery: RecoveryState::default(),
+        copies: ZoneCopies::default(),
+        grants_required: false,
         revision: 0,
         cluster_id,
         cluster: seed.cluster.clone(),

@@ -9,7 +9,8 @@ use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::{Catalog, GroupRecord};
 use crate::config::CoreConfig;
-use crate::consensus::log::GroupLog;
+use crate::consensus::log::{GroupLog, SpillLimit};
+use crate::consensus::raft_snapshot::download::SnapshotDownload;
 use crate::consensus::{Group, StateMachine};
 use crate::control;
 use crate::control::ControlState;
@@ -73,7 +74,7 @@ impl Core {
         };
         let id = GroupId::CONTROL;
         let seed = &self.node.config.seed;
-        let loaded = GroupLog::load(id, &*self.node.engine, 0)?;
+        let loaded = GroupLog::load(id, &*self.node.engine, SpillLimit::default())?;
         let fresh = loaded.is_none();
         let log = loaded.unwrap_or_else(|| {
             let (voters, learners) = (
@@ -91,6 +92,7 @@ impl Core {
             control.unwrap_or_else(|| ControlState::new(self.node.config.injected_bugs)),
         ));
         let mut group = Group::open(id, replica, log, machine, &self.node.config)?;
+        group.download = SnapshotDownload::load(id, &*self.node.engine)?;
         let is_first_voter = control::control_voters(seed).first() == Some(&replica);
         if group.is_only_voter() || (fresh && is_first_voter) {
             group.campaign(&mut self.rng);
@@ -213,6 +215,7 @@ impl Core {
         for id in &removed {
             self.drop_group(*id);
         }
+        self.erase_released_groups();
         for group in self.groups.groups_mut() {
             group.update_zones(&catalog, &self.node.config.injected_bugs);
             group.wake();
@@ -228,6 +231,14 @@ impl Core {
                 }
             }
             if let Some(group) = self.groups.group_mut(record.id) {
+                let ignores_fill = self
+                    .node
+                    .config
+                    .injected_bugs
+                    .unfilled_replica_serves
+                    .is_on();
+                let fill = catalog.copies.fills.get(&record.id);
+                group.fill = fill.copied().filter(|_| !ignores_fill);
                 group.disk_lost = record.disk_lost;
                 group.needs_loss_marker =
                     record.disk_lost && catalog.level >= FeatureLevel::AGREED_TIME;
@@ -240,6 +251,7 @@ impl Core {
         let id = record.id;
         let (log, machine, fresh) = self.node.load_replica(record, replica)?;
         let mut group = Group::open(id, replica, log, machine, &self.node.config)?;
+        group.download = SnapshotDownload::load(id, &*self.node.engine)?;
         group.opened_ns = self.node.now.mono_ns;
         group.update_zones(&self.node.catalog, &self.node.config.injected_bugs);
         if group.is_only_voter() || (fresh && record.initial_voters.first() == Some(&replica)) {
@@ -257,13 +269,18 @@ impl Core {
     }
 
     /// Closes a group that is no longer placed on this core, responds to its waiting requests, and
-    /// erases its records.
+    /// erases its records unless they are retained.
     fn drop_group(&mut self, id: GroupId) {
         if let Some(replica) = self.groups.remove(&id) {
             self.groups.active.remove(&id);
             self.tracker.remove_local_leader(id);
+            let is_complete = replica.group.log().is_complete();
             self.cancel_group_waiters(replica);
-            self.erase_group(id);
+            if is_complete && self.node.is_retained(id.keyspace) {
+                self.members.retained_groups.insert(id);
+            } else {
+                self.erase_group(id);
+            }
         }
     }
 }
@@ -326,12 +343,14 @@ impl NodeContext {
             engine.get(&key)?.map_or(Ok(0), |stored| {
                 WitnessIndexKey::decode_record(&key, &stored)
             })?
-        } else if has_witness {
-            load_meta(engine, id)?.map_or(0, |meta| meta.applied)
         } else {
-            0
+            load_meta(engine, id)?.map_or(0, |meta| meta.applied)
         };
-        let loaded = GroupLog::load(id, engine, spill_through)?;
+        let mut spill = SpillLimit::all_through(spill_through);
+        if !has_witness && !is_witness {
+            spill.memory_bytes = self.config.bounds.log_bytes_max;
+        }
+        let loaded = GroupLog::load(id, engine, spill)?;
         let fresh = loaded.is_none();
         let mut log = loaded.unwrap_or_else(|| {
             GroupLog::create(
@@ -339,9 +358,7 @@ impl NodeContext {
                 Group::initial_conf_state(replica, &record.initial_voters, &[]),
             )
         });
-        if has_witness {
-            log.enable_spilling(Arc::clone(&self.engine));
-        }
+        log.enable_spilling(Arc::clone(&self.engine));
         if is_witness {
             return Ok((
                 log,

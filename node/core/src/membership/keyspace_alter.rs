@@ -16,6 +16,7 @@ use meridian_causal::ZoneId;
 
 use crate::api::request::Request;
 use crate::catalog::GroupReport;
+use crate::catalog::zone_copies::Fill;
 use crate::consensus::Group;
 use crate::core::Core;
 use crate::ids::{GroupId, KeyspaceId};
@@ -108,16 +109,24 @@ fn pending_report(
     // This report comes first, because an alter ends with the group's removal.
     let recovered = node.catalog.recovery.groups.get(&replica.group.id);
     if let Some(recovered) = recovered.filter(|recovered| !recovered.is_settled) {
-        return replica.group.recovery_report(recovered.round);
+        let report = replica.group.recovery_report(recovered.round);
+        return report.filter(|_| !is_awaiting_fallback(replica, node));
     }
     let proposer = &mut replica.group.proposer();
     let (replication, polls) = (&replica.replication, &replica.leader_state.handover_polls);
     let report = if proposer.group().disk_lost {
         is_rebuilt(proposer.group(), replication, node).then_some(GroupReport::Rebuilt)
+    } else if proposer.group().fill == Some(Fill::Unreported) {
+        // The next alter must not retain the group's replicas before it is known which are complete.
+        replica.copies.report(proposer, node, is_visible_in)
     } else {
-        replica
+        let step = replica
             .alter
-            .advance_alter(proposer, replication, polls, node, is_visible_in)
+            .advance_alter(proposer, replication, polls, node, &is_visible_in);
+        replica
+            .copies
+            .report(proposer, node, is_visible_in)
+            .or(step)
     };
     report
         .or_else(|| move_done_report(proposer, &node.catalog))
@@ -126,6 +135,15 @@ fn pending_report(
             retire_stage_report(proposer.group(), &node.catalog)
                 .filter(|_| !proposer.group().disk_lost)
         })
+}
+
+/// Returns whether a group that has lost its quorum still has to merge a retained copy.
+fn is_awaiting_fallback(replica: &Replica, node: &NodeContext) -> bool {
+    let (id, copies) = (replica.group.id, &node.catalog.copies);
+    copies.fallbacks.get(&id.keyspace).is_some_and(|fallback| {
+        let has_source = copies.source_of(id.keyspace, id.shard).is_some();
+        fallback.source.is_none() || (has_source && replica.replication.seed_vector().is_none())
+    })
 }
 
 /// Returns whether a group that lost its disks has recovered its data from the other zones.

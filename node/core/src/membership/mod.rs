@@ -13,6 +13,7 @@
 //! * `message_relay`: how messages get to unreachable nodes.
 //! * `node_condition`: which nodes should not lead groups.
 //! * `upgrade`: when the feature level is raised.
+//! * `grant_policy`: when the cluster starts or stops requiring grants.
 //!
 //! The reports of group leaders are handled by:
 //!
@@ -24,6 +25,7 @@
 
 pub(crate) mod bootstrap;
 mod failure_detector;
+mod grant_policy;
 mod group_lifecycle;
 mod group_loss;
 mod handlers;
@@ -42,14 +44,14 @@ pub(crate) mod upgrade;
 pub(crate) mod zone_fencing;
 mod zone_retirement;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::api::message_relay::RelayRoutes;
 use crate::api::node_condition::UnhealthyNodes;
 use crate::api::store_validity::StoreValidity;
 use crate::control::AbsentNodes;
-use crate::ids::{KeyspaceId, NodeId, ReplicaId};
+use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId};
 use crate::membership::bootstrap::StoreBootstrap;
 use crate::membership::failure_detector::FailureDetector;
 use crate::membership::last_contact::ContactTracker;
@@ -91,6 +93,8 @@ pub(crate) struct Membership {
     /// Whether groups were placed on this core while others were being erased. They are opened once
     /// the erasure is complete.
     open_deferred: bool,
+    /// The closed groups whose records are kept as part of a retained copy.
+    retained_groups: BTreeSet<GroupId>,
     empty_replicas: group_loss::EmptyReplicaReports,
     retire_progress: zone_retirement::ZoneRetirementProgress,
     /// The time at which the store was found to be an outdated copy, if it is one.

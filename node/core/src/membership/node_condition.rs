@@ -26,7 +26,7 @@ impl Membership {
     pub(crate) fn record_condition(&mut self, node: NodeId, condition: NodeCondition) {
         let ineligible = Arc::make_mut(&mut self.ineligible);
         match condition {
-            NodeCondition::Healthy => ineligible.remove(&node),
+            NodeCondition::Healthy | NodeCondition::DiskTight => ineligible.remove(&node),
             NodeCondition::DiskLow
             | NodeCondition::DiskFull
             | NodeCondition::Stopping
@@ -69,15 +69,6 @@ impl Membership {
         }
     }
 
-    /// Returns whether this node's disk is completely full.
-    ///
-    /// Messages that would have to be stored are then dropped, as a link could drop them, and their
-    /// senders retry. This lets the core keep serving reads, which it could not do while blocked on
-    /// the engine waiting for free space.
-    pub(crate) fn is_disk_full(&self, node: &NodeContext) -> bool {
-        self.ineligible.get(&node.config.node) == Some(&NodeCondition::DiskFull)
-    }
-
     /// Returns the nodes that are in contact with a peer that this node is in contact with. Only
     /// core 0 tracks this.
     pub(crate) fn reached_by_peers(&self, node: &NodeContext) -> BTreeSet<NodeId> {
@@ -97,15 +88,21 @@ impl Membership {
     }
 }
 
-/// Returns whether every receiver of this message writes its content to disk. Replication messages
-/// from another zone are excluded, because only a leader stores them.
-pub(crate) fn is_stored_by_receiver(message: &PeerMessage) -> bool {
+/// Returns whether this node must drop a message, because it has no disk space for its content.
+/// Replication messages from another zone are not covered, because only a leader stores them.
+///
+/// The control group's log is always stored. It is small, and carries the commands that free space.
+pub(crate) fn lacks_space_for(node: &NodeContext, message: &PeerMessage) -> bool {
     match message {
-        PeerMessage::Raft { message, .. } => {
+        PeerMessage::Raft { group, message } => {
             let is_snapshot = message.msg_type == i32::from(MessageType::MsgSnapshot);
-            is_snapshot || !message.entries.is_empty()
+            let is_stored = is_snapshot || !message.entries.is_empty();
+            node.is_disk_full() && is_stored && *group != GroupId::CONTROL
         }
-        PeerMessage::RaftSnapshot { body, .. } => matches!(body, RaftSnapshotMessage::Page { .. }),
+        PeerMessage::RaftSnapshot { group, body } => {
+            matches!(body, RaftSnapshotMessage::Page { .. })
+                && (!node.can_store_snapshot(*group) || node.is_snapshot_paused(*group))
+        }
         PeerMessage::Replication { .. }
         | PeerMessage::Forward { .. }
         | PeerMessage::ForwardResponse { .. }
@@ -120,6 +117,7 @@ pub(crate) const fn is_logged_by_leader(body: &ReplicationMessage) -> bool {
     matches!(
         body,
         ReplicationMessage::Effects { .. }
+            | ReplicationMessage::AntiEntropyDifferences { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
             | ReplicationMessage::AntiEntropyOpIds { .. }
     )

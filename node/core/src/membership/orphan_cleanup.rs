@@ -1,14 +1,17 @@
 //! Erases the records of groups that are no longer placed on this core. A crash leaves such orphans
-//! behind if the new catalog reached the disk but the erasure did not.
+//! behind if the new catalog reached the disk but the erasure did not. The records of a retained
+//! copy are erased once the catalog releases it.
 
 use std::ops::ControlFlow;
 
+use crate::consensus::log::{GroupLog, SpillLimit};
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::node_context::NodeContext;
+use crate::shard::load_meta;
 use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
-use crate::store::keys::{self, ShardMetaKey, ShardPrefix};
+use crate::store::keys::{self, ShardMetaKey, ShardPrefix, StagedSnapshotKey};
 
 impl Core {
     /// Erases the stored groups of this core that are not open. Called at startup, after opening
@@ -29,9 +32,22 @@ impl Core {
             .filter(is_orphan)
             .collect();
         for id in orphans {
-            self.erase_group(id);
+            if self.node.is_retained(id.keyspace) && self.node.has_complete_state(id)? {
+                self.members.retained_groups.insert(id);
+            } else {
+                self.erase_group(id);
+            }
         }
         Ok(())
+    }
+
+    /// Erases the closed groups that the catalog no longer retains.
+    pub(crate) fn erase_released_groups(&mut self) {
+        let retained = &mut self.members.retained_groups;
+        let released = retained.extract_if(.., |id| !self.node.is_retained(id.keyspace));
+        for id in released.collect::<Vec<_>>() {
+            self.erase_group(id);
+        }
     }
 
     /// Schedules a group's records for deletion in the next storage write batch. The shard's data
@@ -50,6 +66,7 @@ impl Core {
             self.ranges_to_delete.extend(keys::group_state_ranges(id));
         }
         self.ranges_to_delete.push(RaftEntryKey::all(id));
+        self.ranges_to_delete.push(StagedSnapshotKey::all(id));
         let state = RaftStateKey::encode(id);
         let end = keys::successor(&state);
         self.ranges_to_delete.push((state, end));
@@ -57,6 +74,16 @@ impl Core {
 }
 
 impl NodeContext {
+    /// Returns whether the stored replica of a closed group has a state, and not just a part of a
+    /// Raft snapshot.
+    fn has_complete_state(&self, id: GroupId) -> Result<bool, Error> {
+        let Some(meta) = load_meta(&*self.engine, id)? else {
+            return Ok(false);
+        };
+        let log = GroupLog::load(id, &*self.engine, SpillLimit::all_through(meta.applied))?;
+        Ok(log.is_some_and(|log| log.is_complete()))
+    }
+
     fn stored_groups(&self) -> Result<Vec<GroupId>, Error> {
         let (from, to) = RaftStateKey::all();
         let mut result = Ok(Vec::new());

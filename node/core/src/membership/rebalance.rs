@@ -206,6 +206,7 @@ impl Membership {
         let absent = AbsentNodes {
             stopping: self.stopping_nodes(),
             unhealthy: self.ineligible.keys().copied().collect(),
+            short_of_space: node.nodes_short_of_space(),
             down: node.routes.down.iter().copied().chain(dead).collect(),
         };
         let inputs = (catalog.revision, absent);

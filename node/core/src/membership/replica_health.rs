@@ -60,7 +60,8 @@ fn incomplete_nodes(group: &Group, node: &NodeContext) -> Option<Vec<NodeId>> {
     // If the leader itself is missing data, so is every follower.
     let leader_incomplete = group.disk_lost || group.is_quarantined();
     let voters = target.voters.iter().copied();
-    let missing = voters.filter(|voter| leader_incomplete || !group.is_healthy_voter(*voter));
+    let is_complete = |voter| group.is_healthy_voter(voter) && group.is_filled_on(voter);
+    let missing = voters.filter(|voter| leader_incomplete || !is_complete(*voter));
     let missing: Vec<ReplicaId> = missing.collect();
     // Until the last configuration change is confirmed, replicas that lose power could forget the
     // newest voter, so that voter counts as missing.

@@ -12,7 +12,7 @@ use crate::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use crate::control::ControlOp;
 use crate::error::Error;
 use crate::ids::NodeId;
-use crate::membership::Membership;
+use crate::membership::{Membership, grant_policy};
 use crate::node_context::NodeContext;
 use crate::time::Now;
 
@@ -156,6 +156,11 @@ impl Membership {
             .then_some(ControlOp::RaiseFeatureLevel { level: own.level })
     }
 
+    /// Returns the change of the cluster's grant policy that the members' settings call for, if any.
+    pub(crate) fn grant_policy_change(&self, catalog: &Catalog) -> Option<ControlOp> {
+        grant_policy::due_change(catalog, &self.upgrade.announcements).map(ControlOp::RequireGrants)
+    }
+
     /// Returns whether `other` is known to support `level`.
     pub(crate) fn is_level_supported_by(
         &self,
@@ -201,6 +206,7 @@ impl NodeContext {
 mod tests {
     use super::*;
     use crate::catalog::NodeRecord;
+    use crate::catalog::grant_policy::GrantPolicy;
     use crate::membership::store_id;
 
     const WAIT_MS: u64 = 1_000;
@@ -233,6 +239,7 @@ mod tests {
     const OLD: VersionAnnouncement = VersionAnnouncement {
         level: FeatureLevel::FIRST,
         manual_upgrade: false,
+        grants: GrantPolicy::ByCertificate,
     };
 
     /// Returns a tracker for a two-node cluster in which both nodes have run the newest release

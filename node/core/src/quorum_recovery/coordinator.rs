@@ -58,6 +58,9 @@ pub struct RecoveryCoordinator {
     /// The newest catalog that any survivor has reported.
     catalog: Arc<Catalog>,
     stage: Stage,
+    /// The keyspaces that lose no write according to the plan that this run carries out. The catalog does not
+    /// record the losses, so a repeated run knows of none.
+    unaffected: BTreeSet<String>,
     /// The responses to the current step, by node and core.
     surveys: BTreeMap<(NodeId, u16), CoreSurvey>,
 }
@@ -76,6 +79,7 @@ impl RecoveryCoordinator {
             accepted_plan,
             catalog,
             stage: Stage::Survey,
+            unaffected: BTreeSet::new(),
             surveys: BTreeMap::new(),
         }
     }
@@ -131,7 +135,10 @@ impl RecoveryCoordinator {
                         let (fence, plan) = self.plan()?;
                         match &self.accepted_plan {
                             None => return Ok(RecoveryAction::Report(plan)),
-                            Some(id) if *id == plan.id => Stage::Fence(fence),
+                            Some(id) if *id == plan.id => {
+                                self.unaffected = unaffected_keyspaces(plan);
+                                Stage::Fence(fence)
+                            }
                             Some(id) => return Err(RecoveryError::OutdatedPlan(id.clone())),
                         }
                     }
@@ -353,6 +360,17 @@ impl RecoveryCoordinator {
             fence = unfinished.clone();
         }
         plan.id.clone_from(&fence.plan_id);
+
+        // An earlier recovery may already have moved keyspaces off these zones.
+        let mut earlier = self
+            .catalog
+            .recovery
+            .last
+            .iter()
+            .flat_map(|last| last.lost_zones.keys());
+        if earlier.any(|zone| fence.lost_zones.contains_key(zone)) {
+            mark_possible_losses(&mut plan, &BTreeSet::new());
+        }
         Ok((fence, plan))
     }
 
@@ -429,11 +447,28 @@ impl RecoveryCoordinator {
             outlook.partial_transactions = find_partial(&shards.into_values().collect::<Vec<_>>());
             outlook.complete_at_ms = None;
         }
+        mark_possible_losses(&mut plan, &self.unaffected);
         RecoveryPlan {
             id: fence.plan_id.clone(),
             is_finished: true,
             cancelled: Vec::new(),
             ..plan
+        }
+    }
+}
+
+fn unaffected_keyspaces(plan: RecoveryPlan) -> BTreeSet<String> {
+    let keyspaces = plan.keyspaces.into_iter();
+    let unaffected = keyspaces.filter(|keyspace| keyspace.state == KeyspaceState::Unaffected);
+    unaffected.map(|keyspace| keyspace.name).collect()
+}
+
+/// Corrects a plan that was derived from a recovered catalog. There, a keyspace that has lost writes and has
+/// since left the lost zones is indistinguishable from those in `unaffected`.
+fn mark_possible_losses(plan: &mut RecoveryPlan, unaffected: &BTreeSet<String>) {
+    for keyspace in &mut plan.keyspaces {
+        if keyspace.state == KeyspaceState::Unaffected && !unaffected.contains(&keyspace.name) {
+            keyspace.state = KeyspaceState::PossibleLoss;
         }
     }
 }

@@ -6,7 +6,8 @@ use meridian_causal::ZoneId;
 
 use super::partial_transactions::PartialTransaction;
 use super::replica_choice::SurvivingReplicas;
-use crate::catalog::{Catalog, Keyspace, Mode};
+use crate::catalog::zone_copies::{FallbackSource, Fill, choose_source};
+use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode};
 use crate::ids::{NodeId, ShardId};
 
 /// The effects of a recovery, before or after it is carried out.
@@ -41,6 +42,8 @@ pub enum KeyspaceState {
     NeedsPromotion,
     /// No surviving zone stores the keyspace.
     Lost,
+    /// The keyspace needs no action any more, but may have lost writes with the lost zones.
+    PossibleLoss,
 }
 
 /// The effect of a recovery on one keyspace.
@@ -56,7 +59,7 @@ pub struct KeyspaceOutlook {
     pub zones: Vec<String>,
     /// The time after which acknowledged writes may be missing, if it is known.
     pub complete_at_ms: Option<u64>,
-    /// The shards of a `sync` keyspace that have no surviving replica, and continue empty.
+    /// The shards of a `sync` keyspace that have no complete surviving copy.
     pub lost_shards: Vec<ShardId>,
     /// The surviving zones in which a shard has lost the majority of its own replicas. A recovery
     /// does not repair such a shard.
@@ -136,8 +139,14 @@ impl PlanInputs<'_> {
                 .iter()
                 .filter(|group| !self.is_lost(group.id.zone))
         };
+        let fallback = self
+            .fallback(keyspace)
+            .filter(|_| state == KeyspaceState::ReadOnly);
         let empty = groups().filter(|group| {
-            state == KeyspaceState::ReadOnly && self.replicas.best(group.id).is_none()
+            let retained = fallback
+                .as_ref()
+                .and_then(|source| source.state_for(group.id.shard));
+            state == KeyspaceState::ReadOnly && !self.may_be_filled(group) && retained.is_none()
         });
         let leaderless = groups().filter(|group| {
             let present = group
@@ -161,7 +170,7 @@ impl PlanInputs<'_> {
                     .collect(),
             ),
             complete_at_ms: self
-                .complete_at_ms(keyspace)
+                .complete_at_ms(keyspace, fallback.as_ref())
                 .filter(|_| matches!(state, KeyspaceState::Serving | KeyspaceState::ReadOnly)),
             lost_shards: empty.map(|group| group.id.shard).collect(),
             zones_without_quorum: names(leaderless.map(|group| group.id.zone).collect()),
@@ -169,14 +178,36 @@ impl PlanInputs<'_> {
         }
     }
 
+    /// Returns the retained copy that the groups of `keyspace` will merge if they are recovered.
+    fn fallback(&self, keyspace: &Keyspace) -> Option<FallbackSource> {
+        let copies = self.catalog.copies.retained_of(keyspace.lineage);
+        choose_source(copies, &self.replicas.retained_states())
+    }
+
+    /// Returns `false` if no survivor has the data with which an alter or a restore filled `group`.
+    fn may_be_filled(&self, group: &GroupRecord) -> bool {
+        self.replicas.best(group.id).is_some_and(|best| {
+            match self.catalog.copies.fills.get(&group.id) {
+                Some(Fill::Through(index)) => best.last().index >= *index,
+                Some(Fill::Unreported | Fill::AwaitingFallback) | None => true,
+            }
+        })
+    }
+
     /// Returns a time by which every shard had all acknowledged writes on some survivor.
-    fn complete_at_ms(&self, keyspace: &Keyspace) -> Option<u64> {
+    fn complete_at_ms(
+        &self,
+        keyspace: &Keyspace,
+        fallback: Option<&FallbackSource>,
+    ) -> Option<u64> {
         let of_shard = |shard| {
             let replicas = keyspace
                 .groups_of(ShardId(shard))
                 .flat_map(|group| self.replicas.of(group.id));
+            let retained = fallback.and_then(|source| source.state_for(ShardId(shard)));
             replicas
                 .map(|replica| replica.complete_at_ms)
+                .chain(retained.map(|(_, state)| state.complete_at_ms))
                 .max()
                 .unwrap_or(0)
         };

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use meridian_causal::Dot;
 
 use crate::api::quorum_recovery::ReplicaSurvey;
+use crate::catalog::zone_copies::RetainedStates;
 use crate::catalog::{GroupRecord, Keyspace};
 use crate::ids::{GroupId, ReplicaId};
 
@@ -41,6 +42,20 @@ impl<'a> SurvivingReplicas<'a> {
         candidates()
             .filter(|replica| replica.contains(committed))
             .max_by_key(|replica| (replica.last(), replica.replica))
+    }
+
+    /// Returns the surviving states of retained copies.
+    pub(super) fn retained_states(&self) -> RetainedStates {
+        let mut states = RetainedStates::new();
+        for (place, state) in self
+            .0
+            .values()
+            .flatten()
+            .filter_map(|replica| replica.as_retained())
+        {
+            states.entry(place).or_default().push(state);
+        }
+        states
     }
 
     /// Returns the best replica of each group that spans zones and has one.

@@ -4,6 +4,8 @@
 //!
 //! `membership::keyspace_alter` sends the resulting reports to the control group, and lists the invariants.
 
+use std::collections::BTreeSet;
+
 use meridian_causal::{VersionVector, ZoneId};
 
 use crate::catalog::feature_level::FeatureLevel;
@@ -33,6 +35,8 @@ pub(crate) struct AlterProgress {
     /// The version vector that this group of the new keyspace must reach next, and the time at
     /// which the groups that it replaces were known to have it.
     goal: Option<(VersionVector, Now)>,
+    /// The log index at which this group first kept up with the groups that it replaces.
+    caught_up_index: Option<u64>,
 }
 
 impl AlterProgress {
@@ -142,7 +146,42 @@ impl AlterProgress {
                 && self.is_keeping_up(proposer.group(), replication, node, predecessor.id)?
                 && polls.is_handover_caught_up(proposer.group(), node)
         };
-        (is_unreported && is_filled).then_some(GroupReport::NearlyCaughtUp)
+        (is_unreported && is_filled).then(|| self.filled_report(proposer.group(), node))?
+    }
+
+    /// Returns the report of a group that has caught up.
+    ///
+    /// A `sync` group first waits for every zone that is reachable. Otherwise the keyspace would open
+    /// with fewer copies than it had, and the loss of one zone could make it unavailable. The zones
+    /// must reach a fixed index, so that continuing writes do not keep them behind.
+    fn filled_report(&mut self, group: &Group, node: &NodeContext) -> Option<GroupReport> {
+        let id = group.id;
+        if !id.spans_zones() {
+            return Some(GroupReport::NearlyCaughtUp);
+        }
+
+        let index = *self.caught_up_index.get_or_insert(group.machine.applied());
+        let zones = node
+            .catalog
+            .keyspaces
+            .get(&id.keyspace)?
+            .policy
+            .zones
+            .iter();
+        let is_lagging =
+            |zone: &ZoneId| group.is_responsive_in(*zone) && !group.has_committed_in(*zone, index);
+        let lagging: BTreeSet<ZoneId> = zones.copied().filter(is_lagging).collect();
+
+        let recorded = node
+            .catalog
+            .copies
+            .incomplete_zones_of(id.keyspace, id.shard);
+        if node.catalog.level >= FeatureLevel::RETAINED_COPIES
+            && !recorded.eq(lagging.iter().copied())
+        {
+            return Some(GroupReport::LaggingZones(lagging));
+        }
+        lagging.is_empty().then_some(GroupReport::NearlyCaughtUp)
     }
 
     /// Whether a group of the new keyspace has nearly all writes of the groups that it replaces,

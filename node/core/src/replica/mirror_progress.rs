@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use meridian_causal::{Incarnation, ZoneId};
 
+use crate::api::catch_up::{CatchUp, CatchUpMethod, CatchUpTarget, CopyPosition};
 use crate::catalog::Catalog;
 use crate::catalog::mirror_placement::mirror_zones;
 use crate::consensus::Group;
+use crate::limits::{CATCH_UP_LAG_MS_MIN, MIRROR_CONTACT_TIMEOUT_MS};
+use crate::time::Now;
 
 /// The log positions that the mirror zones of a shard have reported to this replica.
 #[derive(Default)]
@@ -14,9 +18,79 @@ pub(crate) struct MirrorProgress {
     /// For each mirror zone, the incarnation (id of the home zone's group) whose log it copies, and
     /// the log index that it has reached.
     zones: BTreeMap<ZoneId, (Incarnation, u64)>,
+    /// The zones that have fetched some pages of a cut, and not its last.
+    copies: BTreeMap<ZoneId, RunningCopy>,
+}
+
+struct RunningCopy {
+    began: Now,
+    served_at: Now,
+    /// The key at which the next page starts.
+    next: Bytes,
+    position: CopyPosition,
+    queued_bytes: u64,
+}
+
+/// The progress of a mirror's copy after one page.
+pub(crate) enum PageProgress {
+    /// The page has passed records of this size, and the scan continues in this range of storage keys.
+    Scanned(u64, (Vec<u8>, Vec<u8>)),
+    /// The changed keys are listed, and those that remain have about this size.
+    Listed(u64),
 }
 
 impl MirrorProgress {
+    /// Records that `zone` was sent the page that starts at the key `from`. `rest` is the start of the
+    /// next page, and the progress. It is `None` for the last page.
+    pub(crate) fn record_page(
+        &mut self,
+        zone: ZoneId,
+        from: &Bytes,
+        rest: Option<(Bytes, PageProgress)>,
+        now: Now,
+    ) {
+        let earlier = self.copies.remove(&zone).filter(|_| !from.is_empty());
+        let Some((next, progress)) = rest else {
+            return;
+        };
+        let is_repeated = earlier.as_ref().is_some_and(|copy| copy.next == next);
+        let (began, mut position) = earlier.map_or_else(
+            || (now, CopyPosition::default()),
+            |copy| (copy.began, copy.position),
+        );
+
+        let queued_bytes = match progress {
+            PageProgress::Scanned(bytes, remaining) => {
+                position.copied_bytes += if is_repeated { 0 } else { bytes };
+                position.remaining = vec![remaining];
+                0
+            }
+            PageProgress::Listed(bytes) => bytes,
+        };
+        let copy = RunningCopy {
+            began,
+            served_at: now,
+            next,
+            position,
+            queued_bytes,
+        };
+        self.copies.insert(zone, copy);
+    }
+
+    /// Returns the copies that have taken a while, and whose zones are still fetching.
+    pub(crate) fn catch_ups(&self, now: Now) -> impl Iterator<Item = CatchUp> {
+        let running = self.copies.iter().filter(move |(_, copy)| {
+            let end_ns = copy.served_at.after_ms(MIRROR_CONTACT_TIMEOUT_MS);
+            (copy.began.after_ms(CATCH_UP_LAG_MS_MIN)..end_ns).contains(&now.mono_ns)
+        });
+        running.map(|(zone, copy)| CatchUp {
+            target: CatchUpTarget::Zone(*zone),
+            method: CatchUpMethod::Mirror,
+            queued_bytes: copy.queued_bytes,
+            copy: copy.position.clone(),
+        })
+    }
+
     /// Records that a zone has the log of `source` up to `index`.
     pub(crate) fn record(&mut self, zone: ZoneId, source: Incarnation, index: u64) {
         self.zones.insert(zone, (source, index));

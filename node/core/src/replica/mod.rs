@@ -6,6 +6,8 @@
 
 mod alter_progress;
 pub(crate) mod alter_report;
+pub(crate) mod catch_up_space;
+mod copy_progress;
 pub(crate) mod groups;
 pub(crate) mod mirror_progress;
 pub(crate) mod staleness;
@@ -13,6 +15,7 @@ mod waiting_reads;
 
 use alter_progress::AlterProgress;
 use alter_report::LastAlterReport;
+use copy_progress::CopyProgress;
 use mirror_progress::MirrorProgress;
 use staleness::StalenessTracker;
 use waiting_reads::WaitingReads;
@@ -47,6 +50,8 @@ pub(crate) struct Replica {
     pub(crate) mirror_progress: MirrorProgress,
     /// The group's progress in an alter (an online change of its keyspace's mode or zones).
     pub(crate) alter: AlterProgress,
+    /// The progress of the group's other copies after an alter or a restore.
+    pub(crate) copies: CopyProgress,
     /// The last progress report that this group sent to the control group, kept to limit how often
     /// it is repeated.
     pub(crate) last_alter_report: LastAlterReport,
@@ -64,6 +69,7 @@ impl Replica {
             waiting_reads: WaitingReads::default(),
             mirror_progress: MirrorProgress::default(),
             alter: AlterProgress::default(),
+            copies: CopyProgress::default(),
             last_alter_report: LastAlterReport::default(),
         }
     }
@@ -140,6 +146,19 @@ impl Replica {
 
     /// Returns the status of the group and its components.
     pub(crate) fn status(&self, node: &NodeContext) -> GroupStatus {
+        let mut status = self.group.status();
+        if status.is_leader {
+            let backlogs = &mut status.backlogs;
+            backlogs.catch_ups = self.group.lagging_members(node.now);
+            let zones = node.ok_or_report(self.zone_progress(node).catch_ups());
+            backlogs.catch_ups.extend(zones.into_iter().flatten());
+            backlogs
+                .catch_ups
+                .extend(self.mirror_progress.catch_ups(node.now));
+            backlogs.is_cleanup_behind =
+                self.leader_state.has_expiry_backlog() || self.replication.has_garbage_backlog();
+        }
+
         GroupStatus {
             breach_ms: self.leader_state.backpressure.breach_ms,
             rejections: self.current_rejections(node),
@@ -148,7 +167,7 @@ impl Replica {
                 .leases
                 .grace_period
                 .ends_at_ms(&self.group, node),
-            ..self.group.status()
+            ..status
         }
     }
 

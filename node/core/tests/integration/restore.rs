@@ -7,6 +7,7 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Hlc, Incarnation, OpId, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::backup::{BackupRequest, RestoreBatch, RestoreProgress};
+use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{
     ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, ReadLevel, Request, Response, Write,
 };
@@ -15,6 +16,7 @@ use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{KeyspaceId, ShardId};
 
+use crate::copy_pauses::set_condition;
 use crate::three_zones::{SimulatedZones, ZONES};
 
 fn keyspace_spec(name: &str, mode: Mode) -> KeyspaceCreate {
@@ -307,4 +309,29 @@ fn restore_is_rejected_below_its_feature_level() {
         matches!(rejected, Err(Error::NodesBehind { .. })),
         "{rejected:?}"
     );
+}
+
+#[test]
+fn restore_pauses_while_any_replica_is_short_of_space() {
+    let mut world = SimulatedZones::new(1);
+    world.finish_upgrade();
+    let keyspace = begin_restore(&mut world, "copy", Mode::Sync).unwrap();
+    let send = |world: &mut SimulatedZones| {
+        send_batch(
+            world,
+            0,
+            keyspace,
+            1,
+            1,
+            vec![version("k", Some("v"), 5)],
+            0,
+        )
+    };
+
+    set_condition(&mut world, 2, NodeCondition::DiskTight);
+    assert_eq!(send(&mut world), Err(Error::DiskFull));
+    world.write(2, "other", "v").unwrap();
+
+    set_condition(&mut world, 2, NodeCondition::Healthy);
+    send(&mut world).unwrap();
 }

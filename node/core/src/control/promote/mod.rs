@@ -15,12 +15,14 @@
 //!    Until then the old keyspace stays in the catalog, marked as *deposed*.
 //!
 //! Invariants:
-//! * the successor opens with exactly one complete generation of the mirror, and nothing newer;
+//! * the successor opens with exactly one complete generation of the mirror, and nothing newer. If
+//!   the mirror has none, it opens with the zone's retained copy (`fallback`);
 //! * a deposed keyspace never gets a name again, so a returning home zone cannot act as the home by
 //!   mistake;
 //! * the groups of a deposed keyspace are removed only when the successor has all writes that they
 //!   ever made, or an operator has abandoned those writes.
 
+use super::fallback;
 use super::keyspace_alter::{
     altered_response, create_successor, drop_old_groups, invalid_argument,
 };
@@ -52,8 +54,11 @@ pub(super) fn promote(
              --zone {to} --force"
         )));
     }
+    // A zone that has left the keyspace rejoins it if its retained copy is promoted.
+    let has_left = !old.policy.zones.contains(&zone);
     let change = PolicyChange {
         home: Some(zone),
+        zones: has_left.then(|| [old.policy.zones.as_slice(), &[zone]].concat()),
         ..PolicyChange::default()
     };
     let policy = change.apply(&old.policy, catalog, zone)?;
@@ -61,6 +66,9 @@ pub(super) fn promote(
     let alter = catalog.keyspaces.get_mut(&old.id);
     if let Some(alter) = alter.and_then(|keyspace| keyspace.alter.as_mut()) {
         alter.promotion = Some(MirrorPromotion { zone, point: None });
+    }
+    if has_left {
+        fallback::start_for_promotion(catalog, old.id);
     }
     Ok(altered_response(old.id, Some(successor)))
 }
@@ -92,7 +100,7 @@ fn check_promotable(catalog: &Catalog, old: &Keyspace, zone: ZoneId) -> Result<(
             name()
         )));
     }
-    if !policy.zones.contains(&zone) {
+    if !policy.zones.contains(&zone) && !fallback::has_retained_copy(catalog, old.lineage, zone) {
         return Err(invalid_argument(format!(
             "zone {} does not mirror the keyspace; to list its zones: kv keyspace show {}",
             name(),

@@ -37,7 +37,8 @@ pub(crate) fn next_replacements(
     absent: &AbsentNodes,
     bugs: InjectedBugs,
 ) -> Vec<ReplacementPlan> {
-    if catalog.level < FeatureLevel::NODE_REPLACEMENT || absent.down.is_empty() {
+    let is_none_stalled = absent.down.is_empty() && absent.short_of_space.is_empty();
+    if catalog.level < FeatureLevel::NODE_REPLACEMENT || is_none_stalled {
         return Vec::new();
     }
     let groups = || {
@@ -57,15 +58,16 @@ pub(crate) fn next_replacements(
 }
 
 /// Returns whether `group` is moving and can make progress. A move that waits for a node that is down
-/// does not count toward the limit, because a few of those would block every repair.
+/// or short of disk space does not count toward the limit, because a few of those would block every repair.
 fn is_copying(catalog: &Catalog, group: &GroupRecord, absent: &AbsentNodes) -> bool {
     if !catalog.members.reconfigurations.contains_key(&group.id) {
         return false;
     }
     let zone_of = |replica: ReplicaId| catalog.nodes.get(&replica.node()).map(|node| node.zone);
     let moving_zones: BTreeSet<_> = catalog.leaving_replicas(group.id).map(zone_of).collect();
+    let is_planned = catalog.is_planned_move(group.id, &absent.down);
     let is_awaited = |voter: &ReplicaId| {
-        absent.down.contains(&voter.node())
+        (absent.down.contains(&voter.node()) || is_planned && absent.is_stalled(voter.node()))
             && (!group.id.spans_zones() || moving_zones.contains(&zone_of(*voter)))
     };
     catalog.has_quorum(group, |node| !absent.down.contains(&node))
@@ -82,7 +84,7 @@ fn plan_group(
     let is_moving = catalog.members.reconfigurations.contains_key(&group.id);
     let is_lost = |voter: &&ReplicaId| {
         absent.is_abandoned(catalog, voter.node())
-            || is_moving && absent.is_drained_while_down(catalog, voter.node())
+            || is_moving && absent.is_drained_while_stalled(catalog, voter.node())
     };
     let plan = group.voters.iter().filter(is_lost).find_map(|lost| {
         let spares = catalog.spare_nodes(group, lost.node());

@@ -8,6 +8,7 @@ use crate::api::request::Response;
 use crate::catalog::node_failures::{MaintenanceHold, ReplacementProgress};
 use crate::catalog::{Mode, Policy};
 use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
+use crate::control::copy_forecast::forecast_drain;
 use crate::control::replica_balancing::{GroupMovePlan, next_moves};
 use crate::control::replica_placement::new_keyspace;
 use crate::control::{FailureVerdict, initial_catalog, next_mirrors, node_failures, nodes};
@@ -219,6 +220,53 @@ fn node_that_is_low_on_disk_receives_no_replacement() {
         ..down(&[10])
     };
     assert_eq!(plans(&catalog, &absent), []);
+}
+
+fn short_of_space(nodes: &[u64]) -> AbsentNodes {
+    AbsentNodes {
+        short_of_space: nodes.iter().copied().map(NodeId).collect(),
+        ..AbsentNodes::default()
+    }
+}
+
+#[test]
+fn paused_move_returns_to_the_leaving_replica_once_its_target_is_drained() {
+    let mut catalog = catalog(4, Mode::Async);
+    let before = start_move_to_fourth_node(&mut catalog);
+    let (id, absent) = (before.id, short_of_space(&[13]));
+    assert!(catalog.is_planned_move(id, &absent.down));
+    assert!(!catalog.is_planned_move(id, &[10, 11, 12].map(NodeId).into()));
+    assert_eq!(plans(&catalog, &absent), []);
+
+    drain(&mut catalog, 13).unwrap();
+    let plan = plans(&catalog, &absent)[0];
+    start_replacement(&mut catalog, plan);
+
+    let voters = |group: GroupRecord| group.voters.into_iter().collect::<BTreeSet<_>>();
+    assert_eq!(voters(first_group(&catalog)), voters(before));
+}
+
+#[test]
+fn balancing_moves_no_replica_to_a_node_that_is_short_of_space() {
+    let mut catalog = catalog(4, Mode::Async);
+    drain(&mut catalog, 13).unwrap();
+    settle(&mut catalog, &down(&[]));
+    catalog.members.draining.clear();
+
+    assert_ne!(next_moves(&catalog, &down(&[])), []);
+    assert_eq!(next_moves(&catalog, &short_of_space(&[13])), []);
+}
+
+#[test]
+fn forecast_of_a_drain_covers_the_replicas_and_mirrors_of_the_node() {
+    let catalog = catalog(4, Mode::Snapshot);
+    let forecast = |name| forecast_drain(&catalog, name, BTreeSet::new());
+
+    let replicas: u64 = forecast("n10").iter().map(|copy| copy.shards).sum();
+    assert_eq!(replicas, loads(&catalog, 1)[0] as u64);
+    let mirrors = forecast("n20");
+    assert!(!mirrors.is_empty() && mirrors.iter().all(|copy| (21..24).contains(&copy.node.0)));
+    assert_eq!(forecast("unknown"), []);
 }
 
 #[test]
