@@ -53,10 +53,13 @@ impl AppliedIndexHistory {
     /// Returns the highest log index that is known to have been applied at least one window ago, or
     /// 0 if there is none.
     pub(crate) fn index_before_window(&self, now: Now) -> u64 {
-        let old = self
-            .samples
-            .iter()
-            .take_while(|sample| self.is_before_window(now, sample));
+        self.index_before(now, self.window_ns / MS)
+    }
+
+    /// Like [`Self::index_before_window`], for an age of at most the window.
+    pub(crate) fn index_before(&self, now: Now, age_ms: u64) -> u64 {
+        let is_old = |(at, _): &&(u64, u64)| at.saturating_add(age_ms * MS) <= now.mono_ns;
+        let old = self.samples.iter().take_while(is_old);
         old.last().map_or(0, |(_, applied)| *applied)
     }
 

@@ -18,10 +18,11 @@ use crate::api::live_versions::LiveVersions;
 use crate::api::request::Response;
 use crate::api::transaction::ActionResult;
 use crate::api::write::Effect;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::control::ControlCommand;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::log::command::{Command, Op};
+use crate::log::command::{Command, Op, WriteOutcome};
 use crate::shard;
 use crate::shard::records::key_reader::LogicalKeyReader;
 use crate::shard::records::versions;
@@ -206,6 +207,7 @@ impl Group {
             observe_expiry_checks(self.id, &command, &applied, context)?;
             observe_stages(&command, context.out);
             observe_commits(self.id, &applied, context.out);
+            observe_results(self.id, shard.meta().feature_level, &applied, context.out);
         }
         let writes = applied.outcomes.into_iter();
         self.outcomes.extend(
@@ -330,10 +332,37 @@ fn observe_commits(group: GroupId, applied: &shard::EntryResults, out: &mut Outp
             continue;
         };
         let is_write = |result: &ActionResult| matches!(result, ActionResult::Written(_));
-        if response.parts > 1 || response.results.iter().any(is_write) {
+        if !response.repeated && (response.parts > 1 || response.results.iter().any(is_write)) {
             let op_id = response.op_id;
             out.observations
                 .push(Observation::Committed { group, op_id });
+        }
+    }
+}
+
+/// Reports to the simulator's checkers the results of the writes that a log entry executed.
+fn observe_results(
+    group: GroupId,
+    level: FeatureLevel,
+    applied: &shard::EntryResults,
+    out: &mut Outputs,
+) {
+    for (_, op_id, outcome) in &applied.outcomes {
+        if let WriteOutcome::Written {
+            repeated: false,
+            number,
+            results,
+            ..
+        } = outcome
+            && (number.is_some() || !results.is_empty())
+        {
+            out.observations.push(Observation::WriteResult {
+                group,
+                level,
+                op_id: *op_id,
+                number: *number,
+                results: results.clone(),
+            });
         }
     }
 }
@@ -344,7 +373,7 @@ fn observe_stages(command: &Command, out: &mut Outputs) {
     for op in &command.ops {
         let (id, stage) = match op {
             Op::Prepare(op) => (op.id, CrashPoint::Prepared),
-            Op::Decide(op) => (op.id, CrashPoint::Decided),
+            Op::Decide(op) | Op::DecideWithReads(op, _) => (op.id, CrashPoint::Decided),
             Op::Resolve(op) => (op.id, CrashPoint::Resolved),
             Op::ForgetDecisions { ids } => (
                 ids.first().copied().unwrap_or_default(),
@@ -358,6 +387,7 @@ fn observe_stages(command: &Command, out: &mut Outputs) {
             | Op::AntiEntropyEnd { .. }
             | Op::AntiEntropyOpIds { .. }
             | Op::TrimOutbox { .. }
+            | Op::TrimOutboxKeepingTimes(_)
             | Op::DropTombstones { .. }
             | Op::EvictOpIds { .. }
             | Op::Quarantine { .. }

@@ -10,14 +10,30 @@ use crate::shard::Shard;
 use crate::store::meta::ShardMeta;
 
 impl Group {
+    fn is_below_level(&self, level: FeatureLevel) -> bool {
+        self.shard()
+            .is_some_and(|shard| shard.meta().feature_level < level)
+    }
+
+    /// Puts an entry that raises the log's feature level to `level` before the queued operations.
+    /// Otherwise, the writes that precede a new group's first tick would follow the rules of an
+    /// earlier release, and would not store their results for retries.
+    pub(super) fn raise_level_before_queue(&mut self, level: FeatureLevel) {
+        let raise = Op::RaiseLevel { level };
+        let needs_raise = self.queue.first().is_some_and(|first| *first != raise);
+        if needs_raise && self.is_below_level(level) {
+            self.queue.insert(0, raise);
+        }
+    }
+
     /// Queues an entry that raises the log's feature level to `level` if it is lower, at most once
     /// per election timeout. Returns whether it queued one.
     fn enqueue_level_raise(&mut self, level: FeatureLevel) -> bool {
         self.catalog_retry_ticks = self.catalog_retry_ticks.saturating_sub(1);
-        let is_behind = self
-            .shard()
-            .is_some_and(|shard| shard.meta().feature_level < level);
-        if !is_behind || self.catalog_retry_ticks > 0 || !self.has_applied_in_term() {
+        if !self.is_below_level(level)
+            || self.catalog_retry_ticks > 0
+            || !self.has_applied_in_term()
+        {
             return false;
         }
         self.catalog_retry_ticks = self.election_ticks;

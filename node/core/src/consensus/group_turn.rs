@@ -82,6 +82,8 @@ pub(crate) struct TurnContext<'a, 'w> {
     pub(crate) now: Now,
     /// Whether a majority of the nodes has agreed on the wall-clock time.
     pub(crate) is_clock_agreed: bool,
+    /// The cluster's feature level.
+    pub(crate) level: FeatureLevel,
     pub(crate) bounds: &'a ConfigurableLimits,
     pub(crate) observe: bool,
     pub(crate) work: &'a mut WriteWorkspace<'w>,
@@ -104,6 +106,7 @@ impl Group {
         let mut turn = PendingTurn::default();
         if !context.respond_only {
             self.queue_merges(context.merge_bytes);
+            self.raise_level_before_queue(context.level);
             let agreed_ms = context.is_clock_agreed.then_some(context.now.wall_ms);
             self.propose_queue(context.now, agreed_ms, &mut turn);
         }
@@ -261,6 +264,7 @@ impl Group {
         // A replica that has just become leader may still have acknowledgments to send.
         let mut messages = ready.take_messages();
         self.attach_discard_index(&mut messages);
+        self.attach_retained_position(&mut messages);
         self.attach_lease_holders(&mut messages);
         self.notified_commits
             .send_messages(self.id, messages, context.out);
@@ -326,8 +330,8 @@ impl Group {
         bytes.max(RETAINED_LOG_BYTES_MIN)
     }
 
-    /// Removes the applied entries that every member has. If the log exceeds its bounds, also
-    /// removes entries that lagging members still need.
+    /// Removes the applied entries that every member has. If the log exceeds its bounds, the
+    /// entries that lagging members still need are spilled if they are retained, and removed otherwise.
     fn compact_log(&mut self, bounds: &ConfigurableLimits, work: &mut WriteWorkspace<'_>) {
         if self.log().is_unlogged(self.machine.applied()) || self.is_witness() {
             // Unlogged entries already count as compacted, and a witness spills its entries.
@@ -370,6 +374,7 @@ impl Group {
         };
         let entries_min = entries_min.min(bounds.log_entries_max / 2).max(1);
         if compact_to >= first.saturating_add(entries_min) || (over_limit && compact_to > first) {
+            self.keep_lag_times(compact_to);
             self.raft.mut_store().compact(compact_to, work);
         }
         if over_limit {
@@ -440,6 +445,7 @@ fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
         | Op::AntiEntropyEnd { .. }
         | Op::AntiEntropyOpIds { .. }
         | Op::TrimOutbox { .. }
+        | Op::TrimOutboxKeepingTimes(_)
         | Op::DropTombstones { .. }
         | Op::EvictOpIds { .. }
         | Op::Quarantine { .. }
@@ -462,7 +468,7 @@ fn op_waiter(op: &Op) -> Option<ProposalWaiter> {
         | Op::ForgetDecisions { .. } => None,
         Op::Transact(op) => Some(op.waiter),
         Op::Prepare(op) => Some(op.waiter),
-        Op::Decide(op) => Some(op.waiter),
+        Op::Decide(op) | Op::DecideWithReads(op, _) => Some(op.waiter),
         Op::Resolve(op) => Some(op.waiter),
     }
 }

@@ -1,10 +1,9 @@
-//! The Raft log of one group. All entries since the last compaction are kept in memory, and each is
-//! stored as one record in the engine.
+//! The Raft log of one group. Each entry is stored as one record in the engine.
 //!
-//! The uncompacted log is bounded ([`ConfigurableLimits::log_bytes_max`](crate::config::Bounds)), so it fits in
-//! memory and the engine is read only at startup. Only a group with a witness also keeps older
-//! entries on disk (`spilled_entries`). This module never writes to the engine: it adds
-//! its writes to the turn's [`WriteWorkspace`].
+//! The newest entries are also kept in memory, up to
+//! [`ConfigurableLimits::log_bytes_max`](crate::config::ConfigurableLimits). Older ones are read from
+//! the engine when a member needs them (`spilled_entries`). This module never writes to the engine: it
+//! adds its writes to the turn's [`WriteWorkspace`].
 //!
 //! An entry that is applied in the same batch that would store it needs no record. Such an
 //! *unlogged* entry stays in memory until the batch is written, and counts as compacted in that
@@ -37,11 +36,31 @@ use super::log_records::{
 use super::spilled_entries::SpilledEntries;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::limits::{CATCH_UP_APPEND_BYTES, CAUGHT_UP_ENTRIES};
 use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
 use crate::store::write_workspace::WriteWorkspace;
 
 /// The position after which the log of an initial member begins.
 const BOOTSTRAP_POSITION: EntryPosition = EntryPosition { index: 1, term: 1 };
+
+/// The entries that stay on disk when a log is loaded.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SpillLimit {
+    /// The last entry that may be spilled. It must be applied.
+    pub(crate) through: u64,
+    /// The size up to which entries are kept in memory anyway.
+    pub(crate) memory_bytes: u64,
+}
+
+impl SpillLimit {
+    /// Spills every entry up to `index`.
+    pub(crate) const fn all_through(index: u64) -> Self {
+        Self {
+            through: index,
+            memory_bytes: 0,
+        }
+    }
+}
 
 /// The log, hard state and configuration of one group. Implements `Storage` for raft-rs.
 pub(crate) struct GroupLog {
@@ -50,7 +69,7 @@ pub(crate) struct GroupLog {
     conf: ConfState,
     truncated: EntryPosition,
     spilled: SpilledEntries,
-    /// The engine from which spilled entries are read. `None` in a group without a witness.
+    /// The engine from which spilled entries are read. `None` in the control group.
     engine: Option<Arc<dyn Engine>>,
     entries: VecDeque<Entry>,
     bytes: u64,
@@ -128,12 +147,11 @@ impl GroupLog {
         self.engine = Some(engine);
     }
 
-    /// Loads a group's log from storage. The entries up to `spill_through`, which must be applied,
-    /// stay on disk. Returns `None` if the group has no stored log.
+    /// Loads a group's log from storage. Returns `None` if the group has no stored log.
     pub(crate) fn load(
         group: GroupId,
         read: &dyn Read,
-        spill_through: u64,
+        spill: SpillLimit,
     ) -> Result<Option<Self>, Error> {
         let Some(bytes) = read
             .get(&RaftStateKey::encode(group))
@@ -146,12 +164,12 @@ impl GroupLog {
         log.hard_state = record.hard_state();
         log.truncated = record.truncated;
         log.installing = record.installing;
-        let spill_through = if log.installing {
+        let through = if log.installing {
             0
         } else {
-            spill_through.min(log.hard_state.commit)
+            spill.through.min(log.hard_state.commit)
         };
-        log.load_entries(read, spill_through)?;
+        log.load_entries(read, SpillLimit { through, ..spill })?;
         if log.hard_state.commit > log.last_entry_index() {
             return Err(corruption_error(
                 group,
@@ -172,7 +190,7 @@ impl GroupLog {
         Ok(record.is_none_or(|record| !record.installing && !record.voters.is_empty()))
     }
 
-    fn load_entries(&mut self, read: &dyn Read, spill_through: u64) -> Result<(), Error> {
+    fn load_entries(&mut self, read: &dyn Read, spill: SpillLimit) -> Result<(), Error> {
         let (from, to) =
             RaftEntryKey::range(self.group, self.truncated.index.saturating_add(1), u64::MAX);
         let mut failure = None;
@@ -186,7 +204,9 @@ impl GroupLog {
                 Ok(entry) if key == RaftEntryKey::encode(self.group, next) => {
                     self.bytes = self.bytes.saturating_add(entry_size(&entry));
                     self.entries.push_back(entry);
-                    self.spill(spill_through);
+                    if self.bytes > spill.memory_bytes {
+                        self.spill(spill.through);
+                    }
                     std::ops::ControlFlow::Continue(())
                 }
                 Ok(_) => {
@@ -205,8 +225,12 @@ impl GroupLog {
 
     /// Compacts a newly loaded log through the last entry whose value is corrupt on disk. That
     /// entry must already be applied. A follower that needs the entry gets a Raft snapshot.
+    ///
+    /// A spilled entry is kept, because it is verified whenever it is read. The only other copy of its
+    /// value may be in a witness's log, from which only the same entry can be repaired.
     pub(crate) fn compact_damaged(&mut self, applied: u64) -> Result<(), Error> {
-        let Some(index) = self.last_damaged.take() else {
+        let last_spilled = self.memory_start().index;
+        let Some(index) = self.last_damaged.take_if(|index| *index > last_spilled) else {
             return Ok(());
         };
         if index > applied.min(self.hard_state.commit) {
@@ -253,6 +277,16 @@ impl GroupLog {
     /// Returns the index of the last spilled entry, if there is one.
     pub(super) fn last_spilled(&self) -> Option<u64> {
         self.spilled.last().map(|chunk| chunk.last_index)
+    }
+
+    /// Returns the size of the spilled entries, rounded up to whole chunks.
+    pub(crate) const fn spilled_bytes(&self) -> u64 {
+        self.spilled.bytes()
+    }
+
+    /// Returns the size of the spilled entries after `index`, rounded up to whole chunks.
+    pub(super) fn spilled_bytes_after(&self, index: u64) -> u64 {
+        self.spilled.bytes_after(index)
     }
 
     /// Returns the size of the entries after `index`, rounded up to whole chunks of spilled entries.
@@ -400,7 +434,7 @@ impl GroupLog {
             first == self.last_entry_index().saturating_add(1) && self.first_unlogged.is_none(),
             "internal error: Raft entries that are held only in memory do not directly follow the end of the log"
         );
-        if !self.entries.is_empty() {
+        if self.last_entry_index() > self.truncated.index {
             let begin = self.truncated.index.saturating_add(1);
             let (from, to) = RaftEntryKey::range(self.group, begin, first);
             work.delete_range(from, to);
@@ -424,6 +458,7 @@ impl GroupLog {
     pub(crate) fn drop_unlogged(&mut self) {
         if self.first_unlogged.take().is_some() {
             self.truncated = self.last_position();
+            self.spilled.drop_through(self.truncated.index);
             self.entries.clear();
             self.bytes = 0;
         }
@@ -589,7 +624,7 @@ impl Storage for GroupLog {
         low: u64,
         high: u64,
         max_size: impl Into<Option<u64>>,
-        _context: GetEntriesContext,
+        context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
         if low <= self.truncated.index {
             return Err(raft::Error::Store(StorageError::Compacted));
@@ -600,7 +635,11 @@ impl Storage for GroupLog {
                 .read_spilled(low, high)
                 .ok_or(raft::Error::Store(StorageError::Compacted));
         }
-        let max = max_size.into().unwrap_or(u64::MAX);
+        let mut max = max_size.into().unwrap_or(u64::MAX);
+        // Only the entries for an append may be fetched asynchronously.
+        if context.can_async() && high.saturating_sub(low) > CAUGHT_UP_ENTRIES {
+            max = max.min(CATCH_UP_APPEND_BYTES);
+        }
         let mut total_bytes = 0_u64;
         let mut found = Vec::new();
         for index in low..high {
@@ -699,6 +738,30 @@ mod tests {
         engine.write(&batch, Durability::Synced).unwrap();
         let stored = GroupLog::is_stored_complete(GroupId::CONTROL, &engine);
         [log.is_complete(), stored.unwrap()]
+    }
+
+    #[test]
+    fn damaged_entry_is_compacted_unless_it_is_spilled() {
+        for (spill_through, first_index) in [(0, 3), (2, 2)] {
+            let conf = ConfState {
+                voters: vec![1, 2, 3],
+                ..ConfState::default()
+            };
+            let mut log = GroupLog::create(GroupId::CONTROL, conf);
+            let entry = Entry {
+                index: 2,
+                term: 1,
+                ..Entry::default()
+            };
+            let engine = MemoryEngine::new();
+            log.append(vec![entry], &mut WriteWorkspace::new(&engine, false));
+            log.raise_commit(2);
+            log.spill(spill_through);
+
+            log.last_damaged = Some(2);
+            log.compact_damaged(2).unwrap();
+            assert_eq!(log.first_index().unwrap(), first_index);
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::log::entry::{ENTRY_FORMAT, RaftEntryRecord};
 
 /// Format version of `RaftStateRecord`. In version 1 the record always held the exact start of the
 /// log, regardless of the applied index. Both versions are decoded the same way.
-pub(super) const STATE_FORMAT: u8 = 2;
+pub(crate) const STATE_FORMAT: u8 = 2;
 const STATE_FORMAT_FIRST: u8 = 1;
 
 /// The index and term of a Raft log entry.
@@ -24,8 +24,8 @@ pub(crate) struct EntryPosition {
 
 /// The stored Raft state of a group, except for its entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct RaftStateRecord {
-    pub(super) format: u8,
+pub(crate) struct RaftStateRecord {
+    pub(crate) format: u8,
     pub(super) term: u64,
     pub(super) vote: u64,
     pub(super) commit: u64,
@@ -58,14 +58,14 @@ impl RaftStateRecord {
     }
 }
 
-pub(super) fn encode<T: Serialize>(record: &T) -> Bytes {
+pub(crate) fn encode<T: Serialize>(record: &T) -> Bytes {
     match postcard::to_stdvec(record) {
         Ok(bytes) => Bytes::from(bytes),
         Err(error) => unreachable!("cannot encode a Raft log record: {error}"),
     }
 }
 
-pub(super) fn decode_state(group: GroupId, bytes: &[u8]) -> Result<RaftStateRecord, Error> {
+pub(crate) fn decode_state(group: GroupId, bytes: &[u8]) -> Result<RaftStateRecord, Error> {
     decode(group, bytes, STATE_FORMAT_FIRST..=STATE_FORMAT)
 }
 
@@ -86,7 +86,7 @@ fn decode<'a, T: Deserialize<'a>>(
     }
 }
 
-pub(super) fn encode_entry(entry: &Entry) -> Bytes {
+pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
     encode(&RaftEntryRecord {
         format: ENTRY_FORMAT,
         kind: entry.entry_type,
@@ -96,7 +96,7 @@ pub(super) fn encode_entry(entry: &Entry) -> Bytes {
     })
 }
 
-pub(super) fn decode_entry(group: GroupId, index: u64, bytes: &[u8]) -> Result<Entry, Error> {
+pub(crate) fn decode_entry(group: GroupId, index: u64, bytes: &[u8]) -> Result<Entry, Error> {
     let record: RaftEntryRecord<'_> = decode(group, bytes, ENTRY_FORMAT..=ENTRY_FORMAT)?;
     Ok(Entry {
         entry_type: record.kind,

@@ -36,6 +36,7 @@
 //! * `fast_path`: follower commit, quorum reads and read leases in those groups.
 //! * `witness`: groups with two data zones and a witness.
 //! * `recovery`: damaged, lost and rolled-back stores, and lost quorums.
+//! * `fill`: replicas that lack the data of an alter or a restore.
 //! * `single_replica` and `quiescence`: optimizations for groups with one replica.
 //! * `catalog_settings`: copies settings from the catalog into the log.
 //! * `applied_index_history`: the applied index at earlier times, for op id eviction.
@@ -47,11 +48,13 @@ mod catalog_settings;
 pub(crate) mod commit_notify;
 pub(crate) mod conf_change;
 mod fast_path;
+mod fill;
 pub(crate) mod group_events;
 mod group_turn;
 mod leadership;
 pub(crate) mod log;
-mod log_records;
+pub(crate) mod log_records;
+mod log_retention;
 mod multi_zone;
 mod proposals;
 mod quiescence;
@@ -74,13 +77,14 @@ use fast_path::state::FastPathState;
 use leadership::peer_activity::PeerActivity;
 use leadership::transfer::LeaderTransfer;
 use log::GroupLog;
+use log_retention::LogRetention;
 use meridian_causal::Hlc;
 use multi_zone::MultiZoneState;
 use proposals::cache::ProposalCache;
 use proposals::merge_queue::MergeQueue;
 use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{Config, RawNode, Ready, StateRole};
-use raft_snapshot::receive::SnapshotDownload;
+use raft_snapshot::download::SnapshotDownload;
 use rand::Rng;
 use rand::rngs::StdRng;
 use read_index::ReadIndexQueue;
@@ -88,15 +92,17 @@ use recovery::damaged_store::StoreDamageState;
 use recovery::rollback_detection::RollbackDetector;
 use witness::WitnessState;
 
+use crate::api::catch_up::GroupBacklogs;
 use crate::api::inputs_outputs::{Observation, OperatorNotice};
 use crate::api::node_condition::UnhealthyNodes;
 use crate::api::peer_message::PeerMessage;
 use crate::api::request::{GroupStatus, RejectReasons, ShardKeyStats};
+use crate::catalog::zone_copies::Fill;
 use crate::config::{BugSwitch, CoreConfig};
 use crate::control::{ControlCommand, ControlState};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId, RequestId};
-use crate::limits::ENTRY_BYTES_MAX;
+use crate::limits::{APPENDS_IN_FLIGHT_MAX, ENTRY_BYTES_MAX};
 use crate::log::command::{Command, Op, WriteOp};
 use crate::shard::{ResolvedTxnPart, Shard};
 use crate::time::Now;
@@ -106,6 +112,7 @@ use crate::tracker::RequestTracker;
 pub(crate) use group_events::AppliedOpOutcome;
 pub(crate) use group_turn::{PendingTurn, TurnContext};
 pub(crate) use multi_zone::latency_model::RequestPath;
+pub(crate) use proposals::cleanup_pacer::{CleanupCredit, CleanupPacer};
 pub(crate) use proposals::proposer::Proposer;
 
 /// Maximum bytes of uncommitted proposals at a leader, which rejects further proposals. This bounds
@@ -168,6 +175,8 @@ pub(crate) struct Group {
     pub(crate) needs_loss_marker: bool,
     /// Whether the catalog marks the group as recovered from the loss of its quorum.
     pub(crate) is_recovered: bool,
+    /// The catalog's condition for a complete replica, if the group was filled before it opened.
+    pub(crate) fill: Option<Fill>,
     /// The monotonic time at which this process opened the group.
     pub(crate) opened_ns: u64,
     /// The monotonic time until which ticks skip this group because it is idle (see `quiescence`).
@@ -200,6 +209,7 @@ pub(crate) struct Group {
     multi_zone: Option<MultiZoneState>,
     /// `None` unless the group has a witness.
     witness: Option<WitnessState>,
+    retention: LogRetention,
     fast_path: FastPathState,
     /// The ticks since the last message from each replica. Meaningful only while this replica
     /// leads.
@@ -243,7 +253,7 @@ fn raft_config(id: GroupId, replica: ReplicaId, applied: u64, config: &CoreConfi
         heartbeat_tick: config.timing.heartbeat_ticks.saturating_mul(factor),
         applied,
         max_size_per_msg: u64::try_from(ENTRY_BYTES_MAX).unwrap_or(u64::MAX),
-        max_inflight_msgs: 64,
+        max_inflight_msgs: APPENDS_IN_FLIGHT_MAX,
         check_quorum: true,
         pre_vote: true,
         max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
@@ -279,6 +289,7 @@ impl Group {
         let rollback_detector = RollbackDetector::new(log.last_entry_index(), &machine);
         // A replica grants leases only after it has stored a leader's term, which is at least 2.
         let may_have_granted = id.spans_zones() && log.hard_state().term > 1;
+        let retention = LogRetention::new(log.last_spilled().map(|_| log.truncated().index));
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raft = RawNode::new(&raft_config, log, &logger).map_err(|error| Error::Corruption {
             detail: format!("group {id}: {error}"),
@@ -293,6 +304,7 @@ impl Group {
             disk_lost: false,
             needs_loss_marker: false,
             is_recovered: false,
+            fill: None,
             opened_ns: 0,
             quiescent_until_ns: 0,
             raft,
@@ -309,6 +321,7 @@ impl Group {
             resolved: Vec::new(),
             multi_zone: None,
             witness: None,
+            retention,
             fast_path: FastPathState::new(config.injected_bugs.fast_path, may_have_granted),
             activity: PeerActivity::default(),
             ineligible_nodes: Arc::default(),
@@ -356,9 +369,14 @@ impl Group {
         }
     }
 
+    /// Returns whether this replica has a complete state, which may be stale.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.log().is_complete() && self.is_filled()
+    }
+
     /// Returns the shard, if this is a data group and this replica has its complete state.
     pub(crate) fn complete_shard(&self) -> Option<&Shard> {
-        self.log().is_complete().then(|| self.shard())?
+        self.is_complete().then(|| self.shard())?
     }
 
     pub(crate) fn is_leader(&self) -> bool {
@@ -427,6 +445,7 @@ impl Group {
         let applied = self.machine.applied();
         self.min_retention.record(now, applied);
         self.max_retention.record(now, applied);
+        self.retention.record_applied(now, applied);
         self.activity.tick();
         if let Some(multi_zone) = &mut self.multi_zone {
             multi_zone.write_load.tick();
@@ -449,8 +468,9 @@ impl Group {
         }
         self.limit_ack(&mut message);
         self.record_discard_index(&message);
+        self.record_retained_position(&message);
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-        ignore_raft_error(&self.raft.step(message));
+        self.step_within_window(message);
         if is_snapshot {
             self.assign_commit_groups();
         }
@@ -582,6 +602,11 @@ impl Group {
             lease_grace_until_ms: None,
             is_witness: self.is_witness(),
             witness_log: self.witness_log(),
+            backlogs: GroupBacklogs {
+                has_erased_copy: self.download.has_erased_early,
+                tombstones: meta.map_or(0, |meta| meta.tombstones),
+                ..GroupBacklogs::default()
+            },
         }
     }
 }

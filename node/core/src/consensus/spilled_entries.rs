@@ -1,5 +1,5 @@
-//! The oldest part of a Raft log, which is kept on disk only. A group with a witness needs it,
-//! because it retains every entry that a data zone lacks (`witness`).
+//! The oldest part of a Raft log, which is kept on disk only. It has the entries that are retained for
+//! members that are behind (`log_retention`, `witness`).
 //!
 //! Invariants:
 //! * every spilled entry is applied, so it is never overwritten;
@@ -9,12 +9,9 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 
 use crate::error::Error;
+use crate::limits::CATCH_UP_APPEND_BYTES;
 
-/// Size from which a chunk takes no more entries. One chunk is read for each append, so this and
-/// Raft's limit on appends in flight bound the memory of a zone's catch-up.
-const CHUNK_BYTES: u64 = 256 << 10;
-
-/// A run of consecutive entries.
+/// A run of consecutive entries. One is read for each append.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EntryChunk {
     pub(super) last_index: u64,
@@ -26,6 +23,8 @@ pub(super) struct EntryChunk {
 #[derive(Default)]
 pub(super) struct SpilledEntries {
     chunks: VecDeque<EntryChunk>,
+    /// The size of all chunks.
+    bytes: u64,
     /// The error of a failed read, until the group reports it.
     pub(super) read_error: Cell<Option<Error>>,
 }
@@ -35,11 +34,16 @@ impl SpilledEntries {
         self.chunks.back().copied()
     }
 
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Adds the entry that follows the last one.
     pub(super) fn push(&mut self, index: u64, term: u64, bytes: u64) {
+        self.bytes = self.bytes.saturating_add(bytes);
         let open = self
             .chunks
-            .pop_back_if(|last| last.term == term && last.bytes < CHUNK_BYTES);
+            .pop_back_if(|last| last.term == term && last.bytes < CATCH_UP_APPEND_BYTES);
         let bytes = bytes.saturating_add(open.map_or(0, |chunk| chunk.bytes));
         self.chunks.push_back(EntryChunk {
             last_index: index,
@@ -68,11 +72,9 @@ impl SpilledEntries {
 
     /// Forgets the chunks that end at or before `index`.
     pub(super) fn drop_through(&mut self, index: u64) {
-        while self
-            .chunks
-            .pop_front_if(|chunk| chunk.last_index <= index)
-            .is_some()
-        {}
+        while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.last_index <= index) {
+            self.bytes = self.bytes.saturating_sub(chunk.bytes);
+        }
     }
 }
 
@@ -83,7 +85,12 @@ mod tests {
     #[test]
     fn chunks_end_at_a_new_term_or_at_the_size_limit() {
         let mut spilled = SpilledEntries::default();
-        for (index, term, bytes) in [(2, 1, 10), (3, 2, CHUNK_BYTES), (4, 2, 10), (5, 2, 10)] {
+        for (index, term, bytes) in [
+            (2, 1, 10),
+            (3, 2, CATCH_UP_APPEND_BYTES),
+            (4, 2, 10),
+            (5, 2, 10),
+        ] {
             spilled.push(index, term, bytes);
         }
         let chunk = |index| {
@@ -97,6 +104,6 @@ mod tests {
         );
         assert_eq!(spilled.bytes_after(3), 20);
         spilled.drop_through(4);
-        assert_eq!(spilled.bytes_after(0), 20);
+        assert_eq!((spilled.bytes_after(0), spilled.bytes()), (20, 20));
     }
 }

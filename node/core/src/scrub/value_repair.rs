@@ -55,15 +55,21 @@ pub fn read_value(store: &dyn Read, request: &ValueRequest) -> Result<Option<Byt
     }))
 }
 
-/// Returns the nodes that may have copies of the values on `node`: the other voters of its groups,
-/// and the other nodes of its zone, which store the partners of its mirrors.
+/// Returns the nodes that may have copies of the values on `node`: those of every zone in which its
+/// groups have a voter, and those of its own zone, which store the partners of its mirrors.
+///
+/// The voters alone would not do. The catalog lists the target of a move, and the damage can keep that
+/// move from finishing while the leaving replica has the only other copy.
 pub fn value_sources(catalog: &Catalog, node: NodeId) -> BTreeSet<NodeId> {
     let keyspaces = catalog.keyspaces.values();
     let groups = keyspaces.flat_map(|keyspace| &keyspace.groups);
     let has_node = |group: &&GroupRecord| group.voters.iter().any(|voter| voter.node() == node);
     let voters = groups.filter(has_node).flat_map(|group| &group.voters);
-    let zone = catalog.nodes.get(&node).map(|record| record.zone);
-    let in_zone = zone.into_iter().flat_map(|zone| catalog.live_nodes(zone));
-    let sources = voters.map(|voter| voter.node()).chain(in_zone);
-    sources.filter(|source| *source != node).collect()
+
+    let members = voters.map(|voter| voter.node()).chain([node]);
+    let records = members.filter_map(|member| catalog.nodes.get(&member));
+    let zones: BTreeSet<_> = records.map(|record| record.zone).collect();
+    let sources = catalog.nodes.iter();
+    let sources = sources.filter(|(id, record)| **id != node && zones.contains(&record.zone));
+    sources.map(|(id, _)| *id).collect()
 }

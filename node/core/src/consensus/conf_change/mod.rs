@@ -35,12 +35,9 @@ use super::{Group, StateMachine, ignore_raft_error};
 use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{NodeId, ReplicaId};
 
-/// Maximum number of entries by which a learner may trail when it is promoted to voter.
-const CAUGHT_UP_ENTRIES: u64 = 64;
-
 /// One membership change, as it is stored in the log.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) enum MemberChange {
+pub(crate) enum MemberChange {
     AddLearner(ReplicaId),
     AddVoter(ReplicaId),
     Remove(ReplicaId),
@@ -311,13 +308,7 @@ impl Group {
     }
 
     fn is_caught_up(&self, replica: ReplicaId) -> bool {
-        let progress = self.raft.raft.prs().get(replica.0);
-        self.is_parked(replica)
-            || progress.is_some_and(|progress| {
-                progress.matched > 0
-                    && progress.matched.saturating_add(CAUGHT_UP_ENTRIES)
-                        >= self.log().last_entry_index()
-            })
+        self.is_parked(replica) || self.matched_index(replica) >= self.caught_up_index().max(1)
     }
 
     /// Whether the leader knows `replica` to be a voter that is responsive and has caught up.

@@ -16,10 +16,6 @@ use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::{NodeId, ReplicaId};
 
-/// Maximum number of log entries by which the target of a leadership transfer may trail. Nothing
-/// can be proposed until it has caught up.
-pub(super) const SUCCESSOR_LAG_MAX: u64 = 64;
-
 /// Election timeouts between two transfer attempts. Raft aborts an attempt after one election
 /// timeout.
 const RETRY_TIMEOUTS: usize = 4;
@@ -156,7 +152,7 @@ impl Group {
         voter != self.replica
             && !self.is_witness_replica(voter)
             && self.is_responsive(voter)
-            && matched.saturating_add(SUCCESSOR_LAG_MAX) >= self.log().last_entry_index()
+            && matched >= self.caught_up_index()
             && matched_term.is_ok_and(|term| term == self.term())
     }
 
@@ -184,7 +180,12 @@ impl Group {
         let is_full = |node: NodeId| match self.ineligible_nodes.get(&node) {
             Some(NodeCondition::DiskLow) => needs_space,
             Some(NodeCondition::DiskFull) => true,
-            Some(NodeCondition::Healthy | NodeCondition::Stopping | NodeCondition::Damaged)
+            Some(
+                NodeCondition::Healthy
+                | NodeCondition::DiskTight
+                | NodeCondition::Stopping
+                | NodeCondition::Damaged,
+            )
             | None => false,
         };
         let full_voters = self.voters().filter(|voter| is_full(voter.node())).count();

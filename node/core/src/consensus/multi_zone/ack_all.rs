@@ -13,10 +13,6 @@ use crate::catalog::{AckRequirement, OnZoneLoss};
 use crate::consensus::Group;
 use crate::log::command::Op;
 
-/// Maximum number of entries by which a zone may trail and still count as caught up. So few entries
-/// arrive almost immediately.
-const CAUGHT_UP_ENTRIES: u64 = 64;
-
 impl Group {
     /// Returns the unreachable zones if they force the group to reject writes, because the keyspace
     /// requires all zones and may not degrade.
@@ -69,11 +65,7 @@ impl Group {
         if !may_degrade {
             return Vec::new();
         }
-        let last = self
-            .log()
-            .last_entry_index()
-            .saturating_sub(CAUGHT_UP_ENTRIES);
-        let caught_up = self.zones_with_entry(last);
+        let caught_up = self.zones_with_entry(self.caught_up_index());
         let mut zones = self.unreachable_zones();
         let degraded = self.degraded_zones();
         if !self.is_ack_all() {

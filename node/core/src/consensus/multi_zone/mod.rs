@@ -33,6 +33,7 @@ use crate::api::inputs_outputs::{Observation, Outputs};
 use crate::catalog::{AckRequirement, Catalog, OnZoneLoss};
 use crate::config::{BugSwitch, InjectedBugs};
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::store::write_times::WriteTimes;
 use leader_placement::WriteLoadByZone;
 
 /// The zone layout, acknowledgment policy and write load of a group that spans zones.
@@ -49,6 +50,8 @@ pub(crate) struct MultiZoneState {
     /// those that `ack = all` writes do not wait for.
     pub(super) degrade_retry_ticks: usize,
     pub(super) write_load: WriteLoadByZone,
+    /// The times of entries that this replica compacted as leader while a zone was missing them.
+    compacted_times: WriteTimes,
     /// The index and term of each log entry in the batch that is being written. Used only to report
     /// to the simulator's checkers when the entries are durable.
     unreported_entries: Vec<(u64, u64)>,
@@ -134,7 +137,7 @@ impl Group {
     }
 
     /// Returns the voters of the last applied configuration.
-    pub(super) fn voters(&self) -> impl Iterator<Item = ReplicaId> {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = ReplicaId> {
         self.log().conf().voters.iter().map(|id| ReplicaId(*id))
     }
 

@@ -3,8 +3,8 @@
 //!
 //! Two zones have every committed entry. The others receive it shortly afterwards, or when they
 //! become reachable again. A zone's lag consists of the committed entries that its replica has not
-//! acknowledged. Compacted entries count toward the number of entries only, not toward bytes or
-//! age. A new leader does not know a zone's position until that zone's replica responds.
+//! acknowledged. Compacted entries count toward the number of entries and the age, but not toward
+//! the bytes. A new leader does not know a zone's position until that zone's replica responds.
 
 use meridian_causal::ZoneId;
 use raft::eraftpb::Entry;
@@ -23,36 +23,77 @@ impl Group {
         Some(others.map(|zone| self.zone_lag(*zone, now)).collect())
     }
 
+    /// Remembers the time of each zone's oldest missing entry, before the leader compacts its log
+    /// through `index`.
+    pub(in crate::consensus) fn keep_lag_times(&mut self, index: u64) {
+        let Some(multi_zone) = self.multi_zone.as_ref().filter(|_| self.is_leader()) else {
+            return;
+        };
+        let zones = multi_zone.keyspace_zones.iter();
+        let missing = zones.map(|zone| self.zone_matched(*zone).saturating_add(1));
+        let missing: Vec<u64> = missing.filter(|first| *first <= index).collect();
+        if missing.is_empty() {
+            return;
+        }
+
+        let first_kept = self.log().truncated().index.saturating_add(1);
+        let firsts = missing.iter().map(|first| first_kept.max(*first));
+        let samples: Vec<(u64, u64)> = firsts
+            .filter_map(|first| Some((first, self.first_proposal_ms(first)?)))
+            .collect();
+        let times = &mut self.multi_zone.get_or_insert_default().compacted_times;
+        for (first, wall_ms) in samples {
+            times.insert(first, wall_ms);
+        }
+        times.prune(missing.into_iter());
+    }
+
     fn zone_lag(&self, zone: ZoneId, now: Now) -> ZoneLag {
-        let zone_voters = self.voters().filter(|id| self.zone_of(*id) == Some(zone));
-        let matched = zone_voters
-            .map(|id| self.matched_index(id))
-            .max()
-            .unwrap_or(0);
+        let matched = self.zone_matched(zone);
         let committed = self.raft.raft.raft_log.committed;
         let first = matched.max(self.log().truncated().index).saturating_add(1);
-        let missing = || (first..=committed).filter_map(|index| self.log().entry(index));
-        let bytes = missing().map(|entry| entry.data.len()).sum::<usize>();
-        let spilled = self.log().read_spilled(first, committed.saturating_add(1));
-        let oldest = spilled
-            .iter()
-            .flatten()
-            .chain(missing())
-            .find_map(proposed_at_ms);
-        let bytes = spilled.map_or(u64::try_from(bytes).unwrap_or(u64::MAX), |_| {
+
+        let is_compacted = matched < self.log().truncated().index;
+        let state = self.multi_zone.as_ref().filter(|_| is_compacted);
+        let compacted_ms =
+            state.and_then(|state| state.compacted_times.earliest_ms(matched.saturating_add(1)));
+        let oldest_ms = compacted_ms.or_else(|| self.first_proposal_ms(first));
+
+        let bytes = if self.log().last_spilled().is_some_and(|last| first <= last) {
             self.log().bytes_after(matched)
-        });
+        } else {
+            let missing = (first..=committed).filter_map(|index| self.log().entry(index));
+            missing.map(|entry| entry.data.len() as u64).sum()
+        };
         let lag = ZoneLag {
             to: zone,
-            lag_ms: oldest.map_or(0, |proposed_ms| now.wall_ms.saturating_sub(proposed_ms)),
+            lag_ms: oldest_ms.map_or(0, |proposed_ms| now.wall_ms.saturating_sub(proposed_ms)),
             entries: committed.saturating_sub(matched),
             bytes,
         };
-        if matched == 0 {
+        if matched == 0 || (is_compacted && compacted_ms.is_none()) {
             lag.into_unreported()
         } else {
             lag
         }
+    }
+
+    /// Returns the last index that a voter in `zone` has acknowledged.
+    fn zone_matched(&self, zone: ZoneId) -> u64 {
+        let voters = self.voters().filter(|id| self.zone_of(*id) == Some(zone));
+        voters.map(|id| self.matched_index(id)).max().unwrap_or(0)
+    }
+
+    /// Returns the time of the first committed command from the index `first` on.
+    fn first_proposal_ms(&self, first: u64) -> Option<u64> {
+        let committed = self.raft.raft.raft_log.committed;
+        let spilled = self.log().read_spilled(first, committed.saturating_add(1));
+        let in_memory = (first..=committed).filter_map(|index| self.log().entry(index));
+        spilled
+            .iter()
+            .flatten()
+            .chain(in_memory)
+            .find_map(proposed_at_ms)
     }
 }
 

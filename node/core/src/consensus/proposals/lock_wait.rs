@@ -13,7 +13,8 @@ impl Group {
     /// Drops the transaction commit decisions that are queued but not yet proposed, after this
     /// replica has lost leadership. They must not be proposed if it becomes leader again.
     pub(crate) fn drop_queued_decisions(&mut self) {
-        self.queue.retain(|op| !matches!(op, Op::Decide(_)));
+        self.queue
+            .retain(|op| !matches!(op, Op::Decide(_) | Op::DecideWithReads(..)));
     }
 
     /// Holds writes whose keys are locked by a prepared transaction, until a transaction commits or

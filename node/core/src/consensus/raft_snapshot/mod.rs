@@ -1,10 +1,16 @@
 //! Transfers a group's complete state to a follower that cannot catch up from the log.
 //!
 //! * `send`: the leader opens a point-in-time view of its storage and serves it page by page.
-//! * `receive`: the follower fetches the pages and installs them.
+//! * `page_window`: the leader keeps several pages in flight.
+//! * `download`: the follower fetches the pages.
+//! * `staged_pages`: the follower stores them beside its old state.
+//! * `receive`: the follower replaces its state with them.
 //!
 //! Raft snapshots are unrelated to the `snapshot` replication mode, which is implemented in
 //! `mirror`.
 
-pub(super) mod receive;
+pub(crate) mod download;
+mod page_window;
+mod receive;
 pub(crate) mod send;
+mod staged_pages;

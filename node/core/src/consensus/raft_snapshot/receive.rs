@@ -1,151 +1,37 @@
 //! Installs a Raft snapshot on a follower that is too far behind to catch up from the log.
 //!
 //! Raft's snapshot message carries no data. It contains only the index, the term, the members and
-//! the id of a view that the leader keeps open. The follower holds the message back, fetches the
-//! view's records page by page, and writes them as they arrive. It then passes the message to Raft.
-//! In the meantime its stored state is inconsistent, so the stored Raft state has the flag
-//! `installing`. A replica with this flag applies and serves nothing, even after a restart, until a
-//! Raft snapshot is complete.
+//! the id of a view that the leader keeps open. The follower holds the message back and fetches the
+//! view's records page by page. It then passes the message to Raft.
+//!
+//! A follower with a complete state keeps it, and stages the pages beside it. When the last page has
+//! arrived, or disk space runs short, it erases that state and installs one staged page in each turn.
+//! From then on the stored Raft state has the flag `installing`. A replica with this flag applies and
+//! serves nothing, even after a restart, until a Raft snapshot is complete.
 //!
 //! Crash points:
-//! * Before the first page: nothing has changed.
-//! * Between pages: `installing` is stored, and the snapshot is requested again.
-//! * After the last page: the applied index and the start of the log are in the same batch.
+//! * Before the old state is erased: it stays valid, and the staged pages are discarded.
+//! * After that, with pages missing: the snapshot is requested again.
+//! * After that, with all pages stored: the installation resumes without the leader.
+//! * After the last page is installed: the state is ahead of the log, which Raft corrects.
 
 use bytes::Bytes;
 use raft::ProgressState;
 use raft::SnapshotStatus;
 use raft::eraftpb::{Message, Snapshot, SnapshotMetadata};
 
-use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage};
+use super::download::IncomingSnapshot;
+use crate::api::inputs_outputs::Outputs;
+use crate::api::peer_message::PeerMessage;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::log::is_member;
 use crate::consensus::{Group, StateMachine, ignore_raft_error};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::node_context::NodeContext;
 use crate::store::keys;
 use crate::store::write_workspace::WriteWorkspace;
 use crate::time::Now;
-
-/// Time after which a page request without a response is sent again.
-const PAGE_RETRY_MS: u64 = 500;
-
-/// Number of requests for one page after which the download is abandoned.
-const PAGE_ATTEMPTS_MAX: u32 = 20;
-
-/// The state of a Raft snapshot that this replica is receiving.
-struct IncomingSnapshot {
-    /// The snapshot message, which is passed to Raft once all pages are written.
-    message: Message,
-    snapshot: u64,
-    /// The last key received.
-    after: Bytes,
-    attempts: u32,
-    retry_at_ns: u64,
-    /// The records that were received and not yet written.
-    records: Vec<(Bytes, Bytes)>,
-    is_first_write: bool,
-    done: bool,
-    /// Whether the snapshot's last page has been added to the current write batch.
-    written: bool,
-}
-
-/// The download of a Raft snapshot from the leader, page by page. At most one is in progress.
-#[derive(Default)]
-pub(crate) struct SnapshotDownload {
-    receiver: Option<IncomingSnapshot>,
-}
-
-impl SnapshotDownload {
-    /// Whether the last page request has timed out by `now`.
-    pub(crate) fn is_request_due(&self, now: Now) -> bool {
-        self.receiver
-            .as_ref()
-            .is_some_and(|receiver| now.mono_ns >= receiver.retry_at_ns)
-    }
-
-    /// Returns the request for the next page, or a retry of the last request if it has timed out.
-    /// Abandons the download after too many attempts.
-    pub(crate) fn request_page(
-        &mut self,
-        group: GroupId,
-        now: Now,
-    ) -> Option<(NodeId, PeerMessage)> {
-        let receiver = self.receiver.as_mut()?;
-        if receiver.done || now.mono_ns < receiver.retry_at_ns {
-            return None;
-        }
-        if receiver.attempts >= PAGE_ATTEMPTS_MAX {
-            self.receiver = None;
-            return None;
-        }
-        receiver.attempts = receiver.attempts.saturating_add(1);
-        receiver.retry_at_ns = now.after_ms(PAGE_RETRY_MS);
-        let body = RaftSnapshotMessage::Fetch {
-            snapshot: receiver.snapshot,
-            after: receiver.after.clone(),
-        };
-        Some((
-            ReplicaId(receiver.message.from).node(),
-            PeerMessage::RaftSnapshot { group, body },
-        ))
-    }
-
-    /// Handles the leader's response to a page request. Returns the request for the next page, if
-    /// one is needed.
-    pub(crate) fn receive_page(
-        &mut self,
-        group: GroupId,
-        body: RaftSnapshotMessage,
-        now: Now,
-    ) -> Option<(NodeId, PeerMessage)> {
-        match body {
-            RaftSnapshotMessage::Page {
-                snapshot,
-                after,
-                records,
-                done,
-            } => {
-                let receiver = self.receiver.as_mut()?;
-                if receiver.snapshot != snapshot || receiver.after != after || receiver.done {
-                    return None;
-                }
-                if let Some((last, _)) = records.last() {
-                    receiver.after = last.clone();
-                }
-                receiver.records.extend(records);
-                receiver.done = done;
-                receiver.attempts = 0;
-                receiver.retry_at_ns = 0;
-                self.request_page(group, now)
-            }
-            RaftSnapshotMessage::Lost { snapshot } => {
-                if self
-                    .receiver
-                    .as_ref()
-                    .is_some_and(|receiver| receiver.snapshot == snapshot)
-                {
-                    self.receiver = None;
-                }
-                None
-            }
-            RaftSnapshotMessage::Fetch { .. } => None,
-        }
-    }
-
-    /// Whether received pages are waiting to be written.
-    pub(crate) fn has_pages(&self) -> bool {
-        self.receiver
-            .as_ref()
-            .is_some_and(|receiver| receiver.done || !receiver.records.is_empty())
-    }
-
-    /// Whether the snapshot's last page is in the storage batch that is being written.
-    pub(crate) fn is_last_page_written(&self) -> bool {
-        self.receiver
-            .as_ref()
-            .is_some_and(|receiver| receiver.written)
-    }
-}
 
 impl Group {
     /// Whether Raft needs a snapshot for a follower, and none is available.
@@ -175,17 +61,21 @@ impl Group {
         })
     }
 
-    /// Withdraws the snapshot that was offered to Raft, after the storage view that held its data
-    /// was closed. Followers that were receiving it start over.
-    pub(crate) fn withdraw_snapshot(&mut self) {
-        self.raft.mut_store().offer_snapshot(None);
+    /// Withdraws snapshots from Raft after their storage views were closed. Followers start over,
+    /// unless the index of their snapshot is among `open_indexes`.
+    pub(super) fn withdraw_snapshots(&mut self, is_offer_open: bool, open_indexes: &[u64]) {
+        if !is_offer_open {
+            self.raft.mut_store().offer_snapshot(None);
+        }
         let waiting: Vec<u64> = self
             .raft
             .raft
             .prs()
             .iter()
             .filter(|(id, progress)| {
-                progress.state == ProgressState::Snapshot && !self.is_parked(ReplicaId(**id))
+                progress.state == ProgressState::Snapshot
+                    && !self.is_parked(ReplicaId(**id))
+                    && !open_indexes.contains(&progress.pending_snapshot)
             })
             .map(|(id, _)| *id)
             .collect();
@@ -214,7 +104,7 @@ impl Group {
     /// Holds back a snapshot message and starts to download its snapshot. Returns the first page
     /// request.
     ///
-    /// A newer snapshot replaces a download in progress. A snapshot from before this replica became
+    /// A newer snapshot replaces a download that lacks pages. A snapshot from before this replica became
     /// a member is ignored, because Raft would reject it.
     pub(crate) fn begin_install(
         &mut self,
@@ -234,66 +124,95 @@ impl Group {
         {
             return None;
         }
-        if self.download.receiver.as_ref().is_some_and(|receiver| {
-            receiver.snapshot == snapshot && receiver.message.from == message.from
-        }) {
+        let is_repeated = self.download.receiver.as_ref().is_some_and(|receiver| {
+            let leader = receiver.message.as_ref().map(|message| message.from);
+            receiver.snapshot == snapshot && leader == Some(message.from)
+        });
+        if is_repeated || self.download.staged.is_sealed() {
             return None;
         }
-        self.download.receiver = Some(IncomingSnapshot {
-            message,
-            snapshot,
-            after: Bytes::new(),
-            attempts: 0,
-            retry_at_ns: 0,
-            records: Vec::new(),
-            is_first_write: true,
-            done: false,
-            written: false,
-        });
+
+        self.download.receiver = Some(IncomingSnapshot::new(message, snapshot));
         self.download.request_page(self.id, now)
     }
 
-    /// Adds the received snapshot pages to the current write batch. The replica's stored state is
-    /// incomplete from the first page until the last one is written.
+    /// Adds the received snapshot pages, and the next staged one, to the current write batch.
     pub(crate) fn write_snapshot_pages(
         &mut self,
+        node: &NodeContext,
         work: &mut WriteWorkspace<'_>,
+        out: &mut Outputs,
     ) -> Result<(), Error> {
-        let applied = self.machine.applied();
-        let Some(receiver) = self.download.receiver.as_mut() else {
+        self.drop_obsolete_download();
+        let (id, is_complete) = (self.id, self.log().is_complete());
+        let download = &mut self.download;
+        let Some(receiver) = &mut download.receiver else {
+            download.staged.discard(id, work);
             return Ok(());
         };
-        if receiver.is_first_write
-            && receiver.message.get_snapshot().get_metadata().index <= applied
-        {
-            // Entries that were appended meanwhile have brought this replica past the snapshot: it
-            // would roll the state back.
-            self.download.receiver = None;
-            return Ok(());
+        if !std::mem::replace(&mut receiver.owns_staged, true) {
+            download.staged.discard(id, work);
         }
-        if receiver.is_first_write {
-            for (from, to) in keys::group_state_ranges(self.id) {
+        let records = std::mem::take(&mut receiver.records);
+        check_keys(id, &records)?;
+
+        if !receiver.is_erased {
+            let keeps_state = is_complete
+                && !receiver.done
+                && node.catalog.level >= FeatureLevel::STAGED_SNAPSHOTS
+                && !node.config.injected_bugs.erase_before_snapshot.is_on();
+            if keeps_state && !node.is_short_of_space() {
+                download.staged.push(id, &records, work);
+                return Ok(());
+            }
+
+            for (from, to) in keys::group_state_ranges(id) {
                 work.delete_range(from, to);
             }
-            receiver.is_first_write = false;
+            receiver.is_erased = true;
+            download.has_erased_early |= keeps_state;
         }
-        for (key, value) in std::mem::take(&mut receiver.records) {
-            if !is_group_state_key(self.id, &key) {
-                return Err(Error::Corruption {
-                    detail: format!(
-                        "a Raft snapshot of group {} contains a key that does not belong to the group",
-                        self.id
-                    ),
-                });
-            }
+
+        for (key, value) in records {
             work.put(key, value);
         }
-        let done = receiver.done;
-        receiver.written = done;
-        let log = self.raft.mut_store();
-        log.set_installing(!done);
-        log.save(work);
+        self.install_staged_page(work, out);
         Ok(())
+    }
+
+    /// Abandons a download that would roll the state back, because entries that were appended meanwhile
+    /// have brought this replica past the snapshot.
+    fn drop_obsolete_download(&mut self) {
+        let (applied, is_leader) = (self.machine.applied(), self.is_leader());
+        self.download.receiver.take_if(|receiver| {
+            let message = receiver.message.as_ref();
+            let index = message.map(|message| message.get_snapshot().get_metadata().index);
+            !receiver.is_erased && (is_leader || index <= Some(applied))
+        });
+    }
+
+    /// Installs the next staged page, if any, and stores whether the state is then complete. If the
+    /// page is damaged, the replica needs another snapshot.
+    fn install_staged_page(&mut self, work: &mut WriteWorkspace<'_>, out: &mut Outputs) {
+        let download = &mut self.download;
+        if let Err(error) = download.staged.install_next(self.id, work) {
+            out.report_read_error(&error);
+            download.receiver = None;
+            download.staged.discard(self.id, work);
+        }
+
+        if let Some(receiver) = download.receiver.as_mut().filter(|receiver| receiver.done) {
+            receiver.written = download.staged.is_empty();
+            if receiver.written {
+                download.staged.discard(self.id, work);
+            } else {
+                download.staged.seal(self.id, work);
+            }
+        }
+
+        let log = self.raft.mut_store();
+        log.set_installing(!download.is_last_page_written());
+        log.save(work);
     }
 
     /// Completes the installation after the last page is written: switches to `machine`, which was
@@ -304,10 +223,13 @@ impl Group {
             return self.machine.applied();
         };
         self.machine = machine;
+        self.download.has_erased_early = false;
         self.damage.end_stall();
         // Raft rejects the message if a newer term has begun. The new leader then finds the end of
         // this log by itself.
-        ignore_raft_error(&self.raft.step(receiver.message));
+        if let Some(message) = receiver.message {
+            ignore_raft_error(&self.raft.step(message));
+        }
         self.assign_commit_groups();
         self.reset_fast_reads();
         self.machine.applied()
@@ -330,8 +252,19 @@ impl Group {
     }
 }
 
-fn is_group_state_key(group: GroupId, key: &[u8]) -> bool {
-    keys::group_state_ranges(group)
-        .iter()
-        .any(|(from, to)| from.as_slice() <= key && key < to.as_slice())
+fn check_keys(group: GroupId, records: &[(Bytes, Bytes)]) -> Result<(), Error> {
+    let ranges = keys::group_state_ranges(group);
+    let is_own = |key: &[u8]| {
+        let mut ranges = ranges.iter();
+        ranges.any(|(from, to)| from.as_slice() <= key && key < to.as_slice())
+    };
+    if records.iter().all(|(key, _)| is_own(key)) {
+        return Ok(());
+    }
+
+    Err(Error::Corruption {
+        detail: format!(
+            "a Raft snapshot of group {group} contains a key that does not belong to the group"
+        ),
+    })
 }

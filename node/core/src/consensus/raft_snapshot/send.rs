@@ -9,11 +9,16 @@ use meridian_storage::View;
 use rand::Rng;
 use rand::rngs::StdRng;
 
+use super::page_window::PageWindow;
+use crate::api::catch_up::{CatchUp, CatchUpMethod, CatchUpTarget, CopyPosition};
 use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage};
 use crate::consensus::Group;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
-use crate::limits::{SNAPSHOT_PAGE_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEW_LINGER_MS_MAX, VIEWS_MAX};
+use crate::limits::{
+    LINK_CONGESTED_MS, SNAPSHOT_PAGES_IN_FLIGHT_MAX, SNAPSHOT_WINDOW_PAGES, VIEW_IDLE_MS_MAX,
+    VIEW_LINGER_MS_MAX, VIEWS_MAX,
+};
 use crate::node_context::NodeContext;
 use crate::store::keys;
 use crate::time::Now;
@@ -29,7 +34,14 @@ pub(crate) struct SnapshotSenders {
 
 struct OutgoingSnapshot {
     group: GroupId,
+    /// The log index of the state in `view`.
+    index: u64,
     view: Box<dyn View>,
+    page_bytes: usize,
+    /// Whether this is the group's newest snapshot, which Raft gives to further followers.
+    is_offered: bool,
+    /// The followers that have begun to fetch the snapshot.
+    windows: BTreeMap<NodeId, PageWindow>,
     used_at: Now,
     /// Whether the last page has been sent.
     is_fully_sent: bool,
@@ -44,9 +56,95 @@ impl OutgoingSnapshot {
         };
         now.mono_ns >= self.used_at.after_ms(timeout_ms)
     }
+
+    /// Returns the pages to send to the follower on `to`, which has requested the one after `after`.
+    fn serve(
+        &mut self,
+        snapshot: u64,
+        to: NodeId,
+        after: Bytes,
+        pages_max: usize,
+    ) -> Result<Vec<RaftSnapshotMessage>, Error> {
+        let mut window = self.windows.remove(&to).unwrap_or_default();
+        let mut pages = Vec::new();
+        for _ in 0..window.record_request(after) {
+            let Some(after) = window.next_page(pages_max) else {
+                break;
+            };
+            let (records, done) = self.read_page(&after)?;
+            let end = records.last().filter(|_| !done).map(|(key, _)| key.clone());
+            let bytes: usize = records
+                .iter()
+                .map(|(key, value)| key.len() + value.len())
+                .sum();
+            window.record_sent(end, u64::try_from(bytes).unwrap_or(u64::MAX));
+            self.is_fully_sent |= done;
+            pages.push(RaftSnapshotMessage::Page {
+                snapshot,
+                after,
+                records,
+                done,
+            });
+        }
+
+        self.windows.insert(to, window);
+        Ok(pages)
+    }
+
+    /// Returns one page of the records that follow the key `after`, and whether it is the last.
+    fn read_page(&self, after: &[u8]) -> Result<(Vec<(Bytes, Bytes)>, bool), Error> {
+        let mut records = Vec::new();
+        let mut bytes = 0_usize;
+        let mut done = true;
+        for (start, to) in ranges_after(self.group, after) {
+            self.view.scan(&start, &to, &mut |key, value| {
+                if bytes >= self.page_bytes {
+                    done = false;
+                    return ControlFlow::Break(());
+                }
+                bytes = bytes.saturating_add(key.len()).saturating_add(value.len());
+                records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+                ControlFlow::Continue(())
+            })?;
+            if !done {
+                break;
+            }
+        }
+        Ok((records, done))
+    }
+}
+
+/// Returns the key ranges of a group's state that follow the key `after`.
+fn ranges_after(group: GroupId, after: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let ranges = keys::group_state_ranges(group).into_iter();
+    let clipped = ranges.map(|(from, to)| (from.max(keys::successor(after)), to));
+    clipped.filter(|(from, to)| from < to).collect()
 }
 
 impl SnapshotSenders {
+    /// Adds the progress of its transfer to a catch-up of `group` that needs a snapshot.
+    pub(crate) fn add_progress(&self, group: GroupId, catch_up: &mut CatchUp) {
+        let (CatchUpMethod::Snapshot, CatchUpTarget::Node(node)) =
+            (catch_up.method, catch_up.target)
+        else {
+            return;
+        };
+        let open = self.open.values().filter(|open| open.group == group);
+        let windows = open.filter_map(|open| Some((open.index, open.windows.get(&node)?)));
+        let newest = windows
+            .max_by_key(|(index, _)| *index)
+            .map(|(_, window)| window);
+
+        if newest.is_some_and(PageWindow::is_finished) {
+            catch_up.method = CatchUpMethod::Install;
+        } else {
+            catch_up.copy = CopyPosition {
+                copied_bytes: newest.map_or(0, |window| window.acked_bytes),
+                remaining: ranges_after(group, newest.map_or(&[], |window| &window.acked_key)),
+            };
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.open.len()
     }
@@ -88,10 +186,19 @@ impl SnapshotSenders {
             return false;
         };
         let snapshot_id: u64 = rng.random();
-        self.open.retain(|_, snapshot| snapshot.group != group.id);
+
+        // A follower that is fetching an earlier snapshot would have to start again without it.
+        self.open.retain(|_, earlier| {
+            earlier.is_offered &= earlier.group != group.id;
+            earlier.group != group.id || !earlier.windows.is_empty()
+        });
         let snapshot = OutgoingSnapshot {
             group: group.id,
+            index: group.machine.applied(),
             view,
+            page_bytes: node.config.bounds.snapshot_page_bytes,
+            is_offered: true,
+            windows: BTreeMap::new(),
             used_at: node.now,
             is_fully_sent: false,
         };
@@ -106,6 +213,16 @@ impl SnapshotSenders {
         let idle = |_: &u64, snapshot: &mut OutgoingSnapshot| snapshot.is_idle(now);
         let closed = self.open.extract_if(.., idle);
         closed.map(|(_, snapshot)| snapshot.group).collect()
+    }
+
+    /// Withdraws the snapshots of `group` whose views are closed from its Raft.
+    pub(crate) fn withdraw_closed(&mut self, group: &mut Group) {
+        let open = self.open.values().filter(|open| open.group == group.id);
+        let is_offer_open = open.clone().any(|open| open.is_offered);
+        let indexes: Vec<u64> = open.map(|open| open.index).collect();
+
+        group.withdraw_snapshots(is_offer_open, &indexes);
+        self.record_request(group);
     }
 
     /// Handles a snapshot message: a follower's page request, or a leader's response to one.
@@ -123,16 +240,17 @@ impl SnapshotSenders {
     ) -> bool {
         match body {
             RaftSnapshotMessage::Fetch { snapshot, after } => {
-                let page = self.read_page(node.now, id, snapshot, after);
-                let response = page.unwrap_or_else(|error| {
+                let pages = self.serve_fetch(node, from, id, snapshot, after);
+                let pages = pages.unwrap_or_else(|error| {
                     tracker.out.report_read_error(&error);
                     if let Some(group) = &mut group {
                         group.record_failed_read(&error);
                     }
-                    RaftSnapshotMessage::Lost { snapshot }
+                    None
                 });
+
                 let mut needs_turn = false;
-                if let RaftSnapshotMessage::Lost { .. } = &response
+                if pages.is_none()
                     && let Some(group) = group
                     && let Some(replica) = group.replica_on_node(from)
                 {
@@ -140,11 +258,11 @@ impl SnapshotSenders {
                     self.record_request(group);
                     needs_turn = true;
                 }
-                let message = PeerMessage::RaftSnapshot {
-                    group: id,
-                    body: response,
-                };
-                tracker.out.messages.push((from, message));
+
+                for body in pages.unwrap_or_else(|| vec![RaftSnapshotMessage::Lost { snapshot }]) {
+                    let message = PeerMessage::RaftSnapshot { group: id, body };
+                    tracker.out.messages.push((from, message));
+                }
                 needs_turn
             }
             RaftSnapshotMessage::Page { .. } | RaftSnapshotMessage::Lost { .. } => {
@@ -160,54 +278,37 @@ impl SnapshotSenders {
         }
     }
 
-    fn read_page(
+    /// Returns the pages with which to respond to a request, or `None` if the snapshot is not open.
+    fn serve_fetch(
         &mut self,
-        now: Now,
+        node: &NodeContext,
+        from: NodeId,
         id: GroupId,
         snapshot_id: u64,
         after: Bytes,
-    ) -> Result<RaftSnapshotMessage, Error> {
+    ) -> Result<Option<Vec<RaftSnapshotMessage>>, Error> {
+        let pages_max = self.window_pages(node, from);
         let open = self.open.get_mut(&snapshot_id);
         let Some(snapshot) = open.filter(|snapshot| snapshot.group == id) else {
-            return Ok(RaftSnapshotMessage::Lost {
-                snapshot: snapshot_id,
-            });
+            return Ok(None);
         };
-        snapshot.used_at = now;
-        let mut records = Vec::new();
-        let mut bytes = 0_usize;
-        let mut done = true;
-        for (from, to) in keys::group_state_ranges(id) {
-            let start = if after.is_empty() {
-                from
-            } else {
-                from.max(keys::successor(&after))
-            };
-            if start >= to {
-                continue;
-            }
-            snapshot
-                .view
-                .scan(&start, &to, &mut |key, value| {
-                    if bytes >= SNAPSHOT_PAGE_BYTES_MAX {
-                        done = false;
-                        return ControlFlow::Break(());
-                    }
-                    bytes = bytes.saturating_add(key.len()).saturating_add(value.len());
-                    records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-                    ControlFlow::Continue(())
-                })
-                .map_err(Error::from)?;
-            if !done {
-                break;
-            }
+
+        snapshot.used_at = node.now;
+        snapshot
+            .serve(snapshot_id, from, after, pages_max)
+            .map(Some)
+    }
+
+    /// Returns how many pages of one snapshot may be in flight to `to`. The transfers share the core's
+    /// limit, and on a congested link further pages would only wait in its queue.
+    fn window_pages(&self, node: &NodeContext, to: NodeId) -> usize {
+        let zone = node.catalog.nodes.get(&to).map(|record| record.zone);
+        if zone.is_some_and(|zone| node.link_delays.outbound_ms(zone) > LINK_CONGESTED_MS) {
+            return 1;
         }
-        snapshot.is_fully_sent |= done;
-        Ok(RaftSnapshotMessage::Page {
-            snapshot: snapshot_id,
-            after,
-            records,
-            done,
-        })
+
+        let windows = self.open.values().flat_map(|open| open.windows.values());
+        let transfers = windows.filter(|window| window.len() > 0).count();
+        (SNAPSHOT_PAGES_IN_FLIGHT_MAX / transfers.max(1)).min(SNAPSHOT_WINDOW_PAGES)
     }
 }

@@ -10,7 +10,6 @@ use crate::catalog::GroupReport;
 use crate::catalog::quorum_recovery::first_term;
 use crate::consensus::group_turn::{PendingTurn, TurnContext};
 use crate::consensus::log::{EntryPosition, GroupLog};
-use crate::consensus::raft_snapshot::receive::SnapshotDownload;
 use crate::consensus::{Group, StateMachine};
 use crate::error::Error;
 use crate::ids::ReplicaId;
@@ -29,7 +28,7 @@ impl Group {
         // raft-rs would panic if it found a leader's messages in a follower's `Ready`.
         self.raft.raft.msgs.clear();
         self.raft.raft.become_follower(term, raft::INVALID_ID);
-        self.download = SnapshotDownload::default();
+        self.download.cancel();
     }
 
     /// Returns the replica's stored Raft state. `complete_at_ms` is a time by which it is known to
@@ -67,7 +66,8 @@ impl Group {
             },
             tail,
             last_applied: self
-                .complete_shard()
+                .shard()
+                .filter(|_| log.is_complete())
                 .map(Shard::meta)
                 .map(|meta| Dot::new(meta.incarnation, meta.received.get(meta.incarnation))),
             complete_at_ms,

@@ -92,6 +92,7 @@ impl TestReplica {
         let mut context = TurnContext {
             now: Now::default(),
             is_clock_agreed: false,
+            level: crate::catalog::feature_level::FeatureLevel::default(),
             bounds: &ConfigurableLimits::default(),
             observe: false,
             work: &mut work,

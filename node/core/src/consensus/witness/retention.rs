@@ -95,12 +95,18 @@ impl Group {
 
     /// Returns the index through which the log may be compacted without losing a needed copy.
     pub(in crate::consensus) fn discardable_index(&self) -> u64 {
-        self.witness
-            .as_ref()
-            .map_or(u64::MAX, |witness| witness.discard_through)
+        let witness = self.witness.as_ref();
+        let in_both_zones = witness.map_or(u64::MAX, |witness| witness.discard_through);
+        in_both_zones.min(self.retention.discardable_index())
     }
 
-    /// Removes the spilled entries that both data zones have. A witness spills every applied entry.
+    /// Returns the last spilled entry that may be removed, if there is one.
+    pub(in crate::consensus) fn spilled_compaction_index(&self) -> Option<u64> {
+        let index = self.log().last_spilled()?.min(self.discardable_index());
+        (index > self.log().truncated().index).then_some(index)
+    }
+
+    /// Removes the spilled entries that no member needs. A witness spills every applied entry.
     /// Returns whether the log has changed.
     pub(in crate::consensus) fn compact_spilled(
         &mut self,
@@ -110,14 +116,10 @@ impl Group {
             let applied = self.machine.applied();
             self.raft.mut_store().spill(applied);
         }
-        let index = self
-            .log()
-            .last_spilled()
-            .unwrap_or(0)
-            .min(self.discardable_index());
-        if index <= self.log().truncated().index {
+        let Some(index) = self.spilled_compaction_index() else {
             return false;
-        }
+        };
+        self.keep_lag_times(index);
         self.raft.mut_store().compact(index, context.work);
         self.observe_discard(context);
         true

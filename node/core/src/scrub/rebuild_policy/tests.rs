@@ -69,6 +69,15 @@ fn obstacle_after(change: impl FnOnce(&mut Cluster)) -> Option<RebuildObstacle> 
 }
 
 #[test]
+fn values_are_repaired_from_every_zone_that_has_a_voter() {
+    for (mode, last) in [(Mode::Async, 3), (Mode::Sync, 9)] {
+        let catalog = Cluster::new(3, 3, mode).catalog;
+        let sources = crate::scrub::value_repair::value_sources(&catalog, NODE);
+        assert_eq!(sources, (2..=last).map(NodeId).collect());
+    }
+}
+
+#[test]
 fn rebuild_needs_every_other_replica_to_be_complete() {
     let missing_on = |node| {
         obstacle_after(|cluster| {

@@ -1,0 +1,180 @@
+//! Fetches the pages of a Raft snapshot from the leader.
+
+use bytes::Bytes;
+use meridian_storage::Read;
+use raft::eraftpb::Message;
+
+use super::staged_pages::StagedPages;
+use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage};
+use crate::error::Error;
+use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::time::Now;
+
+/// Time after which a page request without a response is sent again.
+const PAGE_RETRY_MS: u64 = 500;
+
+/// Number of requests for one page after which the download is abandoned.
+const PAGE_ATTEMPTS_MAX: u32 = 20;
+
+/// The state of a Raft snapshot that this replica is receiving.
+#[derive(Default)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the state can be erased before or after the last page"
+)]
+pub(super) struct IncomingSnapshot {
+    /// The snapshot message, which is passed to Raft once all pages are installed. `None` if an
+    /// earlier process has received it, or a quorum recovery has begun.
+    pub(super) message: Option<Message>,
+    pub(super) snapshot: u64,
+    /// The last key received.
+    after: Bytes,
+    attempts: u32,
+    retry_at_ns: u64,
+    /// The records that were received and not yet written.
+    pub(super) records: Vec<(Bytes, Bytes)>,
+    /// Whether the staged pages belong to this snapshot.
+    pub(super) owns_staged: bool,
+    /// Whether the replica's old state is erased.
+    pub(super) is_erased: bool,
+    /// Whether the last page has arrived.
+    pub(super) done: bool,
+    /// Whether the current write batch completes the installation.
+    pub(super) written: bool,
+}
+
+/// The download of a Raft snapshot from the leader, page by page. At most one is in progress.
+#[derive(Default)]
+pub(crate) struct SnapshotDownload {
+    pub(super) receiver: Option<IncomingSnapshot>,
+    pub(super) staged: StagedPages,
+    /// Whether a complete state was erased before the last page arrived, for lack of disk space, and
+    /// is not replaced yet.
+    pub(in crate::consensus) has_erased_early: bool,
+}
+
+impl SnapshotDownload {
+    /// Resumes the installation of a snapshot whose pages were all stored before a restart.
+    pub(crate) fn load(group: GroupId, read: &dyn Read) -> Result<Self, Error> {
+        let staged = StagedPages::load(group, read)?;
+        let receiver = staged.is_sealed().then(|| IncomingSnapshot {
+            owns_staged: true,
+            is_erased: true,
+            done: true,
+            ..IncomingSnapshot::default()
+        });
+        Ok(Self {
+            receiver,
+            staged,
+            has_erased_early: false,
+        })
+    }
+
+    /// Stops fetching. A snapshot that has already replaced the old state is still installed, but Raft
+    /// does not learn of it.
+    pub(in crate::consensus) fn cancel(&mut self) {
+        self.receiver.take_if(|_| !self.staged.is_sealed());
+        if let Some(receiver) = &mut self.receiver {
+            receiver.message = None;
+        }
+    }
+
+    /// Whether the last page request has timed out by `now`.
+    pub(crate) fn is_request_due(&self, now: Now) -> bool {
+        self.receiver
+            .as_ref()
+            .is_some_and(|receiver| now.mono_ns >= receiver.retry_at_ns)
+    }
+
+    /// Returns the request for the next page, or a retry of the last request if it has timed out.
+    /// Abandons the download after too many attempts.
+    ///
+    /// The requests continue while staged pages are installed. Without them, the leader would give up
+    /// the snapshot and the log that follows it.
+    pub(crate) fn request_page(
+        &mut self,
+        group: GroupId,
+        now: Now,
+    ) -> Option<(NodeId, PeerMessage)> {
+        let receiver = self.receiver.as_mut()?;
+        let leader = ReplicaId(receiver.message.as_ref()?.from).node();
+        if now.mono_ns < receiver.retry_at_ns {
+            return None;
+        }
+        if receiver.attempts >= PAGE_ATTEMPTS_MAX && !receiver.done {
+            self.receiver = None;
+            return None;
+        }
+
+        receiver.attempts = receiver.attempts.saturating_add(1);
+        receiver.retry_at_ns = now.after_ms(PAGE_RETRY_MS);
+        let body = RaftSnapshotMessage::Fetch {
+            snapshot: receiver.snapshot,
+            after: receiver.after.clone(),
+        };
+        Some((leader, PeerMessage::RaftSnapshot { group, body }))
+    }
+
+    /// Handles the leader's response to a page request. Returns the request for the next page, if
+    /// one is needed.
+    pub(crate) fn receive_page(
+        &mut self,
+        group: GroupId,
+        body: RaftSnapshotMessage,
+        now: Now,
+    ) -> Option<(NodeId, PeerMessage)> {
+        let receiver = self.receiver.as_mut().filter(|receiver| !receiver.done)?;
+        match body {
+            RaftSnapshotMessage::Page {
+                snapshot,
+                after,
+                records,
+                done,
+            } => {
+                if receiver.snapshot != snapshot || receiver.after != after {
+                    return None;
+                }
+                if let Some((last, _)) = records.last() {
+                    receiver.after = last.clone();
+                }
+                receiver.records.extend(records);
+                receiver.done = done;
+                receiver.attempts = 0;
+                receiver.retry_at_ns = if done { now.after_ms(PAGE_RETRY_MS) } else { 0 };
+                self.request_page(group, now)
+            }
+            RaftSnapshotMessage::Lost { snapshot } => {
+                self.receiver
+                    .take_if(|receiver| receiver.snapshot == snapshot);
+                None
+            }
+            RaftSnapshotMessage::Fetch { .. } => None,
+        }
+    }
+
+    /// Whether pages are waiting to be written, installed or discarded.
+    pub(crate) fn has_pages(&self) -> bool {
+        let has_staged = !self.staged.is_empty();
+        self.receiver.as_ref().map_or(has_staged, |receiver| {
+            receiver.done || !receiver.records.is_empty() || (receiver.is_erased && has_staged)
+        })
+    }
+
+    /// Whether the storage batch that is being written completes the installation.
+    pub(crate) fn is_last_page_written(&self) -> bool {
+        self.receiver
+            .as_ref()
+            .is_some_and(|receiver| receiver.written)
+    }
+}
+
+impl IncomingSnapshot {
+    /// Starts the download of the snapshot with the id `snapshot`, which `message` announces.
+    pub(super) fn new(message: Message, snapshot: u64) -> Self {
+        Self {
+            message: Some(message),
+            snapshot,
+            ..Self::default()
+        }
+    }
+}
