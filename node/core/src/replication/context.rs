@@ -1,6 +1,8 @@
 //! The core's state that replication borrows for one call, and the messages that it receives and
 //! sends.
 
+use std::collections::BTreeSet;
+
 use meridian_causal::ZoneId;
 use meridian_storage::Engine;
 use rand::rngs::StdRng;
@@ -26,6 +28,8 @@ pub(crate) struct ReplicationContext<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) routes: &'a PeerRoutes,
     pub(crate) link_delays: &'a LinkDelays,
+    /// The nodes to which planned operations must not copy data.
+    pub(crate) short_of_space: BTreeSet<NodeId>,
     pub(crate) engine: &'a dyn Engine,
     pub(crate) rng: &'a mut StdRng,
     /// The log index that every mirror of the shard has passed. Tombstones that were written later
@@ -36,6 +40,8 @@ pub(crate) struct ReplicationContext<'a> {
     pub(crate) views_left: usize,
     /// The number of tombstones that may still be examined in this tick.
     pub(crate) cleanup_budget: usize,
+    /// The disk space by which the outbox may exceed its limit.
+    pub(crate) catch_up_bytes: u64,
     /// The core's outputs, to which messages are added.
     pub(crate) out: &'a mut Outputs,
 }
@@ -63,6 +69,11 @@ impl ReplicationContext<'_> {
             .nodes
             .get(&node)
             .map_or(0, |record| self.link_delays.outbound_ms(record.zone))
+    }
+
+    /// Returns whether an alter or a restore must stop filling the group for lack of disk space.
+    pub(super) fn is_filling_paused(&self, id: GroupId) -> bool {
+        self.catalog.is_filling_paused(id, &self.short_of_space)
     }
 
     /// Returns the keys that the group `from` sends to its peer `to`.

@@ -11,35 +11,71 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector};
 
 use super::ReplicationContext;
+use super::outbox_limit::OutboxOverflow;
 use super::peer_vectors::PeerVectors;
 use super::sender::EffectSender;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{
-    overlapping_groups, peer_groups, source_keyspace, target_groups,
+    other_zone_groups, overlapping_groups, peer_groups, source_keyspace, target_groups,
 };
 use crate::catalog::{Catalog, Keyspace};
-use crate::consensus::{Group, Proposer};
+use crate::consensus::{CleanupCredit, CleanupPacer, Group, Proposer};
 use crate::ids::GroupId;
-use crate::limits::TOMBSTONES_DROPPED_MAX;
+use crate::limits::{OP_ID_BYTES_MAX, OP_ID_EVICTIONS_MAX, TOMBSTONES_DROPPED_MAX};
 use crate::log::command::Op;
+use crate::log::outbox_trim::TrimOutboxOp;
 use crate::shard::cleanup::lww_losers;
 use crate::shard::cleanup::lww_losers::LoserScanParams;
-use crate::shard::cleanup::tombstone_gc::{DroppableKeys, GcHorizon, GcReport, StabilityTracker};
+use crate::shard::cleanup::tombstone_gc::{GcHorizon, GcReport, StabilityTracker};
 use crate::shard::op_ids::OpIdEvictionLimits;
+use crate::shard::replication::backlog::BacklogReader;
 use crate::shard::replication::outbox;
 use crate::shard::{Shard, op_ids};
-
-/// The interval between two rounds of garbage collection.
-const ROUND_MS: u64 = 1_000;
-
-/// The shorter interval between rounds of garbage collection, used while more tombstones are
-/// waiting than one log entry can drop, for example after a day's sessions have all expired.
-const BACKLOG_ROUND_MS: u64 = 100;
 
 /// When the outbox (the replication backlog) exceeds its size limit, it is truncated to the newer
 /// half of each writer's entries.
 const OVERFLOW_DIVISOR: u64 = 2;
+
+/// Returns the limits that determine which op ids the shard of `group` evicts.
+fn eviction_limits(
+    group: &Group,
+    shard: &Shard,
+    context: &ReplicationContext<'_>,
+) -> OpIdEvictionLimits {
+    OpIdEvictionLimits {
+        max_retained: context.config.bounds.op_ids_max,
+        excess_bytes: shard.op_id_bytes().saturating_sub(OP_ID_BYTES_MAX),
+        settled_through: group.min_retention.index_before_window(context.now),
+        aged_through: group.max_retention.index_before_window(context.now),
+    }
+}
+
+/// Proposes to evict the next op ids that are due. Returns whether more may be due.
+fn evict_op_ids(
+    proposer: &mut Proposer<'_>,
+    credit: CleanupCredit,
+    context: &mut ReplicationContext<'_>,
+) -> bool {
+    let Some(shard) = proposer.shard() else {
+        return false;
+    };
+    let limits = eviction_limits(proposer.group(), shard, context);
+    let entries_max = OP_ID_EVICTIONS_MAX.saturating_add(credit.entries);
+    let plan = op_ids::plan_eviction(
+        context.engine,
+        shard.meta(),
+        proposer.id(),
+        limits,
+        entries_max,
+    );
+    let plan = context.out.ok_or_report(plan).unwrap_or_default();
+
+    for op in plan.ops {
+        proposer.enqueue(op);
+    }
+    plan.has_more
+}
 
 /// Returns whether the group's keyspace replaced a keyspace that had itself replaced another one,
 /// and both are still in the catalog.
@@ -58,8 +94,7 @@ pub(super) struct GarbageCollector {
     /// zones.
     expiry_reports: BTreeMap<Incarnation, GcReport>,
     expiry_stability: StabilityTracker,
-    /// The monotonic time at which the next round of garbage collection is due.
-    due_ns: u64,
+    pub(super) pacer: CleanupPacer,
     /// The key at which the next scan for LWW losers (siblings that last-writer-wins hides)
     /// continues.
     loser_scan_from: Bytes,
@@ -88,10 +123,12 @@ impl GarbageCollector {
         sender: &EffectSender,
         context: &mut ReplicationContext<'_>,
     ) {
-        if context.now.mono_ns < self.due_ns || proposer.group().log().is_installing() {
+        if proposer.group().log().is_installing() {
             return;
         }
-        self.due_ns = context.now.after_ms(ROUND_MS);
+        let Some(credit) = self.pacer.begin_round(proposer.group(), context.now) else {
+            return;
+        };
         let own = context.catalog.keyspaces.get(&proposer.id().keyspace);
         if own.is_none_or(|keyspace| keyspace.predecessor.is_some() && !keyspace.is_open()) {
             // The predecessor keyspace may still hold writes that are concurrent with any tombstone
@@ -101,8 +138,14 @@ impl GarbageCollector {
             return;
         }
         let everywhere = known_everywhere(proposer.group(), known, context);
-        if let Some(through) = outbox_trim_point(proposer.group(), sender, &everywhere, context) {
-            proposer.enqueue(Op::TrimOutbox { through });
+        let through = outbox_trim_point(proposer.group(), sender, &everywhere, context);
+        if let Some(op) = trim_op(
+            proposer.group(),
+            through.unwrap_or_default(),
+            known,
+            context,
+        ) {
+            proposer.enqueue(op);
         }
         let keyspace = context.catalog.keyspaces.get(&proposer.id().keyspace);
         if keyspace.is_some_and(|keyspace| keyspace.restore_target().is_some()) {
@@ -114,77 +157,65 @@ impl GarbageCollector {
             self.forget_old_vectors(proposer.group(), known, context);
         }
         let stable = self.observe_stability(proposer.group(), known, context);
-        let Some(shard) = proposer.shard() else {
-            return;
-        };
-        let meta = shard.meta();
-        let eviction = op_ids::plan_eviction(
-            context.engine,
-            meta,
-            proposer.id(),
-            OpIdEvictionLimits {
-                max_retained: context.config.bounds.op_ids_max,
-                settled_through: proposer
-                    .group()
-                    .min_retention
-                    .index_before_window(context.now),
-                aged_through: proposer
-                    .group()
-                    .max_retention
-                    .index_before_window(context.now),
-            },
-        );
+        let has_losers = self.collect_lww_losers(proposer, &stable, context);
+        let has_op_ids = evict_op_ids(proposer, credit, context);
+        let has_tombstones = self.drop_tombstones(proposer, &stable, credit, context);
+        if has_losers || has_op_ids || has_tombstones {
+            self.pacer.record_backlog(proposer.group());
+        }
+    }
+
+    /// Proposes to drop the next tombstones that no zone needs. Returns whether more may be due.
+    fn drop_tombstones(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        stable: &VersionVector,
+        credit: CleanupCredit,
+        context: &mut ReplicationContext<'_>,
+    ) -> bool {
         let expired = self.observe_expiries(proposer.group(), context);
-        let Some(shard) = proposer.shard_mut() else {
-            return;
-        };
         let settled = GcHorizon {
-            stable: &stable,
+            stable,
             peer_report: &expired,
             mirrored_index: context.tombstones_through,
         };
-        let limit = TOMBSTONES_DROPPED_MAX.min(context.cleanup_budget);
-        let droppable = shard.find_droppable_keys(context.engine, settled, limit);
-        let scanned = droppable.as_ref().map_or(0, |droppable| droppable.examined);
-        context.cleanup_budget = context.cleanup_budget.saturating_sub(scanned);
-        self.collect_lww_losers(proposer, &stable, context);
-        if let Some(Some(op)) = context.out.ok_or_report(eviction) {
-            proposer.enqueue(op);
-        }
-        if let Some(DroppableKeys {
-            keys,
-            has_more: more,
-            ..
-        }) = context.out.ok_or_report(droppable)
-            && !keys.is_empty()
-        {
-            if more {
-                self.due_ns = context.now.after_ms(BACKLOG_ROUND_MS);
-            }
+        let limit = context.cleanup_budget.saturating_add(credit.keys).max(1);
+        let shard = proposer.shard_mut();
+        let droppable =
+            shard.map(|shard| shard.find_droppable_keys(context.engine, settled, limit));
+        let Some(droppable) = droppable.and_then(|found| context.out.ok_or_report(found)) else {
+            return false;
+        };
+
+        let charged = droppable.examined.saturating_sub(credit.keys);
+        context.cleanup_budget = context.cleanup_budget.saturating_sub(charged);
+        for keys in droppable.keys.chunks(TOMBSTONES_DROPPED_MAX) {
+            let keys = keys.to_vec();
             proposer.enqueue(Op::DropTombstones { keys });
         }
+        droppable.has_more && !droppable.keys.is_empty()
     }
 
     /// Scans the next keys in conflict for LWW losers (siblings that last-writer-wins hides).
     /// Proposes to start the retention time of new losers, and to drop those whose retention time
-    /// has passed.
+    /// has passed. Returns whether the following keys are likely to have more.
     fn collect_lww_losers(
         &mut self,
         proposer: &mut Proposer<'_>,
         stable: &VersionVector,
         context: &mut ReplicationContext<'_>,
-    ) {
+    ) -> bool {
         let Some(meta) = proposer.shard().map(Shard::meta) else {
-            return;
+            return false;
         };
         let ConflictPolicy::Newest { keep_ms } = meta.conflict_policy else {
-            return;
+            return false;
         };
         if meta.conflicts == 0
             || !context.is_clock_certain
             || meta.feature_level < FeatureLevel::AGREED_TIME
         {
-            return;
+            return false;
         }
         let scan = LoserScanParams {
             from: &self.loser_scan_from,
@@ -195,7 +226,9 @@ impl GarbageCollector {
         };
         let found = lww_losers::scan_losers(context.engine, proposer.id().into(), meta, scan);
         let found = context.out.ok_or_report(found).unwrap_or_default();
+        let has_actions = !found.new_losers.is_empty() || !found.overdue.is_empty();
         self.loser_scan_from = found.next;
+
         if !found.new_losers.is_empty() {
             proposer.enqueue(Op::MarkLwwLosers {
                 keys: found.new_losers,
@@ -205,6 +238,7 @@ impl GarbageCollector {
             let keys = found.overdue;
             proposer.enqueue(Op::DropLwwLosers { keys });
         }
+        has_actions && !self.loser_scan_from.is_empty()
     }
 
     /// Discards the version vectors that the groups of the replaced keyspace have reported, and
@@ -290,7 +324,11 @@ fn known_everywhere(
         return VersionVector::default();
     };
     let mut everywhere = shard.meta().received.clone();
-    for recipient in target_groups(context.catalog, group.id) {
+
+    // A backlog for a paused copy would use up the space that the pause protects. That group
+    // catches up by anti-entropy instead.
+    let recipients = target_groups(context.catalog, group.id);
+    for recipient in recipients.filter(|recipient| !context.is_filling_paused(recipient.id)) {
         match known.get(recipient.incarnation) {
             Some(vector) => everywhere.meet(vector),
             None => return VersionVector::default(),
@@ -303,7 +341,7 @@ fn known_everywhere(
 /// trimmed, or `None` if nothing can be trimmed.
 ///
 /// The vector covers the writes that every zone has and that are not retained for watchers. If the
-/// outbox exceeds its bound, the vector also covers the older half of the retained writes. Writes
+/// outbox overflows (`outbox_limit`), the vector also covers the older half of the retained writes. Writes
 /// that are missing from a snapshot that another zone uses for anti-entropy are kept regardless of
 /// the bound (rule 11).
 fn outbox_trim_point(
@@ -314,21 +352,24 @@ fn outbox_trim_point(
 ) -> Option<VersionVector> {
     let meta = group.shard()?.meta();
     let bounds = &context.config.bounds;
-    let is_over_bound = meta.outbox_bytes > bounds.outbox_bytes_max;
+    let overflow = OutboxOverflow::of(group, meta.outbox_bytes, context);
     let unwatched = outbox::watch_trim_limit(context.engine, meta, group.id, bounds.watch_bytes);
     let unwatched = context.out.ok_or_report(unwatched)?;
     let mut through = VersionVector::default();
     for (incarnation, received) in meta.received.iter() {
         let floor = meta.outbox_floor.get(incarnation);
         let mut target = everywhere.get(incarnation).min(unwatched.get(incarnation));
-        if is_over_bound {
+        if overflow != OutboxOverflow::None {
             let half = received.saturating_sub(floor) / OVERFLOW_DIVISOR;
-            target = target.max(
-                floor
-                    .saturating_add(half)
-                    .max(floor.saturating_add(1))
-                    .min(received),
-            );
+            let mut dropped = floor.saturating_add(half.max(1)).min(received);
+            if overflow == OutboxOverflow::AbsentZones {
+                let positions = sender.live_positions(context.now);
+                let acked = positions.map(|position| position.get(incarnation));
+                dropped = acked
+                    .filter(|acked| *acked >= floor)
+                    .fold(dropped, u64::min);
+            }
+            target = target.max(dropped);
         }
         for view in sender.views.values() {
             target = target.min(
@@ -342,4 +383,32 @@ fn outbox_trim_point(
         }
     }
     (!through.is_empty()).then_some(through)
+}
+
+/// Returns the operation that trims the outbox through `through` and keeps the stored positions of
+/// the other zones correct, or `None` if there is nothing to do.
+fn trim_op(
+    group: &Group,
+    through: VersionVector,
+    known: &PeerVectors,
+    context: &mut ReplicationContext<'_>,
+) -> Option<Op> {
+    let meta = group.shard()?.meta();
+    let incarnation = meta.incarnation;
+
+    if meta.feature_level >= FeatureLevel::TRIMMED_WRITES {
+        let reader = BacklogReader::load(context.engine, meta, group.id.into());
+        let reader = context.out.ok_or_report(reader)?;
+        let peers = other_zone_groups(context.catalog, group.id)
+            .map(|other| known.position(other.incarnation, incarnation));
+        if let Some(first_missing) = reader.positions_to_store(peers, through.get(incarnation)) {
+            return Some(Op::TrimOutboxKeepingTimes(Box::new(TrimOutboxOp {
+                through,
+                incarnation,
+                first_missing,
+            })));
+        }
+    }
+
+    (!through.is_empty()).then_some(Op::TrimOutbox { through })
 }

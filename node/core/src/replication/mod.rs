@@ -37,6 +37,7 @@ mod backup_restore;
 mod context;
 mod disk_loss_rebuild;
 mod gc;
+mod outbox_limit;
 mod peer_vectors;
 mod premature_ttl_repair;
 mod quarantine;
@@ -48,16 +49,19 @@ mod sender;
 mod split_peers;
 mod successor_seeding;
 
+use std::collections::BTreeMap;
+
 use anti_entropy::AntiEntropyReceiver;
 use disk_loss_rebuild::RebuildProgress;
 use gc::GarbageCollector;
-use meridian_causal::{Dot, Incarnation, VersionVector};
+use meridian_causal::{Dot, Incarnation, VersionVector, ZoneId};
 use peer_vectors::PeerVectors;
 use quarantine::{can_receive, can_send};
 use receiver::EffectReceiver;
 use sender::EffectSender;
 use successor_seeding::seed_mirror;
 
+use crate::api::catch_up::CopyPosition;
 use crate::api::peer_message::ReplicationMessage;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
@@ -66,6 +70,9 @@ use crate::consensus::group_events::AppliedCommand;
 use crate::consensus::{Group, Proposer};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicationEndpoint};
 use crate::limits::BACKLOG_CHUNKS_PER_ACK;
+use crate::shard::Shard;
+use crate::shard::replication::backlog::PeerPosition;
+use crate::store::keys::VersionKey;
 use crate::time::Now;
 
 pub(crate) use context::{InboundMessage, ReplicationContext};
@@ -150,11 +157,7 @@ impl Replicator {
         if !can_receive(proposer, &message, context) {
             return;
         }
-        let InboundMessage {
-            from,
-            reply_to,
-            body,
-        } = message;
+        let (from, reply_to, body) = (message.from, message.reply_to, message.body);
         let id = proposer.id();
         if !is_accepted(context, id, from, &body) {
             return;
@@ -201,6 +204,7 @@ impl Replicator {
             ReplicationMessage::NeedsAntiEntropy
             | ReplicationMessage::AntiEntropyOpened { .. }
             | ReplicationMessage::AntiEntropyRanges { .. }
+            | ReplicationMessage::AntiEntropyDifferences { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
             | ReplicationMessage::AntiEntropyOpIds { .. }
             | ReplicationMessage::AntiEntropyLost { .. } => {
@@ -210,6 +214,7 @@ impl Replicator {
             }
             ReplicationMessage::AntiEntropyOpen { .. }
             | ReplicationMessage::AntiEntropyHashes { .. }
+            | ReplicationMessage::AntiEntropyCompareKeys { .. }
             | ReplicationMessage::AntiEntropyFetch { .. }
             | ReplicationMessage::AntiEntropyFetchOpIds { .. } => {
                 self.sender
@@ -319,6 +324,7 @@ impl Replicator {
         if !proposer.group().has_committed_in_term()
             || proposer.shard().is_none()
             || proposer.group().is_quarantined()
+            || context.is_filling_paused(proposer.id())
         {
             return;
         }
@@ -342,6 +348,7 @@ impl Replicator {
         if !proposer.group().has_committed_in_term()
             || proposer.shard().is_none()
             || !can_send(proposer, context)
+            || context.is_filling_paused(proposer.id())
         {
             return;
         }
@@ -398,6 +405,11 @@ impl Replicator {
         self.known.get(incarnation)
     }
 
+    /// Returns how far the group with the incarnation `peer` has acknowledged the writes of `own`.
+    pub(crate) fn peer_position(&self, peer: Incarnation, own: Incarnation) -> PeerPosition {
+        self.known.position(peer, own)
+    }
+
     /// Returns whether the other zones have all of this group's writes, and this group needs
     /// nothing from them.
     pub(crate) fn is_quiescent(&self) -> bool {
@@ -406,6 +418,53 @@ impl Replicator {
             && !receiver.has_pending_ack()
             && !self.sender.has_new_effects
             && self.open_view_count() == 0
+            && !self.has_garbage_backlog()
+    }
+
+    /// Returns the connected zones that may be behind, each with the position of its anti-entropy round
+    /// if it runs one. The copies of an alter are not included.
+    pub(crate) fn lagging_zones(
+        &self,
+        group: &Group,
+        now: Now,
+    ) -> BTreeMap<ZoneId, Option<CopyPosition>> {
+        let Some(meta) = group.shard().map(Shard::meta) else {
+            return BTreeMap::new();
+        };
+        let (own, written) = (meta.incarnation, meta.received.get(meta.incarnation));
+        let subscribers = self
+            .sender
+            .lagging_subscribers(own, written, now)
+            .map(|side| (side, None));
+
+        let mut views: Vec<_> = self
+            .sender
+            .views
+            .values()
+            .filter(|view| !view.is_finished)
+            .collect();
+        views.sort_by_key(|view| view.used_at.mono_ns);
+        let rounds = views.into_iter().map(|view| {
+            let remaining = view.unhashed_from.iter();
+            let position = CopyPosition {
+                copied_bytes: view.hashed_bytes,
+                remaining: remaining
+                    .map(|from| VersionKey::range(group.id.into(), from, None))
+                    .collect(),
+            };
+            (view.receiver, Some(position))
+        });
+
+        let sides = subscribers.chain(rounds);
+        let own_keyspace = sides.filter(|(side, _)| side.keyspace == group.id.keyspace);
+        own_keyspace
+            .map(|(side, position)| (side.zone, position))
+            .collect()
+    }
+
+    /// Returns whether the last round of garbage collection has left work behind.
+    pub(crate) const fn has_garbage_backlog(&self) -> bool {
+        self.gc.pacer.has_backlog()
     }
 
     /// Returns whether there are applied writes to send to other zones, or received writes to

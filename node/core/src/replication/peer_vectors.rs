@@ -6,6 +6,7 @@ use meridian_causal::{Incarnation, VersionVector};
 
 use super::ReplicationContext;
 use crate::ids::{GroupId, ReplicationEndpoint};
+use crate::shard::replication::backlog::PeerPosition;
 
 /// The version vector that each group of the shard has reported, keyed by the group's incarnation
 /// (writer id). It is kept when the leadership changes.
@@ -19,6 +20,12 @@ impl PeerVectors {
     /// hold.
     pub(super) fn get(&self, incarnation: Incarnation) -> Option<&VersionVector> {
         self.vectors.get(&incarnation)
+    }
+
+    /// Returns how far the group with the incarnation `peer` has acknowledged the writes of `own`.
+    pub(super) fn position(&self, peer: Incarnation, own: Incarnation) -> PeerPosition {
+        let acked = self.get(peer).map(|vector| vector.get(own));
+        PeerPosition { peer, acked }
     }
 
     /// Returns all reported version vectors, keyed by the incarnation (writer id) of the group that

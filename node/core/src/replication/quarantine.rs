@@ -192,7 +192,9 @@ fn proves_rollback(body: &ReplicationMessage, meta: &ShardMeta, sent_max: u64) -
         | ReplicationMessage::AntiEntropyOpen { .. }
         | ReplicationMessage::AntiEntropyHashes { .. }
         | ReplicationMessage::AntiEntropyRanges { .. }
+        | ReplicationMessage::AntiEntropyCompareKeys { .. }
         | ReplicationMessage::AntiEntropyFetch { .. }
+        | ReplicationMessage::AntiEntropyDifferences { .. }
         | ReplicationMessage::AntiEntropyStates { .. }
         | ReplicationMessage::AntiEntropyFetchOpIds { .. }
         | ReplicationMessage::AntiEntropyOpIds { .. }

@@ -3,11 +3,12 @@
 //!
 //! Effects that were just applied are sent from memory with the core's next batch (`send_batching`).
 //! Older effects, whether cached or read from the outbox (the stored replication backlog), are sent
-//! in small chunks, and only in response to a message from the subscriber. A subscriber therefore
-//! catches up at its own pace, without delaying clients in this zone.
+//! in small chunks, and only in response to a message from the subscriber. Their window grows with
+//! its acknowledgments, so it catches up at the pace of the link or its own, whichever is slower.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector};
 use meridian_storage::View;
 
@@ -23,8 +24,8 @@ use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::{
-    BACKLOG_AGE_MS, BACKLOG_CHUNKS_PER_ACK, LINK_CONGESTED_MS, REPLICATION_BACKLOG_BYTES,
-    REPLICATION_CHUNK_BYTES, REPLICATION_WINDOW_BYTES,
+    BACKLOG_AGE_MS, BACKLOG_BURST_CHUNKS_MAX, BACKLOG_CHUNKS_PER_ACK, LINK_CONGESTED_MS,
+    REPLICATION_BACKLOG_BYTES, REPLICATION_CHUNK_BYTES, REPLICATION_WINDOW_BYTES,
 };
 use crate::shard::Shard;
 use crate::shard::replication::outbox;
@@ -61,6 +62,10 @@ pub(super) struct AntiEntropyView {
     pub(super) view: Box<dyn View>,
     pub(super) snapshot: VersionVector,
     pub(super) filter: KeyFilter,
+    pub(super) receiver: ReplicationEndpoint,
+    /// The first key that has not been hashed, if any, and the size of the records before it.
+    pub(super) unhashed_from: Option<Bytes>,
+    pub(super) hashed_bytes: u64,
     pub(super) used_at: Now,
     /// Whether the last response of the anti-entropy round has been sent.
     pub(super) is_finished: bool,
@@ -75,6 +80,10 @@ struct Subscriber {
     cursors: BTreeMap<Incarnation, u64>,
     in_flight: VecDeque<InFlightBatch>,
     in_flight_bytes: usize,
+    /// The bytes in flight from which no more backlog is sent.
+    backlog_window_bytes: usize,
+    /// The bytes that the last acknowledgment freed, until backlog is sent in response.
+    freed_bytes: usize,
     relay: Vec<Incarnation>,
     omit_own: bool,
     subscribed_at: Now,
@@ -110,6 +119,8 @@ impl Subscriber {
             cursors: BTreeMap::new(),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
+            backlog_window_bytes: REPLICATION_BACKLOG_BYTES,
+            freed_bytes: 0,
             relay: Vec::new(),
             omit_own: false,
             subscribed_at: now,
@@ -122,6 +133,7 @@ impl Subscriber {
         self.cursors.clear();
         self.in_flight.clear();
         self.in_flight_bytes = 0;
+        self.backlog_window_bytes = REPLICATION_BACKLOG_BYTES;
     }
 
     /// Removes from the send window the in-flight batches that the subscriber's version vector
@@ -138,10 +150,20 @@ impl Subscriber {
             }
             !is_acked
         });
+        self.freed_bytes = self.in_flight_bytes.saturating_sub(bytes);
         self.in_flight_bytes = bytes;
+
+        let grown = self.backlog_window_bytes.saturating_add(self.freed_bytes);
+        self.backlog_window_bytes = grown.min(REPLICATION_WINDOW_BYTES);
         if self.in_flight.len() != before || self.in_flight.is_empty() {
             self.progress_at = now;
         }
+    }
+
+    /// Returns how many chunks of backlog the last acknowledgment allows, once.
+    fn take_backlog_chunks(&mut self) -> usize {
+        let freed_chunks = std::mem::take(&mut self.freed_bytes).div_ceil(REPLICATION_CHUNK_BYTES);
+        (freed_chunks * BACKLOG_CHUNKS_PER_ACK).min(BACKLOG_BURST_CHUNKS_MAX)
     }
 
     fn cursor(&self, incarnation: Incarnation) -> u64 {
@@ -170,6 +192,31 @@ impl Subscriber {
 }
 
 impl EffectSender {
+    /// Returns the writes that each connected subscriber has acknowledged.
+    pub(super) fn live_positions(&self, now: Now) -> impl Iterator<Item = &VersionVector> {
+        let subscribers = self.subscribers.values();
+        let live = subscribers.filter(move |subscriber| subscriber.is_live(now));
+        live.map(|subscriber| &subscriber.acked)
+    }
+
+    /// Returns the connected subscribers whose next write of `own` is not a recent one, without a read of
+    /// the store. `written` is the number of the last write.
+    pub(super) fn lagging_subscribers(
+        &self,
+        own: Incarnation,
+        written: u64,
+        now: Now,
+    ) -> impl Iterator<Item = ReplicationEndpoint> {
+        let lagging = self.subscribers.iter().filter(move |(_, subscriber)| {
+            let acked = subscriber.acked.get(own);
+            let next = self.cache.effect_after(own, acked);
+            subscriber.is_live(now)
+                && acked < written
+                && next.is_none_or(|effect| is_backlog(effect, now))
+        });
+        lagging.map(|(side, _)| *side)
+    }
+
     /// Handles a `Subscribe` message from another zone. Besides starting or renewing the
     /// subscription, it may acknowledge writes or ask for the unacknowledged ones to be sent again.
     pub(super) fn handle_subscription(
@@ -233,8 +280,9 @@ impl EffectSender {
         }
     }
 
-    /// Sends a subscriber the writes that it is missing, including at most `backlog_chunks` chunks
-    /// of older writes per incarnation (the id under which a zone numbers its writes).
+    /// Sends a subscriber the writes that it is missing, including `backlog_chunks` chunks of older
+    /// writes per incarnation (the id under which a zone numbers its writes), or as many as its last
+    /// acknowledgment allows.
     pub(super) fn send_to(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -243,9 +291,10 @@ impl EffectSender {
         backlog_chunks: usize,
         context: &mut ReplicationContext<'_>,
     ) {
-        let Some(subscriber) = self.subscribers.get(&side) else {
+        let Some(subscriber) = self.subscribers.get_mut(&side) else {
             return;
         };
+        let backlog_chunks = backlog_chunks.max(subscriber.take_backlog_chunks());
         if !subscriber.is_live(context.now) {
             self.subscribers.remove(&side);
             return;
@@ -299,7 +348,9 @@ impl EffectSender {
             let cache = &self.cache;
             let next = cache.effect_after(incarnation, after);
             if next.is_none_or(|effect| is_backlog(effect, context.now)) {
-                if backlog_chunks == 0 || subscriber.in_flight_bytes >= REPLICATION_BACKLOG_BYTES {
+                if backlog_chunks == 0
+                    || subscriber.in_flight_bytes >= subscriber.backlog_window_bytes
+                {
                     return;
                 }
                 backlog_chunks -= 1;

@@ -33,6 +33,7 @@ impl ReplicationContext<'_> {
             ReplicationMessage::Subscribe { .. } => true,
             ReplicationMessage::AntiEntropyOpen { .. }
             | ReplicationMessage::AntiEntropyHashes { .. }
+            | ReplicationMessage::AntiEntropyCompareKeys { .. }
             | ReplicationMessage::AntiEntropyFetch { .. }
             | ReplicationMessage::AntiEntropyFetchOpIds { .. } => {
                 self.may_send_data(id.into(), from)
@@ -41,6 +42,7 @@ impl ReplicationContext<'_> {
             | ReplicationMessage::NeedsAntiEntropy
             | ReplicationMessage::AntiEntropyOpened { .. }
             | ReplicationMessage::AntiEntropyRanges { .. }
+            | ReplicationMessage::AntiEntropyDifferences { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
             | ReplicationMessage::AntiEntropyOpIds { .. }
             | ReplicationMessage::AntiEntropyLost { .. } => self.may_send_data(from, id.into()),

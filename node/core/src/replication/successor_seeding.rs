@@ -5,7 +5,9 @@
 //! If the group's zone has a mirror (a read-only copy) of the predecessor keyspace, the group is
 //! seeded from that mirror first. It does not subscribe to the old groups until that has completed
 //! or proved impossible, because they would send all the data from another zone. If the mirror is
-//! being promoted to home zone, it is the only source until the successor opens to clients.
+//! being promoted to home zone, it is the only source until the successor opens to clients. A
+//! retained copy (`catalog::zone_copies`) takes the place of such a mirror, and is also merged in this
+//! way by the groups of a quorum recovery.
 //!
 //! Without a mirror, the group runs anti-entropy with one of the old groups, which transfers the
 //! newest key states and the stored op ids (idempotency keys). Their replication outbox would
@@ -24,11 +26,11 @@
 use meridian_causal::VersionVector;
 
 use super::ReplicationContext;
-use crate::catalog::mirror_placement::{mirror_node, mirror_zones};
+use crate::catalog::mirror_placement::{live_mirror_node, mirror_node, mirror_zones};
 use crate::catalog::replication_peers::{find_peer, overlapping_groups, source_keyspace};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::Group;
-use crate::ids::{GroupId, ReplicationEndpoint};
+use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::time::Now;
 
 /// How long a new group waits for its zone's mirror to offer a snapshot to copy. The group then
@@ -112,7 +114,7 @@ impl SeedingProgress {
         };
         let since = *self.waiting_since.get_or_insert(context.now);
         let timed_out = context.now.mono_ns >= since.after_ms(MIRROR_TIMEOUT_MS);
-        if timed_out && !is_promoted(context.catalog, group.id) && try_cancel(side) {
+        if timed_out && !is_only_source(context.catalog, group.id) && try_cancel(side) {
             self.is_mirror_skipped = true;
             return None;
         }
@@ -180,8 +182,18 @@ impl SeedingProgress {
 }
 
 /// Returns the mirror in the same zone from which a new group of an altered keyspace copies its
-/// initial data.
+/// initial data, or the retained copy that takes its place.
 pub(super) fn seed_mirror(catalog: &Catalog, id: GroupId) -> Option<ReplicationEndpoint> {
+    if catalog.copies.fallbacks.contains_key(&id.keyspace) {
+        let (source, shard, _) = catalog.copies.source_of(id.keyspace, id.shard)?;
+        let (keyspace, zone) = source.copy;
+        return Some(ReplicationEndpoint {
+            keyspace,
+            zone,
+            shard,
+        });
+    }
+
     let own = catalog.keyspaces.get(&id.keyspace)?;
     let predecessor = own.predecessor.filter(|_| !own.is_open())?;
     let is_mirrored = mirror_zones(catalog, predecessor).contains(&id.zone);
@@ -193,6 +205,25 @@ pub(super) fn seed_mirror(catalog: &Catalog, id: GroupId) -> Option<ReplicationE
     })
 }
 
+/// Returns the node that serves `side` to group `id`, if `side` is its [`seed_mirror`].
+pub(super) fn seed_node(
+    context: &ReplicationContext<'_>,
+    id: GroupId,
+    side: ReplicationEndpoint,
+) -> Option<NodeId> {
+    let catalog = context.catalog;
+    let seed = seed_mirror(catalog, id).filter(|seed| *seed == side)?;
+    match catalog.copies.source_of(id.keyspace, id.shard) {
+        Some((.., (node, _))) => Some(node),
+        None => live_mirror_node(
+            catalog,
+            (seed.keyspace, seed.shard),
+            seed.zone,
+            &context.routes.down,
+        ),
+    }
+}
+
 /// Returns the groups that the new group `id` replaces while its keyspace is being altered.
 fn old_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let own = catalog.keyspaces.get(&id.keyspace);
@@ -201,10 +232,11 @@ fn old_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupReco
     overlapping_groups(catalog, predecessor, id)
 }
 
-/// Returns whether the group's keyspace is being created from a mirror that was promoted to home
-/// zone. That mirror is then the group's only source of data for now.
-fn is_promoted(catalog: &Catalog, id: GroupId) -> bool {
+/// Returns whether the group has no other source than its [`seed_mirror`], because that is a mirror
+/// that is being promoted, or a retained copy.
+fn is_only_source(catalog: &Catalog, id: GroupId) -> bool {
     let own = catalog.keyspaces.get(&id.keyspace);
     let predecessor = own.and_then(|own| catalog.keyspaces.get(&own.predecessor?));
     predecessor.is_some_and(|predecessor| predecessor.promotion().is_some())
+        || catalog.copies.fallbacks.contains_key(&id.keyspace)
 }

@@ -13,18 +13,11 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use meridian_causal::VersionVector;
 
+use crate::api::peer_message::RangeStates;
 use crate::limits::{
     ANTI_ENTROPY_BYTES_PER_RECORD, ANTI_ENTROPY_QUEUE_RECORDS, ANTI_ENTROPY_WINDOW_RECORDS,
 };
 use crate::log::command::Op;
-
-/// The keys and encoded sibling sets that the sender returned for the range `[from, to)`, in key
-/// order. No key of that range is missing.
-pub(super) struct FetchedKeyStates {
-    pub(super) from: Bytes,
-    pub(super) to: Bytes,
-    pub(super) states: Vec<(Bytes, Bytes)>,
-}
 
 /// The operations of one round that have not been applied yet. Costs are measured in records.
 #[derive(Default)]
@@ -37,8 +30,8 @@ pub(super) struct JoinQueue {
 
 impl JoinQueue {
     /// Queues joins of consecutive key ranges that together cover the fetched range.
-    pub(super) fn push_states(&mut self, snapshot: &VersionVector, fetched: FetchedKeyStates) {
-        let FetchedKeyStates {
+    pub(super) fn push_states(&mut self, snapshot: &VersionVector, fetched: RangeStates) {
+        let RangeStates {
             mut from,
             to: end,
             states,
@@ -53,7 +46,7 @@ impl JoinQueue {
                 to,
                 states: slice.to_vec(),
             };
-            self.push(join, slice.len());
+            self.push(join, slice.len().max(1));
         }
     }
 
@@ -131,7 +124,7 @@ mod tests {
 
     fn push_page(queue: &mut JoinQueue, states: Vec<(Bytes, Bytes)>) {
         let (from, to) = (Bytes::from("a"), Bytes::from("z"));
-        queue.push_states(&VersionVector::new(), FetchedKeyStates { from, to, states });
+        queue.push_states(&VersionVector::new(), RangeStates { from, to, states });
     }
 
     fn apply_all(queue: &mut JoinQueue) -> Vec<Op> {

@@ -2,11 +2,12 @@
 //! peer's replication backlog (its outbox) no longer has the missing writes (rule 11).
 //!
 //! `receiver` drives a round, and `sender` responds from a read-only snapshot of its shard.
-//! `join_queue` paces the fetched data, and `completed_rounds` records the rounds that have
-//! finished.
+//! `range_queue` selects what to fetch, `join_queue` paces the fetched data, and `completed_rounds`
+//! records the rounds that have finished.
 
 mod completed_rounds;
 mod join_queue;
+mod range_queue;
 mod receiver;
 mod sender;
 

@@ -6,7 +6,7 @@
 //! 1. It opens a view (a read-only snapshot) at the sender, with version vector S, and logs
 //!    `AntiEntropyBegin(S)`.
 //! 2. It compares the hashes of the view's key ranges with its own, and fetches and joins the key
-//!    states of the ranges that differ.
+//!    states that differ.
 //! 3. It fetches the op ids (idempotency keys) that the view stores for the missing writes.
 //! 4. It logs `AntiEntropyEnd(S)`, which raises its vector to the maximum of both vectors.
 //!
@@ -15,29 +15,27 @@
 //! changes, the round restarts with a new view. Completed joins are kept, because joins are
 //! idempotent and commutative.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use meridian_causal::{VersionVector, ZoneId};
-use meridian_storage::TolerantRead;
 use rand::Rng;
 
 use crate::api::inputs_outputs::OperatorNotice;
-use crate::api::peer_message::ReplicationMessage;
-use crate::catalog::mirror_placement::live_mirror_node;
+use crate::api::peer_message::{RangeKeyHashes, RangeStates, ReplicationMessage};
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::replication_peers::{find_peer, repair_sources};
 use crate::catalog::{Catalog, GroupRecord};
 use crate::consensus::{Group, Proposer};
-use crate::ids::ReplicationEndpoint;
-use crate::limits::ANTI_ENTROPY_FETCH_RANGES;
+use crate::error::Error;
+use crate::ids::{GroupId, ReplicationEndpoint};
 use crate::log::command::{AntiEntropyJoinAtOp, Op};
 use crate::replication::ReplicationContext;
 use crate::replication::anti_entropy::completed_rounds::CompletedRounds;
-use crate::replication::anti_entropy::join_queue::{FetchedKeyStates, JoinQueue};
+use crate::replication::anti_entropy::join_queue::JoinQueue;
+use crate::replication::anti_entropy::range_queue::RangeQueue;
 use crate::replication::premature_ttl_repair::{EarlyExpiryRepair, can_revive_versions};
 use crate::replication::receiver::EffectReceiver;
-use crate::replication::successor_seeding::{SeedingProgress, seed_mirror};
-use crate::shard::replication::anti_entropy;
+use crate::replication::successor_seeding::{SeedingProgress, seed_mirror, seed_node};
+use crate::shard::replication::{anti_entropy, key_comparison};
 use crate::time::Now;
 use crate::time::cluster_clock::CLOCK_SKEW_MS_MAX;
 
@@ -65,8 +63,7 @@ struct AntiEntropyRound {
     side: ReplicationEndpoint,
     session: u64,
     phase: AntiEntropyPhase,
-    /// The sender's ranges that have not been compared yet, each as start key, end key and hash.
-    ranges: VecDeque<(Bytes, Bytes, u128)>,
+    ranges: RangeQueue,
     joins: JoinQueue,
     /// Whether the request of the current phase is unsent, because `joins` is full.
     is_request_deferred: bool,
@@ -76,16 +73,27 @@ struct AntiEntropyRound {
 }
 
 impl AntiEntropyRound {
-    /// Queues consecutive ranges, starting at `from`, for comparison. Returns the end key of the
-    /// last range.
-    fn queue_ranges(&mut self, from: Bytes, ranges: Vec<(Bytes, u128)>) -> Bytes {
-        self.attempts = 0;
-        let mut start = from;
-        for (end, hash) in ranges {
-            self.ranges.push_back((start, end.clone(), hash));
-            start = end;
+    /// Compares the queued ranges with the local keys. Returns the phase that fetches the next ones that
+    /// differ, or else more hashes or, at the end of the shard, the sender's op ids.
+    fn compare_ranges(
+        &mut self,
+        id: GroupId,
+        context: &ReplicationContext<'_>,
+    ) -> Result<AntiEntropyPhase, Error> {
+        let is_mirror = seed_mirror(context.catalog, id) == Some(self.side);
+        if context.catalog.level >= FeatureLevel::KEY_COMPARISON && !is_mirror {
+            let differing = self.ranges.take_differing(context.engine, id)?;
+            if !differing.is_empty() {
+                return Ok(AntiEntropyPhase::ComparingKeys(differing));
+            }
+        } else if let Some((from, to)) = self.ranges.take_differing_run(context.engine, id)? {
+            return Ok(AntiEntropyPhase::FetchingStates(from, to));
         }
-        start
+
+        Ok(self.ranges.next_key().map_or(
+            AntiEntropyPhase::FetchingOpIds(Bytes::new()),
+            AntiEntropyPhase::FetchingHashes,
+        ))
     }
 
     /// Proposes as many of the queued operations as flow control allows. Returns whether there
@@ -112,6 +120,8 @@ enum AntiEntropyPhase {
     Beginning(VersionVector),
     /// Waiting for the hashes of the ranges that start at this key.
     FetchingHashes(Bytes),
+    /// Waiting for the keys and sibling sets that differ from these.
+    ComparingKeys(Vec<RangeKeyHashes>),
     /// Waiting for the keys and sibling sets in this key range.
     FetchingStates(Bytes, Bytes),
     /// Waiting for a page of the sender's op ids (idempotency keys), starting at this position.
@@ -181,7 +191,7 @@ impl AntiEntropyReceiver {
             side,
             session: context.rng.random(),
             phase: AntiEntropyPhase::Opening,
-            ranges: VecDeque::new(),
+            ranges: RangeQueue::default(),
             joins: JoinQueue::default(),
             is_request_deferred: false,
             requested_at: context.now,
@@ -220,6 +230,9 @@ impl AntiEntropyReceiver {
             AntiEntropyPhase::FetchingHashes(from) => {
                 ReplicationMessage::AntiEntropyHashes { session, from }
             }
+            AntiEntropyPhase::ComparingKeys(ranges) => {
+                ReplicationMessage::AntiEntropyCompareKeys { session, ranges }
+            }
             AntiEntropyPhase::FetchingStates(from, to) => {
                 ReplicationMessage::AntiEntropyFetch { session, from, to }
             }
@@ -234,11 +247,7 @@ impl AntiEntropyReceiver {
             },
             AntiEntropyPhase::Beginning(_) | AntiEntropyPhase::Ending => return,
         };
-        let mirror = seed_mirror(context.catalog, group.id).filter(|seed| *seed == side);
-        let node = mirror.and_then(|seed| {
-            let place = (seed.keyspace, group.id.shard);
-            live_mirror_node(context.catalog, place, seed.zone, &context.routes.down)
-        });
+        let node = seed_node(context, group.id, side);
         if let Some(node) = node.or_else(|| receiver.target_node(group.id, side, context)) {
             context.send(group.id, side, node, body);
         }
@@ -283,26 +292,17 @@ impl AntiEntropyReceiver {
                 },
                 AntiEntropyPhase::FetchingHashes(expected),
             ) if id == session && from == expected => {
-                let end = round.queue_ranges(from, ranges);
-                self.compare_ranges(proposer.group(), receiver, &end, context);
+                round.ranges.extend(from, ranges);
+                self.continue_with(None, proposer.group(), receiver, context);
             }
             (
-                ReplicationMessage::AntiEntropyStates {
-                    session: id,
-                    from,
-                    to,
-                    states,
-                },
-                AntiEntropyPhase::FetchingStates(expected, end),
-            ) if id == session && from == expected => {
-                round.attempts = 0;
-                self.propose_join(
-                    proposer,
-                    receiver,
-                    FetchedKeyStates { from, to, states },
-                    end,
-                    context,
-                );
+                response,
+                phase @ (AntiEntropyPhase::ComparingKeys(_) | AntiEntropyPhase::FetchingStates(..)),
+            ) if !matches!(response, ReplicationMessage::AntiEntropyLost { .. }) => {
+                if let Some((fetched, rest)) = match_states(session, phase, response) {
+                    self.propose_joins(proposer, fetched, context);
+                    self.continue_with(rest, proposer.group(), receiver, context);
+                }
             }
             (
                 response @ ReplicationMessage::AntiEntropyOpIds { .. },
@@ -352,14 +352,11 @@ impl AntiEntropyReceiver {
         is_unnecessary
     }
 
-    /// Proposes to merge the fetched sibling sets into the shard, and continues with the rest of
-    /// the key range or with the next ranges.
-    fn propose_join(
+    /// Proposes to merge the fetched sibling sets into the shard.
+    fn propose_joins(
         &mut self,
         proposer: &mut Proposer<'_>,
-        receiver: &mut EffectReceiver,
-        fetched: FetchedKeyStates,
-        end: Bytes,
+        fetched: Vec<RangeStates>,
         context: &mut ReplicationContext<'_>,
     ) {
         let Some(snapshot) = logged_snapshot(proposer.group()) else {
@@ -367,7 +364,10 @@ impl AntiEntropyReceiver {
             self.round = None;
             return;
         };
-        if !anti_entropy::are_states_valid(&fetched.states) {
+        if !fetched
+            .iter()
+            .all(|range| anti_entropy::are_states_valid(&range.states))
+        {
             self.round = None;
             let detail = format!(
                 "anti-entropy repair of Raft group {} failed: cannot decode the keys and versions received from another zone",
@@ -379,60 +379,31 @@ impl AntiEntropyReceiver {
         let Some(round) = self.round.as_mut() else {
             return;
         };
-        let to = fetched.to.clone();
-        round.joins.push_states(&snapshot, fetched);
-        round.propose_ready(proposer, context);
-        if to == end {
-            self.compare_ranges(proposer.group(), receiver, &end, context);
-        } else {
-            round.phase = AntiEntropyPhase::FetchingStates(to, end);
-            self.send_request(proposer.group(), receiver, context);
+        for range in fetched {
+            round.joins.push_states(&snapshot, range);
         }
+        round.propose_ready(proposer, context);
     }
 
-    /// Compares the sender's queued range hashes with the local data, and requests the next run of
-    /// consecutive ranges that differ. If none differs, requests more hashes or, at the end of the
-    /// shard, the sender's op ids (idempotency keys).
-    fn compare_ranges(
+    /// Sends the request of the phase `rest`, or else that for the next ranges.
+    fn continue_with(
         &mut self,
+        rest: Option<AntiEntropyPhase>,
         group: &Group,
         receiver: &mut EffectReceiver,
-        last_end: &Bytes,
         context: &mut ReplicationContext<'_>,
     ) {
-        let (id, engine) = (group.id, context.engine);
         let Some(round) = self.round.as_mut() else {
             return;
         };
-        let mut differing: Option<(Bytes, Bytes)> = None;
-        let mut count = 0;
-        while count < ANTI_ENTROPY_FETCH_RANGES
-            && let Some((from, to, hash)) = round.ranges.front()
-        {
-            // A range with a damaged value hashes differently, so it is fetched.
-            let ours = match anti_entropy::range_hash(&TolerantRead(engine), id, from, to) {
-                Ok(ours) => ours,
-                Err(error) => {
-                    context.out.report_read_error(&error);
-                    return;
-                }
-            };
-            if ours != *hash {
-                let start = differing.map_or_else(|| from.clone(), |(start, _)| start);
-                differing = Some((start, to.clone()));
-                count += 1;
-            } else if differing.is_some() {
-                break;
-            }
-            round.ranges.pop_front();
-        }
-        round.phase = if let Some((from, to)) = differing {
-            AntiEntropyPhase::FetchingStates(from, to)
-        } else if last_end.is_empty() {
-            AntiEntropyPhase::FetchingOpIds(Bytes::new())
-        } else {
-            AntiEntropyPhase::FetchingHashes(last_end.clone())
+        let phase = rest.map_or_else(|| round.compare_ranges(group.id, context), Ok);
+        let Some(phase) = context.out.ok_or_report(phase) else {
+            // The round must not end without the ranges that have left the queue.
+            self.round = None;
+            return;
         };
+
+        (round.phase, round.attempts) = (phase, 0);
         self.send_request(group, receiver, context);
     }
 
@@ -525,6 +496,7 @@ impl AntiEntropyReceiver {
             AntiEntropyPhase::Opening
             | AntiEntropyPhase::Beginning(_)
             | AntiEntropyPhase::FetchingHashes(_)
+            | AntiEntropyPhase::ComparingKeys(_)
             | AntiEntropyPhase::FetchingStates(..)
             | AntiEntropyPhase::FetchingOpIds(_)
             | AntiEntropyPhase::Ending => {}
@@ -566,11 +538,9 @@ impl AntiEntropyReceiver {
             }
             return;
         };
-        if context.now.mono_ns
-            < round
-                .requested_at
-                .after_ms(RETRY_MS + context.inbound_delay_ms(round.side.zone))
-        {
+        let zone = round.side.zone;
+        let queued_ms = context.inbound_delay_ms(zone) + context.link_delays.outbound_ms(zone);
+        if context.now.mono_ns < round.requested_at.after_ms(RETRY_MS + queued_ms) {
             return;
         }
         let side = round.side;
@@ -608,6 +578,42 @@ impl AntiEntropyReceiver {
         if is_removed {
             self.round = None;
         }
+    }
+}
+
+/// Returns the key states in `response`, and the phase that fetches those that did not fit. Returns
+/// `None` unless it responds to the request of `phase` in the round `expected_session`.
+fn match_states(
+    expected_session: u64,
+    phase: AntiEntropyPhase,
+    response: ReplicationMessage,
+) -> Option<(Vec<RangeStates>, Option<AntiEntropyPhase>)> {
+    match (response, phase) {
+        (
+            ReplicationMessage::AntiEntropyDifferences {
+                session,
+                from,
+                differences,
+                next,
+            },
+            AntiEntropyPhase::ComparingKeys(ranges),
+        ) if session == expected_session && ranges.first()?.from == from => {
+            let rest = next.map(|next| key_comparison::remainder(ranges, &next));
+            Some((differences, rest.map(AntiEntropyPhase::ComparingKeys)))
+        }
+        (
+            ReplicationMessage::AntiEntropyStates {
+                session,
+                from,
+                to,
+                states,
+            },
+            AntiEntropyPhase::FetchingStates(expected, end),
+        ) if session == expected_session && from == expected => {
+            let rest = (to != end).then(|| AntiEntropyPhase::FetchingStates(to.clone(), end));
+            Some((vec![RangeStates { from, to, states }], rest))
+        }
+        (_, _) => None,
     }
 }
 

@@ -4,19 +4,74 @@
 //! One view is kept open for each round, and is closed when it has been idle for a while. The
 //! sender only responds to requests; `receiver` drives the round.
 
-use crate::api::peer_message::ReplicationMessage;
+use bytes::Bytes;
+
+use crate::api::peer_message::{RangeKeyHashes, ReplicationMessage};
+use crate::config::BugSwitch;
 use crate::consensus::Proposer;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::{
-    ANTI_ENTROPY_OP_IDS_MAX, ANTI_ENTROPY_RANGE_KEYS, ANTI_ENTROPY_RANGES_MAX,
-    ANTI_ENTROPY_STATES_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEW_LINGER_MS_MAX,
+    ANTI_ENTROPY_DIFFERENCES_MAX, ANTI_ENTROPY_OP_IDS_MAX, ANTI_ENTROPY_RANGE_KEYS,
+    ANTI_ENTROPY_RANGES_MAX, ANTI_ENTROPY_STATES_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEW_LINGER_MS_MAX,
 };
 use crate::replication::ReplicationContext;
 use crate::replication::quarantine::can_send_own_writes;
 use crate::replication::sender::{AntiEntropyView, EffectSender};
-use crate::shard::replication::anti_entropy;
+use crate::shard::replication::{anti_entropy, key_comparison};
 use crate::time::Now;
+
+impl AntiEntropyView {
+    fn range_hashes(
+        &mut self,
+        group: GroupId,
+        session: u64,
+        from: Bytes,
+    ) -> Result<ReplicationMessage, Error> {
+        let page = anti_entropy::range_hashes(
+            &*self.view,
+            group,
+            self.filter,
+            &from,
+            ANTI_ENTROPY_RANGES_MAX,
+            ANTI_ENTROPY_RANGE_KEYS,
+        )?;
+        if self.unhashed_from.as_ref() == Some(&from) {
+            let end = page.ranges.last().map(|(end, _)| end.clone());
+            self.unhashed_from = end.filter(|end| !end.is_empty());
+            self.hashed_bytes += u64::try_from(page.bytes).unwrap_or(0);
+        }
+
+        Ok(ReplicationMessage::AntiEntropyRanges {
+            session,
+            from,
+            ranges: page.ranges,
+        })
+    }
+
+    fn differences(
+        &self,
+        group: GroupId,
+        session: u64,
+        ranges: &[RangeKeyHashes],
+        omits_last: BugSwitch,
+    ) -> Result<ReplicationMessage, Error> {
+        let limit = ANTI_ENTROPY_DIFFERENCES_MAX;
+        let mut found =
+            key_comparison::find_differences(&*self.view, group, self.filter, ranges, limit)?;
+        found.ranges.pop_if(|_| omits_last.is_on());
+
+        Ok(ReplicationMessage::AntiEntropyDifferences {
+            session,
+            from: ranges
+                .first()
+                .map(|range| range.from.clone())
+                .unwrap_or_default(),
+            differences: found.ranges,
+            next: found.next,
+        })
+    }
+}
 
 impl EffectSender {
     /// Responds to an anti-entropy request from a peer.
@@ -34,19 +89,13 @@ impl EffectSender {
             }
             ReplicationMessage::AntiEntropyHashes { session, from } => {
                 self.with_view(proposer.id(), session, context.now, |group, view| {
-                    let ranges = anti_entropy::range_hashes(
-                        &*view.view,
-                        group,
-                        view.filter,
-                        &from,
-                        ANTI_ENTROPY_RANGES_MAX,
-                        ANTI_ENTROPY_RANGE_KEYS,
-                    )?;
-                    Ok(ReplicationMessage::AntiEntropyRanges {
-                        session,
-                        from,
-                        ranges,
-                    })
+                    view.range_hashes(group, session, from)
+                })
+            }
+            ReplicationMessage::AntiEntropyCompareKeys { session, ranges } => {
+                let omits_last = context.config.injected_bugs.omit_last_difference;
+                self.with_view(proposer.id(), session, context.now, |group, view| {
+                    view.differences(group, session, &ranges, omits_last)
                 })
             }
             ReplicationMessage::AntiEntropyFetch { session, from, to } => {
@@ -90,6 +139,7 @@ impl EffectSender {
             | ReplicationMessage::AntiEntropyOpened { .. }
             | ReplicationMessage::AntiEntropyRanges { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
+            | ReplicationMessage::AntiEntropyDifferences { .. }
             | ReplicationMessage::AntiEntropyLost { .. } => return,
         };
         match response {
@@ -128,6 +178,9 @@ impl EffectSender {
             view,
             snapshot: snapshot.clone(),
             filter: context.key_filter(proposer.id(), side),
+            receiver: side,
+            unhashed_from: Some(Bytes::new()),
+            hashed_bytes: 0,
             used_at: context.now,
             is_finished: false,
         };

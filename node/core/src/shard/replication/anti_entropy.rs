@@ -24,15 +24,24 @@ use meridian_storage::Read;
 use crate::catalog::shard_split::KeyFilter;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::limits::ANTI_ENTROPY_STATES_BYTES_MAX;
+use crate::limits::{ANTI_ENTROPY_HASHED_BYTES_MAX, ANTI_ENTROPY_STATES_BYTES_MAX};
 use crate::shard::load_meta;
 use crate::shard::records::versions;
 use crate::store::keys::{
     LogEntryOpsKey, OpIdRecord, ShardPrefix, VersionKey, corruption_error, successor,
 };
 
+/// The hashes of consecutive key ranges.
+#[derive(Debug, Default)]
+pub struct HashPage {
+    /// The exclusive end of each range, and its hash.
+    pub ranges: Vec<(Bytes, u128)>,
+    /// The size of the keys and records in those ranges.
+    pub bytes: usize,
+}
+
 /// Returns the hashes of up to `max_ranges` consecutive ranges of `keys_per_range` keys each,
-/// starting at `from`.
+/// starting at `from`. With large values, the page ends early.
 ///
 /// Each range is identified by its exclusive end. An empty end means the end of the shard. A key
 /// that `filter` rejects is not hashed, but counts toward its range, which bounds the scan.
@@ -43,7 +52,7 @@ pub fn range_hashes(
     from: &[u8],
     max_ranges: usize,
     keys_per_range: usize,
-) -> Result<Vec<(Bytes, u128)>, Error> {
+) -> Result<HashPage, Error> {
     let received = load_received(read, group)?;
     range_hashes_with_vector(
         read,
@@ -64,22 +73,24 @@ pub fn range_hashes_with_vector(
     from: &[u8],
     max_ranges: usize,
     keys_per_range: usize,
-) -> Result<Vec<(Bytes, u128)>, Error> {
+) -> Result<HashPage, Error> {
     let mut ranges = Vec::new();
-    let mut keys = 0;
+    let (mut keys, mut bytes) = (0, 0_usize);
     let mut sum = 0_u128;
     let mut reached_end = true;
     versions::scan(read, prefix, (from, None), &mut |store_key, record| {
-        if keys == keys_per_range.max(1) {
+        let is_full = bytes >= ANTI_ENTROPY_HASHED_BYTES_MAX;
+        if is_full || keys == keys_per_range.max(1) {
             let end = Bytes::copy_from_slice(VersionKey::user_key(store_key)?);
             ranges.push((end, std::mem::take(&mut sum)));
             keys = 0;
-            if ranges.len() >= max_ranges {
+            if is_full || ranges.len() >= max_ranges {
                 reached_end = false;
                 return Ok(ControlFlow::Break(()));
             }
         }
         keys += 1;
+        bytes += store_key.len() + record.len();
         if filter.accepts(VersionKey::user_key(store_key)?) {
             sum = sum.wrapping_add(key_hash(store_key, record, received)?);
         }
@@ -88,7 +99,7 @@ pub fn range_hashes_with_vector(
     if reached_end {
         ranges.push((Bytes::new(), sum));
     }
-    Ok(ranges)
+    Ok(HashPage { ranges, bytes })
 }
 
 /// Returns the hash of the range `[from, to)`. An empty `to` means the end of the shard.
@@ -178,23 +189,32 @@ pub fn read_op_ids(
 ) -> Result<OpIdPage, Error> {
     let is_missing =
         |record: &OpIdRecord| record.dot.counter > received.get(record.dot.incarnation);
-    read_op_ids_matching(read, group, from, &is_missing, max_scanned)
+    read_op_ids_matching(
+        read,
+        group,
+        from,
+        &is_missing,
+        max_scanned,
+        ANTI_ENTROPY_STATES_BYTES_MAX,
+    )
 }
 
-/// Like [`read_op_ids`], but returns the records that `is_wanted` selects.
+/// Like [`read_op_ids`], but returns the records that `is_wanted` selects. The page ends with
+/// the record that reaches `max_bytes`.
 pub(in crate::shard) fn read_op_ids_matching(
     read: &dyn Read,
     group: GroupId,
     from: &[u8],
     is_wanted: &dyn Fn(&OpIdRecord) -> bool,
     max_scanned: usize,
+    max_bytes: usize,
 ) -> Result<OpIdPage, Error> {
     let (first, mut skip) = decode_position(from).unwrap_or_default();
     let (start, end) = LogEntryOpsKey::range(group.into(), first, u64::MAX);
     let mut builder = OpIdPageBuilder {
         is_wanted,
         remaining: max_scanned.max(1),
-        bytes: 0,
+        remaining_bytes: max_bytes,
         page: OpIdPage {
             floor_ms: load_meta(read, group)?.map_or(0, |meta| meta.op_floor_ms),
             ..OpIdPage::default()
@@ -217,7 +237,7 @@ struct OpIdPageBuilder<'a> {
     is_wanted: &'a dyn Fn(&OpIdRecord) -> bool,
     /// The number of records that may still be examined.
     remaining: usize,
-    bytes: usize,
+    remaining_bytes: usize,
     page: OpIdPage,
 }
 
@@ -232,7 +252,7 @@ impl OpIdPageBuilder<'_> {
     ) -> Result<ControlFlow<()>, Error> {
         let (header, order) = LogEntryOpsKey::parse_record(store_key, record)?;
         for (n, (id, operation)) in order.operations.into_iter().enumerate().skip(skip) {
-            if self.remaining == 0 || self.bytes >= ANTI_ENTROPY_STATES_BYTES_MAX {
+            if self.remaining == 0 || self.remaining_bytes == 0 {
                 self.page.next = encode_position(header.index, n);
                 return Ok(ControlFlow::Break(()));
             }
@@ -241,7 +261,9 @@ impl OpIdPageBuilder<'_> {
                 .map_err(|error| corruption_error(store_key, error))?;
             if (self.is_wanted)(&decoded) {
                 let id = Bytes::copy_from_slice(&id.to_be_bytes());
-                self.bytes = self.bytes.saturating_add(id.len() + operation.len());
+                self.remaining_bytes = self
+                    .remaining_bytes
+                    .saturating_sub(id.len() + operation.len());
                 let operation = Bytes::copy_from_slice(operation);
                 self.page.operations.push((id, operation));
             }
@@ -281,18 +303,22 @@ pub fn decode_op_id(id: &[u8], operation: &[u8]) -> Option<(OpId, OpIdRecord)> {
     Some((OpId { stamp_ms, id }, operation))
 }
 
-fn upper_bound(to: &[u8]) -> Option<&[u8]> {
+pub(super) fn upper_bound(to: &[u8]) -> Option<&[u8]> {
     (!to.is_empty()).then_some(to)
 }
 
-fn load_received(read: &dyn Read, group: GroupId) -> Result<VersionVector, Error> {
+pub(super) fn load_received(read: &dyn Read, group: GroupId) -> Result<VersionVector, Error> {
     Ok(load_meta(read, group)?
         .map(|meta| meta.received)
         .unwrap_or_default())
 }
 
 /// Returns the contribution of one key's stored record to the hash of its key range.
-fn key_hash(store_key: &[u8], record: &[u8], received: &VersionVector) -> Result<u128, Error> {
+pub(super) fn key_hash(
+    store_key: &[u8],
+    record: &[u8],
+    received: &VersionVector,
+) -> Result<u128, Error> {
     let (_, set) = VersionKey::decode_borrowed(store_key, record)?;
     let key = VersionKey::user_key(store_key)?;
     if !set.context().is_within(received) {

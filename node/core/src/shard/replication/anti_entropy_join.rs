@@ -10,15 +10,17 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Dot, Sibling, SiblingSet, Subkey, VersionVector, ZoneId};
+use meridian_causal::{
+    CausalContext, Dot, Sibling, SiblingSet, Subkey, VersionVector, ZoneId, parent_key,
+};
 use meridian_storage::TolerantRead;
 
-use super::anti_entropy;
+use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::log::command::AntiEntropyJoinAtOp;
 use crate::shard::applier::Applier;
 use crate::shard::records::versions;
-use crate::store::keys::VersionKey;
+use crate::store::keys::{OpIdRecord, VersionKey};
 use crate::store::meta::AntiEntropyState;
 
 impl Applier<'_, '_, '_> {
@@ -178,13 +180,14 @@ impl Applier<'_, '_, '_> {
             if let Some(op_id) = sibling.op_id
                 && self.should_record_op_id(op_id)?
             {
-                self.record_write_op_id(
-                    op_id,
-                    key,
-                    (None, &[]),
-                    sibling.dot,
-                    &CausalContext::from_dot(sibling.dot),
-                );
+                let record = OpIdRecord {
+                    dot: sibling.dot,
+                    context: CausalContext::from_dot(sibling.dot),
+                    key_hash: key_hash(parent_key(key)),
+                    stamp_ms: op_id.stamp_ms,
+                    result: self.replicated_result(&sibling.content),
+                };
+                self.record_op_id(op_id, record);
             }
         }
         Ok(true)
@@ -205,24 +208,8 @@ impl Applier<'_, '_, '_> {
         if !self.is_current_round(snapshot) {
             return Ok(());
         }
-        self.import_op_ids(operations)?;
+        self.import_op_ids(operations, self.stores_results())?;
         self.meta.op_floor_ms = self.meta.op_floor_ms.max(floor_ms);
-        Ok(())
-    }
-
-    /// Stores the op id records of another group that this shard does not have yet.
-    pub(in crate::shard) fn import_op_ids(
-        &mut self,
-        operations: &[(Bytes, Bytes)],
-    ) -> Result<(), Error> {
-        for (id, record) in operations {
-            // Every replica skips the same malformed records.
-            if let Some((op_id, operation)) = anti_entropy::decode_op_id(id, record)
-                && self.should_record_op_id(op_id)?
-            {
-                self.record_op_id(op_id, operation);
-            }
-        }
         Ok(())
     }
 

@@ -71,7 +71,8 @@ impl Applier<'_, '_, '_> {
         self.meta.received.advance(incarnation, counter);
         let new_op_id = match effect.op_id {
             Some(op_id) if self.should_record_op_id(op_id)? => {
-                Some((op_id, key_hash(parent_key(&effect.key))))
+                let result = self.replicated_result(&effect.content);
+                Some((op_id, key_hash(parent_key(&effect.key)), result))
             }
             Some(_) | None => None,
         };
@@ -81,13 +82,13 @@ impl Applier<'_, '_, '_> {
         if let Some(key) = recovered_key {
             self.list_recovered_writes(&key, &[dot])?;
         }
-        if let Some((op_id, key_hash)) = new_op_id {
+        if let Some((op_id, key_hash, result)) = new_op_id {
             let operation = OpIdRecord {
                 dot,
                 context,
                 key_hash,
                 stamp_ms: op_id.stamp_ms,
-                results: Vec::new(),
+                result,
             };
             self.record_op_id(op_id, operation);
         }

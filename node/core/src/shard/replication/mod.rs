@@ -2,9 +2,9 @@
 //! it. The messages and timers are in the top-level `replication` module.
 //!
 //! * `outbox` stores committed writes (effects) until other zones have them, and `merge_effects`
-//!   applies the ones received from other zones.
-//! * `anti_entropy` reads range hashes and sibling sets, and `anti_entropy_join` merges the sibling
-//!   sets of another zone.
+//!   applies the ones received from other zones. `backlog` measures what a zone is missing.
+//! * `anti_entropy` reads range hashes and sibling sets, `key_comparison` finds the keys that differ,
+//!   and `anti_entropy_join` merges the sibling sets of another zone.
 //! * `rollback_quarantine` gives a group a new id for its writes (an incarnation) after its store
 //!   was rolled back.
 //! * `zone_fencing` rejects the writes of a zone that was permanently removed.
@@ -13,6 +13,8 @@
 
 pub mod anti_entropy;
 mod anti_entropy_join;
+pub(crate) mod backlog;
+pub(crate) mod key_comparison;
 mod merge_effects;
 pub mod outbox;
 pub mod recovered_writes;

@@ -10,7 +10,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, Hlc, Incarnation, VersionVector};
+use meridian_causal::{Dot, Incarnation, VersionVector};
 use meridian_storage::{Read, TolerantRead};
 
 use crate::api::write::Effect;
@@ -81,7 +81,11 @@ impl Applier<'_, '_, '_> {
 
 /// Loads the write with the id `dot` from the outbox (the replication backlog). If its value is
 /// damaged, the record contains a placeholder.
-fn load_record(read: &dyn Read, prefix: ShardPrefix, dot: Dot) -> Result<OutboxRecord, Error> {
+pub(super) fn load_record(
+    read: &dyn Read,
+    prefix: ShardPrefix,
+    dot: Dot,
+) -> Result<OutboxRecord, Error> {
     let store_key = OutboxKey::encode(prefix, dot);
     OutboxKey::decode_record(&store_key, &load_record_bytes(read, &store_key)?)
 }
@@ -234,36 +238,4 @@ fn read_next(store_key: &[u8], record: &[u8], next: u64) -> Result<Option<Effect
         return Ok(None);
     }
     OutboxKey::decode_record(store_key, record).map(|record| Some(record.effect))
-}
-
-/// Returns the replication backlog of a receiver that has acknowledged the writes of `incarnation`
-/// (the id under which a zone numbers them) up to `acked`, without scanning the outbox.
-///
-/// The result is the number of missing writes, the size of those that are still in the outbox, and
-/// the write time of the oldest of these.
-pub fn backlog(
-    read: &dyn Read,
-    meta: &ShardMeta,
-    group: GroupId,
-    incarnation: Incarnation,
-    acked: u64,
-) -> Result<(u64, u64, Option<Hlc>), Error> {
-    let last = meta.received.get(incarnation);
-    let first_kept = acked
-        .max(meta.outbox_floor.get(incarnation))
-        .saturating_add(1);
-    let entries = last.saturating_sub(acked);
-    if first_kept > last {
-        return Ok((entries, 0, None));
-    }
-    let oldest = load_record(read, group.into(), Dot::new(incarnation, first_kept))?;
-    let bytes_added = meta
-        .outbox_totals
-        .get(&incarnation)
-        .map_or(0, |totals| totals.appended);
-    Ok((
-        entries,
-        bytes_added.saturating_sub(oldest.bytes_before),
-        Some(oldest.effect.written_at),
-    ))
 }

@@ -293,8 +293,9 @@ fn range_hashes_and_state_pages_are_contiguous() {
     for n in 0..5 {
         zone.put(&format!("k{n}"), "value");
     }
-    let ranges =
-        anti_entropy::range_hashes(&zone.engine, group, KeyFilter::All, b"k1", 10, 2).unwrap();
+    let ranges = anti_entropy::range_hashes(&zone.engine, group, KeyFilter::All, b"k1", 10, 2)
+        .unwrap()
+        .ranges;
     let ends: Vec<_> = ranges.iter().map(|(end, _)| end.clone()).collect();
     assert_eq!(ends, [bytes("k3"), Bytes::new()]);
     for ((end, hash), from) in ranges.iter().zip([&b"k1"[..], b"k3"]) {
@@ -304,11 +305,16 @@ fn range_hashes_and_state_pages_are_contiguous() {
         );
     }
     assert_eq!(
-        anti_entropy::range_hashes(&zone.engine, group, KeyFilter::All, b"", 1, 2).unwrap()[0].0,
+        anti_entropy::range_hashes(&zone.engine, group, KeyFilter::All, b"", 1, 2)
+            .unwrap()
+            .ranges[0]
+            .0,
         bytes("k2")
     );
     assert_eq!(
-        anti_entropy::range_hashes(&zone.engine, group, KeyFilter::All, b"x", 1, 2).unwrap(),
+        anti_entropy::range_hashes(&zone.engine, group, KeyFilter::All, b"x", 1, 2)
+            .unwrap()
+            .ranges,
         [(Bytes::new(), 0)]
     );
 
