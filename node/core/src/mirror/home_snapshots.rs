@@ -24,7 +24,10 @@ use crate::api::transaction::ViewHandle;
 use crate::catalog::mirror_placement::mirror_zones;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId, ShardId};
-use crate::limits::{CUT_IDLE_MS, CUTS_OPEN_MAX, MIRROR_CONTACT_TIMEOUT_MS, MIRROR_WAITERS_MAX};
+use crate::limits::{
+    CUT_IDLE_MS, CUT_RESUME_BYTES_MIN, CUT_RESUME_MS, CUTS_OPEN_MAX, MIRROR_CONTACT_TIMEOUT_MS,
+    MIRROR_WAITERS_MAX,
+};
 use crate::node_context::NodeContext;
 use crate::time::{MS, Now};
 use crate::tracker::wait_reason::{InternalWait, MirrorCall, WaitReason};
@@ -115,7 +118,8 @@ impl KeyspaceCuts {
     /// so that the caller can close them. A cut is not needed if no zone is known to be receiving
     /// it, and it is either served by all `zones` or has been unused for too long. A superseded cut
     /// has a shorter timeout.
-    fn take_idle(&mut self, now: Now, zones: &[ZoneId]) -> Vec<ViewHandle> {
+    fn take_idle(&mut self, node: &NodeContext, zones: &[ZoneId]) -> Vec<ViewHandle> {
+        let now = node.now;
         let newest = self.open.back().map_or(0, |open| open.cut.time_ms);
         let mut idle = Vec::new();
         for open in std::mem::take(&mut self.open) {
@@ -129,7 +133,11 @@ impl KeyspaceCuts {
             let served = self.is_served_by_all(zones, open.cut.time_ms);
             // A zone that serves the cut may still need it for the nodes to which its mirror is
             // moving.
-            if (served || unused) && !self.is_being_received(now, open.cut.view) {
+            let is_awaited = self.is_being_received(now, open.cut.view)
+                || (!served
+                    && !node.is_short_of_space()
+                    && self.is_interrupted(now, open.cut.view));
+            if (served || unused) && !is_awaited {
                 idle.push(open.view);
             } else {
                 self.open.push_back(open);
@@ -146,6 +154,23 @@ impl KeyspaceCuts {
             recent && latest.report.receiving == Some(view)
         };
         self.zone_reports.values().any(receives)
+    }
+
+    /// Returns whether only zones that have lost contact need the cut `view`, to resume their copies.
+    fn is_interrupted(&self, now: Now, view: u64) -> bool {
+        let may_resume = |latest: &ReceivedZoneReport| {
+            now.mono_ns <= latest.at_ns + CUT_RESUME_MS * MS
+                && latest.report.receiving == Some(view)
+                && latest.report.received_bytes >= CUT_RESUME_BYTES_MIN
+        };
+        self.zone_reports.values().any(may_resume) && !self.is_being_received(now, view)
+    }
+
+    /// Returns the number of open cuts, without those that are only kept for an interrupted copy.
+    fn active_count(&self, now: Now) -> usize {
+        let open = self.open.iter();
+        open.filter(|open| !self.is_interrupted(now, open.cut.view))
+            .count()
     }
 
     fn take_lost(&mut self, view: u64) -> Option<ViewHandle> {
@@ -171,9 +196,9 @@ impl Mirrors {
     ) -> Vec<InternalCall> {
         let zones = mirror_zones(&node.catalog, keyspace);
         let cuts = self.cuts.entry(keyspace).or_default();
-        let idle = cuts.take_idle(node.now, &zones);
+        let idle = cuts.take_idle(node, &zones);
         let mut calls: Vec<InternalCall> = idle.iter().flat_map(ViewHandle::drop_calls).collect();
-        if cuts.is_cut_due(node.now) && cuts.open.len() < CUTS_OPEN_MAX {
+        if cuts.is_cut_due(node.now) && cuts.active_count(node.now) < CUTS_OPEN_MAX {
             cuts.is_opening = true;
             let call = MirrorCall::OpenView { started: node.now };
             let wait = (
@@ -293,7 +318,7 @@ impl Mirrors {
         let at_ns = now.mono_ns;
         cuts.zone_reports
             .insert(zone, ReceivedZoneReport { report, at_ns });
-        if cuts.open.is_empty() && served_ms < cuts.last_cut_ms {
+        if cuts.active_count(now) == 0 && served_ms < cuts.last_cut_ms {
             // The zone missed the last cut, so take another one now.
             cuts.due_ns = cuts.due_ns.min(now.mono_ns);
         }

@@ -43,13 +43,14 @@
 //!
 //! Start with `docs/internals/snapshot-mirroring.md`. The submodules are:
 //! * in the home zone: `home_snapshots` (takes cuts), `cut_propagation` (checks which nodes serve a
-//!   cut) and `page_server` (serves the pages of a shard);
+//!   cut), `page_server` (serves the pages of a shard) and `changed_keys` (lists the keys to send);
 //! * in a mirror zone: `coordinator`, `replica_progress` (the coordinator's record of the replicas),
 //!   `pointer_sync` (distributes the pointer), `freshness`, `shard` (receives and stores one shard), `relocation` (moves
 //!   a mirror to other nodes), `predecessor_reuse` (reuses a predecessor keyspace's data), `reads`,
-//!   `promotion_freeze` and `successor_seeding`.
+//!   `promotion_freeze`, `retained` (reports on old copies) and `successor_seeding`.
 
-mod codec;
+mod changed_keys;
+pub(crate) mod codec;
 mod coordinator;
 mod cut_propagation;
 mod freshness;
@@ -62,20 +63,24 @@ mod promotion_freeze;
 mod reads;
 mod relocation;
 mod replica_progress;
+mod retained;
 mod serve_read;
 mod shard;
 mod successor_seeding;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use changed_keys::ChangedKeyLists;
 use coordinator::MirrorCoordinator;
 use home_snapshots::KeyspaceCuts;
+use meridian_storage::Batch;
 use replica_progress::ReplicaRole;
 use shard::{MirrorShard, PageSource};
 use successor_seeding::SeedSession;
 
 use crate::api::request::Response;
 use crate::catalog::GroupReport;
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::mirror_placement::mirror_zones;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
@@ -89,6 +94,7 @@ use crate::tracker::wait_reason::MirrorCall;
 use crate::tracker::{InternalCall, RequestTracker};
 
 pub(crate) use reads::serve;
+pub(crate) use retained::survey_retained;
 
 /// A core's mirroring state, both for keyspaces whose home is this zone and for keyspaces that this
 /// zone mirrors.
@@ -97,6 +103,8 @@ pub(crate) struct Mirrors {
     /// In the home zone: the snapshots (cuts) taken for the mirrors of each keyspace whose first
     /// shard this core leads.
     cuts: BTreeMap<KeyspaceId, KeyspaceCuts>,
+    /// In the home zone: the recently changed keys of the shards that this core leads.
+    changed_keys: ChangedKeyLists,
     /// In a mirror zone: for each mirrored keyspace, which snapshot the zone serves and, on the
     /// coordinating node, the progress of the next one.
     coordinators: BTreeMap<KeyspaceId, MirrorCoordinator>,
@@ -108,6 +116,8 @@ pub(crate) struct Mirrors {
     /// In a mirror zone: for each mirror that is being promoted to home zone, when it last reported
     /// to the control group which snapshot it has stopped at.
     freeze_reports: BTreeMap<KeyspaceId, LastAlterReport>,
+    /// For each keyspace that needs a fallback, when this core last reported its retained shards.
+    fallback_reports: BTreeMap<KeyspaceId, LastAlterReport>,
     /// When the stored state was loaded, which happens at the first tick that has a catalog.
     loaded_at: Option<Now>,
 }
@@ -134,12 +144,17 @@ impl Mirrors {
     }
 
     /// Returns whether this zone must keep its mirror of `keyspace`. The mirror of a keyspace that
-    /// was replaced is kept until this zone serves a snapshot of the keyspace that replaced it.
+    /// was replaced is kept while the catalog retains it. Below the feature level of retained copies,
+    /// it is kept until this zone serves a snapshot of the keyspace that replaced it.
     fn retains_mirror(&self, node: &NodeContext, keyspace: KeyspaceId) -> bool {
         let (catalog, zone) = (&node.catalog, node.zone());
         if mirror_zones(catalog, keyspace).contains(&zone) {
             return true;
         }
+        if catalog.level >= FeatureLevel::RETAINED_COPIES {
+            return node.is_retained(keyspace);
+        }
+
         let moved = catalog.keyspaces.get(&keyspace).filter(|found| found.moved);
         let successor = moved.and_then(|moved| {
             let mut open = catalog.open_keyspaces();
@@ -184,6 +199,15 @@ impl Mirrors {
     ) -> Result<bool, Error> {
         let shards_need_sync = self.write_shards(node, work)?;
         Ok(self.write_pointers(work) | shards_need_sync)
+    }
+
+    /// Records the keys that this turn's complete `batch` changes in shards that mirrors copy.
+    pub(crate) fn record_batch(&mut self, node: &NodeContext, batch: &Batch) {
+        let bytes_max = node.config.bounds.changed_keys_bytes;
+        let recorded = self.changed_keys.record_batch(batch, bytes_max);
+        if node.ok_or_report(recorded).is_none() {
+            self.changed_keys = ChangedKeyLists::default();
+        }
     }
 
     /// Updates the mirrors' in-memory state after their writes have reached the store. Returns the

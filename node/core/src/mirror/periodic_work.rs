@@ -23,6 +23,9 @@ impl Core {
         for due_report in self.mirrors.tick_freezes(&self.node) {
             self.send_mirror_report(due_report);
         }
+        for due_report in self.mirrors.tick_fallbacks(&self.node) {
+            self.send_mirror_report(due_report);
+        }
         self.tick_mirror_coordinators();
         let pages = self.mirrors.tick_shards(&self.node, &self.groups);
         self.send_all_internal(pages);
@@ -32,6 +35,16 @@ impl Core {
     /// Takes snapshots (cuts) of the mirrored keyspaces whose first shard this core leads, and
     /// abandons the snapshots of all others.
     fn tick_cuts(&mut self) {
+        self.mirrors.changed_keys.retain(|place| {
+            let group = self.node.serving_group(place.keyspace, place.shard);
+            let group = group.and_then(|group| self.groups.group(group));
+            group.is_some_and(Group::is_leader)
+                && !mirror_zones(&self.node.catalog, place.keyspace).is_empty()
+        });
+        if self.node.is_short_of_space() {
+            self.views.shorten_lifetimes(self.node.now);
+        }
+
         let keyspaces: Vec<KeyspaceId> = self.node.catalog.keyspaces.keys().copied().collect();
         for keyspace in keyspaces {
             if mirror_zones(&self.node.catalog, keyspace).is_empty() {

@@ -255,9 +255,16 @@ impl Mirrors {
             let generation = Some(stored.generation);
             return Some(PredecessorCopy { place, generation });
         }
-        let group = node.catalog.group_of(old.id, shard, node.zone())?.id;
-        let replica = groups.group(group)?;
-        replica.complete_shard().map(|_| PredecessorCopy {
+        let retained = node.catalog.copies.retained.get(&(old.id, node.zone()));
+        let retained = retained.and_then(|copy| copy.shards.get(usize::from(shard.0)));
+        let is_retained = retained.is_some_and(|location| {
+            location.group.is_some() && location.is_held_by(node.config.node)
+        });
+        let group = node.catalog.group_of(old.id, shard, node.zone());
+        let is_open = group
+            .and_then(|group| groups.group(group.id)?.complete_shard())
+            .is_some();
+        (is_retained || is_open).then_some(PredecessorCopy {
             place,
             generation: None,
         })

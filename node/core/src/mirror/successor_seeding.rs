@@ -5,14 +5,15 @@
 //! It uses the same protocol as with a group of the old keyspace (`replication::anti_entropy`). The
 //! data of a generation (stored snapshot) therefore need not come from another zone, which would be
 //! impossible after the loss of the home zone. A mirror that is being promoted serves the
-//! generation at which it was frozen. Any other mirror serves its current generation.
+//! generation at which it was frozen. Any other mirror serves its current generation. A retained copy
+//! serves the state that the catalog has chosen as a fallback, which may be that of a closed replica.
 //!
 //! Invariant: a session serves one generation from one storage view. Its `received` is the version
 //! vector of the home zone's shard when that snapshot was taken.
 
 use bytes::Bytes;
 use meridian_causal::VersionVector;
-use meridian_storage::View;
+use meridian_storage::{Read, View};
 
 use super::Mirrors;
 use super::reads::MirrorGenerationReader;
@@ -27,6 +28,7 @@ use crate::limits::{
 };
 use crate::node_context::NodeContext;
 use crate::replication::InboundMessage;
+use crate::shard::load_meta;
 use crate::shard::replication::anti_entropy;
 use crate::store::keys::{CompleteGeneration, ShardPrefix};
 use crate::time::Now;
@@ -36,7 +38,9 @@ use crate::tracker::RequestTracker;
 /// of a mirror.
 pub(super) struct SeedSession {
     place: ShardPrefix,
-    generation: u64,
+    /// The generation to read, or `None` for the records of a retained replica.
+    generation: Option<u64>,
+    filter: KeyFilter,
     view: Box<dyn View>,
     received: VersionVector,
     /// The time before which op ids (the idempotency keys of writes) may be missing: the snapshot's
@@ -44,6 +48,15 @@ pub(super) struct SeedSession {
     /// only by the op ids that their versions carry.
     op_id_floor_ms: u64,
     used_at: Now,
+}
+
+impl SeedSession {
+    fn read<T>(&self, read_fn: impl FnOnce(&dyn Read) -> T) -> T {
+        match self.generation {
+            Some(generation) => read_fn(&MirrorGenerationReader::new(&*self.view, generation)),
+            None => read_fn(&*self.view),
+        }
+    }
 }
 
 impl Mirrors {
@@ -58,9 +71,11 @@ impl Mirrors {
         request: InboundMessage,
     ) {
         let shard = to.shard;
+        let fallbacks = &node.catalog.copies.fallbacks;
+        let is_fallback = fallbacks.contains_key(&request.from.keyspace);
         if let Some(next) = self
             .seed_forward_target(node, shard, to)
-            .filter(|_| !was_forwarded)
+            .filter(|_| !was_forwarded && !is_fallback)
         {
             let message = PeerMessage::Replication {
                 from: request.from,
@@ -108,6 +123,8 @@ impl Mirrors {
             | ReplicationMessage::NeedsAntiEntropy
             | ReplicationMessage::AntiEntropyOpened { .. }
             | ReplicationMessage::AntiEntropyRanges { .. }
+            | ReplicationMessage::AntiEntropyCompareKeys { .. }
+            | ReplicationMessage::AntiEntropyDifferences { .. }
             | ReplicationMessage::AntiEntropyStates { .. }
             | ReplicationMessage::AntiEntropyOpIds { .. }
             | ReplicationMessage::AntiEntropyLost { .. } => return,
@@ -136,11 +153,17 @@ impl Mirrors {
         to: ReplicationEndpoint,
     ) -> Result<ReplicationMessage, Error> {
         let lost = ReplicationMessage::AntiEntropyLost { session };
-        if !node.can_seed(shard, from, to) || self.seeds.len() >= VIEWS_MAX {
-            return Ok(lost);
-        }
         if !self.seeds.contains_key(&session) {
-            let Some(seed) = self.new_seed_session(node, to.keyspace, shard)? else {
+            let seed = if self.seeds.len() >= VIEWS_MAX {
+                None
+            } else if node.catalog.copies.fallbacks.contains_key(&from.keyspace) {
+                self.new_fallback_session(node, from, to)?
+            } else if node.can_seed(shard, from, to) {
+                self.new_seed_session(node, to.keyspace, shard)?
+            } else {
+                None
+            };
+            let Some(seed) = seed else {
                 return Ok(lost);
             };
             self.seeds.insert(session, seed);
@@ -203,9 +226,68 @@ impl Mirrors {
         Ok(Some(SeedSession {
             op_id_floor_ms: promotion.map_or(0, |_| stored.cut_ms),
             place: ShardPrefix { keyspace, shard },
-            generation: stored.generation,
+            generation: Some(stored.generation),
+            filter: KeyFilter::All,
             view: node.engine.view()?,
             received: stored.received.clone(),
+            used_at: node.now,
+        }))
+    }
+
+    /// Opens a session on the retained shard `to`, if the catalog has chosen this node's state of it
+    /// as the fallback of the group `from`.
+    fn new_fallback_session(
+        &self,
+        node: &NodeContext,
+        from: ReplicationEndpoint,
+        to: ReplicationEndpoint,
+    ) -> Result<Option<SeedSession>, Error> {
+        let (copies, copy) = (&node.catalog.copies, (to.keyspace, to.zone));
+        let chosen =
+            copies
+                .source_of(from.keyspace, from.shard)
+                .filter(|(source, shard, (holder, _))| {
+                    (source.copy, *shard, *holder) == (copy, to.shard, node.config.node)
+                });
+        let location = copies
+            .retained
+            .get(&copy)
+            .and_then(|copy| copy.shards.get(usize::from(to.shard.0)));
+        let (Some((.., (_, state))), Some(location)) = (chosen, location) else {
+            return Ok(None);
+        };
+
+        let stored = if let Some(group) = location.group {
+            load_meta(&*node.engine, group)?.map(|meta| (None, meta.hlc.wall_ms(), meta.received))
+        } else {
+            let mirror = self.shards.get(&(to.keyspace, to.shard));
+            let stored = mirror.and_then(|mirror| mirror.generation(state.cut.0));
+            stored.map(|stored| {
+                (
+                    Some(stored.generation),
+                    stored.cut_ms,
+                    stored.received.clone(),
+                )
+            })
+        };
+        let Some((generation, op_id_floor_ms, received)) = stored else {
+            return Ok(None);
+        };
+
+        Ok(Some(SeedSession {
+            place: ShardPrefix {
+                keyspace: to.keyspace,
+                shard: to.shard,
+            },
+            generation,
+            filter: KeyFilter::Child {
+                shard: from.shard,
+                shards: node.shard_count(from.keyspace),
+                ignores_subkeys: false,
+            },
+            view: node.engine.view()?,
+            received,
+            op_id_floor_ms,
             used_at: node.now,
         }))
     }
@@ -220,15 +302,16 @@ impl Mirrors {
             return Ok(ReplicationMessage::AntiEntropyLost { session });
         };
         seed.used_at = now;
-        let state = MirrorGenerationReader::new(&*seed.view, seed.generation);
-        let ranges = anti_entropy::range_hashes_with_vector(
-            &state,
-            (seed.place, KeyFilter::All),
-            &seed.received,
-            &from,
-            ANTI_ENTROPY_RANGES_MAX,
-            ANTI_ENTROPY_RANGE_KEYS,
-        )?;
+        let anti_entropy::HashPage { ranges, .. } = seed.read(|state| {
+            anti_entropy::range_hashes_with_vector(
+                state,
+                (seed.place, seed.filter),
+                &seed.received,
+                &from,
+                ANTI_ENTROPY_RANGES_MAX,
+                ANTI_ENTROPY_RANGE_KEYS,
+            )
+        })?;
         Ok(ReplicationMessage::AntiEntropyRanges {
             session,
             from,
@@ -246,15 +329,16 @@ impl Mirrors {
             return Ok(ReplicationMessage::AntiEntropyLost { session });
         };
         seed.used_at = now;
-        let state = MirrorGenerationReader::new(&*seed.view, seed.generation);
-        let (states, end) = anti_entropy::read_states(
-            &state,
-            seed.place,
-            KeyFilter::All,
-            &from,
-            &to,
-            ANTI_ENTROPY_STATES_BYTES_MAX,
-        )?;
+        let (states, end) = seed.read(|state| {
+            anti_entropy::read_states(
+                state,
+                seed.place,
+                seed.filter,
+                &from,
+                &to,
+                ANTI_ENTROPY_STATES_BYTES_MAX,
+            )
+        })?;
         Ok(ReplicationMessage::AntiEntropyStates {
             session,
             from,

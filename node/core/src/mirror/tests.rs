@@ -11,7 +11,7 @@ use meridian_storage::{Durability, Engine, MemoryEngine};
 use proptest::prelude::*;
 
 use super::coordinator::MirrorCoordinator;
-use super::page_server::changed_records;
+use super::page_server::{ChangedPage, changed_records};
 use super::reads::MirrorGenerationReader;
 use super::replica_progress::ReplicaRole;
 use super::shard::{MirrorShard, ReceivedPage};
@@ -82,7 +82,7 @@ impl HomeShard {
         for (key, (index, live)) in &self.records {
             work.put(VersionKey::encode(PLACE, key), record(*index, *live));
         }
-        let (records, next) = changed_records(&work, PLACE, since, from).unwrap();
+        let ChangedPage { records, next, .. } = changed_records(&work, PLACE, since, from).unwrap();
         MirrorPage {
             received: VersionVector::new(),
             source: Incarnation::from_raw(9),

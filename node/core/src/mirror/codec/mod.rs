@@ -44,7 +44,7 @@ use simple_record::SimpleRecord;
 const FORMAT: u8 = 1;
 
 /// Pairs of a key and its stored record.
-pub(super) type KeyedRecords = Vec<(Bytes, Bytes)>;
+pub(crate) type KeyedRecords = Vec<(Bytes, Bytes)>;
 
 /// A record as it is represented in a page: either split into fields, or as its stored bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,7 +134,7 @@ fn indexes_by_dot(records: &[(Bytes, PageRecord)], incarnations: &IncarnationTab
 }
 
 /// Encodes `records`, which must be sorted by key, as a page.
-pub(super) fn encode_page(records: &[(Bytes, Bytes)]) -> Bytes {
+pub(crate) fn encode_page(records: &[(Bytes, Bytes)]) -> Bytes {
     let records: Vec<(Bytes, PageRecord)> = records
         .iter()
         .map(|(key, record)| {
@@ -168,7 +168,7 @@ pub(super) fn encode_page(records: &[(Bytes, Bytes)]) -> Bytes {
 }
 
 /// Decodes a page that `encode_page` produced.
-pub(super) fn decode_page(bytes: &[u8]) -> Result<KeyedRecords, RecordError> {
+pub(crate) fn decode_page(bytes: &[u8]) -> Result<KeyedRecords, RecordError> {
     let mut reader = PageByteReader::new(bytes);
     let found = reader.byte()?;
     if found != FORMAT {

@@ -11,7 +11,7 @@ use crate::api::mirror::{MirrorBase, MirrorPage};
 use crate::api::request::Response;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
-use crate::limits::{MIRROR_FETCH_FAILURES_MAX, MIRROR_FETCHES_MAX};
+use crate::limits::{MIRROR_FETCH_FAILURES_MAX, MIRROR_FETCHES_MAX, MIRROR_RESUME_FAILURES_MAX};
 use crate::mirror::Mirrors;
 use crate::mirror::predecessor_reuse::PredecessorCopy;
 use crate::node_context::NodeContext;
@@ -60,34 +60,46 @@ impl Mirrors {
                 mirror.gc_delay = None;
             }
         }
-        let shard_keys: Vec<(KeyspaceId, ShardId)> = self.shards.keys().copied().collect();
-        let pages = shard_keys.into_iter();
-        pages
-            .filter_map(|shard_key| self.request_next_page(node, groups, shard_key))
+        self.request_pages(node, groups)
+    }
+
+    /// Returns the requests for the next pages of the shards that have waited the longest. The home
+    /// zone would drop its view of a shard that waited until the others are complete.
+    pub(super) fn request_pages(
+        &mut self,
+        node: &NodeContext,
+        groups: &Groups,
+    ) -> Vec<InternalCall> {
+        let in_flight = self
+            .shards
+            .values()
+            .filter(|mirror| mirror.is_fetching)
+            .count();
+        let waiting = self
+            .shards
+            .iter()
+            .filter(|(_, mirror)| mirror.may_fetch(node));
+        let mut waiting: Vec<_> = waiting
+            .map(|(key, mirror)| (mirror.requested_ns, *key))
+            .collect();
+        waiting.sort_unstable();
+
+        let waiting = waiting.into_iter();
+        let calls = waiting.filter_map(|(_, key)| self.request_next_page(node, groups, key));
+        calls
+            .take(MIRROR_FETCHES_MAX.saturating_sub(in_flight))
             .collect()
     }
 
-    /// Returns the request for a shard's next page, if the shard needs one and may send it now.
-    pub(super) fn request_next_page(
+    /// Returns the request for a shard's next page, if a node can provide it.
+    fn request_next_page(
         &mut self,
         node: &NodeContext,
         groups: &Groups,
         shard_key: (KeyspaceId, ShardId),
     ) -> Option<InternalCall> {
+        self.shards.get_mut(&shard_key)?.requested_ns = node.now.mono_ns;
         let mirror = self.shards.get(&shard_key)?;
-        let may_fetch = mirror.pending_order().is_some()
-            && mirror.is_idle()
-            && !mirror.has_stale_partial()
-            && node.now.mono_ns >= mirror.retry_ns;
-        let in_flight = || {
-            self.shards
-                .values()
-                .filter(|mirror| mirror.is_fetching)
-                .count()
-        };
-        if !may_fetch || in_flight() >= MIRROR_FETCHES_MAX {
-            return None;
-        }
         match mirror.page_source(node, shard_key)? {
             PageSource::Partner => self
                 .shards
@@ -135,12 +147,25 @@ impl Mirrors {
             Err(_) if source == PageSource::Partner => mirror.record_miss(now),
             Err(Error::ViewLost) => mirror.lost_view = Some(view),
             Err(_) if mirror.has_lost_source(node, shard_key.1) => mirror.lost_view = Some(view),
+            Err(_) if mirror.is_interrupted(node, shard_key.1) => {
+                mirror.failures = 0;
+                mirror.retry_ns = now.after_ms(RETRY_MS);
+            }
             Err(_) => mirror.record_failure(now),
         }
     }
 }
 
 impl MirrorShard {
+    /// Returns whether the shard needs a page, and may request it now.
+    fn may_fetch(&self, node: &NodeContext) -> bool {
+        self.pending_order().is_some()
+            && self.is_idle()
+            && !self.has_stale_partial()
+            && !self.lacks_space(node)
+            && node.now.mono_ns >= self.retry_ns
+    }
+
     /// Returns whether the home node that holds the cut of `shard` is down while its zone is
     /// reachable, and can therefore offer a new cut. During a partition, a transfer keeps its progress.
     fn has_lost_source(&self, node: &NodeContext, shard: ShardId) -> bool {
@@ -152,6 +177,20 @@ impl MirrorShard {
                 let mut nodes = node.catalog.nodes.iter();
                 nodes.any(|(id, other)| other.zone == source.zone && !node.is_down(*id))
             })
+    }
+
+    /// Returns whether `shard` has stored a part of its cut, and cannot reach the node with the rest.
+    fn is_interrupted(&self, node: &NodeContext, shard: ShardId) -> bool {
+        let order = self.pending_order();
+        let source = order.and_then(|order| order.cut.pins.get(usize::from(shard.0)));
+        self.state.partial.is_some() && source.is_some_and(|source| node.is_down(*source))
+    }
+
+    /// Returns whether the next page must wait for disk space. A shard's first copy pauses early,
+    /// unless it fits into one page. Later snapshots are replication, which only a full disk stops.
+    fn lacks_space(&self, node: &NodeContext) -> bool {
+        let is_first_copy = self.newest().is_none() && self.state.partial.is_some();
+        node.is_disk_full() || (is_first_copy && node.is_short_of_space())
     }
 
     /// Returns the first key of the next page.
@@ -279,7 +318,12 @@ impl MirrorShard {
     fn record_failure(&mut self, now: Now) {
         self.failures += 1;
         self.retry_ns = now.after_ms(RETRY_MS);
-        if self.failures >= MIRROR_FETCH_FAILURES_MAX {
+        let failures_max = if self.state.partial.is_some() {
+            MIRROR_RESUME_FAILURES_MAX
+        } else {
+            MIRROR_FETCH_FAILURES_MAX
+        };
+        if self.failures >= failures_max {
             self.lost_view = self.order.as_ref().map(|order| order.cut.view);
         }
     }

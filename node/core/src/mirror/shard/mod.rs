@@ -58,6 +58,8 @@ pub(super) struct MirrorShard {
     /// The number of the generation (stored snapshot) that the zone currently serves.
     current_generation: u64,
     is_fetching: bool,
+    /// When the shard last had its turn to request a page.
+    requested_ns: u64,
     retry_ns: u64,
     failures: u32,
     /// The id of a snapshot in the home zone that can no longer be read.
@@ -279,7 +281,9 @@ impl Mirrors {
         let now = node.now;
         let (own_zone, own_node) = (node.zone(), node.config.node);
         let is_expired = |shard_key: &(KeyspaceId, ShardId), mirror: &mut MirrorShard| {
-            if has_mirror(&node.catalog, *shard_key, own_zone, own_node) {
+            if has_mirror(&node.catalog, *shard_key, own_zone, own_node)
+                || node.is_retained(shard_key.0)
+            {
                 mirror.moved_at = None;
                 return false;
             }
@@ -330,22 +334,21 @@ impl Mirrors {
         tracker: &mut RequestTracker,
         groups: &Groups,
     ) -> Vec<InternalCall> {
-        let mut written = Vec::new();
-        for (shard_key, mirror) in &mut self.shards {
+        let mut has_written = false;
+        for mirror in self.shards.values_mut() {
             if let Some(state) = mirror.writing.take() {
                 if state.complete.last() != mirror.newest() {
                     mirror.partner.completed_at = Some(node.now);
                 }
                 mirror.set_state(state);
-                written.push(*shard_key);
+                has_written = true;
             }
         }
-        if !written.is_empty() {
-            tracker.observe_txn_stage(node, TransactionId(0), CrashPoint::MirrorPage);
+        if !has_written {
+            return Vec::new();
         }
-        let pages = written.into_iter();
-        pages
-            .filter_map(|shard_key| self.request_next_page(node, groups, shard_key))
-            .collect()
+
+        tracker.observe_txn_stage(node, TransactionId(0), CrashPoint::MirrorPage);
+        self.request_pages(node, groups)
     }
 }
