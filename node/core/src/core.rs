@@ -14,6 +14,7 @@ use rand::{Rng, SeedableRng};
 use crate::api::fast_path::FastPathMessage;
 use crate::api::inputs_outputs::{Input, Outputs};
 use crate::api::link_delays::LinkDelays;
+use crate::api::node_condition::UnhealthyNodes;
 use crate::api::peer_message::{PeerMessage, ReplicationMessage};
 use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::catalog::Catalog;
@@ -27,7 +28,7 @@ use crate::ids::{GroupId, NodeId, ReplicationEndpoint};
 use crate::limits::VIEWS_MAX;
 use crate::membership::Membership;
 use crate::membership::bootstrap::StoreBootstrap;
-use crate::membership::node_condition::{is_logged_by_leader, is_stored_by_receiver};
+use crate::membership::node_condition::{is_logged_by_leader, lacks_space_for};
 use crate::mirror::Mirrors;
 use crate::node_context::NodeContext;
 use crate::quorum_recovery::participant::RecoveryParticipant;
@@ -71,6 +72,8 @@ pub struct Core {
     pub(crate) groups_in_turn: Vec<GroupId>,
     /// The number of expired versions and tombstones that may still be cleaned up in this tick.
     pub(crate) cleanup_budget: usize,
+    /// The disk space that each group may use in this tick for members and zones that are behind.
+    pub(crate) catch_up_bytes: u64,
     /// The storage key ranges of Raft groups that were removed from this node. The next batch of
     /// disk writes deletes them.
     pub(crate) ranges_to_delete: Vec<(Vec<u8>, Vec<u8>)>,
@@ -114,6 +117,7 @@ impl Core {
                 users: Arc::default(),
                 routes: Arc::default(),
                 link_delays: LinkDelays::default(),
+                disk_conditions: UnhealthyNodes::new(),
                 now,
                 clock_state: DriverClockState::default(),
                 read_error: Cell::default(),
@@ -127,6 +131,7 @@ impl Core {
             record_cache,
             groups_in_turn: Vec::new(),
             cleanup_budget: 0,
+            catch_up_bytes: 0,
             snapshots: SnapshotSenders::default(),
             ranges_to_delete: Vec::new(),
             poisoned: false,
@@ -235,6 +240,7 @@ impl Core {
                     .update_peer_routes(&mut self.node, &mut self.tracker);
             }
             Input::NodeCondition { node, condition } => {
+                self.node.record_disk_condition(node, condition);
                 self.members.record_condition(node, condition);
                 self.tracker.record_condition(node, condition);
                 self.members.share_conditions(&self.node, &mut self.groups);
@@ -250,7 +256,7 @@ impl Core {
             || self
                 .recovery
                 .is_fenced_off(&self.node, &self.groups, from, &message)
-            || (self.members.is_disk_full(&self.node) && is_stored_by_receiver(&message))
+            || lacks_space_for(&self.node, &message)
         {
             return;
         }
@@ -342,12 +348,15 @@ impl Core {
             .group(group)
             .is_some_and(Group::has_committed_in_term)
         {
-            let is_full = self.members.is_disk_full(&self.node)
+            let is_full = self.node.is_disk_full()
                 || self
                     .groups
                     .group(group)
                     .is_some_and(Group::is_blocked_by_witness_log);
-            if !(is_full && is_logged_by_leader(&incoming.body)) {
+            // A paused group acts as if it were partitioned from its peers.
+            let is_dropped = self.node.is_filling_paused(group)
+                || (is_full && is_logged_by_leader(&incoming.body));
+            if !is_dropped {
                 self.deliver_replication(group, incoming);
             }
             return;
@@ -400,7 +409,7 @@ impl Core {
             return;
         };
         let group = &mut replica.group;
-        if group.has_work() || group.download.has_pages() {
+        if group.has_work() || (group.download.has_pages() && self.node.can_store_snapshot(id)) {
             self.groups.active.insert(id);
         }
         self.snapshots.record_request(group);
@@ -457,11 +466,13 @@ impl Core {
             catalog: &self.node.catalog,
             routes: &self.node.routes,
             link_delays: &self.node.link_delays,
+            short_of_space: self.node.nodes_short_of_space(),
             engine: &*self.node.engine,
             rng: &mut self.rng,
             out: &mut self.tracker.out,
             views_left: 0,
             cleanup_budget: self.cleanup_budget,
+            catch_up_bytes: self.catch_up_bytes,
         };
         action(
             &mut replica.replication,

@@ -2,6 +2,7 @@
 //! current time. It also maps keys and shards to groups. It is read-only while a request is served.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_causal::ZoneId;
@@ -9,6 +10,7 @@ use meridian_storage::Engine;
 
 use crate::api::link_delays::LinkDelays;
 use crate::api::message_relay::PeerRoutes;
+use crate::api::node_condition::{NodeCondition, UnhealthyNodes};
 use crate::api::request::{Read, Request};
 use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
@@ -35,6 +37,8 @@ pub(crate) struct NodeContext {
     /// The routes to the peers that this node cannot reach directly.
     pub(crate) routes: Arc<PeerRoutes>,
     pub(crate) link_delays: LinkDelays,
+    /// The nodes, including this one, that have reported a shortage of disk space.
+    pub(crate) disk_conditions: UnhealthyNodes,
     /// The current time, as passed by the driver (the server or the simulator) with its latest call
     /// into the core.
     pub(crate) now: Now,
@@ -72,6 +76,58 @@ impl NodeContext {
     /// Returns whether no message currently reaches `node`, directly or through a relay.
     pub(crate) fn is_down(&self, node: NodeId) -> bool {
         self.routes.down.contains(&node)
+    }
+
+    /// Records whether the condition that `node` has reported is a shortage of disk space.
+    pub(crate) fn record_disk_condition(&mut self, node: NodeId, condition: NodeCondition) {
+        if condition.is_short_of_space() {
+            self.disk_conditions.insert(node, condition);
+        } else {
+            self.disk_conditions.remove(&node);
+        }
+    }
+
+    /// Returns the nodes to which planned operations must not copy data. A node that is down
+    /// receives nothing, so its last report must not hold up the others.
+    pub(crate) fn nodes_short_of_space(&self) -> BTreeSet<NodeId> {
+        let nodes = self.disk_conditions.keys().copied();
+        nodes.filter(|node| !self.is_down(*node)).collect()
+    }
+
+    /// Returns whether planned operations must not copy data to this node.
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        self.disk_conditions.contains_key(&self.config.node)
+    }
+
+    /// Returns whether this node's disk is completely full.
+    ///
+    /// Messages that would have to be stored are then dropped, as a link could drop them, and their
+    /// senders retry. This lets the core keep serving reads, which it could not do while blocked on
+    /// the engine waiting for free space.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.disk_conditions.get(&self.config.node) == Some(&NodeCondition::DiskFull)
+    }
+
+    /// Returns whether the disk has room for a Raft snapshot of the group. The control group may use the
+    /// engine's reserve.
+    pub(crate) fn can_store_snapshot(&self, id: GroupId) -> bool {
+        !self.is_disk_full() || id == GroupId::CONTROL
+    }
+
+    /// Returns whether an alter or a restore must stop filling the group for lack of disk space.
+    pub(crate) fn is_filling_paused(&self, id: GroupId) -> bool {
+        !self.disk_conditions.is_empty()
+            && self
+                .catalog
+                .is_filling_paused(id, &self.nodes_short_of_space())
+    }
+
+    /// Returns whether this node must stop fetching a Raft snapshot of the group for lack of disk
+    /// space.
+    pub(crate) fn is_snapshot_paused(&self, id: GroupId) -> bool {
+        self.is_short_of_space()
+            && (self.catalog.is_planned_move(id, &self.routes.down)
+                || self.catalog.is_being_filled(id.keyspace))
     }
 
     /// Returns the time against which the timeouts of bulk transfers are checked. It stands still
@@ -197,6 +253,15 @@ impl NodeContext {
         record.is_some_and(|record| {
             record.policy.mode == Mode::Snapshot && record.policy.home != Some(self.zone())
         })
+    }
+
+    /// Returns whether this node must keep its data of a keyspace that has been replaced.
+    pub(crate) fn is_retained(&self, keyspace: KeyspaceId) -> bool {
+        self.catalog
+            .copies
+            .retained
+            .contains_key(&(keyspace, self.zone()))
+            && !self.config.injected_bugs.erase_retained_copies.is_on()
     }
 
     /// Returns the home zone's group that a mirrored shard is copied from.

@@ -11,6 +11,7 @@ use crate::ids::{GroupId, RequestId};
 use crate::limits::CLEANUP_PER_TICK;
 use crate::membership::rebalance::{target_members, voter_correction};
 use crate::membership::zone_fencing::{advance_retirements, has_retirement_work};
+use crate::replica::catch_up_space;
 use crate::replication::Replicator;
 
 /// The placeholder request id of a proposed command whose outcome no request waits for.
@@ -23,7 +24,14 @@ impl Core {
         let awake = awake.filter(|(_, replica)| !replica.group.is_quiescent(now));
         let awake: Vec<GroupId> = awake.map(|(id, _)| *id).collect();
         self.cleanup_budget = CLEANUP_PER_TICK;
+        self.catch_up_bytes = catch_up_space::bytes_per_group(&self.groups, &self.node);
+        let limited = self
+            .groups
+            .groups()
+            .filter(|group| group.has_limited_member())
+            .count();
         for replica in self.groups.values_mut() {
+            replica.group.tick_append_windows(limited);
             replica.respond_to_zone_waiters(&self.node, &mut self.tracker);
         }
         for waiter in self
@@ -69,7 +77,13 @@ impl Core {
             let keyspace = self.node.catalog.keyspaces.get(&id.keyspace);
             let is_altering = keyspace
                 .is_none_or(|record| record.alter.is_some() || record.predecessor.is_some());
-            let is_busy = is_altering || self.groups.active.contains(id);
+            let is_copying = self
+                .node
+                .catalog
+                .copies
+                .incomplete
+                .contains_key(&id.keyspace);
+            let is_busy = is_altering || is_copying || self.groups.active.contains(id);
             if let Some(replica) = self.groups.get_mut(id).filter(|_| !is_busy) {
                 replica.quiesce_if_idle(self.node.now);
             }
@@ -80,8 +94,7 @@ impl Core {
     fn close_idle_snapshot_views(&mut self) {
         for id in self.snapshots.close_idle(self.node.transfer_time()) {
             if let Some(group) = self.groups.group_mut(id) {
-                group.withdraw_snapshot();
-                self.snapshots.record_request(group);
+                self.snapshots.withdraw_closed(group);
                 self.groups.active.insert(id);
             }
         }
@@ -94,7 +107,9 @@ impl Core {
             return;
         };
         let group = &mut replica.group;
-        if group.download.is_request_due(self.node.transfer_time()) {
+        if group.download.is_request_due(self.node.transfer_time())
+            && !self.node.is_snapshot_paused(id)
+        {
             self.tracker
                 .out
                 .messages
@@ -110,6 +125,9 @@ impl Core {
             self.groups.active.insert(id);
         }
         group.tick_witness(&self.node.config.bounds);
+        if group.tick_log_retention(self.catch_up_bytes) {
+            self.groups.active.insert(id);
+        }
         if let Some(error) = group.log().take_read_error() {
             self.tracker.out.report_read_error(&error);
         }
@@ -156,6 +174,7 @@ impl Core {
         };
         let mut ops = Vec::from_iter(voter_correction(group, &self.node.catalog));
         ops.extend(raise_level);
+        ops.extend(self.members.grant_policy_change(&self.node.catalog));
         if self.node.catalog.revision == 0 {
             let (shards, policy) = (
                 self.node.config.default_shards,

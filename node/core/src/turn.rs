@@ -62,6 +62,7 @@ impl Core {
         // reading.
         if let Ok(Some(turn)) = &turn {
             cache.apply_batch(&turn.batch);
+            self.mirrors.record_batch(&self.node, &turn.batch);
         }
         self.record_cache = cache;
         turn
@@ -91,13 +92,15 @@ impl Core {
             let Some(replica) = self.groups.get_mut(&id) else {
                 continue;
             };
-            if replica.group.download.has_pages() {
+            if replica.group.download.has_pages() && self.node.can_store_snapshot(id) {
                 needs_sync = true;
-                replica.group.write_snapshot_pages(&mut work)?;
+                let (group, out) = (&mut replica.group, &mut self.tracker.out);
+                group.write_snapshot_pages(&self.node, &mut work, out)?;
             }
             let mut context = TurnContext {
                 now: self.node.now,
                 is_clock_agreed: self.node.clock_state.is_certain,
+                level: self.node.catalog.level,
                 bounds: &self.node.config.bounds,
                 observe: self.node.config.observe,
                 work: &mut work,
@@ -109,14 +112,8 @@ impl Core {
             needs_sync |= pending.needs_sync;
             catalog_changed |= pending.catalog_changed;
             self.groups_in_turn.push(id);
-            if self
-                .node
-                .config
-                .injected_bugs
-                .fast_path
-                .report_before_fsync
-                .is_on()
-            {
+            let bugs = &self.node.config.injected_bugs;
+            if bugs.fast_path.report_before_fsync.is_on() {
                 self.report_stored(id);
             }
             for waiter in pending.rejected {

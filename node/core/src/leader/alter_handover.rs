@@ -1,5 +1,5 @@
-//! Copies leases and transaction op ids (idempotency keys) to the groups that replace the old ones
-//! during a keyspace alter. Replication does not carry these records.
+//! Copies leases, transaction op ids (idempotency keys) and the results of writes to the groups that
+//! replace the old ones during a keyspace alter. Replication does not carry these records.
 //!
 //! The leader of each new group polls the old groups for pages of this *handover*, and proposes the
 //! pages that they return. The position reached in each old group is stored in the shard, so a new
@@ -15,12 +15,13 @@ use crate::api::request::Response;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_transfer::LeaseTransfer;
 use crate::catalog::replication_peers::overlapping_groups;
-use crate::catalog::{Keyspace, shard_of};
+use crate::catalog::{Keyspace, shard_of, shard_of_hash};
 use crate::consensus::{Group, Proposer};
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::log::command::Op;
 use crate::node_context::NodeContext;
+use crate::shard::handover::written_key_hash;
 use crate::store::keys::AlterHandoverKey;
 use crate::time::Now;
 use crate::tracker::wait_reason::InternalWait;
@@ -29,6 +30,10 @@ use crate::tracker::{CallTarget, InternalCall};
 /// The deadline of a request for a page of an old group's op ids and leases. A page that was
 /// proposed but not applied within this time is requested again.
 const PAGE_TIMEOUT_MS: u64 = 1_000;
+
+/// How often failed requests double the deadline while the old groups still accept writes. A page
+/// with a popped member of 1 MiB can take several seconds on a slow link.
+const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 
 /// The pause between two polls of an old group that had no more records to hand over. It applies
 /// only while the old groups still accept writes.
@@ -54,22 +59,30 @@ struct OldGroupPoll {
     /// Whether the last page received included the old group's newest transaction op ids
     /// (idempotency keys).
     is_caught_up: bool,
+    /// The number of consecutive requests that have failed.
+    failures: u32,
 }
 
 impl HandoverPolls {
-    /// Returns whether `request` is to be sent now, and if so records that it is in flight.
-    fn start(&mut self, request: &HandoverRequest, now: Now) -> bool {
+    /// Returns the deadline of `request` if it is to be sent now, and records that it is in flight.
+    fn start(&mut self, request: &HandoverRequest, now: Now) -> Option<u64> {
         let poll = self.sources.entry(request.source).or_default();
         let is_applying = poll.proposed_page.as_ref();
         let is_applying = is_applying
             .is_some_and(|(from, until_ns)| *from == request.from && now.mono_ns < *until_ns);
         // Writes are rejected during a round, so its first request does not wait.
         if poll.round == request.round && (is_applying || now.mono_ns < poll.due_ns) {
-            return false;
+            return None;
         }
+
+        let doublings = if request.round == 0 {
+            poll.failures.min(TIMEOUT_DOUBLINGS_MAX)
+        } else {
+            0
+        };
         poll.round = request.round;
-        poll.due_ns = now.after_ms(PAGE_TIMEOUT_MS);
-        true
+        poll.due_ns = now.after_ms(PAGE_TIMEOUT_MS << doublings);
+        Some(poll.due_ns)
     }
 
     /// Records the response to a page request, and schedules the next request. `has_backlog` says
@@ -77,6 +90,7 @@ impl HandoverPolls {
     fn finish(&mut self, request: &HandoverRequest, has_backlog: Option<bool>, now: Now) {
         let poll = self.sources.entry(request.source).or_default();
         poll.is_caught_up = has_backlog == Some(false);
+        poll.failures = has_backlog.map_or(poll.failures.saturating_add(1), |_| 0);
         if poll.round == request.round {
             let is_urgent = request.round > 0 || has_backlog == Some(true);
             poll.due_ns = now.after_ms(if is_urgent { 0 } else { FILLING_PAUSE_MS });
@@ -131,9 +145,9 @@ impl HandoverPolls {
             // out.
             let is_needed =
                 round == 0 || !matches!(request.from.leases, None | Some(LeaseRecordCursor::End));
-            if is_needed && self.start(&request, node.now) {
+            if is_needed && let Some(deadline_ns) = self.start(&request, node.now) {
                 let wait = InternalWait::Handover(group.id, Box::new(request.clone()));
-                let pending = (wait, node.now.after_ms(PAGE_TIMEOUT_MS));
+                let pending = (wait, deadline_ns);
                 let request = InternalRequest::Handover(request);
                 requests.push(InternalCall::new(
                     CallTarget::Leader(source),
@@ -165,7 +179,7 @@ impl HandoverPolls {
             self.finish(&request, Some(page.has_backlog), node.now);
             if page.next != request.from {
                 self.mark_proposed(&request, node.now);
-                retain_own_leases(&mut page, proposer.id(), node);
+                retain_own_records(&mut page, proposer.id(), node);
                 proposer.enqueue(Op::Adopt(Box::new(AdoptHandoverOp {
                     request,
                     sources,
@@ -214,13 +228,16 @@ fn can_adopt(group: &Group) -> bool {
         && !group.is_loss_marker_pending()
 }
 
-/// Removes the leases and the attached keys that a split assigns to other children. Op ids stay,
-/// because the record of a transaction does not identify its keys.
-fn retain_own_leases(page: &mut HandoverPage, id: GroupId, node: &NodeContext) {
+/// Removes the leases, attached keys and results that a split assigns to other children. The op ids
+/// of transactions stay, because their records do not identify their keys.
+fn retain_own_records(page: &mut HandoverPage, id: GroupId, node: &NodeContext) {
     let shards = node.shard_count(id.keyspace);
     let is_own = |name: &[u8]| shard_of(name, shards) == id.shard;
     page.leases.retain(|(name, _)| is_own(name));
     page.attached_keys.retain(|attached| is_own(&attached.key));
+    page.operations.retain(|(_, record)| {
+        written_key_hash(record).is_none_or(|hash| shard_of_hash(hash, shards) == id.shard)
+    });
 }
 
 fn handover_sources(group: &Group, node: &NodeContext, old: &Keyspace) -> Vec<GroupId> {

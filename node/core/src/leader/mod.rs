@@ -62,9 +62,17 @@ impl LeaderState {
         lease_waiters.chain(throttled).collect()
     }
 
-    /// Returns whether no lease is active or awaited, no response is delayed for a multi-shard
-    /// read, and no transaction decision is pending.
+    /// Returns whether the last round of expiry has left work behind.
+    pub(crate) const fn has_expiry_backlog(&self) -> bool {
+        self.leases.expiry.has_backlog()
+    }
+
+    /// Returns whether no lease is active or awaited, no expiry is overdue, no response is delayed for a
+    /// multi-shard read, and no transaction decision is pending.
     pub(crate) fn is_idle(&self) -> bool {
-        self.leases.is_empty() && self.view_barrier.is_empty() && self.decisions.is_empty()
+        self.leases.is_empty()
+            && !self.has_expiry_backlog()
+            && self.view_barrier.is_empty()
+            && self.decisions.is_empty()
     }
 }

@@ -3,16 +3,18 @@
 //! A group that spans zones takes this from Raft. Any other group takes it from the version vectors
 //! that replication has received.
 
-use meridian_causal::{VersionVector, ZoneId};
+use meridian_causal::ZoneId;
 
+use crate::api::catch_up::{CatchUp, CatchUpMethod, CatchUpTarget};
 use crate::api::request::{Response, ZoneLag};
 use crate::catalog::replication_peers;
 use crate::consensus::Group;
 use crate::error::Error;
+use crate::limits::CATCH_UP_LAG_MS_MIN;
 use crate::node_context::NodeContext;
 use crate::replication::Replicator;
 use crate::shard::Shard;
-use crate::shard::replication::outbox;
+use crate::shard::replication::backlog::{Backlog, BacklogAccuracy, BacklogReader};
 use crate::tracker::wait_reason::ZoneAckWait;
 
 /// Read-only access to the zones that hold a group's writes, and to the lag of the other zones.
@@ -100,34 +102,64 @@ impl<'a> ZoneReplicationProgress<'a> {
         if let Some(lags) = self.group.zone_lags(now) {
             return Ok(lags);
         }
-        let empty = VersionVector::default();
-        let others = replication_peers::other_zone_groups(&self.node.catalog, self.group.id);
-        others
+
+        let reader = BacklogReader::load(&*self.node.engine, meta, self.group.id.into())?;
+        replication_peers::other_zone_groups(&self.node.catalog, self.group.id)
             .map(|other| {
-                let reported = self.replication.known_vector(other.incarnation);
-                let acked = reported.unwrap_or(&empty).get(meta.incarnation);
-                let (entries, bytes, oldest) = outbox::backlog(
-                    &*self.node.engine,
-                    meta,
-                    self.group.id,
-                    meta.incarnation,
-                    acked,
-                )?;
-                let lag_ms =
-                    oldest.map_or(0, |oldest| now.wall_ms.saturating_sub(oldest.wall_ms()));
-                let lag = ZoneLag {
-                    to: other.id.zone,
-                    lag_ms,
-                    entries,
-                    bytes,
-                };
-                Ok(if reported.is_some() {
-                    lag
-                } else {
-                    lag.into_unreported()
-                })
+                let position = self
+                    .replication
+                    .peer_position(other.incarnation, meta.incarnation);
+                Ok(self.to_lag(other.id.zone, reader.backlog(position)?))
             })
             .collect()
+    }
+
+    /// Returns the catch-ups of the zones that are connected and behind.
+    pub(crate) fn catch_ups(&self) -> Result<Vec<CatchUp>, Error> {
+        let mut lagging = self.replication.lagging_zones(self.group, self.node.now);
+        if lagging.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let catch_ups = self.lag()?.into_iter().filter_map(|lag| {
+            let round = lagging.remove(&lag.to)?;
+            let method = match round {
+                Some(_) => CatchUpMethod::AntiEntropy,
+                None if lag.lag_ms >= CATCH_UP_LAG_MS_MIN => CatchUpMethod::Backlog,
+                None => return None,
+            };
+            Some(CatchUp {
+                target: CatchUpTarget::Zone(lag.to),
+                method,
+                queued_bytes: lag.bytes,
+                copy: round.unwrap_or_default(),
+            })
+        });
+        Ok(catch_ups.collect())
+    }
+
+    fn to_lag(&self, to: ZoneId, backlog: Backlog) -> ZoneLag {
+        let now_ms = self.node.now.wall_ms;
+        let lag = ZoneLag {
+            to,
+            lag_ms: now_ms.saturating_sub(backlog.oldest_ms.unwrap_or(now_ms)),
+            entries: backlog.entries,
+            bytes: backlog.bytes,
+        };
+
+        match backlog.accuracy {
+            BacklogAccuracy::Reported => lag,
+            BacklogAccuracy::UpperBound => lag.into_unreported(),
+            // The lag bound is a guarantee, so a write of unknown age counts as exceeding it.
+            BacklogAccuracy::AgeUnknown => {
+                let keyspace = self.node.catalog.keyspaces.get(&self.group.id.keyspace);
+                let bound_ms = keyspace.and_then(|keyspace| keyspace.policy.max_lag_ms);
+                let lag_ms = bound_ms
+                    .map_or(0, |ms| ms.saturating_add(1))
+                    .max(lag.lag_ms);
+                ZoneLag { lag_ms, ..lag }.into_unreported()
+            }
+        }
     }
 
     /// Returns the highest sequence number of this group's writes that every other zone has

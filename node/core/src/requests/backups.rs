@@ -119,5 +119,9 @@ fn propose_restored_versions(
         depends_on_prior_state: true,
     };
     proposer.group().check_preconditions(node, access)?;
+    if node.is_filling_paused(proposer.id()) {
+        return Err(Error::DiskFull);
+    }
+
     Ok(replication.restore(proposer, restored, node.catalog.conflict_policy(keyspace)))
 }

@@ -370,12 +370,10 @@ impl Core {
                 }
             }
             InternalWait::ZoneRead(source) => {
-                if let Some(retry) =
+                let calls =
                     self.zone_reads
-                        .handle_response(&self.node, &mut self.tracker, source, result)
-                {
-                    self.send_internal(retry);
-                }
+                        .handle_response(&self.node, &mut self.tracker, source, result);
+                self.send_all_internal(calls);
             }
             InternalWait::Handover(successor, request) => {
                 self.with_group(successor, |replica, node, _| {

@@ -103,8 +103,14 @@ impl Core {
     }
 
     fn group_statuses(&self) -> Vec<GroupStatus> {
-        let replicas = self.groups.values();
-        replicas.map(|replica| replica.status(&self.node)).collect()
+        let statuses = self.groups.values().map(|replica| {
+            let mut status = replica.status(&self.node);
+            for catch_up in &mut status.backlogs.catch_ups {
+                self.snapshots.add_progress(status.group, catch_up);
+            }
+            status
+        });
+        statuses.collect()
     }
 
     /// Runs `action` on the replica of group `id`, with the node context and the request tracker.
@@ -160,7 +166,7 @@ impl Core {
                 self.start_leveled_read(routed, read.clone());
                 return;
             }
-            let is_complete = local.is_some_and(|group| group.log().is_complete());
+            let is_complete = local.is_some_and(Group::is_complete);
             if read.level == ReadLevel::Eventual && is_complete {
                 self.read_local_replica(&routed, read.clone());
                 return;

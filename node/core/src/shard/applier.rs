@@ -87,10 +87,9 @@ impl<'s, 'w, 'e> Applier<'s, 'w, 'e> {
     pub(super) fn finish(self) -> EntryResults {
         if !self.new_op_ids.operations.is_empty() {
             let store_key = LogEntryOpsKey::encode(self.prefix, self.header.index);
-            self.work.put(
-                store_key,
-                LogEntryOpsKey::encode_record(self.header, &self.new_op_ids),
-            );
+            let record = LogEntryOpsKey::encode_record(self.header, &self.new_op_ids);
+            self.op_index.resize_record(0, record.len());
+            self.work.put(store_key, record);
         }
         self.applied
     }

@@ -25,7 +25,7 @@
 //! * `records`: stored sibling sets and their indexes;
 //! * `maps`, `transactions` and `leases`: the operations of these features;
 //! * `sibling_limits`: limits on the number and size of a key's siblings;
-//! * `op_ids` and `op_id_index`: deduplication of retries;
+//! * `op_ids`, `op_id_index`, `op_id_import` and `stored_results`: retries and their results;
 //! * `change_sequence`: change numbers for watchers;
 //! * `replication`: writes to and from other zones, anti-entropy and new incarnations;
 //! * `cleanup`: expiry and garbage collection;
@@ -44,8 +44,10 @@ mod alter_seal;
 mod applier;
 mod change_sequence;
 mod maps;
+mod op_id_import;
 mod op_id_index;
 mod sibling_limits;
+mod stored_results;
 mod write;
 
 pub use transactions::commit::ResolvedTxnPart;
@@ -60,6 +62,7 @@ use op_id_index::OpIdIndex;
 
 use crate::api::lease::{LeaseChange, LeaseOutcome};
 use crate::api::request::Response;
+use crate::api::stored_reads::ParticipantReads;
 use crate::api::write::{Effect, ProposalWaiter};
 use crate::config::InjectedBugs;
 use crate::error::Error;
@@ -272,6 +275,7 @@ impl Applier<'_, '_, '_> {
                 operations,
             } => self.join_op_ids(snapshot, *floor_ms, operations)?,
             Op::TrimOutbox { through } => self.trim_outbox(through)?,
+            Op::TrimOutboxKeepingTimes(op) => self.trim_outbox_keeping_times(op)?,
             Op::DropTombstones { keys } => self.drop_tombstones(keys)?,
             Op::EvictOpIds {
                 through_index,
@@ -284,7 +288,8 @@ impl Applier<'_, '_, '_> {
             Op::TakeIncarnation { old, new } => self.switch_incarnation(*old, *new)?,
             Op::Transact(op) => self.apply_transaction(op)?,
             Op::Prepare(op) => self.apply_prepare(op)?,
-            Op::Decide(op) => self.apply_decision(op)?,
+            Op::Decide(op) => self.apply_decision(op, &ParticipantReads::default())?,
+            Op::DecideWithReads(op, reads) => self.apply_decision(op, reads)?,
             Op::Resolve(op) => self.apply_resolution(op)?,
             Op::ForgetDecisions { ids } => self.remove_decisions(ids),
             Op::LeaseAcquire(acquire) => self.acquire_lease(acquire)?,

@@ -49,6 +49,8 @@ pub(super) struct OpIdIndex {
     segments: VecDeque<OpIdSegment>,
     /// The largest timestamp of all op ids that were inserted.
     pub(super) stamp_ms_max: u64,
+    /// The total size of the stored records of the retained op ids.
+    stored_bytes: usize,
 }
 
 /// One segment of the index: the op ids (idempotency keys) of a run of consecutive log entries,
@@ -84,6 +86,7 @@ impl OpIdIndex {
             &mut |store_key, record| match LogEntryOpsKey::parse_record(store_key, record) {
                 Ok((header, order)) => {
                     loaded.stamp_ms_max = loaded.stamp_ms_max.max(order.stamp_ms_max);
+                    loaded.resize_record(0, record.len());
                     for (id, _) in order.operations {
                         loaded.insert(header.index, id);
                     }
@@ -96,6 +99,18 @@ impl OpIdIndex {
             },
         )?;
         outcome.map(|()| loaded)
+    }
+
+    /// Returns the total size of the stored records of the retained op ids.
+    pub(super) const fn stored_bytes(&self) -> usize {
+        self.stored_bytes
+    }
+
+    /// Records that the stored record of a log entry's op ids has changed its size. An absent record
+    /// has the size 0.
+    pub(super) const fn resize_record(&mut self, old_bytes: usize, new_bytes: usize) {
+        let others = self.stored_bytes.saturating_sub(old_bytes);
+        self.stored_bytes = others.saturating_add(new_bytes);
     }
 
     /// Inserts an op id that the entry at `index` recorded. `index` must not be less than in

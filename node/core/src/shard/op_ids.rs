@@ -7,94 +7,48 @@
 //! Invariants:
 //! * the result of every retained operation is in the order record of the entry that recorded it,
 //!   and the `OpIdIndex` points to that entry;
+//! * an op id has several records only if its result arrived after its write (`op_id_import`). All
+//!   of them describe the same write;
 //! * every evicted op id has a timestamp below the op id floor, so a later retry gets
 //!   `OUTCOME_UNKNOWN`.
 
+use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Content, Dot, GroupedVersion, MapChange, OpId, parent_key};
+use meridian_causal::{Content, OpId};
 use meridian_storage::Read;
 
 use super::Shard;
 use super::applier::Applier;
-use super::op_id_index::OpIdIndex;
-use super::records::versions;
-use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::limits::{MAP_UPDATE_FIELDS_MAX, OP_ID_EVICTIONS_MAX};
+use crate::limits::OP_ID_EVICTIONS_MAX;
 use crate::log::command::{Op, WriteOutcome};
-use crate::store::keys::{self, LogEntryOpsKey, LogEntryOpsSummary, OpIdRecord, ShardPrefix};
+use crate::store::keys::{
+    self, LogEntryOps, LogEntryOpsKey, LogEntryOpsSummary, OpIdRecord, ShardPrefix,
+};
 use crate::store::meta::ShardMeta;
 use crate::store::record::RecordHeader;
-
-/// The low bits of the key hash in a write's deduplication record, into which the number of changed
-/// map fields plus one is XORed. This lets a retry of the Redis command `HSET` return the same
-/// number as the first attempt.
-const CHANGED_FIELDS_MASK: u64 = (1 << 11) - 1;
-const _: () = assert!(MAP_UPDATE_FIELDS_MAX < 1 << 11);
 
 impl Applier<'_, '_, '_> {
     /// Returns the outcome for a retry of `op_id`, or `None` if the write is new and should be
     /// applied.
     ///
-    /// A retried increment returns the counter's current value. If the op id may have been evicted,
-    /// the outcome is `OutcomeUnknown`.
+    /// If the op id may have been evicted, the outcome is `OutcomeUnknown`.
     pub(super) fn retry_outcome(
         &self,
         op_id: OpId,
         key: &[u8],
         content: &Content,
     ) -> Result<Option<WriteOutcome>, Error> {
-        let is_increment = content.is_increment();
-        if let Some(operation) = self.lookup_op_id(op_id)? {
-            let OpIdRecord {
-                dot,
-                context,
-                mut results,
-                ..
-            } = operation;
-            if self.injected_bugs.pop_retry_forgets.is_on() {
-                for result in &mut results {
-                    result.members.clear();
-                }
-            }
-            let low_bits = operation.key_hash ^ key_hash(key);
-            let same_key = low_bits <= CHANGED_FIELDS_MASK;
-            let number = if let Some(name) = content.fields().and_then(MapChange::last_incremented)
-            {
-                Some(self.field_integer(key, name)?)
-            } else if content.members().is_some() {
-                None
-            } else if is_increment {
-                let set = versions::load_tolerant(&*self.work, self.prefix, key)?;
-                let visible = self.meta.conflict_policy.without_losers(&set);
-                let numbers = visible.versions();
-                // Return 0 if the counter has since been deleted or replaced by a non-integer
-                // value.
-                Some(numbers.iter().find_map(GroupedVersion::number).unwrap_or(0))
-            } else {
-                low_bits
-                    .checked_sub(1)
-                    .and_then(|changed| i64::try_from(changed).ok())
-            };
-            let repeated = WriteOutcome::Written {
-                dot,
-                context,
-                repeated: true,
-                number,
-                results,
-            };
-            return Ok(Some(if same_key {
-                repeated
-            } else {
-                WriteOutcome::OpIdReused
-            }));
+        if let Some(record) = self.lookup_op_id(op_id)? {
+            return self.repeated_outcome(record, key, content).map(Some);
         }
+
         // Increments have an additional floor. A put that a deposed home zone also applied becomes
         // one version when it is recovered, but an increment would count twice.
-        let add_floor_ms = if is_increment {
+        let add_floor_ms = if content.is_increment() {
             self.meta.increment_floor_ms
         } else {
             0
@@ -114,7 +68,10 @@ impl Applier<'_, '_, '_> {
     /// rejected anyway. If an operation was applied in two zones, retries get the result that was
     /// recorded here first.
     pub(super) fn should_record_op_id(&self, op_id: OpId) -> Result<bool, Error> {
-        Ok(op_id.stamp_ms >= self.meta.op_floor_ms && self.lookup_op_id(op_id)?.is_none())
+        if op_id.stamp_ms < self.meta.op_floor_ms {
+            return Ok(false);
+        }
+        Ok(self.op_id_records(op_id.id).next().transpose()?.is_none())
     }
 
     /// Records that this group may have lost op ids with timestamps before `before_ms`. Such op ids
@@ -124,60 +81,34 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Returns the recorded result of the operation `op_id`, unless it is new or was evicted.
+    pub(super) fn lookup_op_id(&self, op_id: OpId) -> Result<Option<OpIdRecord>, Error> {
+        most_complete(self.op_id_records(op_id.id))
+    }
+
+    /// Returns the records of an op id, one for each log entry that has any.
     ///
     /// The in-memory index is consulted even for op ids recorded by the current log entry, because
     /// one anti-entropy entry can contain thousands.
-    pub(super) fn lookup_op_id(&self, op_id: OpId) -> Result<Option<OpIdRecord>, Error> {
-        let first_index = self.op_ids_lost_through.saturating_add(1);
-        let first_index = first_index.max(self.meta.op_first_index);
-        for index in self.op_index.candidates(op_id.id) {
+    fn op_id_records(&self, id: u128) -> impl Iterator<Item = Result<OpIdRecord, Error>> {
+        self.op_index.candidates(id).filter_map(move |index| {
             let found = if index == self.header.index {
-                let mut candidate = self.new_op_ids.operations.iter();
-                candidate
-                    .find(|(id, _)| *id == op_id.id)
-                    .map(|(_, operation)| operation.clone())
-            } else if index >= first_index {
-                read_op_id_record(self.work, self.prefix, index, op_id.id)?
+                let current = self.new_op_ids.operations.iter();
+                let matching = current.filter(|(candidate, _)| *candidate == id);
+                most_complete(matching.map(|(_, record)| Ok(record.clone())))
+            } else if self.stored_op_id_indexes().contains(&index) {
+                read_op_id_record(self.work, self.prefix, index, id)
             } else {
-                None
+                Ok(None)
             };
-            if found.is_some() {
-                return Ok(found);
-            }
-        }
-        Ok(None)
+            found.transpose()
+        })
     }
 
-    /// Returns the log index and the record of an op id that an earlier entry recorded.
-    fn find_earlier_op_id(&self, id: u128) -> Result<Option<(u64, OpIdRecord)>, Error> {
-        // The current entry's op ids are already in the index, but are not stored yet.
-        let stored_indexes = self.meta.op_first_index..self.header.index;
-        find_stored_op_id(self.work, self.prefix, self.op_index, stored_indexes, id)
-    }
-
-    /// Records the result of a write under its op id, including the number of map fields that it
-    /// added or removed, if known, and the results of its operations on members.
-    pub(super) fn record_write_op_id(
-        &mut self,
-        op_id: OpId,
-        key: &[u8],
-        (changed, results): (Option<i64>, &[meridian_causal::MemberResult]),
-        dot: Dot,
-        context: &CausalContext,
-    ) {
-        let low_bits = changed.map_or(0, |changed| changed.unsigned_abs().saturating_add(1));
-        assert!(
-            low_bits <= CHANGED_FIELDS_MASK,
-            "internal error: a write changed more map fields than can be recorded"
-        );
-        let operation = OpIdRecord {
-            dot,
-            context: context.clone(),
-            key_hash: key_hash(parent_key(key)) ^ low_bits,
-            stamp_ms: op_id.stamp_ms,
-            results: results.to_vec(),
-        };
-        self.record_op_id(op_id, operation);
+    /// Returns the indexes of the earlier log entries whose op ids are retained. The current entry's
+    /// op ids are already in the in-memory index, but are not stored yet.
+    pub(super) fn stored_op_id_indexes(&self) -> Range<u64> {
+        let first_index = self.op_ids_lost_through.saturating_add(1);
+        first_index.max(self.meta.op_first_index)..self.header.index
     }
 
     /// Records an operation's result under its op id (idempotency key): adds it to the results that
@@ -193,31 +124,38 @@ impl Applier<'_, '_, '_> {
         self.op_index.stamp_ms_max = self.op_index.stamp_ms_max.max(op_id.stamp_ms);
     }
 
-    /// Updates the record of an op id in place. Does nothing if the op id is not retained.
+    /// Updates the records of an op id in place. Does nothing if the op id is not retained.
     pub(super) fn update_op_id_record(
         &mut self,
         id: u128,
         update: impl Fn(&mut OpIdRecord),
     ) -> Result<(), Error> {
-        let mut candidate = self.new_op_ids.operations.iter_mut();
-        if let Some((_, operation)) = candidate.find(|(candidate, _)| *candidate == id) {
-            update(operation);
-            return Ok(());
-        }
-        let Some((index, _)) = self.find_earlier_op_id(id)? else {
-            return Ok(());
+        let update_in = |order: &mut LogEntryOps| {
+            let mut is_found = false;
+            for (candidate, record) in &mut order.operations {
+                if *candidate == id {
+                    update(record);
+                    is_found = true;
+                }
+            }
+            is_found
         };
-        let (store_key, record) = load_order_record(self.work, self.prefix, index)?;
-        let (header, mut order) = LogEntryOpsKey::decode_record(&store_key, &record)?;
-        let mut matching = order
-            .operations
-            .iter_mut()
-            .filter(|(candidate, _)| *candidate == id);
-        if let Some((_, operation)) = matching.next() {
-            update(operation);
+        update_in(&mut self.new_op_ids);
+
+        let stored_indexes = self.meta.op_first_index..self.header.index;
+        let candidates = self.op_index.candidates(id);
+        let indexes: BTreeSet<u64> = candidates
+            .filter(|index| stored_indexes.contains(index))
+            .collect();
+        for index in indexes {
+            let (store_key, old) = load_order_record(self.work, self.prefix, index)?;
+            let (header, mut order) = LogEntryOpsKey::decode_record(&store_key, &old)?;
+            if update_in(&mut order) {
+                let new = LogEntryOpsKey::encode_record(header, &order);
+                self.op_index.resize_record(old.len(), new.len());
+                self.work.put(store_key, new);
+            }
         }
-        let record = LogEntryOpsKey::encode_record(header, &order);
-        self.work.put(store_key, record);
         Ok(())
     }
 
@@ -235,6 +173,7 @@ impl Applier<'_, '_, '_> {
             self.work,
             self.prefix,
             (self.meta.op_first_index, last),
+            OP_ID_EVICTIONS_MAX,
             &mut |header, order| {
                 evicted.push((header.index, order));
                 ControlFlow::Continue(())
@@ -248,6 +187,7 @@ impl Applier<'_, '_, '_> {
             let operations = u64::from(order.operations);
             self.meta.op_count = self.meta.op_count.saturating_sub(operations);
             self.meta.op_first_index = index.saturating_add(1);
+            self.op_index.resize_record(order.record_bytes, 0);
             self.work.delete(LogEntryOpsKey::encode(self.prefix, index));
         }
         if flow.is_continue() {
@@ -270,34 +210,42 @@ impl Shard {
         floor_ms.max(self.op_index.stamp_ms_max)
     }
 
+    /// Returns the size of the stored op id records, including their results.
+    pub const fn op_id_bytes(&self) -> usize {
+        self.op_index.stored_bytes()
+    }
+
     /// Returns whether the store contains a record for `op_id`.
     pub fn has_op_id(&self, read: &dyn Read, op_id: OpId) -> Result<bool, Error> {
-        let prefix = self.group.into();
-        let stored_indexes = self.meta.op_first_index..self.meta.applied.saturating_add(1);
-        let found = find_stored_op_id(read, prefix, &self.op_index, stored_indexes, op_id.id)?;
-        Ok(found.is_some())
+        Ok(self.load_op_id(read, op_id)?.is_some())
+    }
+
+    /// Returns the stored record of `op_id`, unless the operation is new or was evicted.
+    pub fn load_op_id(&self, read: &dyn Read, op_id: OpId) -> Result<Option<OpIdRecord>, Error> {
+        let stored_indexes = self.meta.op_first_index..=self.meta.applied;
+        let candidates = self.op_index.candidates(op_id.id);
+        let records = candidates
+            .filter(|index| stored_indexes.contains(index))
+            .filter_map(|index| {
+                read_op_id_record(read, self.group.into(), index, op_id.id).transpose()
+            });
+        most_complete(records)
     }
 }
 
-/// Looks up an op id (idempotency key) among those that the log entries in `stored_indexes`
-/// recorded, which must already be in the store. Returns the log index and the operation's recorded
-/// result.
-fn find_stored_op_id(
-    read: &dyn Read,
-    prefix: ShardPrefix,
-    op_index: &OpIdIndex,
-    stored_indexes: Range<u64>,
-    id: u128,
-) -> Result<Option<(u64, OpIdRecord)>, Error> {
-    for index in op_index
-        .candidates(id)
-        .filter(|index| stored_indexes.contains(index))
-    {
-        if let Some(operation) = read_op_id_record(read, prefix, index, id)? {
-            return Ok(Some((index, operation)));
+/// Selects among the records of one op id the first that has a result, or else the first.
+fn most_complete(
+    records: impl Iterator<Item = Result<OpIdRecord, Error>>,
+) -> Result<Option<OpIdRecord>, Error> {
+    let mut first = None;
+    for record in records {
+        let record = record?;
+        if record.result.is_some() {
+            return Ok(Some(record));
         }
+        first.get_or_insert(record);
     }
-    Ok(None)
+    Ok(first)
 }
 
 /// Returns the stored result of an operation, if the log entry at `index` recorded its op id
@@ -310,20 +258,17 @@ fn read_op_id_record(
 ) -> Result<Option<OpIdRecord>, Error> {
     let (store_key, record) = load_order_record(read, prefix, index)?;
     let (_, order) = LogEntryOpsKey::parse_record(&store_key, &record)?;
-    let mut operations = order.operations.into_iter();
-    let Some((_, bytes)) = operations.find(|(candidate, _)| *candidate == id) else {
-        return Ok(None);
-    };
-    let operation = OpIdRecord::decode(bytes);
-    operation
-        .map(Some)
-        .map_err(|error| keys::corruption_error(&store_key, error))
+    let operations = order.operations.into_iter();
+    let matching = operations.filter(|(candidate, _)| *candidate == id);
+    most_complete(matching.map(|(_, bytes)| {
+        OpIdRecord::decode(bytes).map_err(|error| keys::corruption_error(&store_key, error))
+    }))
 }
 
 /// Returns the store key and the encoded order record of the log entry at `index`, which lists the
 /// op ids (idempotency keys) that the entry recorded. The entry must have op ids that are not
 /// evicted yet.
-fn load_order_record(
+pub(super) fn load_order_record(
     read: &dyn Read,
     prefix: ShardPrefix,
     index: u64,
@@ -344,7 +289,9 @@ fn load_order_record(
 pub struct OpIdEvictionLimits {
     /// The number of op ids to retain. The oldest ones in excess of it are evicted.
     pub max_retained: u64,
-    /// The last log index whose op ids may be evicted to stay within `max_retained`.
+    /// The number of bytes by which the records exceed their size limit. The oldest are evicted.
+    pub excess_bytes: usize,
+    /// The last log index whose op ids may be evicted because of their number or size.
     ///
     /// An eviction raises the minimum timestamp of accepted op ids, which may only rise to
     /// timestamps that every node has learned of. The retained op ids are therefore bounded by
@@ -355,52 +302,73 @@ pub struct OpIdEvictionLimits {
     pub aged_through: u64,
 }
 
-/// Returns the log operation that evicts op ids that are too old or too many, or `None` if there
-/// are none.
+/// The next step in evicting op ids.
+#[derive(Debug, Default)]
+pub struct EvictionPlan {
+    /// The operations to propose, in order.
+    pub ops: Vec<Op>,
+    /// Whether more op ids may be due than the operations evict.
+    pub has_more: bool,
+}
+
+/// Plans the eviction of op ids that are too old, too many or too large, from at most `entries_max`
+/// log entries.
 pub fn plan_eviction(
     read: &dyn Read,
     meta: &ShardMeta,
     group: GroupId,
     limits: OpIdEvictionLimits,
-) -> Result<Option<Op>, Error> {
+    entries_max: usize,
+) -> Result<EvictionPlan, Error> {
     let mut excess = meta.op_count.saturating_sub(limits.max_retained);
-    let mut through = None;
+    let mut excess_bytes = limits.excess_bytes;
+    let mut due = Vec::new();
     let mut floor_ms = meta.op_floor_ms;
     if meta.op_count == 0 {
-        return Ok(None);
+        return Ok(EvictionPlan::default());
     }
     let _seen_all = scan_order_records(
         read,
         group.into(),
         (meta.op_first_index, meta.applied),
+        entries_max,
         &mut |header, order| {
-            let too_many = excess > 0 && header.index <= limits.settled_through;
+            let is_over_limit = excess > 0 || excess_bytes > 0;
+            let too_many = is_over_limit && header.index <= limits.settled_through;
             if !too_many && header.index > limits.aged_through {
                 return ControlFlow::Break(());
             }
             excess = excess.saturating_sub(u64::from(order.operations));
+            excess_bytes = excess_bytes.saturating_sub(order.record_bytes);
             floor_ms = floor_ms.max(order.stamp_ms_max.saturating_add(1));
-            through = Some(header.index);
+            due.push((header.index, floor_ms));
             ControlFlow::Continue(())
         },
     )?;
-    Ok(through.map(|through_index| Op::EvictOpIds {
+
+    let ends = due.chunks(OP_ID_EVICTIONS_MAX).filter_map(<[_]>::last);
+    let ops = ends.map(|&(through_index, floor_ms)| Op::EvictOpIds {
         through_index,
         floor_ms,
-    }))
+    });
+    Ok(EvictionPlan {
+        ops: ops.collect(),
+        has_more: due.len() >= entries_max,
+    })
 }
 
-/// Visits the stored op id lists (order records) of up to [`OP_ID_EVICTIONS_MAX`] log entries in
+/// Visits the stored op id lists (order records) of up to `entries_max` log entries in
 /// `first..=last`, oldest first. Returns `Break` if the visitor stopped the scan or the limit was
 /// reached.
 fn scan_order_records(
     read: &dyn Read,
     prefix: ShardPrefix,
     (first, last): (u64, u64),
+    entries_max: usize,
     visitor: &mut dyn FnMut(RecordHeader, LogEntryOpsSummary) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, Error> {
     let (from, to) = LogEntryOpsKey::range(prefix, first, last);
-    let mut remaining = OP_ID_EVICTIONS_MAX;
+    let mut remaining = entries_max;
     let mut outcome = Ok(ControlFlow::Continue(()));
     read.scan(&from, &to, &mut |store_key, record| {
         let flow =

@@ -15,6 +15,7 @@ use super::records::versions;
 use crate::api::write::{Effect, KeyLimitExceeded, WriteIntent};
 use crate::error::Error;
 use crate::log::command::{WriteOp, WriteOutcome};
+use crate::store::keys::OpIdRecord;
 use crate::store::txn_records::IntentWrite;
 
 impl Applier<'_, '_, '_> {
@@ -64,8 +65,15 @@ impl Applier<'_, '_, '_> {
             self.write_plain(op, replaced, state)?
         };
         let number = number.filter(|_| results.is_empty());
-        let changed = number.filter(|_| !op.content.is_increment());
-        self.record_write_op_id(op.op_id, &op.key, (changed, &results), dot, &context);
+        let (key_hash, result) = self.result_to_store(op, number, &results);
+        let record = OpIdRecord {
+            dot,
+            context: context.clone(),
+            key_hash,
+            stamp_ms: op.op_id.stamp_ms,
+            result,
+        };
+        self.record_op_id(op.op_id, record);
         Ok(WriteOutcome::Written {
             dot,
             context,

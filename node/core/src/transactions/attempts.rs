@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::api::request_origin::RequestOrigin;
+use crate::api::stored_reads::ParticipantReads;
 use crate::api::transaction::{PrepareVote, Transaction, TransactionId, TransactionPart};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
@@ -60,6 +61,20 @@ impl CoordinatedAttempt {
 
     pub(super) fn has_no_else_branch(&self) -> bool {
         self.transaction.otherwise.is_empty()
+    }
+
+    /// Returns the reads that the participants have reported in their votes.
+    pub(super) fn participant_reads(&self) -> ParticipantReads {
+        let mut reads = ParticipantReads::default();
+        for (shard, vote) in &self.votes {
+            if let Some(part) = self.parts.get(shard) {
+                reads.then = reads.then.with_branch(&part.then, &vote.then);
+                reads.otherwise = reads
+                    .otherwise
+                    .with_branch(&part.otherwise, &vote.otherwise);
+            }
+        }
+        reads
     }
 
     pub(super) fn all_votes_hold(&self) -> bool {

@@ -30,9 +30,11 @@ use crate::api::inputs_outputs::CrashPoint;
 use crate::api::internal_requests::{InternalRequest, InternalResponse, PrepareRequest};
 use crate::api::node_condition::needs_disk_space;
 use crate::api::request::Response;
+use crate::api::stored_reads::{ParticipantReads, retry_part};
 use crate::api::transaction::{
     ActionResult, Transaction, TransactionId, TransactionPart, TransactionResult, TxnDecision,
 };
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::shard_of;
 use crate::consensus::{Group, RequestPath};
 use crate::core::Core;
@@ -83,13 +85,17 @@ impl Core {
             return;
         }
         let (id, op_id) = (routed.group, transaction.op_id);
-        let part = parts.remove(&id.shard).filter(|_| parts.is_empty());
+        let part = if parts.len() > 1 {
+            retry_part(&transaction)
+        } else {
+            parts.remove(&id.shard).unwrap_or_default()
+        };
         self.with_proposer(id, |proposer, node, tracker| {
             if let Some(ticket) = tracker.register_request(&routed, WaitReason::Write(id, op_id, 1))
             {
                 proposer.enqueue(Op::Transact(Box::new(TransactOp {
                     op_id,
-                    part: part.unwrap_or_default(),
+                    part,
                     waiter: node.proposal_waiter(ticket),
                 })));
             }
@@ -98,11 +104,29 @@ impl Core {
 
     /// Returns whether an earlier attempt of the transaction with this op id (idempotency key) has
     /// taken effect. If so, no participant needs to be contacted. The response comes from an entry
-    /// in the coordinating shard's log, without the original results, which are no longer known.
+    /// in the coordinating shard's log.
     fn is_repeated_transaction(&self, group: GroupId, op_id: OpId) -> bool {
         let shard = self.groups.group(group).and_then(Group::shard);
         let known = shard.map(|shard| shard.has_op_id(&*self.node.engine, op_id));
         known.is_some_and(|known| known.unwrap_or(false))
+    }
+
+    /// Returns the results that an earlier attempt of a transaction has stored with its op id.
+    fn stored_results(
+        &self,
+        group: GroupId,
+        transaction: &Transaction,
+        succeeded: bool,
+    ) -> Vec<ActionResult> {
+        let branch = if succeeded {
+            &transaction.then
+        } else {
+            &transaction.otherwise
+        };
+        let shard = self.groups.group(group).and_then(Group::shard);
+        let record = shard.map(|shard| shard.load_op_id(&*self.node.engine, transaction.op_id));
+        let record = record.and_then(|record| self.node.ok_or_report(record).flatten());
+        record.map_or_else(Vec::new, |record| record.result.transaction_results(branch))
     }
 
     fn start_coordination(
@@ -270,8 +294,17 @@ impl Core {
             abort_on_mismatch: attempt.has_no_else_branch(),
             waiter,
         };
+        let reads = attempt.participant_reads();
         self.with_proposer(anchor, |proposer, _, _| {
-            proposer.enqueue(Op::Decide(Box::new(op)));
+            let level = proposer.shard().map(|shard| shard.meta().feature_level);
+            let has_reads = reads != ParticipantReads::default();
+            proposer.enqueue(
+                if has_reads && level >= Some(FeatureLevel::STORED_RESULTS) {
+                    Op::DecideWithReads(Box::new(op), Box::new(reads))
+                } else {
+                    Op::Decide(Box::new(op))
+                },
+            );
         });
         if self.node.config.injected_bugs.decide_before_durable.is_on() {
             let verdict = TxnDecision::Committed {
@@ -299,6 +332,9 @@ impl Core {
         match result {
             Ok(Response::Transacted(mut transacted)) => {
                 if transacted.repeated {
+                    // The log entry has only the anchor's actions, so its results are incomplete.
+                    transacted.results =
+                        self.stored_results(group, &attempt.transaction, transacted.succeeded);
                     self.send_verdict(id, &attempt, TxnDecision::Aborted);
                 } else {
                     let shards = self.node.shard_count(attempt.transaction.keyspace);

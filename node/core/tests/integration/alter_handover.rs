@@ -44,13 +44,13 @@ fn policy(mode: Mode) -> Policy {
     }
 }
 
-fn cluster(mode: Mode) -> SimulatedZones {
+pub(crate) fn cluster(mode: Mode) -> SimulatedZones {
     let mut world = SimulatedZones::with_policy(SHARDS, policy(mode));
     world.finish_upgrade();
     world
 }
 
-fn to_mode(mode: Mode) -> PolicyChange {
+pub(crate) fn to_mode(mode: Mode) -> PolicyChange {
     PolicyChange {
         mode: Some(mode),
         home: (mode == Mode::Snapshot).then_some(ZoneId(2)),
@@ -67,7 +67,7 @@ fn to_zones(zones: &[u16]) -> PolicyChange {
 
 /// Returns every change of mode as `(from, to)`. The pair from `Snapshot` to `Snapshot` is a
 /// failover.
-fn all_mode_changes() -> impl Iterator<Item = (Mode, Mode)> {
+pub(crate) fn all_mode_changes() -> impl Iterator<Item = (Mode, Mode)> {
     let modes = [Mode::Async, Mode::Sync, Mode::Snapshot];
     let pairs = modes
         .into_iter()
@@ -76,11 +76,15 @@ fn all_mode_changes() -> impl Iterator<Item = (Mode, Mode)> {
 }
 
 impl SimulatedZones {
-    fn request_at_home(&mut self, node: usize, request: Request) -> Result<Response, Error> {
+    pub(crate) fn request_at_home(
+        &mut self,
+        node: usize,
+        request: Request,
+    ) -> Result<Response, Error> {
         self.request_within(node, Request::ForwardToHome(Box::new(request)), 2_000)
     }
 
-    fn start_alter(&mut self, action: AlterAction) {
+    pub(crate) fn start_alter(&mut self, action: AlterAction) {
         let alter = KeyspaceAlter {
             name: "default".to_owned(),
             request: action,
@@ -125,7 +129,7 @@ impl SimulatedZones {
         meta.is_some_and(|meta| meta.is_sealed())
     }
 
-    fn op_id(&self, id: u128) -> OpId {
+    pub(crate) fn op_id(&self, id: u128) -> OpId {
         OpId {
             stamp_ms: self.now().wall_ms,
             id: id | 1 << 100,

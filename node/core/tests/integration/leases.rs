@@ -6,16 +6,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_causal::{Content, OpId};
+use meridian_causal::{Content, Hlc, OpId};
 use meridian_core::api::inputs_outputs::OperatorNotice;
-use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
+use meridian_core::api::lease::{LeaseAcquire, LeaseRecord, LeaseRef};
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::request::{Query, ReadResult, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
+use meridian_core::limits::{LEASE_TTL_MS_MAX, LEASES_MAX};
 use meridian_core::reads::serve;
 use meridian_core::store::keys::{LeaseKey, ShardPrefix};
+use meridian_core::store::record::RecordHeader;
 use meridian_core::{Core, Error, Input, Now, Outputs};
 use meridian_storage::{Batch, Durability, Engine, MemoryEngine};
 
@@ -512,4 +514,46 @@ fn new_leader_reports_an_unreadable_lease_record() {
     world.isolate(world.leader("a"));
     world.run(5_000);
     assert_ne!(world.damage_reports, Some(Vec::new()));
+}
+
+#[test]
+fn full_lease_table_accepts_the_retry_of_an_owner_but_no_new_lease() {
+    let mut world = LeaseCluster::new();
+    let shard = shard_of(b"a", SHARDS);
+    let prefix = ShardPrefix {
+        keyspace: KeyspaceId::DEFAULT,
+        shard,
+    };
+    let lease = LeaseRecord {
+        token: 1,
+        ttl_ms: LEASE_TTL_MS_MAX,
+        owner: 9,
+        acquired: Hlc::new(1, 0),
+    };
+    let record = LeaseKey::encode_record(RecordHeader::default(), &lease);
+    let mut batch = Batch::default();
+    for number in 1..LEASES_MAX {
+        batch.put(
+            LeaseKey::encode(prefix, &number.to_be_bytes()),
+            record.clone(),
+        );
+    }
+    for engine in &world.engines {
+        engine.write(&batch, Durability::Synced).unwrap();
+    }
+    // The next leader loads the stored leases.
+    world.isolate(world.leader("a"));
+    world.run(5_000);
+
+    let last = world.acquire_now("a", 1);
+    assert_eq!(world.acquire_now("a", 1), last);
+
+    let mut names = (0..100).map(|number| format!("new{number}"));
+    let name = names.find(|name| shard_of(name.as_bytes(), SHARDS) == shard);
+    let id = world.acquire(world.leader("a"), &name.unwrap(), 2, 0);
+    let response = world.take_response(id);
+    assert!(
+        matches!(response, Some(Err(Error::Overloaded { .. }))),
+        "{response:?}"
+    );
 }

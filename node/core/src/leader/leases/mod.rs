@@ -30,6 +30,7 @@ use meridian_storage::Read;
 
 use crate::api::lease::{LeaseAcquire, LeaseChange, LeaseGrant, LeaseRef};
 use crate::api::request_origin::RequestOrigin;
+use crate::consensus::CleanupPacer;
 use crate::error::Error;
 use crate::limits::{LEASE_WAIT_MARGIN_MS, LEASE_WAITERS_MAX, LEASES_ENDED_MAX};
 use crate::store::keys::{LeaseKey, ShardPrefix};
@@ -85,8 +86,8 @@ pub(crate) struct LeaseTable {
     /// The last lease that was checked for expiry with the shard that stores it, if the next batch
     /// of checks must continue after that lease.
     pub(super) last_checked: Option<LeaseRef>,
-    /// The time at which the next scan for expired versions is due.
-    pub(super) expire_due_ns: u64,
+    /// The schedule of the scans for expired versions.
+    pub(super) expiry: CleanupPacer,
     /// Delays new grants until any leases that were granted before the group lost its disks have
     /// expired.
     pub(crate) grace_period: LeaseGracePeriod,

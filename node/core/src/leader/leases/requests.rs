@@ -85,7 +85,8 @@ impl LeaseTable {
             return Err(Error::KeyspaceMoving);
         }
         group.check_preconditions(node, AccessKind::Lease)?;
-        if self.len() >= LEASES_MAX {
+        // A request for a held lease adds none. It may be the retry of the owner.
+        if self.len() >= LEASES_MAX && !self.is_held(&acquire.name) {
             let what = "the shard's lease table".to_owned();
             return Err(Error::Overloaded { what });
         }

@@ -8,13 +8,6 @@ use crate::node_context::NodeContext;
 use crate::store::keys::ShardPrefix;
 use crate::tracker::RequestTracker;
 
-/// The interval between two scans for expired versions.
-const EXPIRY_SCAN_MS: u64 = 1_000;
-
-/// The interval until the next scan for expired versions, if the last scan stopped at its key
-/// limit.
-const BACKLOG_SCAN_MS: u64 = 100;
-
 impl LeaseTable {
     /// Rejects queued acquisitions that have timed out, and proposes to end expired leases. Returns
     /// whether this replica is a leader that may act on leases.
@@ -57,8 +50,8 @@ impl LeaseTable {
                 .is_some()
     }
 
-    /// Proposes the expiry of versions whose TTL has passed, for at most `cleanup_budget` keys, and
-    /// subtracts the number of keys from the budget.
+    /// Proposes the expiry of versions whose TTL has passed, within the shard's own credit and the
+    /// core's `cleanup_budget`, from which it subtracts its share.
     pub(crate) fn expire_versions(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -66,27 +59,29 @@ impl LeaseTable {
         cleanup_budget: &mut usize,
     ) {
         let now = node.now;
-        let can_expire = node.clock_state.is_certain && *cleanup_budget > 0;
-        if !can_expire || self.expire_due_ns > now.mono_ns {
+        if !node.clock_state.is_certain {
             return;
         }
-        let limit = EXPIRE_KEYS_MAX.min(*cleanup_budget);
+        let Some(credit) = self.expiry.begin_round(proposer.group(), now) else {
+            return;
+        };
+
+        // Even without a budget, one key shows whether the shard has a backlog.
+        let limit = cleanup_budget.saturating_add(credit.keys).max(1);
         let shard = proposer.shard_mut();
         let keys = shard.map(|shard| shard.due_keys(&*node.engine, now.wall_ms, limit));
         let keys = keys
             .and_then(|keys| node.ok_or_report(keys))
             .unwrap_or_default();
-        *cleanup_budget = cleanup_budget.saturating_sub(keys.len());
-        // A key without due versions is a collection that is being recounted.
-        let has_more = keys.len() >= limit || keys.iter().any(|(_, dots)| dots.is_empty());
-        let after_ms = if has_more {
-            BACKLOG_SCAN_MS
-        } else {
-            EXPIRY_SCAN_MS
-        };
-        self.expire_due_ns = now.after_ms(after_ms);
-        if !keys.is_empty() {
+        *cleanup_budget = cleanup_budget.saturating_sub(keys.len().saturating_sub(credit.keys));
+
+        for keys in keys.chunks(EXPIRE_KEYS_MAX) {
+            let keys = keys.to_vec();
             proposer.enqueue(Op::Expire { keys });
+        }
+        // A key without due versions is a collection that is being recounted.
+        if keys.len() >= limit || keys.iter().any(|(_, dots)| dots.is_empty()) {
+            self.expiry.record_backlog(proposer.group());
         }
     }
 }

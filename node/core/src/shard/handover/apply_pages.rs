@@ -1,5 +1,5 @@
-//! Stores, in a new group of an altered keyspace, the pages of leases and transaction op ids
-//! (idempotency keys) that it fetched from the groups that it replaces.
+//! Stores, in a new group of an altered keyspace, the pages of leases and op id (idempotency
+//! key) records that it fetched from the groups that it replaces.
 
 use crate::api::alter_handover::{AdoptHandoverOp, HandoverPage, LeaseRecordCursor};
 use crate::api::lease::LeaseRecord;
@@ -10,7 +10,7 @@ use crate::shard::leases;
 use crate::store::keys::{AlterHandoverKey, LeaseKey, LeasedKey};
 
 impl Applier<'_, '_, '_> {
-    /// Stores a page of leases and transaction op ids (idempotency keys) from a group that this one
+    /// Stores a page of leases and op id (idempotency key) records from a group that this one
     /// replaces. Does nothing unless the page starts where the last one from that group ended.
     pub(in crate::shard) fn adopt_page(&mut self, op: &AdoptHandoverOp) -> Result<(), Error> {
         let (request, page) = (&op.request, &op.page);
@@ -53,7 +53,9 @@ impl Applier<'_, '_, '_> {
     }
 
     fn adopt_op_ids(&mut self, page: &HandoverPage) -> Result<(), Error> {
-        self.import_op_ids(&page.operations)?;
+        // A page has the results of writes only if its source is at feature level `STORED_RESULTS`.
+        let adds_results = !self.injected_bugs.handover_drops_results.is_on();
+        self.import_op_ids(&page.operations, adds_results)?;
         self.meta.op_floor_ms = self.meta.op_floor_ms.max(page.op_floor_ms);
         self.meta.increment_floor_ms = self.meta.increment_floor_ms.max(page.increment_floor_ms);
         self.mark_op_ids_lost(page.ops_lost_before_ms);

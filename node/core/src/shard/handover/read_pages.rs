@@ -1,5 +1,5 @@
-//! Reads a group's leases and transaction op ids (idempotency keys) in pages, for the group that
-//! replaces it in a keyspace alter.
+//! Reads a group's leases, transaction op ids (idempotency keys) and stored results in pages, for
+//! the group that replaces it in a keyspace alter.
 
 use std::ops::ControlFlow;
 
@@ -10,15 +10,16 @@ use crate::api::alter_handover::{
     AttachedKey, HandoverPage, HandoverPageCursor, HandoverRequest, LeaseRecordCursor,
     RECORD_OVERHEAD_BYTES,
 };
+use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::lease_transfer::LeaseTransfer;
 use crate::error::Error;
-use crate::limits::{ANTI_ENTROPY_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX};
+use crate::limits::{ANTI_ENTROPY_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX, HANDOVER_OP_ID_BYTES_MAX};
 use crate::shard::replication::anti_entropy;
 use crate::shard::transactions::commit;
 use crate::shard::{leases, load_meta};
-use crate::store::keys::{LeaseKey, LeasedKey, ShardPrefix};
+use crate::store::keys::{LeaseKey, LeasedKey, OpIdRecord, ShardPrefix};
 
-/// Reads the page of leases and transaction op ids (idempotency keys) that a replacing group
+/// Reads the page of leases and op id records that a replacing group
 /// requested during a keyspace alter. `read` must not change during the call.
 pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<HandoverPage, Error> {
     let (source, prefix) = (request.source, ShardPrefix::from(request.source));
@@ -35,12 +36,17 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
             ..HandoverPageCursor::default()
         }
     };
+    let sends_results = meta.feature_level >= FeatureLevel::STORED_RESULTS;
+    let is_wanted = |record: &OpIdRecord| {
+        commit::is_transaction(record) || (sends_results && record.result.is_some())
+    };
     let op_ids = anti_entropy::read_op_ids_matching(
         read,
         source,
         &from.operations,
-        &commit::is_transaction,
+        &is_wanted,
         ANTI_ENTROPY_OP_IDS_MAX,
+        HANDOVER_OP_ID_BYTES_MAX,
     )?;
     let has_backlog = !op_ids.next.is_empty();
     let mut page = HandoverPage {
@@ -65,6 +71,13 @@ pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<Ha
         read_leases(read, prefix, request.transfer, &mut page)?;
     }
     Ok(page)
+}
+
+/// Returns the hash of the key that a page's op id record belongs to. The record of a transaction
+/// does not identify its keys.
+pub(crate) fn written_key_hash(record: &[u8]) -> Option<u64> {
+    let record = OpIdRecord::decode(record).ok()?;
+    (!commit::is_transaction(&record)).then_some(record.key_hash)
 }
 
 /// Adds the next leases and their attached keys to `page`, and advances the position at which the

@@ -296,7 +296,7 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Returns the integer value of a field, or 0 if the field is absent or not an integer.
-    pub(in crate::shard) fn field_integer(&self, key: &[u8], name: &[u8]) -> Result<i64, Error> {
+    fn field_integer(&self, key: &[u8], name: &[u8]) -> Result<i64, Error> {
         let cutoff_ms = self
             .load_subkey(key, SubkeyKind::Expiry)?
             .expiry_cutoff_ms();

@@ -14,6 +14,7 @@ use meridian_causal::{Map, MapBuilder, Subkey};
 
 use super::*;
 use crate::shard::records::key_reader::LogicalKeyReader;
+use crate::shard::replication::backlog;
 use crate::store::keys::{
     self, ConflictKey, ExpiryKey, LocalChangeKey, LogEntryOpsKey, OpIdRecord, OutboxKey,
     RecordKind, ShardMetaKey, TombstoneKey, VersionKey,
@@ -134,8 +135,10 @@ fn check_op_ids(zone: &TestZone) {
         };
         assert!(zone.shard.has_op_id(&zone.engine, op_id).unwrap());
     }
-    ordered.sort_unstable_by_key(|(id, _)| *id);
-    ordered.dedup_by_key(|(id, _)| *id);
+    // A result that arrives after its write is a second record.
+    let identity = |(id, record): &(u128, OpIdRecord)| (*id, record.result.is_some());
+    ordered.sort_unstable_by_key(identity);
+    ordered.dedup_by_key(|operation| identity(operation));
     assert_eq!(ordered.len(), op_count, "each is entered once");
 }
 
@@ -209,7 +212,9 @@ fn read_all_records(zone: &mut TestZone) -> Result<(), Error> {
     for origin in [1, 2] {
         outbox::read_effects(&zone.engine, group, incarnation(origin), 0, usize::MAX)?;
     }
-    outbox::backlog(&zone.engine, zone.meta(), group, incarnation(1), 0)?;
+    let (peer, acked) = (incarnation(2), Some(0));
+    backlog::BacklogReader::load(&zone.engine, zone.meta(), group.into())?
+        .backlog(backlog::PeerPosition { peer, acked })?;
     let horizon = tombstone_gc::GcHorizon {
         stable: &stable,
         peer_report: &tombstone_gc::GcReport::default(),

@@ -20,6 +20,7 @@ mod maps;
 mod merge_effects;
 mod op_ids;
 mod rollback_quarantine;
+mod stored_results;
 mod tombstones;
 mod transactions;
 mod writes;
@@ -309,8 +310,9 @@ impl TestZone {
         }]);
         let mut from = Bytes::new();
         for range in 0.. {
-            let hashes =
-                anti_entropy::range_hashes(&*view, group, KeyFilter::All, &from, 1, 2).unwrap();
+            let hashes = anti_entropy::range_hashes(&*view, group, KeyFilter::All, &from, 1, 2)
+                .unwrap()
+                .ranges;
             let [(to, remote_hash)] = &hashes[..] else {
                 panic!("one range was asked for")
             };

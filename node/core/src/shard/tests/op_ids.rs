@@ -8,15 +8,17 @@ use crate::shard::replication::anti_entropy::{decode_op_id, read_op_ids};
 const fn retain_at_most(op_ids: u64) -> OpIdEvictionLimits {
     OpIdEvictionLimits {
         max_retained: op_ids,
+        excess_bytes: 0,
         settled_through: u64::MAX,
         aged_through: 0,
     }
 }
 
 fn evict(zone: &mut TestZone, limits: OpIdEvictionLimits) -> bool {
-    let op = plan_eviction(&zone.engine, zone.meta(), zone.shard.group(), limits).unwrap();
-    let has_evicted = op.is_some();
-    zone.apply(op.into_iter().collect());
+    let (group, entries_max) = (zone.shard.group(), crate::limits::OP_ID_EVICTIONS_MAX);
+    let plan = plan_eviction(&zone.engine, zone.meta(), group, limits, entries_max).unwrap();
+    let has_evicted = !plan.ops.is_empty();
+    zone.apply(plan.ops);
     has_evicted
 }
 
@@ -171,6 +173,26 @@ fn op_ids_are_evicted_by_age_regardless_of_log_timestamps() {
     assert_eq!((zone.meta().op_count, zone.meta().op_floor_ms), (0, 1_001));
     zone.put("k", "2");
     zone.check();
+}
+
+#[test]
+fn oldest_op_ids_are_evicted_when_their_records_are_too_large() {
+    let mut zone = TestZone::with_counters(1);
+    for _ in 0..3 {
+        zone.increment("k", 1);
+    }
+    let before = zone.shard.op_id_bytes();
+    let limits = OpIdEvictionLimits {
+        excess_bytes: 1,
+        ..retain_at_most(100)
+    };
+    assert!(evict(&mut zone, limits));
+    assert_eq!(zone.meta().op_count, 2);
+
+    let after = zone.shard.op_id_bytes();
+    assert!(0 < after && after < before);
+    zone.restart(InjectedBugs::default());
+    assert_eq!(zone.shard.op_id_bytes(), after);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use super::*;
 use crate::api::write::KeyLimitExceeded;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::limits::{SIBLINGS_MAX, VALUE_SIZE_BYTES_MAX};
+use crate::shard::replication::backlog::{BacklogReader, PeerPosition};
 
 #[test]
 fn blind_write_replaces_the_current_version() {
@@ -188,15 +189,18 @@ fn outbox_size_and_backlog_are_computed_without_a_scan() {
         zone.put("k", &n.to_string());
     }
     let backlog = |zone: &TestZone, acked| {
-        outbox::backlog(&zone.engine, zone.meta(), group, own, acked).unwrap()
+        let reader = BacklogReader::load(&zone.engine, zone.meta(), group.into()).unwrap();
+        let (peer, acked) = (incarnation(2), Some(acked));
+        let found = reader.backlog(PeerPosition { peer, acked }).unwrap();
+        (found.entries, found.bytes, found.oldest_ms)
     };
     let (entries, bytes, oldest) = backlog(&zone, 0);
     assert_eq!(
         (entries, bytes, oldest),
-        (5, zone.meta().outbox_bytes, Some(Hlc::new(1_001, 0)))
+        (5, zone.meta().outbox_bytes, Some(1_001))
     );
     let (entries, remaining_bytes, oldest) = backlog(&zone, 3);
-    assert_eq!((entries, oldest), (2, Some(Hlc::new(1_004, 0))));
+    assert_eq!((entries, oldest), (2, Some(1_004)));
     assert!(remaining_bytes < bytes);
     assert_eq!(backlog(&zone, 5), (0, 0, None));
 
@@ -204,10 +208,7 @@ fn outbox_size_and_backlog_are_computed_without_a_scan() {
         through: [(own, 3)].into_iter().collect(),
     }]);
     assert_eq!(zone.meta().outbox_bytes, remaining_bytes);
-    assert_eq!(
-        backlog(&zone, 1),
-        (4, remaining_bytes, Some(Hlc::new(1_004, 0)))
-    );
+    assert_eq!(backlog(&zone, 1), (4, remaining_bytes, Some(1_004)));
     assert_eq!(zone.outbox(own, 1), [], "what follows is no longer kept");
     assert_eq!(zone.outbox(own, 3).len(), 2);
     zone.apply(vec![Op::TrimOutbox {

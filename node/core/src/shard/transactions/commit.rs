@@ -21,6 +21,7 @@ use meridian_storage::Read;
 
 use crate::api::internal_requests::InternalResponse;
 use crate::api::request::Response;
+use crate::api::stored_reads::{ParticipantReads, StoredReads};
 use crate::api::transaction::{
     ActionResult, PrepareVote, TransactionAction, TransactionComparison, TransactionId,
     TransactionPart, TransactionResult, TxnDecision,
@@ -32,7 +33,9 @@ use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
 use crate::shard::applier::{Applier, LoadedKey};
 use crate::shard::records::damaged_values::needs_value;
 use crate::shard::transactions::conditions;
-use crate::store::keys::{ConflictKey, DecisionKey, IntentKey, OpIdRecord, VersionKey};
+use crate::store::keys::{
+    ConflictKey, DecisionKey, IntentKey, OpIdRecord, StoredResult, VersionKey,
+};
 use crate::store::txn_records::{CommitDecision, IntentWrite, TransactionIntent};
 
 /// The marker that shows that a transaction ran its `then` branch, as `OTHERWISE_MARK` does for the
@@ -79,7 +82,7 @@ impl Applier<'_, '_, '_> {
     }
 
     fn try_transaction(&mut self, op: &TransactOp) -> Result<Result<Response, Error>, Error> {
-        if let Some(previous) = self.txn_retry_outcome(op.op_id)? {
+        if let Some(previous) = self.txn_retry_outcome(op.op_id, &op.part)? {
             return Ok(previous);
         }
         let holds = match self.check_comparisons(&op.part, op.part.otherwise.is_empty())? {
@@ -98,7 +101,8 @@ impl Applier<'_, '_, '_> {
         };
         let written = self.apply_plan(plan, tag)?;
         if let Some((dot, context)) = written.last() {
-            self.record_txn_op_id(op.op_id, holds, *dot, context);
+            let result = self.reads_to_store(&StoredReads::default(), branch, &reads);
+            self.record_txn_op_id(op.op_id, holds, *dot, context, result);
         }
         let results = action_results(branch, reads, written.into_iter().map(Some));
         Ok(Ok(self.txn_response(op.op_id, holds, results, 1)))
@@ -189,15 +193,23 @@ impl Applier<'_, '_, '_> {
     }
 
     /// Applies the part of a transaction that belongs to the deciding (anchor) shard of a two-phase
-    /// commit, and stores the commit decision.
-    pub(in crate::shard) fn apply_decision(&mut self, op: &DecideOp) -> Result<(), Error> {
-        let outcome = self.try_decision(op)?;
+    /// commit, and stores the commit decision. `others` are the reads of the other shards.
+    pub(in crate::shard) fn apply_decision(
+        &mut self,
+        op: &DecideOp,
+        others: &ParticipantReads,
+    ) -> Result<(), Error> {
+        let outcome = self.try_decision(op, others)?;
         self.applied.transactions.push((op.waiter, outcome));
         Ok(())
     }
 
-    fn try_decision(&mut self, op: &DecideOp) -> Result<Result<Response, Error>, Error> {
-        if let Some(previous) = self.txn_retry_outcome(op.op_id)? {
+    fn try_decision(
+        &mut self,
+        op: &DecideOp,
+        others: &ParticipantReads,
+    ) -> Result<Result<Response, Error>, Error> {
+        if let Some(previous) = self.txn_retry_outcome(op.op_id, &op.part)? {
             return Ok(previous);
         }
         let holds = match self.check_comparisons(&op.part, op.abort_on_mismatch)? {
@@ -220,7 +232,8 @@ impl Applier<'_, '_, '_> {
             .last()
             .cloned()
             .unwrap_or_else(|| self.placeholder_receipt());
-        self.record_txn_op_id(op.op_id, holds, dot, &context);
+        let result = self.reads_to_store(others.branch(holds), branch, &reads);
+        self.record_txn_op_id(op.op_id, holds, dot, &context, result);
         let decided = CommitDecision {
             succeeded: holds,
             others: op.others.clone(),
@@ -290,7 +303,7 @@ impl Applier<'_, '_, '_> {
             stamp_ms: intent.stamp_ms,
             id: id.0,
         };
-        self.record_txn_op_id(op_id, succeeded, dot, &context);
+        self.record_txn_op_id(op_id, succeeded, dot, &context, StoredResult::None);
         let effects = self.applied.effects.iter().skip(effects_before);
         let names = effects.map(|(_, effect)| effect.key.clone());
         keys.extend(names.filter(|name| parent_key(name) != name));
@@ -325,14 +338,19 @@ impl Applier<'_, '_, '_> {
 
     /// Returns the outcome for a retry of a transaction, or `None` if the transaction is new. The
     /// outcome is `OutcomeUnknown` if the op id may have been evicted.
-    fn txn_retry_outcome(&self, op_id: OpId) -> Result<Option<Result<Response, Error>>, Error> {
-        if let Some(OpIdRecord { key_hash, .. }) = self.lookup_op_id(op_id)? {
-            let succeeded = match key_hash {
+    fn txn_retry_outcome(
+        &self,
+        op_id: OpId,
+        part: &TransactionPart,
+    ) -> Result<Option<Result<Response, Error>>, Error> {
+        if let Some(record) = self.lookup_op_id(op_id)? {
+            let succeeded = match record.key_hash {
                 THEN_MARK => true,
                 OTHERWISE_MARK => false,
                 _ => return Ok(Some(Err(Error::OpIdReused { op_id }))),
             };
-            let mut response = self.txn_response(op_id, succeeded, Vec::new(), 0);
+            let results = record.result.transaction_results(part.branch(succeeded));
+            let mut response = self.txn_response(op_id, succeeded, results, 0);
             if let Response::Transacted(transacted) = &mut response {
                 transacted.repeated = true;
             }
@@ -342,12 +360,28 @@ impl Applier<'_, '_, '_> {
         Ok(may_be_evicted.then_some(Err(Error::OutcomeUnknown { op_id })))
     }
 
+    /// Returns the result to store with a transaction's op id: the reads of the `others` shards, and
+    /// the `own` ones of `branch`.
+    fn reads_to_store(
+        &self,
+        others: &StoredReads,
+        branch: &[TransactionAction],
+        own: &[SiblingSet],
+    ) -> StoredResult {
+        let reads = self
+            .stores_results()
+            .then(|| others.clone().with_branch(branch, own));
+        let reads = reads.filter(|reads| !reads.is_empty());
+        reads.map_or(StoredResult::None, StoredResult::Reads)
+    }
+
     fn record_txn_op_id(
         &mut self,
         op_id: OpId,
         succeeded: bool,
         dot: Dot,
         context: &CausalContext,
+        result: StoredResult,
     ) {
         let mark = if succeeded { THEN_MARK } else { OTHERWISE_MARK };
         self.record_op_id(
@@ -357,7 +391,7 @@ impl Applier<'_, '_, '_> {
                 context: context.clone(),
                 key_hash: mark,
                 stamp_ms: op_id.stamp_ms,
-                results: Vec::new(),
+                result,
             },
         );
     }

@@ -17,7 +17,9 @@ use crate::api::transaction::{TransactionId, TxnDecision};
 use crate::consensus::access_preconditions::AccessKind;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
-use crate::limits::{MULTI_ZONE_BARRIER_MS_MAX, READ_VIEWS_MAX, VIEW_BARRIER_MS_MAX, VIEW_MS_MAX};
+use crate::limits::{
+    CUT_RESUME_MS, MULTI_ZONE_BARRIER_MS_MAX, READ_VIEWS_MAX, VIEW_BARRIER_MS_MAX, VIEW_MS_MAX,
+};
 use crate::node_context::NodeContext;
 use crate::replica::groups::Groups;
 use crate::shard::{PreparedPart, ResolvedTxnPart};
@@ -95,10 +97,15 @@ impl PinnedView {
         if self.pins.is_empty() {
             return None;
         }
-        self.expires_ns = now.after_ms(VIEW_MS_MAX);
+        self.expires_ns = self.expires_ns.max(now.after_ms(VIEW_MS_MAX));
         let ids = (group, TransactionId(0))..=(group, TransactionId(u128::MAX));
         let has_unresolved = self.unresolved.range(ids).next().is_some();
         Some((index, (!has_unresolved).then(|| self.read_state())))
+    }
+
+    /// Keeps the view long enough for a mirror to resume a copy of several pages after an interruption.
+    pub(crate) fn extend_for_resume(&mut self, now: Now) {
+        self.expires_ns = now.after_ms(CUT_RESUME_MS);
     }
 
     pub(super) fn record_resolution(&mut self, group: GroupId, resolved: &ResolvedTxnPart) {
@@ -336,6 +343,13 @@ impl ViewTable {
     pub(crate) fn extend_for_backup(&mut self, now: Now, id: u64) {
         if let Some(view) = self.pinned.get_mut(&id) {
             view.expires_ns = now.after_ms(VIEW_MS_MAX);
+        }
+    }
+
+    /// Limits all views to their regular lifetime, because they keep obsolete data on disk.
+    pub(crate) fn shorten_lifetimes(&mut self, now: Now) {
+        for view in self.pinned.values_mut() {
+            view.expires_ns = view.expires_ns.min(now.after_ms(VIEW_MS_MAX));
         }
     }
 

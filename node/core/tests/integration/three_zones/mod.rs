@@ -16,7 +16,7 @@ use meridian_core::api::request::{
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Policy;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
-use meridian_core::config::{CoreConfig, InjectedBugs};
+use meridian_core::config::{ConfigurableLimits, CoreConfig, InjectedBugs};
 use meridian_core::ids::{GroupId, KeyspaceId, RequestId, ShardId};
 use meridian_core::reads::serve;
 use meridian_core::{Core, Error, Input, Now, Outputs, TurnBatch};
@@ -41,6 +41,8 @@ pub(crate) struct SimulatedZones {
     per_zone: usize,
     /// The bugs to inject into nodes that are started from now on.
     pub(crate) injected_bugs: InjectedBugs,
+    /// The limits of nodes that are started from now on.
+    pub(crate) bounds: ConfigurableLimits,
     /// Whether nodes that are started from now on behave as with `--join`. Such a node knows
     /// nothing about the cluster until it has received the cluster's metadata.
     pub(crate) is_joining: bool,
@@ -73,6 +75,11 @@ fn state_bytes(message: &PeerMessage) -> usize {
         && let ReplicationMessage::AntiEntropyStates { states, .. } = body
     {
         return bytes(states);
+    }
+    if let PeerMessage::Replication { body, .. } = message
+        && let ReplicationMessage::AntiEntropyDifferences { differences, .. } = body
+    {
+        return differences.iter().map(|range| bytes(&range.states)).sum();
     }
     if let PeerMessage::ForwardResponse { result, .. } = message
         && let Ok(Response::Internal(inner)) = &**result
@@ -109,6 +116,7 @@ impl SimulatedZones {
             policy,
             per_zone,
             injected_bugs: InjectedBugs::default(),
+            bounds: ConfigurableLimits::default(),
             is_joining: false,
             cross_zone_bytes: 0,
             nodes: Vec::new(),
@@ -170,6 +178,7 @@ impl SimulatedZones {
         self.starts += 1;
         let config = CoreConfig {
             injected_bugs: self.injected_bugs,
+            bounds: self.bounds,
             is_joining: self.is_joining,
             ..cores::config(
                 node,
