@@ -35,6 +35,8 @@ mod consensus;
 mod control;
 mod core;
 pub mod error;
+#[cfg(feature = "injected-bugs")]
+pub mod formats;
 pub mod ids;
 mod leader;
 mod leases;
@@ -61,7 +63,7 @@ mod turn;
 
 pub use api::inputs_outputs::{Input, Outputs, TurnBatch};
 pub use config::CoreConfig;
-pub use control::remaining_moves;
+pub use control::{copy_forecast, remaining_moves};
 pub use core::Core;
 pub use error::{Error, OpenError};
 pub use time::Now;

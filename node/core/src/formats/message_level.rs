@@ -1,0 +1,136 @@
+//! Determines the oldest release that can decode a message.
+//!
+//! The levels come from the sample file, and not from the checks that decide what a node may send,
+//! so a check that was forgotten cannot hide itself.
+
+use std::collections::BTreeMap;
+
+use raft::eraftpb::{Entry, EntryType, MessageType};
+use serde::Serialize;
+
+use super::samples::{Sample, TYPE_SAMPLES};
+use super::tokens::{Token, for_each_token};
+use crate::api::peer_message::{PeerMessage, ReplicationMessage};
+use crate::catalog::feature_level::FeatureLevel;
+use crate::consensus::conf_change::MemberChange;
+use crate::control::ControlCommand;
+use crate::error::Error;
+use crate::ids::GroupId;
+use crate::log::command::Command;
+use crate::store::record;
+
+/// The level that a node must support to decode a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MessageLevel {
+    /// The level.
+    pub level: FeatureLevel,
+    /// The part of the message that requires the level: a type, and its variant or field.
+    pub cause: (&'static str, &'static str),
+}
+
+/// For each enum variant, the level of the first release that can decode it.
+#[derive(Debug)]
+pub struct VariantLevels(BTreeMap<(&'static str, &'static str), FeatureLevel>);
+
+impl VariantLevels {
+    /// Reads the levels from the checked-in samples.
+    pub fn from_samples() -> Self {
+        let samples = TYPE_SAMPLES.lines().filter_map(Sample::parse);
+        let levels =
+            samples.filter_map(|sample| Some((sample.name.split_once("::")?, sample.level)));
+        Self(levels.collect())
+    }
+
+    /// Returns the level that `message` requires, including the log entries that it carries. A
+    /// variant without a sample requires the newest level.
+    pub fn of_message(&self, message: &PeerMessage) -> Result<MessageLevel, Error> {
+        match message {
+            PeerMessage::Forward { request, .. } => self.of_value(request),
+            PeerMessage::ForwardResponse { result, .. } => self.of_value(result),
+            PeerMessage::FastPath { message, .. } => self.of_value(message),
+            PeerMessage::Raft { group, message }
+                if message.msg_type() == MessageType::MsgAppend =>
+            {
+                highest(
+                    message
+                        .entries
+                        .iter()
+                        .map(|entry| self.of_entry(*group, entry)),
+                )
+            }
+            PeerMessage::Replication {
+                body: ReplicationMessage::Effects { effects, .. },
+                ..
+            } => highest(effects.iter().map(|effect| self.of_value(&effect.content))),
+            PeerMessage::Replication {
+                body:
+                    ReplicationMessage::AntiEntropyCompareKeys { .. }
+                    | ReplicationMessage::AntiEntropyDifferences { .. },
+                ..
+            } => Ok(MessageLevel {
+                level: FeatureLevel::KEY_COMPARISON,
+                cause: ("ReplicationMessage", "AntiEntropyCompareKeys"),
+            }),
+            PeerMessage::Relayed(relayed) => {
+                let envelope = MessageLevel {
+                    level: FeatureLevel::AGREED_TIME,
+                    cause: ("PeerMessage", "Relayed"),
+                };
+                Ok(envelope.max(self.of_message(&relayed.message)?))
+            }
+            PeerMessage::Raft { .. }
+            | PeerMessage::Replication { .. }
+            | PeerMessage::RaftSnapshot { .. }
+            | PeerMessage::Admission(_) => Ok(MessageLevel::default()),
+        }
+    }
+
+    fn of_entry(&self, group: GroupId, entry: &Entry) -> Result<MessageLevel, Error> {
+        if entry.entry_type() != EntryType::EntryNormal {
+            let change: MemberChange = record::decode_body(&entry.context).map_err(corruption)?;
+            return self.of_value(&change);
+        }
+        if entry.data.is_empty() {
+            return Ok(MessageLevel::default());
+        }
+        if group == GroupId::CONTROL {
+            return self.of_value(&ControlCommand::decode(&entry.data)?);
+        }
+
+        let command = Command::decode(&entry.data)?;
+        let frame = command.agreed_ms.map(|_| MessageLevel {
+            level: FeatureLevel::AGREED_TIME,
+            cause: ("Command", "agreed_ms"),
+        });
+        Ok(self.of_value(&command)?.max(frame.unwrap_or_default()))
+    }
+
+    fn of_value(&self, value: &impl Serialize) -> Result<MessageLevel, Error> {
+        let mut required = MessageLevel::default();
+        for_each_token(value, &mut |token| {
+            if let Token::Variant(name, variant) = token {
+                let cause = (name, variant);
+                let level = self.0.get(&cause).copied().unwrap_or(FeatureLevel::NEWEST);
+                if level > required.level {
+                    required = MessageLevel { level, cause };
+                }
+            }
+        })
+        .map_err(corruption)?;
+        Ok(required)
+    }
+}
+
+fn highest(
+    mut levels: impl Iterator<Item = Result<MessageLevel, Error>>,
+) -> Result<MessageLevel, Error> {
+    levels.try_fold(MessageLevel::default(), |highest, next| {
+        Ok(highest.max(next?))
+    })
+}
+
+fn corruption(error: impl std::fmt::Display) -> Error {
+    Error::Corruption {
+        detail: error.to_string(),
+    }
+}
