@@ -99,6 +99,12 @@ pub(crate) struct Permissions {
     /// registered user. If so, RPC methods are authorized by the kind of certificate (node, user or
     /// operator) instead of by granted permissions.
     pub(crate) from_certificate: bool,
+    /// Whether the caller has a monitor certificate, which no role can give access to keys.
+    pub(super) is_monitor: bool,
+    /// Set while the node has not joined its cluster, and so cannot authorize anyone. These are the
+    /// permissions that follow from the node's own configuration. They apply only to requests for
+    /// the state of the node itself.
+    pub(super) provisional: Option<Box<Permissions>>,
     pub(super) denials: Option<Arc<DenialRecorder>>,
 }
 
@@ -145,6 +151,24 @@ impl Permissions {
         }
     }
 
+    /// Removes every permission except `metrics`.
+    pub(super) fn limited_to_metrics(mut self) -> Self {
+        self.grants.retain_mut(|grant| {
+            grant
+                .permissions
+                .retain(|permission| *permission == Permission::Metrics);
+            !grant.permissions.is_empty()
+        });
+        self.is_monitor = true;
+        self
+    }
+
+    /// Returns the permissions for the node's own status and metrics, which an operator also needs
+    /// from a node that cannot join.
+    pub(crate) fn for_node_state(&self) -> &Self {
+        self.provisional.as_deref().unwrap_or(self)
+    }
+
     /// Returns whether all access is denied because the caller's identity is not accepted.
     pub(crate) const fn is_denied(&self) -> bool {
         self.denial_reason.is_some()
@@ -187,8 +211,16 @@ impl Permissions {
         if !self.grants.is_empty() {
             return Ok(());
         }
+        if self.provisional.is_some() {
+            return Err(ApiError::access_rules_unknown());
+        }
         let message = self.denial_reason.clone().unwrap_or_else(|| {
             let (caller, name) = (&self.caller, self.caller_name());
+            if self.is_monitor {
+                return format!(
+                    "{caller} has no role with the metrics permission; to assign one: kv user roles {name} --add monitor"
+                );
+            }
             if self.roles.is_empty() {
                 return format!(
                     "{caller} has no role; to assign one: kv user roles {name} --add ROLE"
@@ -217,6 +249,13 @@ impl Permissions {
             self.require_any()?;
         }
         let keyspace = resource.keyspace();
+        if self.is_monitor {
+            self.require_any()?;
+            let (caller, access) = (&self.caller, describe_access(permission, resource));
+            let message =
+                format!("{caller} may not {access}: a monitor certificate can only read metrics");
+            return Err(self.deny(Some(permission), keyspace, message));
+        }
         let scope_flag = keyspace.map_or_else(
             || "--all".to_owned(),
             |keyspace| format!("-k {}", keyspace.name),

@@ -9,8 +9,7 @@ use meridian_tls::Identity;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
     /// An anonymous caller on a plain-text connection, where plain text is allowed. Any client that
-    /// can reach the port has full access, unless the node is configured with
-    /// `grants = "required"`.
+    /// can reach the port has full access, unless the node or the cluster requires grants.
     Anonymous,
     /// A caller on a plain-text connection to a port that requires TLS.
     PlainText,

@@ -11,6 +11,7 @@ use http::header::AUTHORIZATION;
 use super::caller::{Caller, PasswordLogin};
 use super::passwords::PasswordService;
 use super::principal::{Principal, UserDirectory};
+use crate::access_rules::ClusterPolicy;
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
 
@@ -93,13 +94,15 @@ async fn verify_credentials(
     directory: &UserDirectory,
     passwords: &Arc<PasswordService>,
 ) -> Result<Principal, ApiError> {
-    let hash = {
-        let users = directory.users.borrow();
-        users
-            .users
-            .get(&name)
-            .and_then(|user| user.password.clone())
-    };
+    if directory.policy() == ClusterPolicy::Unknown {
+        return Err(ApiError::access_rules_unknown());
+    }
+
+    let users = directory.users();
+    let hash = users
+        .users
+        .get(&name)
+        .and_then(|user| user.password.clone());
     let from = remote.address.ip().to_canonical();
     let verification = passwords.verify(name.clone(), from, password, hash.clone());
     verification.await?;

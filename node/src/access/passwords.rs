@@ -1,7 +1,8 @@
 //! Password hashing and verification, on blocking threads and with limited concurrency.
 //!
 //! Invariants:
-//! * verifying an unknown user name takes as much work as verifying a known one;
+//! * an unknown user name takes the same work, cache entries and delays as a wrong password of a
+//!   known one;
 //! * wrong passwords delay their sender, but never a client that has the correct password;
 //! * a password never appears in a message or log, and stays in memory only while it is verified.
 //!
@@ -62,15 +63,14 @@ pub(crate) struct PasswordService {
     cache: VerificationCache,
 }
 
-/// Earlier verification results, indexed by a keyed hash of the password and of the stored hash
-/// that it was verified against.
+/// Earlier verification results, indexed by a keyed hash of the user name, the password and the
+/// stored hash that it was verified against.
 #[derive(Debug)]
 struct VerificationCache {
     /// The random secret with which passwords are hashed into cache keys. `None` if the OS provided
     /// no random bytes, which disables the cache.
     key: Option<[u8; blake3::KEY_LEN]>,
-    /// Whether each verified password was correct, indexed by a keyed hash of the password and of
-    /// the stored hash that it was verified against.
+    /// Whether each verified password was correct.
     results: Mutex<BTreeMap<[u8; blake3::OUT_LEN], bool>>,
 }
 
@@ -86,15 +86,18 @@ impl Default for VerificationCache {
 }
 
 impl VerificationCache {
-    /// Returns the cache key for verifying `password` against the stored `hash`, or `None` if the
-    /// cache is disabled.
+    /// Returns the cache key for verifying `password` against the stored `hash` of the user `name`,
+    /// or `None` if the cache is disabled.
     ///
     /// Changing a user's password changes the stored hash, so cached results for the old password
-    /// stop matching.
-    fn fingerprint(&self, password: &str, hash: &str) -> Option<[u8; blake3::OUT_LEN]> {
+    /// stop matching. The name is included because all unknown users have the same empty hash: a
+    /// cache hit under a new name would reveal that it is unknown too.
+    fn fingerprint(&self, name: &str, password: &str, hash: &str) -> Option<[u8; blake3::OUT_LEN]> {
         let mut hasher = blake3::Hasher::new_keyed(self.key.as_ref()?);
-        hasher.update(&(hash.len() as u64).to_be_bytes());
-        hasher.update(hash.as_bytes()).update(password.as_bytes());
+        for part in [name, hash, password] {
+            hasher.update(&(part.len() as u64).to_be_bytes());
+            hasher.update(part.as_bytes());
+        }
         Some(*hasher.finalize().as_bytes())
     }
 
@@ -222,9 +225,8 @@ impl PasswordService {
         password: String,
         hash: Option<String>,
     ) -> Result<(), ApiError> {
-        let fingerprint = hash
-            .as_ref()
-            .and_then(|hash| self.cache.fingerprint(&password, hash));
+        let stored = hash.as_deref().unwrap_or_default();
+        let fingerprint = self.cache.fingerprint(&name, &password, stored);
         match self.cache.lookup(fingerprint) {
             Some(true) => return Ok(()),
             Some(false) => {
@@ -245,9 +247,11 @@ impl PasswordService {
             if this.cache.lookup(fingerprint) == Some(true) {
                 return Ok(());
             }
+            let started = tokio::time::Instant::now();
             let verification = this.run_blocking(move || {
-                let has_password = hash.is_some();
-                matches_hash(&password, hash.as_ref().unwrap_or(&DUMMY_HASH)) && has_password
+                // Every login initializes the dummy, so the first unknown name takes no longer.
+                let dummy = LazyLock::force(&DUMMY_HASH);
+                matches_hash(&password, hash.as_ref().unwrap_or(dummy)) && hash.is_some()
             });
             let is_correct = verification.await?;
             this.cache.store(fingerprint, is_correct);
@@ -256,7 +260,8 @@ impl PasswordService {
                 return Ok(());
             }
             *failures = failures.saturating_add(1);
-            tokio::time::sleep(failure_delay(*failures)).await;
+            // The delay includes the hashing, because an imported hash may be cheaper than the dummy.
+            tokio::time::sleep_until(started + failure_delay(*failures)).await;
             Err(ApiError::login_failed())
         });
         task.await
@@ -338,6 +343,29 @@ mod tests {
         assert!(try_login(&passwords, "old", Some(&old_hash)).await);
         passwords.waiting.store(0, Ordering::Release);
         assert!(!try_login(&passwords, "old", Some(&new_hash)).await);
+    }
+
+    /// The clock is paused, so it advances only by the delays.
+    #[tokio::test(start_paused = true)]
+    async fn delays_do_not_reveal_whether_the_user_exists() {
+        let passwords = Arc::<PasswordService>::default();
+        let hash = passwords.hash("secret".to_owned()).await.unwrap();
+        let delays = async |name: &str, hash: Option<&String>| {
+            let mut delays = Vec::new();
+            for guess in ["a", "a", "b", "a", "c"] {
+                let started = tokio::time::Instant::now();
+                let login =
+                    passwords.verify(name.to_owned(), LOCAL_IP, guess.to_owned(), hash.cloned());
+                assert!(login.await.is_err());
+                delays.push(started.elapsed());
+            }
+            delays
+        };
+
+        let known = delays("alice", Some(&hash)).await;
+        assert_eq!(known[..2], [DELAY_FIRST, DELAY_CACHED]);
+        assert_eq!(delays("bob", None).await, known);
+        assert_eq!(delays("carol", None).await, known);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use meridian_core::catalog::grant_policy::GrantPolicy;
 use meridian_core::catalog::users::{Permission, User, Users};
 use meridian_tls::{Identity, Role};
 use tokio::sync::watch;
@@ -10,14 +11,15 @@ use tokio::sync::watch;
 use super::authorize::{Permissions, RolePermissions};
 use super::caller::Caller;
 use super::denials::DenialRecorder;
+use crate::access_rules::{AccessRules, ClusterPolicy};
 
 /// This node's copy of the users and roles, and the policy for callers that are not registered
 /// users.
 #[derive(Clone, Debug)]
 pub(crate) struct UserDirectory {
-    pub(crate) users: watch::Receiver<Arc<Users>>,
-    /// Whether callers need a role. If so, a certificate alone gives no permissions.
-    pub(crate) grants_required: bool,
+    pub(crate) rules: watch::Receiver<AccessRules>,
+    /// This node's own `grants` setting, which applies in addition to the cluster's policy.
+    pub(crate) setting: GrantPolicy,
     pub(crate) denials: Arc<DenialRecorder>,
 }
 
@@ -29,10 +31,11 @@ pub(crate) struct Principal(Arc<PrincipalState>);
 struct PrincipalState {
     caller: Caller,
     directory: UserDirectory,
-    /// The cached permissions, with the version number of the users and roles that they were
-    /// computed from.
-    cached: Mutex<Option<(u64, Arc<Permissions>)>>,
+    cached: Mutex<Option<(RulesVersion, Arc<Permissions>)>>,
 }
+
+/// The revision of the users, and the cluster's policy, from which permissions were computed.
+type RulesVersion = (u64, ClusterPolicy);
 
 impl fmt::Debug for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -53,44 +56,96 @@ impl Principal {
         &self.0.caller
     }
 
-    /// Returns the caller's current permissions. They are recomputed if users or roles have
+    /// Returns the caller's current permissions. They are recomputed if the access rules have
     /// changed.
     pub(crate) fn permissions(&self) -> Arc<Permissions> {
-        let users = Arc::clone(&self.0.directory.users.borrow());
-        let cached = &self.0.cached;
+        let PrincipalState {
+            caller,
+            directory,
+            cached,
+        } = &*self.0;
+        let rules = directory.rules.borrow().clone();
+        let version = (rules.users.revision, rules.policy);
+
         let mut cached = cached.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((revision, permissions)) = &*cached
-            && *revision == users.revision
+        if let Some((cached_version, permissions)) = &*cached
+            && *cached_version == version
         {
             return Arc::clone(permissions);
         }
-        let permissions = Arc::new(self.0.directory.permissions_for(&self.0.caller, &users));
-        *cached = Some((users.revision, Arc::clone(&permissions)));
+        let permissions = Arc::new(directory.permissions_under(caller, &rules.users, rules.policy));
+        *cached = Some((version, Arc::clone(&permissions)));
         permissions
     }
 
     /// Returns the user record that determines the caller's permissions, if a user with that name
     /// exists.
     pub(crate) fn user(&self) -> Option<User> {
-        let users = self.0.directory.users.borrow();
+        let users = self.0.directory.users();
         users.users.get(self.0.caller.name()?).cloned()
     }
 
-    /// Subscribes to changes of users and roles, so that a long-lived stream can be authorized
+    /// Subscribes to changes of the access rules, so that a long-lived stream can be authorized
     /// again.
-    pub(crate) fn watch_users(&self) -> watch::Receiver<Arc<Users>> {
-        let mut users = self.0.directory.users.clone();
+    pub(crate) fn watch_rules(&self) -> watch::Receiver<AccessRules> {
+        let mut rules = self.0.directory.rules.clone();
         // Report a change immediately, to cover changes made since the request was authorized.
-        users.mark_changed();
-        users
+        rules.mark_changed();
+        rules
     }
 }
 
 impl UserDirectory {
-    /// Computes the permissions of `caller` from `users`.
+    pub(crate) fn users(&self) -> Arc<Users> {
+        Arc::clone(&self.rules.borrow().users)
+    }
+
+    pub(super) fn policy(&self) -> ClusterPolicy {
+        self.rules.borrow().policy
+    }
+
+    /// Returns the policy that this node enforces, as `StatusResponse.grants` reports it.
+    pub(crate) fn enforced_policy(&self) -> &'static str {
+        match (self.policy(), self.setting) {
+            (ClusterPolicy::Unknown, _) => "",
+            (ClusterPolicy::GrantsRequired, _) => "required-by-cluster",
+            (ClusterPolicy::PerNode, GrantPolicy::Required) => "required",
+            (ClusterPolicy::PerNode, GrantPolicy::ByCertificate | GrantPolicy::Optional) => {
+                "by-certificate"
+            }
+        }
+    }
+
+    /// Computes the permissions of `caller` from `users`, under the current policy.
     pub(crate) fn permissions_for(&self, caller: &Caller, users: &Users) -> Permissions {
+        self.permissions_under(caller, users, self.policy())
+    }
+
+    fn permissions_under(
+        &self,
+        caller: &Caller,
+        users: &Users,
+        policy: ClusterPolicy,
+    ) -> Permissions {
+        let grants_required =
+            self.setting == GrantPolicy::Required || policy == ClusterPolicy::GrantsRequired;
+        let permissions = self.for_caller(caller, users, grants_required);
+
+        // No user or role can give access to a denied caller that has no name.
+        let is_final = permissions.is_denied() && caller.name().is_none();
+        if policy != ClusterPolicy::Unknown || is_final {
+            return permissions;
+        }
+        Permissions {
+            caller: caller.to_string(),
+            provisional: Some(Box::new(permissions)),
+            ..Permissions::default()
+        }
+    }
+
+    fn for_caller(&self, caller: &Caller, users: &Users, grants_required: bool) -> Permissions {
         match caller {
-            Caller::Anonymous if self.grants_required => self.deny_all(
+            Caller::Anonymous if grants_required => self.deny_all(
                 caller,
                 "this cluster requires authentication; log in with --user or use a client certificate",
             ),
@@ -98,7 +153,10 @@ impl UserDirectory {
             Caller::PlainText | Caller::NoCertificate => {
                 self.deny_all(caller, "log in with --user or use a client certificate")
             }
-            Caller::Certificate(identity) => self.for_certificate(caller, identity, users),
+            Caller::Certificate(identity) => match users.users.get(identity.name()) {
+                Some(user) => self.for_registered(caller, identity, user, users),
+                None => self.for_unregistered(caller, identity, users, grants_required),
+            },
             Caller::LoggedIn(login) => match users.users.get(&login.name) {
                 Some(user) if user.password.as_ref() == Some(&login.hash) => {
                     Permissions::from_roles(caller.to_string(), &user.roles, users, &self.denials)
@@ -111,11 +169,14 @@ impl UserDirectory {
         }
     }
 
-    fn for_certificate(&self, caller: &Caller, identity: &Identity, users: &Users) -> Permissions {
+    fn for_registered(
+        &self,
+        caller: &Caller,
+        identity: &Identity,
+        user: &User,
+        users: &Users,
+    ) -> Permissions {
         let name = identity.name();
-        let Some(user) = users.users.get(name) else {
-            return self.for_unregistered(caller, identity, users);
-        };
         if user.deleted {
             return self.deny_all(caller, "the user was deleted");
         }
@@ -126,30 +187,43 @@ impl UserDirectory {
             } else {
                 "is not valid"
             };
-            let admin = match identity.role() {
+            let kind = match identity.role() {
                 Role::Operator => " --admin",
+                Role::Monitor => " --monitor",
                 Role::User | Role::Node => "",
             };
             let reason = format!(
-                "the client certificate for user {name} {problem}; to issue a new one, run: kv certs user {name}{admin} --life {life}"
+                "the client certificate for user {name} {problem}; to issue a new one, run: kv certs user {name}{kind} --life {life}"
             );
             return self.deny_all(caller, &reason);
         }
-        Permissions::from_roles(caller.to_string(), &user.roles, users, &self.denials)
+        let permissions =
+            Permissions::from_roles(caller.to_string(), &user.roles, users, &self.denials);
+        if identity.role() == Role::Monitor {
+            return permissions.limited_to_metrics();
+        }
+        permissions
     }
 
     /// Returns the permissions of a certificate whose name is not a registered user.
     ///
-    /// They follow from the kind of certificate: node, user or operator. With
-    /// `grants = "required"`, this applies only to nodes, and to operators while no admin user
+    /// They follow from the kind of certificate: node, user, operator or monitor. If
+    /// grants are required, this applies only to nodes, and to operators while no admin user
     /// exists, because someone must create the first users.
-    fn for_unregistered(&self, caller: &Caller, identity: &Identity, users: &Users) -> Permissions {
+    fn for_unregistered(
+        &self,
+        caller: &Caller,
+        identity: &Identity,
+        users: &Users,
+        grants_required: bool,
+    ) -> Permissions {
         let permissions: &[Permission] = match identity.role() {
             Role::Operator => &Permission::ALL,
             Role::User | Role::Node => &[Permission::Read, Permission::Write],
+            Role::Monitor => &[Permission::Metrics],
         };
         let is_first_operator = identity.role() == Role::Operator && !users.has_admin();
-        if self.grants_required && identity.role() != Role::Node && !is_first_operator {
+        if grants_required && identity.role() != Role::Node && !is_first_operator {
             let name = identity.name();
             let reason = format!(
                 "this cluster requires every user to have a role; to register {name} as a user with a role: kv user create {name} \
@@ -157,9 +231,13 @@ impl UserDirectory {
             );
             return self.deny_all(caller, &reason);
         }
+        let permissions = self.allow_everywhere(caller, permissions);
+        if identity.role() == Role::Monitor {
+            return permissions.limited_to_metrics();
+        }
         Permissions {
             from_certificate: true,
-            ..self.allow_everywhere(caller, permissions)
+            ..permissions
         }
     }
 
@@ -193,10 +271,21 @@ pub(super) mod tests {
     use super::super::caller::PasswordLogin;
     use super::*;
 
+    pub(in crate::access) fn rules_with(users: Users) -> AccessRules {
+        AccessRules {
+            users: Arc::new(users),
+            policy: ClusterPolicy::PerNode,
+        }
+    }
+
     pub(in crate::access) fn directory_with(users: Users, grants_required: bool) -> UserDirectory {
         UserDirectory {
-            users: watch::channel(Arc::new(users)).1,
-            grants_required,
+            rules: watch::channel(rules_with(users)).1,
+            setting: if grants_required {
+                GrantPolicy::Required
+            } else {
+                GrantPolicy::ByCertificate
+            },
             denials: Arc::default(),
         }
     }
@@ -304,6 +393,46 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn existing_principal_has_no_access_before_the_node_joins_and_then_follows_the_cluster() {
+        let (rules, receiver) = watch::channel(AccessRules::default());
+        let directory = UserDirectory {
+            rules: receiver,
+            ..directory_with(Users::default(), false)
+        };
+        for caller in [certificate(Role::User, 0), Caller::Anonymous] {
+            let principal = Principal::new(caller, &directory);
+            for (policy, expected) in [
+                (ClusterPolicy::Unknown, Some("NOT_ADMITTED")),
+                (ClusterPolicy::GrantsRequired, Some("PERMISSION_DENIED")),
+                (ClusterPolicy::PerNode, None),
+            ] {
+                rules.send_modify(|rules| rules.policy = policy);
+                let permissions = principal.permissions();
+                let write = permissions
+                    .authorize(Permission::Write, super::super::ProtectedResource::Cluster);
+                assert_eq!(write.err().map(|error| error.reason()), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn monitor_certificate_allows_only_metrics_whatever_its_roles() {
+        let monitor = certificate(Role::Monitor, 0);
+        let allowed = |users, grants_required| {
+            let directory = directory_with(users, grants_required);
+            let all = Permission::ALL.into_iter();
+            all.filter(|permission| is_allowed(&directory, &monitor, *permission))
+                .collect::<Vec<_>>()
+        };
+        let with_role = |role| users_with("alice", user_with_roles(&[role]));
+
+        assert_eq!(allowed(Users::default(), false), [Permission::Metrics]);
+        assert_eq!(allowed(with_role("operator"), true), [Permission::Metrics]);
+        assert!(allowed(with_role("writer"), false).is_empty());
+        assert!(allowed(Users::default(), true).is_empty());
+    }
+
+    #[test]
     fn login_becomes_invalid_when_the_password_changes() {
         let login = Caller::LoggedIn(Arc::new(PasswordLogin {
             name: "alice".to_owned(),
@@ -322,15 +451,17 @@ pub(super) mod tests {
 
     #[test]
     fn role_change_applies_to_existing_principals() {
-        let (users, receiver) =
-            watch::channel(Arc::new(users_with("alice", user_with_roles(&["reader"]))));
+        let (users, receiver) = watch::channel(rules_with(users_with(
+            "alice",
+            user_with_roles(&["reader"]),
+        )));
         let directory = UserDirectory {
-            users: receiver,
+            rules: receiver,
             ..directory_with(Users::default(), false)
         };
         let alice = Principal::new(certificate(Role::User, 0), &directory);
         assert!(alice.permissions().require_any().is_ok());
-        users.send_replace(Arc::new(Users {
+        users.send_replace(rules_with(Users {
             revision: 2,
             ..users_with("alice", user_with_roles(&[]))
         }));

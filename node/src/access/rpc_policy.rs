@@ -6,6 +6,8 @@
 use meridian_core::catalog::users::Permission;
 use meridian_proto::admin::v1::admin_server::SERVICE_NAME as ADMIN;
 use meridian_proto::admin::v1::backups_server::SERVICE_NAME as BACKUPS;
+use meridian_proto::admin::v1::diagnostics_server::SERVICE_NAME as DIAGNOSTICS;
+use meridian_proto::admin::v1::nodes_server::SERVICE_NAME as NODES;
 use meridian_proto::admin::v1::users_server::SERVICE_NAME as USERS;
 use meridian_proto::kv::v1::kv_server::SERVICE_NAME as KV;
 use meridian_proto::kv::v1::readers_server::SERVICE_NAME as READERS;
@@ -13,7 +15,7 @@ use meridian_proto::peer::v1::peer_server::SERVICE_NAME as PEER;
 use meridian_tls::Role;
 
 use super::Principal;
-use super::authorize::ProtectedResource;
+use super::authorize::{Permissions, ProtectedResource};
 use super::caller::Caller;
 use crate::convert::ApiError;
 
@@ -72,6 +74,29 @@ enum RequiredAccess {
     Admin,
     /// A node certificate. No role can grant this access.
     Node,
+}
+
+/// How an RPC method is handled while the node has not joined its cluster, and so knows neither the
+/// users nor the cluster's policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BeforeJoining {
+    /// The method concerns only this node, and is authorized by the node's own configuration.
+    Served,
+    /// The service authorizes each message, and its error explains why the node has not joined.
+    RejectedByService,
+    Rejected,
+}
+
+impl BeforeJoining {
+    fn for_path(path: &str) -> Self {
+        match split_path(path) {
+            (ADMIN, "Status") | (NODES, "Scrub") | (DIAGNOSTICS | PEER, _) => Self::Served,
+            (ADMIN, method) if method.starts_with("Fault") => Self::Served,
+            (service, _) if service.starts_with(REFLECTION) => Self::Served,
+            (KV | READERS, _) | (ADMIN, "Topology") => Self::RejectedByService,
+            _ => Self::Rejected,
+        }
+    }
 }
 
 fn split_path(path: &str) -> (&str, &str) {
@@ -151,10 +176,20 @@ pub(super) fn authorize_call(
             check_certificate(principal, required, path)
         }
         Caller::Anonymous | Caller::Certificate(_) | Caller::LoggedIn(_) => {
-            if principal.permissions().from_certificate {
+            let permissions = principal.permissions();
+            if permissions.provisional.is_some() {
+                match BeforeJoining::for_path(path) {
+                    BeforeJoining::Served => {}
+                    BeforeJoining::RejectedByService => return Ok(()),
+                    BeforeJoining::Rejected => return Err(ApiError::access_rules_unknown()),
+                }
+            }
+
+            let permissions = permissions.for_node_state();
+            if permissions.from_certificate {
                 return check_certificate(principal, required, path);
             }
-            check_grants(principal, path)
+            check_grants(permissions, path)
         }
     }
 }
@@ -176,16 +211,13 @@ fn check_certificate(
     Err(ApiError::permission_denied(message))
 }
 
-fn check_grants(principal: &Principal, path: &str) -> Result<(), ApiError> {
+fn check_grants(permissions: &Permissions, path: &str) -> Result<(), ApiError> {
     match RequiredAccess::for_path(path) {
         RequiredAccess::Identity => Ok(()),
-        RequiredAccess::AnyPermission => principal.permissions().require_any(),
-        RequiredAccess::Admin => {
-            let permissions = principal.permissions();
-            permissions
-                .authorize(Permission::Admin, ProtectedResource::Cluster)
-                .map(drop)
-        }
+        RequiredAccess::AnyPermission => permissions.require_any(),
+        RequiredAccess::Admin => permissions
+            .authorize(Permission::Admin, ProtectedResource::Cluster)
+            .map(drop),
         RequiredAccess::Node => {
             let message = format!("only nodes may call {}", path.trim_start_matches('/'));
             Err(ApiError::permission_denied(message))
@@ -235,6 +267,22 @@ mod tests {
         for path in [PUT, "/grpc.health.v1.Health/Check", "/peer.v1.Peer/Link"] {
             assert_eq!(reason(&Caller::Anonymous, path), "");
             assert_eq!(reason(&Caller::PlainText, path), "TLS_REQUIRED");
+        }
+    }
+
+    #[test]
+    fn node_that_has_not_joined_reports_its_state_but_accepts_no_change() {
+        let directory = crate::access::UserDirectory {
+            rules: tokio::sync::watch::channel(crate::access_rules::AccessRules::default()).1,
+            ..directory_with(Users::default(), true)
+        };
+        let operator = Principal::new(certificate("demo", Role::Operator), &directory);
+        let reason = |path| authorize_call(&operator, "demo", path).map_err(|error| error.reason());
+
+        assert_eq!(reason("/admin.v1.Admin/Status"), Ok(()));
+        assert_eq!(reason("/peer.v1.Peer/Link"), Err("PERMISSION_DENIED"));
+        for path in ["/admin.v1.Admin/KeyspaceDelete", "/admin.v1.Users/Export"] {
+            assert_eq!(reason(path), Err("NOT_ADMITTED"));
         }
     }
 

@@ -1,16 +1,15 @@
 //! Ends response streams when the client loses the permission to read them.
 
 use std::pin::Pin;
-use std::sync::Arc;
 
 use futures::stream::unfold;
 use futures::{Stream, StreamExt as _};
-use meridian_core::catalog::users::Users;
 use tokio::sync::watch;
 use tonic::Status;
 
 use super::authorize::Permissions;
 use super::principal::Principal;
+use crate::access_rules::AccessRules;
 use crate::convert::ApiError;
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -18,12 +17,12 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 struct RevocableStream<T, J> {
     stream: ResponseStream<T>,
     principal: Principal,
-    changes: watch::Receiver<Arc<Users>>,
+    changes: watch::Receiver<AccessRules>,
     authorize: J,
     revoked: bool,
 }
 
-/// Wraps `stream` so that `authorize` runs again whenever users or roles change.
+/// Wraps `stream` so that `authorize` runs again whenever the access rules change.
 ///
 /// If `authorize` fails, the stream returns its error and ends, without delivering the items that
 /// are still pending.
@@ -34,7 +33,7 @@ pub(crate) fn while_authorized<T: 'static>(
 ) -> ResponseStream<T> {
     let state = RevocableStream {
         stream,
-        changes: principal.watch_users(),
+        changes: principal.watch_rules(),
         principal,
         authorize,
         revoked: false,
@@ -64,20 +63,26 @@ impl<T, J: Fn(&Permissions) -> Result<(), ApiError>> RevocableStream<T, J> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use futures::stream::pending;
-    use meridian_core::catalog::users::Permission;
+    use meridian_core::catalog::users::{Permission, Users};
     use meridian_tls::{Identity, Role};
 
     use super::*;
-    use crate::access::principal::tests::{directory_with, user_with_roles, users_with};
+    use crate::access::principal::tests::{
+        directory_with, rules_with, user_with_roles, users_with,
+    };
     use crate::access::{Caller, ProtectedResource, UserDirectory};
 
     #[tokio::test]
     async fn stream_ends_when_its_permission_is_revoked() {
-        let (users, receiver) =
-            watch::channel(Arc::new(users_with("alice", user_with_roles(&["reader"]))));
+        let (users, receiver) = watch::channel(rules_with(users_with(
+            "alice",
+            user_with_roles(&["reader"]),
+        )));
         let directory = UserDirectory {
-            users: receiver,
+            rules: receiver,
             ..directory_with(Users::default(), false)
         };
         let alice = Identity::new("demo", Role::User, "alice").unwrap();
@@ -90,7 +95,7 @@ mod tests {
         };
         let mut stream = while_authorized(principal, Box::pin(items), authorize);
         assert_eq!(stream.next().await.unwrap().unwrap(), 1);
-        users.send_replace(Arc::new(Users {
+        users.send_replace(rules_with(Users {
             revision: 2,
             ..users_with("alice", user_with_roles(&["writer"]))
         }));
@@ -99,7 +104,7 @@ mod tests {
             2,
             "a writer reads, too"
         );
-        users.send_replace(Arc::new(Users {
+        users.send_replace(rules_with(Users {
             revision: 3,
             ..users_with("alice", user_with_roles(&[]))
         }));

@@ -12,8 +12,8 @@
 
 mod args;
 mod cluster_file;
+mod disk_size;
 mod error;
-mod grant_policy;
 mod join;
 mod listen;
 mod loopback_names;
@@ -33,6 +33,7 @@ use crate::limits::DEADLINE_MAX;
 use crate::memory::{MemoryBudget, cgroup_limit_bytes};
 
 use meridian_core::catalog::feature_level::VersionAnnouncement;
+use meridian_core::catalog::grant_policy::GrantPolicy;
 use meridian_core::config::{ClusterSeed, ConfigurableLimits, NodeSeed, TimingConfig};
 use meridian_core::limits::SHARDS_MAX;
 
@@ -41,7 +42,6 @@ pub(crate) use args::VERSION;
 pub use cluster_file::ValidatedClusterFile;
 pub(crate) use cluster_file::check_address;
 pub use error::ConfigError;
-pub use grant_policy::GrantPolicy;
 pub use join::JoinConfig;
 use listen::{AddressResolver, ListenAddrs};
 pub use loopback_names::LoopbackName;
@@ -217,6 +217,7 @@ impl NodeConfig {
                 PARTS_BYTES_PER_S_MIN,
                 u64::MAX >> 8,
             )?,
+            bounds: file.bounds.validate(memory, &data, core_threads)?,
             data,
             core_threads,
             memory,
@@ -228,7 +229,6 @@ impl NodeConfig {
                 upgrade_wait_ms: file.upgrade.wait_ms()?,
                 ..file.timing.validate()?
             },
-            bounds: file.bounds.validate(memory.default_bounds(core_threads))?,
             manual_upgrade: file.upgrade.by_hand,
             store: meridian_storage::RocksOptions {
                 accept_torn_log: args.accept_torn_log,
@@ -289,6 +289,45 @@ fn data_dir(args: &Args, file: &ConfigFile) -> Result<PathBuf, ConfigError> {
 }
 
 impl NodeConfig {
+    /// Returns a warning for each flag or environment variable in `args` that this configuration overrides. They
+    /// are not errors, because a node must keep starting with the settings of an earlier release.
+    pub fn unused_flag_warnings(&self, args: &Args) -> Vec<String> {
+        let listed = [
+            (
+                "--zone",
+                &args.zone,
+                &self.zone_name,
+                "a node cannot change its zone",
+            ),
+            (
+                "--addr",
+                &args.addr,
+                &self.node.addr,
+                "use `kv node address` to change it",
+            ),
+            (
+                "--peer-addr",
+                &args.peer_addr,
+                &self.node.peer_addr,
+                "use `kv node address` to change it",
+            ),
+        ];
+        let overridden = listed.into_iter().filter_map(|(flag, given, listed, advice)| {
+            let given = given.as_ref().filter(|given| *given != listed)?;
+            Some(format!("{flag} {given} has no effect, because the cluster file lists {listed} for this node; {advice}"))
+        });
+
+        let cert = args
+            .cert
+            .as_ref()
+            .filter(|_| self.tls.files.is_none())
+            .map(|_| {
+                "--cert has no effect, because TLS is off; set `tls` in the configuration file"
+                    .to_owned()
+            });
+        overridden.chain(cert).collect()
+    }
+
     /// Describes all settings for a debug bundle. The arguments of the restore test command are left
     /// out, because they may contain credentials.
     pub(crate) fn describe_without_secrets(&self) -> String {
@@ -298,10 +337,11 @@ impl NodeConfig {
     }
 
     /// Returns the version information that this node announces to its peers, including whether
-    /// upgrades must be finished manually.
+    /// upgrades must be finished manually, and its `grants` setting.
     pub(crate) fn announcement(&self) -> VersionAnnouncement {
         VersionAnnouncement {
             manual_upgrade: self.manual_upgrade,
+            grants: self.grants,
             ..VersionAnnouncement::default()
         }
     }

@@ -3,14 +3,16 @@
 
 use std::path::{Path, PathBuf};
 
+use meridian_core::catalog::grant_policy::GrantPolicy;
 use meridian_core::config::{ConfigurableLimits, TimingConfig};
 use meridian_storage::RocksOptions;
 use serde::Deserialize;
 
+use super::disk_size::file_system_bytes;
 use super::error::ConfigError;
-use super::grant_policy::GrantPolicy;
 use super::in_range;
 use super::tls::TlsMode;
+use crate::memory::MemoryBudget;
 
 /// Maximum of `upgrade.wait_ms` (30 days). An operator who needs a longer delay should finish the
 /// upgrade manually.
@@ -58,7 +60,8 @@ pub struct ConfigFile {
     /// certificate are in the same directory.
     pub cert: Option<PathBuf>,
     /// The permissions of a client that has a certificate but no user account: those of its
-    /// certificate (`by-certificate`) or none (`required`).
+    /// certificate (`by-certificate`, `optional`) or none (`required`). Once all nodes have
+    /// `required`, it applies to the whole cluster, until all nodes have `optional`.
     pub grants: GrantPolicy,
     /// Allows faults to be injected into the links between zones.
     pub allow_fault_injection: bool,
@@ -249,11 +252,33 @@ pub struct SizeLimitsSection {
     op_id_age_ms: Option<u64>,
     record_cache_bytes: Option<u64>,
     witness_log_bytes: Option<u64>,
+    catch_up_bytes: Option<u64>,
 }
 
+/// By default, one part in this many of the disk is available for members and zones that are behind.
+const CATCH_UP_DISK_DIVISOR: u64 = 10;
+
 impl SizeLimitsSection {
-    /// Validates the section and fills in the defaults.
-    pub fn validate(self, defaults: ConfigurableLimits) -> Result<ConfigurableLimits, ConfigError> {
+    /// Validates the section, and fills in the defaults for a node with this memory and data directory.
+    pub(crate) fn validate(
+        self,
+        memory: MemoryBudget,
+        data: &Path,
+        core_threads: u32,
+    ) -> Result<ConfigurableLimits, ConfigError> {
+        let disk_share = || file_system_bytes(data) / CATCH_UP_DISK_DIVISOR;
+        let catch_up_bytes = self.catch_up_bytes.unwrap_or_else(disk_share);
+        self.override_defaults(ConfigurableLimits {
+            is_outbox_elastic: self.outbox_bytes_max.is_none(),
+            catch_up_bytes: catch_up_bytes / u64::from(core_threads.max(1)),
+            ..memory.default_bounds(core_threads)
+        })
+    }
+
+    fn override_defaults(
+        self,
+        defaults: ConfigurableLimits,
+    ) -> Result<ConfigurableLimits, ConfigError> {
         let mib = 1_u64 << 20;
         let check = |field, configured: Option<u64>, defaults, min| {
             in_range(field, configured.unwrap_or(defaults), min, u64::MAX >> 8)

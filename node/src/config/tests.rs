@@ -73,6 +73,27 @@ fn zone_id_is_its_position_in_the_file() {
 }
 
 #[test]
+fn flags_that_the_configuration_overrides_cause_warnings() {
+    let config = "cluster = \"cluster.toml\"\nnode = \"n1\"\ndata = \"data\"";
+    let config = load(CLUSTER, config, |_| {}).unwrap();
+    let args = Args {
+        zone: Some("us-east".to_owned()),
+        addr: Some("127.77.1.9:7400".to_owned()),
+        cert: Some("n1.crt".into()),
+        ..Args::default()
+    };
+
+    let warnings = config.unused_flag_warnings(&args);
+
+    let flags: Vec<_> = warnings
+        .iter()
+        .filter_map(|warning| warning.split(' ').next())
+        .collect();
+    assert_eq!(flags, ["--addr", "--cert"]);
+    assert!(config.unused_flag_warnings(&Args::default()).is_empty());
+}
+
+#[test]
 fn config_file_without_flags_configures_a_node() {
     let config = load(CLUSTER, CONFIG, |_| ()).unwrap();
     assert_eq!(config.node.name, "n2");
@@ -240,6 +261,23 @@ fn out_of_range_numbers_and_unknown_fields_are_rejected() {
             .to_string();
         assert!(message.contains(expected), "{line}: {message}");
     }
+}
+
+#[test]
+fn catch_up_space_follows_the_disk_unless_configured() {
+    let bounds = |lines: &str| {
+        let config = load(CLUSTER, &format!("{CONFIG}\n[bounds]\n{lines}"), |_| {});
+        config.map(|config| (config.bounds, u64::from(config.core_threads)))
+    };
+    let (default, _) = bounds("").unwrap();
+    assert!(default.is_outbox_elastic && default.catch_up_bytes > 0);
+
+    let (set, cores) = bounds("catch_up_bytes = 6000\noutbox_bytes_max = 2000000").unwrap();
+    assert_eq!(
+        (set.is_outbox_elastic, set.catch_up_bytes),
+        (false, 6000 / cores)
+    );
+    assert!(bounds("catch_up_bytes = -1").is_err());
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Tests of role-based access control: every RPC with every kind of user, and changes to
 //! permissions and passwords.
 
+mod cluster_policy;
+mod quorum_loss;
 mod rpc_permissions;
 
 use std::collections::BTreeSet;
