@@ -186,6 +186,7 @@ pub(crate) mod tests {
             lease_grace_until_ms: None,
             is_witness: false,
             witness_log: None,
+            backlogs: meridian_core::api::catch_up::GroupBacklogs::default(),
             counts: ShardKeyStats::default(),
             rejections: RejectReasons::default(),
         }

@@ -22,7 +22,9 @@
 //! nodes.
 
 mod access;
+mod access_rules;
 mod availability;
+mod catch_up_progress;
 mod change_notifier;
 mod clock;
 pub mod config;
@@ -50,6 +52,7 @@ mod run;
 mod script_files;
 mod scrub;
 mod service;
+mod space_report;
 mod task;
 mod tls;
 

@@ -31,6 +31,9 @@ fn main() -> ExitCode {
 fn run(args: Args) -> Result<(), String> {
     let args = meridian_node::join(args).map_err(|error| error.to_string())?;
     let config = NodeConfig::load(&args).map_err(|error| error.to_string())?;
+    for warning in config.unused_flag_warnings(&args) {
+        tracing::warn!("{warning}");
+    }
     meridian_node::run(config).map_err(|error| error.to_string())
 }
 

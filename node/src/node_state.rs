@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use meridian_causal::ZoneId;
@@ -16,6 +16,7 @@ use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 use tokio::sync::watch;
 
+use crate::access_rules::{AccessRules, ClusterPolicy};
 use crate::change_notifier::ChangeNotifier;
 use crate::clock::Clock;
 use crate::config::{LoopbackName, NodeConfig};
@@ -65,7 +66,9 @@ pub(crate) struct NodeState {
     /// The version information and upgrade policy that this node announces to its peers.
     pub(crate) announcement: VersionAnnouncement,
     catalog: watch::Sender<Arc<Catalog>>,
-    users: watch::Sender<Arc<Users>>,
+    access_rules: watch::Sender<AccessRules>,
+    /// Whether `access_rules` has a known policy. Every request checks this, so it takes no lock.
+    has_joined: AtomicBool,
     leaders: RwLock<BTreeMap<GroupId, GroupLeader>>,
     config_mismatches: Mutex<BTreeSet<String>>,
     /// The result of checking that this node's store is the one that the cluster has on record, and
@@ -87,6 +90,8 @@ pub(crate) struct NodeState {
     /// Whether the disk has enough space, is nearly full or is full, according to the last check of
     /// free space.
     disk: Mutex<NodeCondition>,
+    /// The free disk space below which planned copies to this node pause, or stay paused.
+    kept_free_bytes: AtomicU64,
     /// The number of core threads that are waiting for free disk space.
     stalled_cores: AtomicUsize,
     /// The number of stored records whose value is known to be corrupted on disk.
@@ -100,6 +105,8 @@ pub(crate) struct NodeState {
     pub(crate) pubsub: PubSub,
     pub(crate) history: ConsoleHistory,
     pub(crate) script_files: Arc<ScriptFiles>,
+    /// The latest progress of the catch-ups from the groups that this node leads.
+    pub(crate) catch_ups: watch::Sender<Vec<meridian_proto::admin::v1::CatchUp>>,
     pub(crate) scrub: ScrubTracker,
     pub(crate) rebuild: RebuildState,
 }
@@ -123,6 +130,7 @@ impl NodeState {
             joins: config.joins,
             scrub: ScrubTracker::load(&config.data, config.scrub.interval_ms, clock.now().wall_ms),
             rebuild: RebuildState::load(&config.data),
+            catch_ups: watch::Sender::default(),
             clock,
             reachability: Reachability::default(),
             tls: Arc::clone(tls),
@@ -131,7 +139,8 @@ impl NodeState {
             request_memory: RequestMemory::new(config.memory),
             announcement: config.announcement(),
             catalog: watch::Sender::new(Arc::new(Catalog::default())),
-            users: watch::Sender::default(),
+            access_rules: watch::Sender::default(),
+            has_joined: AtomicBool::new(false),
             leaders: RwLock::default(),
             config_mismatches: Mutex::default(),
             store_validity: watch::Sender::default(),
@@ -142,6 +151,7 @@ impl NodeState {
             restart_pending: AtomicBool::new(false),
             closing: watch::Sender::new(false),
             disk: Mutex::default(),
+            kept_free_bytes: AtomicU64::new(0),
             stalled_cores: AtomicUsize::new(0),
             damaged_records: AtomicUsize::new(0),
             health: watch::Sender::default(),
@@ -183,6 +193,7 @@ impl NodeState {
         self.clock.set_members(catalog.nodes.keys().copied());
         self.reachability.set_members(catalog.nodes.keys().copied());
         let previous = self.catalog.send_replace(Arc::clone(&catalog));
+        self.set_cluster_policy(ClusterPolicy::from_catalog(&catalog, self.node));
         for (id, record) in &catalog.nodes {
             match (previous.is_dead(*id), catalog.is_dead(*id)) {
                 (false, true) => tracing::warn!(
@@ -197,13 +208,31 @@ impl NodeState {
         }
     }
 
-    /// Subscribes to changes of the users and roles against which requests are authorized.
-    pub(crate) fn watch_users(&self) -> watch::Receiver<Arc<Users>> {
-        self.users.subscribe()
+    /// Subscribes to changes of the rules against which requests are authorized.
+    pub(crate) fn watch_access_rules(&self) -> watch::Receiver<AccessRules> {
+        self.access_rules.subscribe()
     }
 
     pub(crate) fn set_users(&self, users: Arc<Users>) {
-        self.users.send_replace(users);
+        self.access_rules.send_modify(|rules| rules.users = users);
+    }
+
+    fn set_cluster_policy(&self, policy: ClusterPolicy) {
+        let previous = self.access_rules.borrow().policy;
+        if policy == previous {
+            return;
+        }
+
+        self.access_rules.send_modify(|rules| {
+            rules.policy = policy;
+            self.has_joined
+                .store(policy != ClusterPolicy::Unknown, Ordering::Release);
+        });
+        if policy == ClusterPolicy::GrantsRequired {
+            tracing::info!(target: "audit", "the cluster requires grants");
+        } else if previous == ClusterPolicy::GrantsRequired {
+            tracing::info!(target: "audit", "the cluster no longer requires grants");
+        }
     }
 
     pub(crate) fn set_leader(&self, group: GroupId, leader: Option<NodeId>, term: u64) {
@@ -278,9 +307,9 @@ impl NodeState {
     }
 
     /// Returns whether clients should see this node as a member of the cluster: it has received the
-    /// cluster metadata, and is no longer bootstrapping from an empty store.
+    /// cluster metadata up to its own admission, and is no longer bootstrapping from an empty store.
     pub(crate) fn is_member(&self) -> bool {
-        !self.is_bootstrapping() && self.catalog.borrow().revision > 0
+        !self.is_bootstrapping() && self.has_joined.load(Ordering::Acquire)
     }
 
     pub(crate) fn mark_caught_up(&self) {
@@ -318,6 +347,15 @@ impl NodeState {
         *self.disk.lock().unwrap_or_else(PoisonError::into_inner) = condition;
     }
 
+    pub(crate) fn set_kept_free_bytes(&self, bytes: u64) {
+        self.kept_free_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns the free disk space that planned copies must leave, or 0 before the first measurement.
+    pub(crate) fn kept_free_bytes(&self) -> u64 {
+        self.kept_free_bytes.load(Ordering::Relaxed)
+    }
+
     /// Records that a core thread started (`true`) or stopped waiting for free disk space.
     pub(crate) fn record_disk_stall(&self, started: bool) {
         if started {
@@ -345,7 +383,8 @@ impl NodeState {
         // Low disk space takes precedence over damage, because the cores reject writes based on it.
         // It also makes the node ineligible to lead.
         let disk = self.disk_condition();
-        if disk == NodeCondition::Healthy && (self.is_damaged() || self.rebuild.is_requested()) {
+        let accepts_puts = matches!(disk, NodeCondition::Healthy | NodeCondition::DiskTight);
+        if accepts_puts && (self.is_damaged() || self.rebuild.is_requested()) {
             NodeCondition::Damaged
         } else {
             disk

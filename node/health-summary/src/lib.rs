@@ -6,9 +6,11 @@
 //! unreachable        findings about unreachable zones and nodes
 //! dead_nodes         findings about the replacement of a node that is down
 //! node_problems      findings about other problems: disks, clocks, replicas
+//! catch_ups          the progress of replicas, zones and mirrors that are behind
 //! store_damage       findings of scrubs, and rebuilds
 //! witnesses          findings about witnesses and their logs
 //! quorum_recovery    the steps that remain after `kv cluster recover`
+//! access_settings    findings about nodes that admit clients which other nodes deny
 //! client_impact      which requests are rejected where, and how many writes await replication
 //! recovery_commands  the arguments and preconditions of suggested commands
 //! ```
@@ -21,6 +23,8 @@
 //!   does not name has responded.
 //! * A zone or node that is merely slow is never reported as partitioned.
 
+mod access_settings;
+mod catch_ups;
 mod client_impact;
 mod cluster_view;
 mod dead_nodes;
@@ -38,6 +42,8 @@ mod witnesses;
 use meridian_proto::admin::v1 as pb;
 use serde::Serialize;
 
+pub use access_settings::access_mismatches;
+pub use catch_ups::CatchUpSummary;
 use cluster_view::ClusterView;
 pub use finding::{Finding, Runbook, Severity};
 use format::pluralize;
@@ -66,7 +72,11 @@ impl HealthSummary {
         let mut findings = unreachable::findings(&view);
         findings.extend(quorum_recovery::findings(&view));
         findings.extend(witnesses::log_findings(&view));
+        findings.extend(catch_ups::findings(&view));
         findings.extend(node_problems::findings(&view));
+        findings.extend(access_mismatches(
+            view.nodes.iter().filter_map(|node| node.status),
+        ));
         findings.extend(dead_nodes::returned_node_findings(&view));
         if findings
             .iter()

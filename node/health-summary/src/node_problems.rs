@@ -96,7 +96,7 @@ fn check_disk(status: &pb::StatusResponse) -> Option<Finding> {
             "full",
             "Add disk space. Until then the node serves only reads.",
         ),
-        _ => return None,
+        _ => return check_copy_pause(status),
     };
     Some(
         Finding::bad(
@@ -105,6 +105,14 @@ fn check_disk(status: &pb::StatusResponse) -> Option<Finding> {
         )
         .with_location(&status.node),
     )
+}
+
+fn check_copy_pause(status: &pb::StatusResponse) -> Option<Finding> {
+    (status.disk_free_bytes < status.disk_kept_free_bytes).then(|| {
+        let problem = format!("Node {} is short of disk space", status.node);
+        let advice = "Splits, alters, restores and replica moves copy no data to it. Delete keys or add disk space.";
+        Finding::warn(problem, advice).with_location(&status.node)
+    })
 }
 
 fn check_certificate(status: &pb::StatusResponse, now_ms: u64) -> Option<Finding> {

@@ -445,3 +445,53 @@ fn witness_log_is_reported_only_while_it_is_in_use() {
     };
     assert_eq!((reported(Some(12)), reported(None)), (true, false));
 }
+
+fn with_catch_up(gain_bytes_per_s: i64) -> ClusterStatuses {
+    ClusterStatuses::healthy().with("a", |status| {
+        status.catch_ups.push(pb::CatchUp {
+            keyspace: "orders".into(),
+            zone: "c".into(),
+            method: "backlog".into(),
+            remaining_bytes: 3 << 28,
+            gain_bytes_per_s,
+            eta_ms: (gain_bytes_per_s > 0).then_some(192_000),
+            not_gaining: gain_bytes_per_s <= 0,
+            ..Default::default()
+        });
+    })
+}
+
+#[test]
+fn catch_up_is_summed_over_its_senders_and_is_a_finding_only_if_it_is_not_gaining() {
+    let gaining = with_catch_up(4 << 20);
+    assert_eq!(
+        CatchUpSummary::list(&gaining.0)[0].line(),
+        "catch-up of zone c in keyspace orders by backlog: 1.5 GiB left, gaining 8.0 MiB/s, about 3m 12s"
+    );
+    assert_eq!(gaining.summary_with(|_| {}).severity, Severity::Well);
+
+    let losing = with_catch_up(-512);
+    assert!(
+        CatchUpSummary::list(&losing.0)[0]
+            .line()
+            .ends_with("losing 1.0 KiB/s, not catching up")
+    );
+    assert_eq!(
+        losing.summary_with(|_| {}).findings[0].what,
+        "The catch-up of zone c in keyspace orders is not gaining, with 1.5 GiB left"
+    );
+}
+
+#[test]
+fn replica_that_was_erased_for_a_snapshot_is_a_finding() {
+    let statuses = ClusterStatuses::healthy().with("b1", |status| {
+        status.keyspaces.push(pb::KeyspaceStatus {
+            erased_replicas: 2,
+            ..Default::default()
+        });
+    });
+    assert_eq!(
+        statuses.summary_with(|_| {}).findings[0].what,
+        "Node b1 has erased 2 replicas to make room for a snapshot"
+    );
+}

@@ -41,10 +41,19 @@ impl ConsoleError {
             | Code::DataLoss => StatusCode::BAD_REQUEST,
         };
         let details = status.get_error_details();
-        let reason = details.error_info().map(|info| info.reason.clone());
+        let info = details.error_info();
+        let reason = info.map(|info| &info.reason);
+        let effect = info.and_then(|info| info.metadata.get("effect"));
+        // The page displays only the message, and a bare error would read as "nothing was changed".
+        let outcome = match effect.map(String::as_str) {
+            Some("unknown") => ". If you requested a change, it may have been applied",
+            Some("applied") => ". The change was applied",
+            Some(_) | None => "",
+        };
+        let message = format!("{}{outcome}", status.message());
         Self {
             code,
-            body: json!({ "message": status.message(), "reason": reason }),
+            body: json!({ "message": message, "reason": reason, "effect": effect }),
         }
     }
 }
@@ -53,5 +62,21 @@ impl IntoResponse for ConsoleError {
     fn into_response(self) -> Response {
         let content_type = [(header::CONTENT_TYPE, "application/json")];
         (self.code, content_type, self.body.to_string()).into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::convert::ApiError;
+
+    #[test]
+    fn error_mentions_a_possible_effect_only_if_there_is_one() {
+        let mentions_effect = |error: ApiError| {
+            let body = ConsoleError::from_status(&error.to_status()).body;
+            body.to_string().contains("may have been applied")
+        };
+        assert!(mentions_effect(ApiError::no_response(None)));
+        assert!(!mentions_effect(ApiError::draining()));
     }
 }

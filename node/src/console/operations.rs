@@ -1,6 +1,7 @@
-//! Describes the long-running operations that are in progress: alters, replica moves, scrubs, rebuilds
-//! and zone retirements.
+//! Describes the long-running operations that are in progress: alters, replica moves, catch-ups,
+//! scrubs, rebuilds and zone retirements.
 
+use meridian_health_summary::CatchUpSummary;
 use meridian_proto::admin::v1 as pb;
 use serde::Serialize;
 
@@ -34,11 +35,20 @@ pub(super) fn running(
             format!("stage: {stage}"),
         ))
     });
+    let catch_ups = CatchUpSummary::list(statuses.iter().copied())
+        .into_iter()
+        .map(|catch_up| {
+            RunningOperation::new(
+                format!("Catch-up of {}", catch_up.subject()),
+                catch_up.progress(),
+            )
+        });
     let alters = topology.keyspaces.iter().filter_map(alter);
     alters
         .chain(rebalance)
         .chain(topology.nodes.iter().filter_map(evacuation))
         .chain(retirements)
+        .chain(catch_ups)
         .chain(statuses.iter().filter_map(|status| scrub(status)))
         .collect()
 }
@@ -135,6 +145,11 @@ mod tests {
         });
         topology.nodes[0].replicas = 2;
         status.scrub.as_mut().unwrap().stage = "checksums".into();
+        status.catch_ups.push(pb::CatchUp {
+            keyspace: "orders".into(),
+            node: "n3".into(),
+            ..Default::default()
+        });
         let names: Vec<String> = running(&topology, &[&status])
             .into_iter()
             .map(|one| one.name)
@@ -144,6 +159,7 @@ mod tests {
             [
                 "Alter of keyspace orders to 15 shards",
                 "Drain of node n1",
+                "Catch-up of node n3 in keyspace orders",
                 "Scrub of node n2"
             ]
         );

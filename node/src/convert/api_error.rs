@@ -142,6 +142,15 @@ impl ApiError {
         Self::new("ANSWER_TOO_LARGE", Code::ResourceExhausted, message).with_effect(effect)
     }
 
+    /// Creates the error for a retry of a write that was applied, but whose result is not stored here.
+    pub(crate) fn result_lost(op_id: OpId) -> Self {
+        let message = "the operation was applied by an earlier attempt, so do not repeat it; its result is not available, because it \
+            was applied in another zone or before an upgrade was finished";
+        Self::new("RESULT_LOST", Code::Internal, message)
+            .with_effect(EffectStatus::Applied)
+            .with_op_id(Some(op_id))
+    }
+
     /// Creates the error for a request that would return the large map at `key` as one value.
     pub(crate) fn map_too_large(
         key: &[u8],
@@ -188,7 +197,7 @@ impl ApiError {
             .fold(error, |error, zone| error.with("zone", zone))
     }
 
-    fn with_effect(mut self, effect: EffectStatus) -> Self {
+    pub(crate) fn with_effect(mut self, effect: EffectStatus) -> Self {
         self.0.effect = effect;
         self
     }
@@ -288,6 +297,30 @@ impl ApiError {
     /// example because its data directory is an outdated copy.
     pub(crate) fn not_admitted(reason: String) -> Self {
         Self::new("NOT_ADMITTED", Code::Unavailable, reason).retryable()
+    }
+
+    /// Creates the error for a request that a node cannot authorize, because it has not joined yet.
+    pub(crate) fn access_rules_unknown() -> Self {
+        let message = "the node has not joined the cluster yet, so it does not know the users and their permissions; retry on another \
+            node";
+        Self::not_admitted(message.to_owned())
+    }
+
+    /// Changes a rejection into `OUTCOME_UNKNOWN`, because an earlier attempt or step of the same
+    /// request may have taken effect, and may even have caused the rejection.
+    pub(crate) fn after_possible_effect(self) -> Self {
+        if self.0.effect != EffectStatus::None {
+            return self;
+        }
+        let message = format!(
+            "an earlier attempt or step of the request may have taken effect; the last one failed: {}",
+            self.0.message
+        );
+        let mut unknown = Self::new("OUTCOME_UNKNOWN", Code::DeadlineExceeded, message);
+        unknown.0.retry_after = self.0.retry_after;
+        unknown
+            .with("last_reason", self.0.reason)
+            .with_effect(EffectStatus::Unknown)
     }
 
     /// Creates the error for a request on a connection that is closing because its certificate is

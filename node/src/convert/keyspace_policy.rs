@@ -1,6 +1,8 @@
 //! Wire conversions for keyspace policies, in both directions. Zone names map to ids, and option
 //! strings map to enums.
 
+use std::collections::BTreeSet;
+
 use meridian_causal::ZoneId;
 use meridian_core::api::request::AlterAction;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
@@ -273,7 +275,17 @@ pub(crate) fn keyspaces_to_wire(catalog: &Catalog) -> Vec<pb::Keyspace> {
 /// Converts a keyspace to its admin API form. This includes the progress of any policy change, and
 /// what is known about writes that a mirror was missing when it was promoted to be the home zone.
 pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Keyspace {
+    let names = |zones: BTreeSet<ZoneId>| {
+        zones
+            .iter()
+            .filter_map(|zone| catalog.zones.get(zone).cloned())
+            .collect()
+    };
+    let retained = catalog.copies.retained_of(keyspace.lineage);
+
     pb::Keyspace {
+        incomplete_zones: names(catalog.copies.incomplete_zones(keyspace.id)),
+        retaining_zones: names(retained.map(|((_, zone), _)| zone).collect()),
         name: keyspace.name.clone(),
         id: u64::from(keyspace.lineage.0),
         mode: keyspace.policy.mode.name().to_owned(),
@@ -347,7 +359,15 @@ fn alter_progress_to_wire(
     let unsealed =
         unsealed.filter(|group| alter.sealing > 0 && !alter.final_vectors.contains_key(group));
     let name = |group: GroupId| {
-        let zone = catalog.zones.get(&group.zone).cloned();
+        let lagging = catalog
+            .copies
+            .incomplete_zones_of(group.keyspace, group.shard);
+        let lagging = lagging.filter(|_| group.keyspace == successor.id);
+        let zones = lagging
+            .chain([group.zone])
+            .filter_map(|zone| catalog.zones.get(&zone));
+        let zones: Vec<&str> = zones.map(String::as_str).collect();
+        let zone = (!zones.is_empty()).then(|| zones.join("+"));
         format!(
             "{}/{}",
             zone.unwrap_or_else(|| "all zones".to_owned()),

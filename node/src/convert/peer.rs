@@ -189,6 +189,7 @@ pub(crate) const fn condition_to_wire(condition: NodeCondition) -> pb::Fitness {
         NodeCondition::DiskFull => pb::Fitness::Full,
         NodeCondition::Stopping => pb::Fitness::Stopping,
         NodeCondition::Damaged => pb::Fitness::Damaged,
+        NodeCondition::DiskTight => pb::Fitness::Tight,
     }
 }
 
@@ -202,6 +203,7 @@ pub(crate) fn condition_from_wire(condition: i32) -> NodeCondition {
         Ok(pb::Fitness::Full) => NodeCondition::DiskFull,
         Ok(pb::Fitness::Stopping) => NodeCondition::Stopping,
         Ok(pb::Fitness::Damaged) => NodeCondition::Damaged,
+        Ok(pb::Fitness::Tight) => NodeCondition::DiskTight,
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_causal::{Content, Hlc, Incarnation, OpId, TransactionTag, VersionVector};
-use meridian_core::api::peer_message::ReplicationMessage;
+use meridian_core::api::peer_message::{RangeKeyHashes, RangeStates, ReplicationMessage};
 use meridian_core::api::write::Effect;
 use meridian_proto::peer::v1 as pb;
 use pb::exchange::Body;
@@ -107,6 +107,23 @@ pub(crate) fn to_wire(body: ReplicationMessage) -> Body {
             floor_ms,
             operations: pairs_to_wire(operations),
         }),
+        ReplicationMessage::AntiEntropyCompareKeys { session, ranges } => {
+            let to_wire =
+                |RangeKeyHashes { from, to, hashes }| pb::RangeKeyHashes { from, to, hashes };
+            let ranges = ranges.into_iter().map(to_wire).collect();
+            Body::CompareKeys(pb::CompareKeys { session, ranges })
+        }
+        ReplicationMessage::AntiEntropyDifferences {
+            session,
+            from,
+            differences,
+            next,
+        } => Body::CompareDifferences(pb::CompareDifferences {
+            session,
+            from,
+            differences: differences.into_iter().map(states_to_wire).collect(),
+            next,
+        }),
         ReplicationMessage::AntiEntropyLost { session } => {
             Body::CompareLost(pb::CompareLost { session })
         }
@@ -177,10 +194,42 @@ pub(crate) fn from_wire(body: Option<Body>) -> Result<ReplicationMessage, WireEr
             floor_ms: recalled.floor_ms,
             operations: pairs_from_wire(recalled.operations),
         },
+        Body::CompareKeys(keys) => key_hashes_from_wire(keys),
+        Body::CompareDifferences(found) => differences_from_wire(found),
         Body::CompareLost(lost) => ReplicationMessage::AntiEntropyLost {
             session: lost.session,
         },
     })
+}
+
+fn states_to_wire(range: RangeStates) -> pb::RangeStates {
+    pb::RangeStates {
+        from: range.from,
+        to: range.to,
+        states: pairs_to_wire(range.states),
+    }
+}
+
+fn key_hashes_from_wire(keys: pb::CompareKeys) -> ReplicationMessage {
+    let range = |pb::RangeKeyHashes { from, to, hashes }| RangeKeyHashes { from, to, hashes };
+    ReplicationMessage::AntiEntropyCompareKeys {
+        session: keys.session,
+        ranges: keys.ranges.into_iter().map(range).collect(),
+    }
+}
+
+fn differences_from_wire(found: pb::CompareDifferences) -> ReplicationMessage {
+    let range = |range: pb::RangeStates| RangeStates {
+        from: range.from,
+        to: range.to,
+        states: pairs_from_wire(range.states),
+    };
+    ReplicationMessage::AntiEntropyDifferences {
+        session: found.session,
+        from: found.from,
+        differences: found.differences.into_iter().map(range).collect(),
+        next: found.next,
+    }
 }
 
 fn subscribe_from_wire(subscribe: pb::Subscribe) -> Result<ReplicationMessage, WireError> {

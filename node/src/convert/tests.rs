@@ -176,6 +176,33 @@ fn replication() -> impl Strategy<Value = ReplicationMessage> {
             }
         ),
         any::<u64>().prop_map(|session| ReplicationMessage::AntiEntropyLost { session }),
+        key_comparison(),
+    ]
+}
+
+fn key_comparison() -> impl Strategy<Value = ReplicationMessage> {
+    use meridian_core::api::peer_message::{RangeKeyHashes, RangeStates};
+
+    prop_oneof![
+        (any::<u64>(), bytes(), bytes(), bytes()).prop_map(|(session, from, to, hashes)| {
+            let ranges = vec![RangeKeyHashes { from, to, hashes }];
+            ReplicationMessage::AntiEntropyCompareKeys { session, ranges }
+        }),
+        (
+            any::<u64>(),
+            bytes(),
+            bytes(),
+            pairs(),
+            prop::option::of(bytes())
+        )
+            .prop_map(|(session, from, to, states, next)| {
+                ReplicationMessage::AntiEntropyDifferences {
+                    session,
+                    from: from.clone(),
+                    differences: vec![RangeStates { from, to, states }],
+                    next,
+                }
+            }),
     ]
 }
 

@@ -33,6 +33,9 @@ const STANDING: &str = "peer.v1.Standing";
 /// The protobuf enum in which a node reports its health. An unknown value is accepted and treated
 /// as healthy, because it only affects the choice of leaders.
 const FITNESS: &str = "peer.v1.Fitness";
+/// The protobuf enum in which a node announces its `grants` setting. An unknown value counts as the
+/// default, which neither starts nor ends the cluster's policy.
+const GRANT_SETTING: &str = "peer.v1.GrantSetting";
 /// The protobuf enum that says whether a failed operation took effect. It appears only in
 /// responses, so no request needs to reject it.
 const EFFECT: &str = "kv.v1.Effect";
@@ -193,7 +196,7 @@ fn unknown_enum_value_is_rejected_in_every_request_field() {
     let scope = RequestScope::find(&catalog, "", ZoneId(1), 0)
         .unwrap()
         .with_permissions(Permissions::all());
-    let mut covered = BTreeSet::from([EFFECT, STANDING, FITNESS].map(str::to_owned));
+    let mut covered = BTreeSet::from([EFFECT, STANDING, FITNESS, GRANT_SETTING].map(str::to_owned));
     for (enum_name, outcome) in convert_requests(&scope)
         .into_iter()
         .chain(convert_member_ops(&scope))

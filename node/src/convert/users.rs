@@ -195,7 +195,7 @@ pub(crate) fn check_access(
     request: pb::CheckRequest,
 ) -> Result<pb::CheckResponse, ApiError> {
     let permission = permission_from_wire(&request.right)?;
-    let users = directory.users.borrow().clone();
+    let users = directory.users();
     let life = users
         .users
         .get(&request.user)

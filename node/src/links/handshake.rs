@@ -2,8 +2,9 @@
 //! receiver.
 
 use meridian_core::catalog::Catalog;
+use meridian_core::catalog::grant_policy::GrantPolicy;
 use meridian_core::ids::NodeId;
-use meridian_proto::peer::v1::Handshake;
+use meridian_proto::peer::v1::{GrantSetting, Handshake};
 use meridian_tls::Identity;
 use thiserror::Error;
 use tonic::Status;
@@ -56,6 +57,22 @@ pub(super) enum LinkRejection {
         found: String,
         expected: String,
     },
+}
+
+pub(super) const fn grant_setting_to_wire(setting: GrantPolicy) -> GrantSetting {
+    match setting {
+        GrantPolicy::ByCertificate => GrantSetting::ByCertificate,
+        GrantPolicy::Required => GrantSetting::Required,
+        GrantPolicy::Optional => GrantSetting::Optional,
+    }
+}
+
+pub(super) const fn grant_setting_from_wire(setting: GrantSetting) -> GrantPolicy {
+    match setting {
+        GrantSetting::ByCertificate => GrantPolicy::ByCertificate,
+        GrantSetting::Required => GrantPolicy::Required,
+        GrantSetting::Optional => GrantPolicy::Optional,
+    }
 }
 
 /// Checks that the peer's certificate was issued to `node`, so that no node can impersonate

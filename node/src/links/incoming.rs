@@ -11,9 +11,9 @@ use meridian_proto::peer::v1::peer_server::Peer;
 use meridian_proto::peer::v1::{
     Batch, Delivered, Frame, HistoryRequest, HistoryResponse, JoinRequest, JoinResponse,
     LookRequest, LookResponse, PageHashesRequest, PageHashesResponse, RebuildRequest,
-    ReplicasRequest, ReplicasResponse, ScriptsRequest, ScriptsResponse, StoredValueRequest,
-    StoredValueResponse, SubscribedRequest, SubscribedResponse, UsersRequest, UsersResponse,
-    Welcome,
+    ReplicasRequest, ReplicasResponse, ScriptsRequest, ScriptsResponse, SpaceRequest,
+    SpaceResponse, StoredValueRequest, StoredValueResponse, SubscribedRequest, SubscribedResponse,
+    UsersRequest, UsersResponse, Welcome,
 };
 use meridian_storage::Engine;
 use prost::Message as _;
@@ -30,7 +30,8 @@ use super::acl_propagation;
 use super::chunks::ChunkDecoder;
 use super::framed_reader::FramedReader;
 use super::handshake::{
-    LinkRejection, PROTOCOL, check_certificate, rejection_status, validate_handshake,
+    LinkRejection, PROTOCOL, check_certificate, grant_setting_from_wire, rejection_status,
+    validate_handshake,
 };
 use super::log_limiter::LogLimiter;
 use super::peer_address::PeerAddress;
@@ -152,6 +153,7 @@ impl PeerService {
         let announcement = VersionAnnouncement {
             level: FeatureLevel(handshake.level),
             manual_upgrade: handshake.rise_by_hand,
+            grants: grant_setting_from_wire(handshake.grants()),
         };
         Ok(ConnectedPeer {
             node,
@@ -375,6 +377,15 @@ impl Peer for PeerService {
             .serve(request.get_ref())
             .await
             .map(Response::new)
+    }
+
+    async fn space(
+        &self,
+        request: Request<SpaceRequest>,
+    ) -> Result<Response<SpaceResponse>, Status> {
+        let report =
+            crate::space_report::measure(&self.shared, &self.page_reader.0, request.into_inner());
+        report.await.map(Response::new)
     }
 
     async fn stored_value(

@@ -33,7 +33,7 @@ use super::fault_injection::{FaultInjector, FaultRule, apply_faults, new_rng};
 use super::framed_sender::FramedSender;
 use super::framed_writer::FramedWriter;
 use super::framing;
-use super::handshake::PROTOCOL;
+use super::handshake::{PROTOCOL, grant_setting_to_wire};
 use super::log_limiter::LogLimiter;
 use super::pacing::Pacer;
 use super::peer_address::PeerAddress;
@@ -317,6 +317,7 @@ impl OutgoingLink {
             to: self.node.0,
             level: self.shared.announcement.level.0,
             rise_by_hand: self.shared.announcement.manual_upgrade,
+            grants: grant_setting_to_wire(self.shared.announcement.grants).into(),
             wall_ms: clocks.wall_ms,
             stamp_ms,
             name: self.shared.node_name.clone(),

@@ -63,6 +63,7 @@ impl MemoryBudget {
         ConfigurableLimits {
             record_cache_bytes: per_core.min(unlimited.record_cache_bytes),
             log_bytes_max: self.share(512, MIB, unlimited.log_bytes_max),
+            changed_keys_bytes: self.share(512, MIB, unlimited.changed_keys_bytes),
             output_value_bytes_max: self.queue_share(64, usize::MAX),
             ..unlimited
         }

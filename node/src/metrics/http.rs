@@ -70,6 +70,7 @@ async fn authorize(
         .principals
         .connection_principal(&remote.caller, &access.directory);
     let permissions = principal.permissions();
+    let permissions = permissions.for_node_state();
     let decision = if permissions.from_certificate {
         Ok(())
     } else {

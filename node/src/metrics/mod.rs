@@ -4,6 +4,7 @@
 //! cores (lag, log size, queue depths) are collected only during a scrape, so they cost nothing
 //! otherwise.
 
+mod catch_up;
 mod http;
 mod links;
 mod probes;
@@ -111,6 +112,7 @@ pub(crate) struct Metrics {
     mirror_stale_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
     mirror_bytes: Family<ReplicationLabels, Gauge>,
     backup_age_seconds: Family<KeyspaceLabel, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    keyspace_shards: Family<KeyspaceLabel, Gauge>,
     pub(crate) links: links::LinkMetrics,
     log_entries: Gauge,
     log_bytes: Gauge,
@@ -122,6 +124,7 @@ pub(crate) struct Metrics {
     disk_lost: Gauge,
     replicas_missing: Gauge,
     dead_nodes: Gauge,
+    catch_up: catch_up::CatchUpMetrics,
     scrub: scrub::ScrubMetrics,
     unreplaceable_replicas: Gauge,
     unwritable_shards: Gauge,
@@ -167,6 +170,7 @@ impl Metrics {
             mirror_stale_seconds: Family::default(),
             mirror_bytes: Family::default(),
             backup_age_seconds: Family::default(),
+            keyspace_shards: Family::default(),
             links: links::LinkMetrics::default(),
             log_entries: Gauge::default(),
             log_bytes: Gauge::default(),
@@ -178,6 +182,7 @@ impl Metrics {
             disk_lost: Gauge::default(),
             replicas_missing: Gauge::default(),
             dead_nodes: Gauge::default(),
+            catch_up: catch_up::CatchUpMetrics::default(),
             scrub: scrub::ScrubMetrics::default(),
             unreplaceable_replicas: Gauge::default(),
             unwritable_shards: Gauge::default(),
@@ -377,6 +382,7 @@ impl Metrics {
     fn register_self_healing(&mut self) {
         let all = &mut self.registry;
         self.scrub.register(all);
+        self.catch_up.register(all);
         let dead = "Nodes of the cluster that are marked as dead";
         all.register("dead_nodes", dead, self.dead_nodes.clone());
         all.register(
@@ -410,6 +416,8 @@ impl Metrics {
         let backups = "Age of the data in a keyspace's last complete backup. Exported by the leader of the keyspace's first shard";
         let ages = self.backup_age_seconds.clone();
         all.register_with_unit("backup_age", backups, Unit::Seconds, ages);
+        let shards = "Number of shards of a keyspace. Exported by every node";
+        all.register("keyspace_shards", shards, self.keyspace_shards.clone());
         let clocks = "Offset of a node's wall clock from the cluster's reference time (positive if the node's clock is ahead)";
         let ahead = self.clock_ahead_seconds.clone();
         all.register_with_unit("clock_ahead", clocks, Unit::Seconds, ahead);

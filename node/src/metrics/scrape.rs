@@ -46,6 +46,7 @@ impl Scraper {
         self.calls.shared.metrics.core_staleness.set(staleness);
         self.update_node();
         self.update_dead_nodes();
+        self.update_keyspaces();
         self.calls
             .shared
             .metrics
@@ -75,6 +76,19 @@ impl Scraper {
             .set(usize_to_i64(blocked.sum()));
     }
 
+    fn update_keyspaces(&self) {
+        let shared = &self.calls.shared;
+        let (catalog, shards) = (shared.catalog(), &shared.metrics.keyspace_shards);
+        shards.clear();
+        let keyspaces = catalog.keyspaces.values();
+        for keyspace in keyspaces.filter(|keyspace| keyspace.is_open()) {
+            let labels = KeyspaceLabel {
+                keyspace: keyspace.name.clone(),
+            };
+            shards.get_or_create(&labels).set(keyspace.shards.into());
+        }
+    }
+
     /// Updates the metrics that only the cores can provide. If a core does not respond in time,
     /// this returns `None` and the previous values are kept.
     async fn update_from_cores(&self) -> Option<()> {
@@ -83,6 +97,9 @@ impl Scraper {
         let missing = health.missing.values().copied().sum();
         let metrics = &self.calls.shared.metrics;
         metrics.replicas_missing.set(usize_to_i64(missing));
+        metrics
+            .catch_up
+            .update(&groups, &self.calls.shared.catch_ups.borrow());
         self.update_groups(&groups);
         self.update_lag(&groups).await;
         self.update_mirrors(&groups).await;
@@ -132,7 +149,10 @@ impl Scraper {
         metrics
             .disk_state
             .set(match self.calls.shared.disk_condition() {
-                NodeCondition::Healthy | NodeCondition::Stopping | NodeCondition::Damaged => 0,
+                NodeCondition::Healthy
+                | NodeCondition::DiskTight
+                | NodeCondition::Stopping
+                | NodeCondition::Damaged => 0,
                 NodeCondition::DiskLow => 1,
                 NodeCondition::DiskFull => 2,
             });

@@ -45,6 +45,7 @@ fn sampled_metrics() -> Metrics {
         .get_or_create(&keyspace)
         .set(1.0);
     metrics.backup_age_seconds.get_or_create(&keyspace).set(1.0);
+    metrics.keyspace_shards.get_or_create(&keyspace).set(1);
     let core = CoreLabel { core: name() };
     metrics.core_requests.get_or_create(&core).set(1);
     metrics.core_peer_bytes.get_or_create(&core).set(1);
@@ -63,6 +64,11 @@ fn sampled_metrics() -> Metrics {
         .links
         .sent_bytes("b", meridian_core::api::traffic_class::TrafficClass::Bulk);
     metrics.links.set_load("b".to_owned(), 0, false);
+    let catch_up = meridian_proto::admin::v1::CatchUp {
+        eta_ms: Some(1),
+        ..Default::default()
+    };
+    metrics.catch_up.update(&[], &[catch_up]);
     metrics
 }
 

@@ -54,11 +54,14 @@ fn is_raise_imminent(
 
 #[cfg(test)]
 mod tests {
+    use meridian_core::catalog::grant_policy::GrantPolicy;
+
     use super::*;
 
     const NEW: VersionAnnouncement = VersionAnnouncement {
         level: FeatureLevel::NEWEST,
         manual_upgrade: false,
+        grants: GrantPolicy::ByCertificate,
     };
 
     #[test]

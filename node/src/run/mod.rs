@@ -244,10 +244,12 @@ async fn serve_store(
     let shutdown_signals = ShutdownSignals::register(&node.calls.shared)?;
     let servers = servers::start(config, &node, listeners).await?;
     let _clocks = clock_monitor::spawn(&node.calls.shared);
-    let _disk = disk_space_monitor::spawn(&dir.store_dir(), &config.store, &node.calls);
+    let _disk =
+        disk_space_monitor::spawn(&dir.store_dir(), &config.store, &node.calls, &node.engine);
     let _damage = corruption_monitor::spawn(&node.calls, &node.engine);
     let _removed = removal_monitor::spawn(&node.calls);
     let history = history_sampler::spawn(&node.calls, &node.engine);
+    let _catch_ups = crate::catch_up_progress::spawn(&node.calls, &node.engine);
     let health_task = readiness::announce(config, &node.calls, &servers);
     let scrub = crate::scrub::spawn(config.scrub, &node.calls, &node.engine);
     let rebuild = crate::rebuild::spawn(config.scrub.rebuild, &node.calls, &node.engine);

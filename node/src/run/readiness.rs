@@ -19,6 +19,7 @@ use tonic_health::server::HealthReporter;
 
 use super::servers::{CLIENT_SERVICES, READS, READY_SERVICES, ServerHandles, set_health};
 use super::{bootstrap, catch_up};
+use crate::access_rules::ClusterPolicy;
 use crate::availability::NodeLiveness;
 use crate::config::NodeConfig;
 use crate::core_client::CoreClient;
@@ -48,12 +49,9 @@ pub(super) fn announce(
         config.zone_name, config.node.name, config.node.addr
     );
     tokio::spawn(async move {
-        let mut catalogs = calls.shared.watch_catalog();
-        if catalogs
-            .wait_for(|catalog| catalog.revision > 0)
-            .await
-            .is_err()
-        {
+        let mut rules = calls.shared.watch_access_rules();
+        let joined = rules.wait_for(|rules| rules.policy != ClusterPolicy::Unknown);
+        if joined.await.is_err() {
             return;
         }
         bootstrap::finish(&calls).await;

@@ -24,7 +24,7 @@ use tower::layer::util::{Identity, Stack};
 
 use super::{BoundListeners, RunError, RunningNode, grpc_reflection};
 use crate::access::{AccessLayer, DenialRecorder, UserDirectory};
-use crate::config::{GrantPolicy, NodeConfig};
+use crate::config::NodeConfig;
 use crate::connections::{LimitedListener, reject_if_over_limit, serve, wait_for_shutdown};
 use crate::console::{self, Console, ConsoleSessions};
 use crate::limits::{LINK_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, WINDOW_BYTES};
@@ -291,8 +291,8 @@ fn access_layer(config: &NodeConfig, node: &RunningNode) -> AccessLayer {
     AccessLayer {
         cluster: shared.cluster.as_str().into(),
         directory: UserDirectory {
-            users: shared.watch_users(),
-            grants_required: config.grants == GrantPolicy::Required,
+            rules: shared.watch_access_rules(),
+            setting: config.grants,
             denials: Arc::new(DenialRecorder::new(shared.tls.rejections.clone())),
         },
         passwords: Arc::default(),

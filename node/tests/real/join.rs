@@ -27,7 +27,7 @@ fn start_with_tls() -> (Cluster, TestCa, usize) {
 
 /// Returns the command that starts node `index` as a new member of `zone`, which joins the cluster
 /// through the first node.
-fn join_command(cluster: &Cluster, index: usize, zone: &str) -> Command {
+pub(crate) fn join_command(cluster: &Cluster, index: usize, zone: &str) -> Command {
     let (node, seed_ip) = (&cluster.nodes[index], &cluster.nodes[0].ip);
     let mut command = cluster.base_command(index);
     command

@@ -54,14 +54,15 @@ fn put(key: &str, intent: kv::Intent) -> kv::Put {
     }
 }
 
-/// Runs a transaction. Retries it if it was aborted without effect because a shard was too slow,
-/// which happens on a busy machine.
+/// Runs a transaction. Retries it if it was aborted without effect because a shard was too slow or
+/// changed its leader, which happens on a busy machine.
 async fn transact(
     client: &mut KvClient<Channel>,
     request: impl Fn() -> Request<kv::TransactRequest>,
 ) -> Result<kv::TransactResponse, Status> {
     let response = eventually(async || match client.transact(request()).await {
         Err(status) if status.code() == Code::Aborted => Err(status),
+        Err(status) if is_not_leader(&status) => Err(status),
         response => Ok(response.map(Response::into_inner)),
     });
     response.await.and_then(|response| response)
@@ -128,6 +129,13 @@ fn reason_and_effect(status: &Status) -> (String, String) {
     let details = status.get_error_details();
     let info = details.error_info().unwrap_or_else(|| panic!("{status:?}"));
     (info.reason.clone(), info.metadata["effect"].clone())
+}
+
+fn is_not_leader(status: &Status) -> bool {
+    let details = status.get_error_details();
+    details
+        .error_info()
+        .is_some_and(|info| info.reason == "NOT_LEADER")
 }
 
 fn too_large(effect: &str) -> (String, String) {

@@ -82,6 +82,10 @@ mod reflection;
 #[cfg(test)]
 mod rejections;
 #[cfg(test)]
+mod released_data;
+#[cfg(test)]
+mod retried_results;
+#[cfg(test)]
 mod snapshot;
 #[cfg(test)]
 mod splits;

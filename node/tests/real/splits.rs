@@ -18,12 +18,16 @@ fn request(shards: u32) -> admin::KeyspaceAlterRequest {
     }
 }
 
-async fn shard_count(cluster: &Cluster, node: usize) -> u32 {
+async fn show(cluster: &Cluster, node: usize) -> admin::Keyspace {
     let show = admin::KeyspaceShowRequest {
         name: "default".into(),
     };
     let shown = cluster.admin(node).await.keyspace_show(show).await;
-    shown.unwrap().into_inner().keyspace.unwrap().shards
+    shown.unwrap().into_inner().keyspace.unwrap()
+}
+
+async fn shard_count(cluster: &Cluster, node: usize) -> u32 {
+    show(cluster, node).await.shards
 }
 
 /// Multiplies the shard count, and returns the new one once every node has it.
@@ -94,6 +98,45 @@ async fn session_token_and_op_ids_survive_two_splits() {
             session = found.session;
         }
     }
+    cluster.expect_no_panic();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn zone_that_misses_a_split_retains_its_copy_until_it_has_caught_up() {
+    let mut cluster = Cluster::start(&[1, 1, 1], &[]);
+    cluster.put_until_acknowledged(0, "k", "v").await;
+    let expect_zones = async |cluster: &Cluster, count: usize| {
+        let is_reached = eventually(async || {
+            let keyspace = show(cluster, 0).await;
+            let zones = [&keyspace.incomplete_zones, &keyspace.retaining_zones];
+            let is_reached =
+                keyspace.mode == "sync" && zones[0] == zones[1] && zones[0].len() == count;
+            is_reached.then_some(()).ok_or(keyspace)
+        });
+        is_reached.await.unwrap();
+    };
+    let to_sync = admin::KeyspaceAlterRequest {
+        policy: Some(admin::Policy {
+            mode: "sync".into(),
+            ..admin::Policy::default()
+        }),
+        ..request(0)
+    };
+    let started = eventually(async || cluster.admin(0).await.keyspace_alter(to_sync.clone()).await);
+    started.await.unwrap();
+    expect_zones(&cluster, 0).await;
+
+    cluster.kill(2);
+    let shards = 2 * shard_count(&cluster, 0).await;
+    let started = eventually(async || cluster.admin(0).await.keyspace_alter(request(shards)).await);
+    started.await.unwrap();
+    expect_zones(&cluster, 1).await;
+    assert_eq!(shard_count(&cluster, 0).await, shards);
+
+    cluster.spawn(2);
+    cluster.wait_ready(2);
+    expect_zones(&cluster, 0).await;
+    cluster.expect_local(2, "k", &["v"]).await;
     cluster.expect_no_panic();
 }
 

@@ -28,7 +28,8 @@ impl RequestScope<'_> {
         } else {
             &keys.otherwise
         };
-        if transacted.results.len() < keys.len() && !transacted.repeated {
+        let is_not_stored = transacted.repeated && transacted.results.is_empty();
+        if transacted.results.len() < keys.len() && !is_not_stored {
             let wrote = !transacted.results.is_empty();
             let effect = if wrote {
                 EffectStatus::Applied

@@ -36,7 +36,6 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures::future::OptionFuture;
 use meridian_core::api::store_validity::StoreValidity;
-use meridian_core::catalog::users::Users;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, split};
 use tokio::sync::{Notify, watch};
@@ -45,6 +44,7 @@ use tokio::time::timeout;
 use super::RedisFrontend;
 use super::protocol::reply::Reply;
 use super::protocol::resp_parser::{ParseLimits, ParsedCommand, ProtocolError, RespParser};
+use crate::access_rules::{AccessRules, ClusterPolicy};
 use crate::connections::{Connection, wait_for_shutdown};
 use crate::limits::{
     REDIS_COMMANDS_MAX, REDIS_READ_AHEAD_BYTES_MAX, REDIS_REPLIES_BYTES_MAX, REQUEST_BYTES_MAX,
@@ -87,7 +87,7 @@ pub(super) async fn serve_connection(
     let (mut input, mut output) = split(connection);
     let writer_done = Notify::new();
     let command_loop = CommandLoop {
-        users: session.principal.watch_users(),
+        rules: session.principal.watch_rules(),
         store_validity: frontend.service.calls.shared.watch_store_validity(),
         session,
         input: Some(&mut input),
@@ -116,7 +116,7 @@ struct CommandLoop<'a> {
     /// The buffer space to reserve for the next read.
     read_size: usize,
     may_be_idle: Arc<AtomicBool>,
-    users: watch::Receiver<Arc<Users>>,
+    rules: watch::Receiver<AccessRules>,
     /// Reports whether this node is still a member of its cluster.
     store_validity: watch::Receiver<StoreValidity>,
     shutdown: watch::Receiver<bool>,
@@ -127,12 +127,23 @@ struct CommandLoop<'a> {
 impl CommandLoop<'_> {
     async fn run(mut self) {
         if self.session.remote.within_limit {
+            self.wait_for_access_rules().await;
             while !self.session.replies.is_aborted() && self.process_input().await.is_continue() {}
         } else {
             self.session
                 .send_reply(&Reply::error("ERR max number of clients reached"));
         }
         self.session.replies.close();
+    }
+
+    /// Gives a node that is about to join the time of one command to do so. A command keeps the
+    /// permissions with which it started, so its own retries would not succeed.
+    async fn wait_for_access_rules(&mut self) {
+        let known = self
+            .rules
+            .wait_for(|rules| rules.policy != ClusterPolicy::Unknown);
+        // After the timeout, each command fails with `NOT_ADMITTED`.
+        drop(timeout(self.session.frontend.command_timeout, known).await);
     }
 
     /// Executes the commands that have been received, or waits for more input if there are none.
@@ -255,7 +266,7 @@ impl CommandLoop<'_> {
             () = self.writer_done.notified() => return Break(()),
             () = wait_for_shutdown(self.shutdown.clone()) => return Break(()),
             () = self.session.replies.wait_until_at_most(drain_to.unwrap_or(0)), if drain_to.is_some() => {}
-            Ok(()) = self.users.changed(), if self.session.subscriptions.is_some() => return self.session.recheck_subscriptions(),
+            Ok(()) = self.rules.changed(), if self.session.subscriptions.is_some() => return self.session.recheck_subscriptions(),
             Ok(()) = self.store_validity.changed(), if self.session.subscriptions.is_some() => return self.session.recheck_subscriptions(),
             Some(read) = OptionFuture::from(read) => match read {
                 Ok(0) | Err(_) => self.input = None,

@@ -20,7 +20,7 @@ use super::key_change::{KeyChange, TtlChange};
 use super::pop_guess::PopGuess;
 use super::{FieldRequest, RedisValue, StoredValue, TxnOverlay};
 use crate::convert::ApiError;
-use crate::convert::members::{op_from_wire, result_to_wire};
+use crate::convert::members::{ordered_op_from_wire, result_to_wire};
 use crate::redis::commands::failure_reply;
 use crate::redis::protocol::errors;
 use crate::redis::protocol::reply::Reply;
@@ -55,6 +55,8 @@ pub(in crate::redis) struct MemberState {
     local: BTreeMap<Bytes, LocalCollection>,
     pub(in crate::redis) seed: u64,
     pub(in crate::redis) allows_blind_pushes: bool,
+    /// Whether the cluster orders the long members of a sorted set by their content.
+    pub(in crate::redis) has_content_order: bool,
     /// The lists with blind pushes.
     blind: BTreeSet<Bytes>,
     /// Those of them whose length a reply contains.
@@ -103,7 +105,7 @@ impl MemberState {
         };
         let (local, op) = (
             self.local.entry(key.clone()).or_insert_with(new),
-            op_from_wire(op)?,
+            ordered_op_from_wire(op, self.has_content_order)?,
         );
         let result = check_ops(std::slice::from_ref(&op)).and_then(|()| local.draft.run(&op));
         Ok(result_to_wire(

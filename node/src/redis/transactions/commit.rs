@@ -29,6 +29,9 @@ pub(in crate::redis) enum CommitOutcome {
     BlindAddFailed,
 }
 
+const REPLY_LOST: &str = "UNKNOWN the command was applied, but its reply (new counter values or list lengths) was lost; read the keys to get \
+    their current values";
+
 impl KeyspaceClient<'_> {
     pub(in crate::redis) async fn commit(
         &self,
@@ -85,10 +88,10 @@ impl KeyspaceClient<'_> {
         };
         let has_blind_adds = overlay.blind_keys().next().is_some();
         match self.execute_one(ShardOp::Transact(transact)).await {
-            Ok(WireResponse::Transact(response)) if has_blind_adds && response.repeated => {
-                let message = "UNKNOWN the command was applied, but its reply (new counter values or list lengths) was lost; read the keys to get \
-                    their current values";
-                Err(Reply::error(message))
+            Ok(WireResponse::Transact(response))
+                if has_blind_adds && response.results.is_empty() =>
+            {
+                Err(Reply::error(REPLY_LOST))
             }
             Ok(WireResponse::Transact(response)) => {
                 Ok(CommitOutcome::Committed(previous_values(response)))

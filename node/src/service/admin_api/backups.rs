@@ -18,6 +18,7 @@ use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::backups_server::Backups;
 use tonic::{Request, Response, Status};
 
+use super::catalog_change::combine_shards;
 use super::split_backups::open_backup_view;
 use super::{AdminCtx, authorize_operator, control_call};
 use crate::access::Authorized;
@@ -184,10 +185,7 @@ impl AdminService {
         requests: Vec<CoreCall>,
         timeout: Duration,
     ) -> Result<(), ApiError> {
-        for result in self.calls.call_all(requests, timeout).await {
-            result.map_err(ApiError::from_core)?;
-        }
-        Ok(())
+        combine_shards(self.calls.call_all(requests, timeout).await)
     }
 
     fn keyspace_shards(&self, name: &str) -> Result<(KeyspaceId, u16), ApiError> {

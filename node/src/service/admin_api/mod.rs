@@ -6,8 +6,8 @@
 //! `backups`.
 
 mod backups;
+mod catalog_change;
 mod console_status;
-mod failed_attempts;
 mod fault_injection;
 mod keyspace_unlock;
 mod mirrors;
@@ -16,6 +16,7 @@ mod nodes;
 pub(crate) mod peer_status;
 mod quorum_recovery;
 mod recovered_writes;
+mod space_check;
 mod split_backups;
 mod status;
 mod user_import;
@@ -23,7 +24,7 @@ mod users;
 mod zone_settings;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
@@ -34,7 +35,7 @@ use meridian_core::api::request::{
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, PolicyChange};
-use meridian_core::ids::{KeyspaceId, NodeId, ShardId};
+use meridian_core::ids::{KeyspaceId, NodeId};
 use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::admin_server::Admin;
 use prost::Message as _;
@@ -48,20 +49,13 @@ use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
 use crate::convert::keyspace_options::KeyspaceOptions;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire, keyspaces_to_wire};
-use crate::core_client::CoreCall;
-use crate::cores::RequestKind;
 use crate::limits::PAGE_BYTES_MAX;
-use failed_attempts::FailedAttempts;
+pub(crate) use catalog_change::control_call;
+use catalog_change::{FailedChange, Resend};
 
 /// Timeout of an admin call that does not specify one. It is long because the `Digest` RPC reads
 /// and hashes all data.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Timeout of one attempt to alter a keyspace, after which the request is sent again.
-const ALTER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Delay between two attempts to alter a keyspace.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) fn call_timeout(metadata: &MetadataMap) -> Duration {
     deadline::from_header(metadata, DEFAULT_TIMEOUT)
@@ -186,6 +180,8 @@ impl AdminService {
         let current = current.unwrap_or_default();
         let conflicts = keyspace_policy::conflicts_from_wire(current, policy.as_ref())?;
         let options = KeyspaceOptions::from_wire(&catalog, policy.as_ref())?;
+        Box::pin(self.check_space_for_alter(&catalog, &alter, timeout)).await?;
+
         let result = self.send_alter(&alter, conflicts, options, (authorized, timeout));
         match result.await? {
             CoreResponse::KeyspaceAltered {
@@ -243,38 +239,25 @@ impl AdminService {
         alter: &KeyspaceAlter,
         conflicts: Option<ConflictPolicy>,
         options: Option<KeyspaceOptions>,
-        (authorized, timeout): AdminCtx,
+        ctx: AdminCtx,
     ) -> Result<CoreResponse, ApiError> {
-        let deadline = Instant::now() + timeout;
-        let mut attempts = FailedAttempts::default();
-        loop {
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            let has_changes = alter.request != AlterAction::Change(PolicyChange::default());
-            let combined_with = has_changes.then(|| KeyspaceRequest::Alter(alter.clone()));
-            let request = match (options, conflicts) {
-                (Some(options), _) => {
-                    options.into_request(alter.name.clone(), conflicts, combined_with)
-                }
-                (None, Some(conflicts)) => {
-                    CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
-                        name: alter.name.clone(),
-                        conflicts,
-                        combined_with,
-                    }))
-                }
-                (None, None) => CoreRequest::KeyspaceAlter(Box::new(alter.clone())),
-            };
-            let call = control_call(request, authorized);
-            let result = self.calls.call(call, remaining.min(ALTER_TIMEOUT)).await;
-            match result.map_err(|error| attempts.record(error)) {
-                Err(Error::DeadlineExceeded { .. } | Error::NotLeader { .. } | Error::NoQuorum)
-                    if remaining > ALTER_TIMEOUT =>
-                {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-                result => return result.map_err(ApiError::from_core),
+        let has_changes = alter.request != AlterAction::Change(PolicyChange::default());
+        let combined_with = has_changes.then(|| KeyspaceRequest::Alter(alter.clone()));
+        let request = match (options, conflicts) {
+            (Some(options), _) => {
+                options.into_request(alter.name.clone(), conflicts, combined_with)
             }
-        }
+            (None, Some(conflicts)) => {
+                CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
+                    name: alter.name.clone(),
+                    conflicts,
+                    combined_with,
+                }))
+            }
+            (None, None) => CoreRequest::KeyspaceAlter(Box::new(alter.clone())),
+        };
+        let result = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
+        result.map_err(FailedChange::into_error)
     }
 
     /// Waits until this node's copy of the cluster metadata contains the keyspace, and returns the
@@ -427,21 +410,11 @@ fn replica_count(catalog: &Catalog, node: NodeId) -> u32 {
     saturating_u32(assigned.count().saturating_add(mirrored.sum()))
 }
 
-pub(crate) fn control_call(request: CoreRequest, authorized: Authorized) -> CoreCall {
-    CoreCall {
-        kind: RequestKind::Admin,
-        keyspace: KeyspaceId::CONTROL,
-        shard: ShardId(0),
-        request,
-        authorized,
-    }
-}
-
 #[tonic::async_trait]
 impl Admin for AdminService {
     async fn topology(
         &self,
-        _request: Request<pb::TopologyRequest>,
+        request: Request<pb::TopologyRequest>,
     ) -> Result<Response<pb::TopologyResponse>, Status> {
         if !self.calls.shared.is_member() {
             // Fail the call, so that the client tries another endpoint, which may know the cluster.
@@ -449,6 +422,8 @@ impl Admin for AdminService {
                 self.calls.links.join_wait_reason(),
             )));
         }
+        // The middleware has not checked a call that arrived just before the node joined.
+        permissions_of(&request).require_any().map_err(to_status)?;
         Ok(Response::new(self.current_topology()))
     }
 

@@ -1,41 +1,32 @@
 //! The `Nodes` service of `admin.v1`, which adds, moves, drains and removes nodes, and adds,
 //! removes and retires zones.
 
-use std::time::{Duration, Instant};
-
+use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
 use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse, WanChange};
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Catalog;
-use meridian_core::error::EffectStatus;
 use meridian_core::ids::NodeId;
 use meridian_core::scrub::rebuild_policy::RebuildCause;
 use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::nodes_server::Nodes;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
-use super::failed_attempts::FailedAttempts;
+use super::catalog_change::{self, Resend};
 use super::{AdminCtx, authorize_operator, control_call, zone_settings};
 use crate::config::check_address;
 use crate::convert::ApiError;
 use crate::convert::keyspace_policy::zone_id_by_name;
 use crate::service::AdminService;
 
-/// Delay between two attempts of the same request.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// Timeout of one attempt of a membership change. A Raft leader that has not responded by then may
-/// have crashed, and a retry reaches the newly elected leader.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// The validity status of this node's store once peers have reported that the node was removed from
 /// the cluster.
 const REMOVED: StoreValidity = StoreValidity::Rejected(StoreRejection::Removed);
 
-const OUTCOME_UNKNOWN: Error = Error::DeadlineExceeded {
-    effect: EffectStatus::Unknown,
-};
+/// The ids in the response to the removal of a node or zone that does not exist.
+const NO_NODE: NodeId = NodeId(0);
+const NO_ZONE: ZoneId = ZoneId(0);
 
 fn to_status(error: ApiError) -> Status {
     error.to_status()
@@ -63,12 +54,18 @@ impl AdminService {
     ) -> Result<CoreResponse, ApiError> {
         let before = self.calls.shared.catalog().revision;
         let is_removal = matches!(change, NodeRequest::ZoneRemove { .. });
-        let result = self.send_node_request(&change, (authorized, timeout)).await;
-        let result = result.map_err(ApiError::from_core)?;
+        let result = self
+            .send_node_request(&change, (authorized, timeout))
+            .await?;
         // A request that changes nothing creates no new catalog revision, so also check for the
         // requested state.
         let is_applied = |catalog: &Catalog| {
-            let is_in_effect = if let CoreResponse::ZoneAdded(zone) = &result {
+            let is_in_effect = if matches!(
+                result,
+                CoreResponse::NodeChanged(NO_NODE) | CoreResponse::ZoneAdded(NO_ZONE)
+            ) {
+                true
+            } else if let CoreResponse::ZoneAdded(zone) = &result {
                 catalog.zones.contains_key(zone) != is_removal
             } else if let CoreResponse::NodeChanged(node) = &result {
                 catalog.nodes.contains_key(node)
@@ -89,26 +86,17 @@ impl AdminService {
     async fn send_node_request(
         &self,
         change: &NodeRequest,
-        (authorized, timeout): AdminCtx,
-    ) -> Result<CoreResponse, Error> {
-        let deadline = Instant::now() + timeout;
+        ctx: AdminCtx,
+    ) -> Result<CoreResponse, ApiError> {
+        let request = CoreRequest::Nodes(Box::new(change.clone()));
         let mut validity = self.calls.shared.watch_store_validity();
-        let mut attempts = FailedAttempts::default();
-        loop {
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            let request = CoreRequest::Nodes(Box::new(change.clone()));
-            let result = tokio::select! {
-                result = self.calls.call(control_call(request, authorized), remaining.min(ATTEMPT_TIMEOUT)) => result,
-                _ = validity.wait_for(|found| *found == REMOVED) => return Err(OUTCOME_UNKNOWN),
-            };
-            let should_retry =
-                matches!(result, Err(Error::DeadlineExceeded { .. })) && remaining > RETRY_DELAY;
-            let result = result.map_err(|error| attempts.record(error));
-            if !should_retry {
-                return result;
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
+        let result = tokio::select! {
+            result = catalog_change::send(&self.calls, &request, Resend::AfterTimeout, ctx) => result,
+            _ = validity.wait_for(|found| *found == REMOVED) => return Err(ApiError::no_response(None)),
+        };
+        result.or_else(|failed| {
+            already_removed(change, &failed.last).ok_or_else(|| failed.into_error())
+        })
     }
 
     async fn change_node(
@@ -134,19 +122,24 @@ impl AdminService {
     }
 }
 
-/// Returns whether a request was rejected because the cluster has no node or zone of that name. A
-/// removal treats this as success: it is a retry by a client that missed the response to an earlier
-/// attempt.
+/// Returns the response to a removal that was rejected because the cluster has no node or zone of
+/// that name. It succeeds, because it may be a retry of an attempt whose response was lost.
 ///
 /// Only the rejection by the metadata's Raft leader can decide this, because this node's own copy
 /// of the metadata may be stale or not exist yet.
-fn is_already_removed<T>(result: &Result<T, Status>) -> bool {
-    let error = result.as_ref().err();
-    error.is_some_and(|error| {
-        let unknown = ["no node is named", "no zone is named"];
-        let starts_with = |text: &&str| error.message().starts_with(text);
-        error.code() == Code::InvalidArgument && unknown.iter().any(starts_with)
-    })
+fn already_removed(change: &NodeRequest, error: &Error) -> Option<CoreResponse> {
+    let Error::InvalidArgument { message } = error else {
+        return None;
+    };
+    if matches!(change, NodeRequest::Remove { .. }) && message.starts_with("no node is named") {
+        return Some(CoreResponse::NodeChanged(NO_NODE));
+    }
+    let removes_zone = matches!(
+        change,
+        NodeRequest::ZoneRemove { .. } | NodeRequest::ZoneRetire { .. }
+    );
+    (removes_zone && message.starts_with("no zone is named"))
+        .then_some(CoreResponse::ZoneAdded(NO_ZONE))
 }
 
 fn move_request(request: pb::NodeMoveRequest) -> Result<NodeRequest, ApiError> {
@@ -219,6 +212,8 @@ impl Nodes for AdminService {
         let change = if request.undo {
             NodeRequest::Resume { name }
         } else {
+            let checked = Box::pin(self.check_space_for_drain(&name, ctx.1)).await;
+            checked.map_err(to_status)?;
             NodeRequest::Drain { name }
         };
         self.change_node(change, ctx).await
@@ -292,9 +287,6 @@ impl Nodes for AdminService {
         if result.is_err() && is_removed && name == shared.node_name {
             return Ok(Response::new(pb::NodeResponse { id: shared.node.0 }));
         }
-        if is_already_removed(&result) {
-            return Ok(Response::new(pb::NodeResponse { id: 0 }));
-        }
         result
     }
 
@@ -351,9 +343,6 @@ impl Nodes for AdminService {
         let change = NodeRequest::ZoneRemove { name: request.name };
         let result = self.change_nodes(change, ctx).await;
         let result = result.map_err(to_status);
-        if is_already_removed(&result) {
-            return Ok(Response::new(pb::ZoneRemoveResponse { id: 0 }));
-        }
         match result {
             Ok(CoreResponse::ZoneAdded(zone)) => Ok(Response::new(pb::ZoneRemoveResponse {
                 id: u32::from(zone.0),
@@ -382,9 +371,6 @@ impl Nodes for AdminService {
             .change_nodes(NodeRequest::ZoneRetire { name, force }, ctx)
             .await;
         let result = result.map_err(to_status);
-        if is_already_removed(&result) {
-            return Ok(Response::new(pb::ZoneRetireResponse { id: 0 }));
-        }
         match result {
             Ok(CoreResponse::ZoneAdded(zone)) => Ok(Response::new(pb::ZoneRetireResponse {
                 id: u32::from(zone.0),
@@ -427,12 +413,19 @@ mod tests {
 
     #[test]
     fn only_unknown_name_error_counts_as_already_removed() {
-        let error = |code, message: &str| Err::<(), _>(Status::new(code, message));
-        let unknown = "no node is named \"n9\"";
-        assert!(is_already_removed(&error(Code::InvalidArgument, unknown)));
-        assert!(!is_already_removed(&error(Code::Unavailable, unknown)));
-        let busy = "n2 is not drained: kv node drain n2";
-        assert!(!is_already_removed(&error(Code::InvalidArgument, busy)));
-        assert!(!is_already_removed(&Ok(())));
+        let succeeds = |change, message: &str| {
+            let message = message.to_owned();
+            already_removed(change, &Error::InvalidArgument { message }).is_some()
+        };
+        let name = "n9".to_owned();
+        let (remove, drain) = (
+            NodeRequest::Remove { name: name.clone() },
+            NodeRequest::Drain { name },
+        );
+
+        assert!(succeeds(&remove, "no node is named \"n9\""));
+        assert!(!succeeds(&drain, "no node is named \"n9\""));
+        assert!(!succeeds(&remove, "n9 is not drained: kv node drain n9"));
+        assert!(already_removed(&remove, &Error::NoQuorum).is_none());
     }
 }

@@ -118,6 +118,7 @@ fn outlook_to_wire(outlook: KeyspaceOutlook) -> pb::KeyspaceRecovery {
         KeyspaceState::ReadOnly => "read_only",
         KeyspaceState::NeedsPromotion => "needs_promotion",
         KeyspaceState::Lost => "lost",
+        KeyspaceState::PossibleLoss => "possible_loss",
     };
     let transaction = |partial: PartialTransaction| pb::PartialTransaction {
         at_ms: partial.at_ms,

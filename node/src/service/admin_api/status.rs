@@ -80,10 +80,12 @@ impl AdminService {
             disk: disk_state(shared.disk_condition()).to_owned(),
             disk_free_bytes,
             disk_total_bytes,
+            disk_kept_free_bytes: shared.kept_free_bytes(),
             memory_bytes: crate::memory::resident_bytes().unwrap_or(0),
             memory_limit_bytes: shared.memory.limit_bytes().unwrap_or(0),
             clocks_apart: skewed_clocks(shared),
             tls: shared.tls.mode.as_str().to_owned(),
+            grants: self.user_directory.enforced_policy().to_owned(),
             certificate_ends_ms: shared.tls.expiry_ms().unwrap_or_default(),
             certificate_trouble: shared.tls.cert_error(),
             copies: replicas.map(|replicas| replica_health_to_wire(&catalog, &replicas)),
@@ -96,6 +98,7 @@ impl AdminService {
             damaged_records: u32::try_from(shared.damaged_records()).unwrap_or(u32::MAX),
             scrub: Some(shared.scrub_status()),
             saturated_links: saturated_links(&self.calls.links),
+            catch_ups: shared.catch_ups.borrow().clone(),
             stale_mirrors: mirrors.iter().filter_map(stale_mirror_to_wire).collect(),
         }
     }
@@ -165,7 +168,10 @@ fn skewed_clocks(shared: &NodeState) -> Vec<pb::ClockStatus> {
 
 const fn disk_state(condition: NodeCondition) -> &'static str {
     match condition {
-        NodeCondition::Healthy | NodeCondition::Stopping | NodeCondition::Damaged => "ok",
+        NodeCondition::Healthy
+        | NodeCondition::DiskTight
+        | NodeCondition::Stopping
+        | NodeCondition::Damaged => "ok",
         NodeCondition::DiskLow => "low",
         NodeCondition::DiskFull => "full",
     }
@@ -201,6 +207,7 @@ fn keyspace_status(
         keyspace: Some(keyspace_to_wire(catalog, keyspace)),
         groups: count(|_| true),
         largest_shard_bytes: scrub.largest_shard_bytes(keyspace.id),
+        erased_replicas: count(|group| group.backlogs.has_erased_copy),
         with_leader: count(|group| group.leader.is_some()),
         led: count(|group| group.is_leader),
         degraded_zones: degraded_zones(catalog, local_groups.clone()),

@@ -1,5 +1,6 @@
 //! The `Users` service of `admin.v1`, which manages users, roles and permissions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,21 +13,16 @@ use meridian_proto::admin::v1 as pb;
 use meridian_proto::admin::v1::users_server::Users as UsersService;
 use tonic::{Request, Response, Status};
 
-use super::user_import;
-use super::{AdminCtx, authorize_operator, control_call};
+use super::catalog_change::{self, Resend};
+use super::{AdminCtx, authorize_operator, user_import};
 use crate::access::{Caller, Principal};
+use crate::access_rules::AccessRules;
 use crate::connections::RemoteInfo;
 use crate::convert::{ApiError, users as convert};
 use crate::service::AdminService;
 
 /// Time reserved from a call's deadline for sending the response after a change is committed.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
-
-/// Timeout of one attempt to change a user or role, after which the request is sent again.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Delay between two attempts to change a user or role.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
@@ -64,6 +60,28 @@ fn apply_all(catalog: &Catalog, users: &Users, changes: &[UsersRequest]) -> Resu
     })
 }
 
+fn is_rejected_with(
+    catalog: &Catalog,
+    users: &Users,
+    change: &UsersRequest,
+    error: &Error,
+) -> bool {
+    let result = catalog.users_after(users, change.clone());
+    result.is_err_and(|rejection| rejection == *error)
+}
+
+/// Returns whether `change` was valid for the users `before`, and `error` is the rejection of its
+/// second application. A deletion fails like this if an earlier attempt has succeeded.
+fn is_caused_by_itself(
+    catalog: &Catalog,
+    before: &Users,
+    change: &UsersRequest,
+    error: &Error,
+) -> bool {
+    let after = catalog.users_after(before, change.clone());
+    after.is_ok_and(|after| is_rejected_with(catalog, &after, change, error))
+}
+
 /// Returns the error message for the user `name`, whose change would remove their own permission to
 /// manage users.
 fn lockout_message(name: &str, changes: &[UsersRequest]) -> String {
@@ -85,7 +103,7 @@ fn lockout_message(name: &str, changes: &[UsersRequest]) -> String {
 
 impl AdminService {
     fn users(&self) -> Arc<Users> {
-        Arc::clone(&self.user_directory.users.borrow())
+        self.user_directory.users()
     }
 
     /// Rejects `changes` if they would remove the caller's own permission to manage users, because
@@ -127,7 +145,8 @@ impl AdminService {
         let changes = std::slice::from_ref(&change);
         self.check_no_lockout(changes, principal.as_ref())
             .map_err(to_status)?;
-        self.apply_user_change(change, ctx).await
+        let response = self.apply_user_change(change, ctx).await;
+        response.map(Response::new).map_err(to_status)
     }
 
     /// Applies a change to users or roles, and returns once every reachable node enforces it. Does
@@ -136,14 +155,13 @@ impl AdminService {
         &self,
         change: UsersRequest,
         (authorized, timeout): AdminCtx,
-    ) -> RpcResult<pb::AccessResponse> {
+    ) -> Result<pb::AccessResponse, ApiError> {
         let started = Instant::now();
         let user = convert::target_user(&change).map(str::to_owned);
-        let result = self.send_user_change(&change, (authorized, timeout)).await;
-        let result = result.map_err(|error| to_status(ApiError::from_core(error)))?;
-        let CoreResponse::UsersChanged(revision) = result else {
-            return Err(to_status(ApiError::unexpected_response()));
-        };
+        let revision = self
+            .send_user_change(&change, (authorized, timeout))
+            .await?;
+
         let remaining = timeout.saturating_sub(started.elapsed() + RESPONSE_MARGIN);
         let behind = self
             .calls
@@ -152,56 +170,71 @@ impl AdminService {
             .await;
         let users = self.users();
         let user = user.and_then(|user| users.users.get(&user));
-        Ok(Response::new(pb::AccessResponse {
+        Ok(pb::AccessResponse {
             revision,
             behind,
             life: user.map_or(0, |user| user.revocation_number),
-        }))
+        })
     }
 
-    /// Sends a change to users or roles to the control group (the Raft group that stores the
-    /// cluster metadata). Retries until it gets a result or the timeout expires, because the
-    /// group's leader may just have been lost. Retrying is safe because the request is idempotent.
+    /// Sends a change to users or roles to the control group, and returns a revision that includes
+    /// it. Retries until the timeout expires, because the group's leader may just have been lost.
     async fn send_user_change(
         &self,
         change: &UsersRequest,
         (authorized, timeout): AdminCtx,
-    ) -> Result<CoreResponse, Error> {
-        let deadline = Instant::now() + timeout;
-        let mut is_retry = false;
-        loop {
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            let request = CoreRequest::Users(Box::new(change.clone()));
-            let attempt = self.calls.call(
-                control_call(request, authorized),
-                remaining.min(ATTEMPT_TIMEOUT),
-            );
-            match attempt.await {
-                Err(Error::DeadlineExceeded { .. } | Error::NotLeader { .. } | Error::NoQuorum)
-                    if remaining > ATTEMPT_TIMEOUT =>
-                {
-                    is_retry = true;
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-                Err(Error::InvalidArgument { .. })
-                    if is_retry && self.is_already_deleted(change) =>
-                {
-                    return Ok(CoreResponse::UsersChanged(self.users().revision));
-                }
-                result => return result,
-            }
+    ) -> Result<u64, ApiError> {
+        let deadline = tokio::time::Instant::now() + timeout;
+        let (catalog, before) = (self.calls.shared.catalog(), self.users());
+        let request = CoreRequest::Users(Box::new(change.clone()));
+        let ctx = (authorized, timeout);
+        let failed =
+            match catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await {
+                Ok(CoreResponse::UsersChanged(revision)) => return Ok(revision),
+                Ok(_) => return Err(ApiError::unexpected_response()),
+                Err(failed) => failed,
+            };
+        if !failed.may_have_effect()
+            || !is_caused_by_itself(&catalog, &before, change, &failed.last)
+        {
+            return Err(failed.into_error());
+        }
+
+        // The rejection has no revision, so take this node's once it has applied the deletion.
+        let mut rules = self.calls.shared.watch_access_rules();
+        let is_applied =
+            |rules: &AccessRules| is_rejected_with(&catalog, &rules.users, change, &failed.last);
+        let applied = tokio::time::timeout_at(deadline, rules.wait_for(is_applied)).await;
+        match applied {
+            Ok(Ok(rules)) => Ok(rules.users.revision),
+            Ok(Err(_)) | Err(_) => Err(failed.into_error()),
         }
     }
 
-    /// Returns whether the user or role that `change` deletes is already deleted. On a retry, this
-    /// means that an earlier attempt succeeded and its response was lost.
-    fn is_already_deleted(&self, change: &UsersRequest) -> bool {
-        let users = self.users();
-        if let UsersRequest::RoleDelete { role } = change {
-            return !users.roles.contains_key(role);
-        }
-        let deleted = |user| users.users.get(user).is_some_and(|user| user.deleted);
-        matches!(change, UsersRequest::UserDelete { user } if deleted(user))
+    /// Returns the revocation number of `user` as of now. This node's copy may lack an earlier
+    /// revocation, and revoking that number again would leave the newest certificates valid.
+    async fn current_revocation_number(
+        &self,
+        user: &str,
+        (authorized, timeout): AdminCtx,
+    ) -> Result<u32, ApiError> {
+        let deadline = tokio::time::Instant::now() + timeout;
+        let no_change = UsersRequest::UserRoles {
+            user: user.to_owned(),
+            add: BTreeSet::new(),
+            remove: BTreeSet::new(),
+        };
+        let revision = self
+            .send_user_change(&no_change, (authorized, timeout))
+            .await?;
+
+        let mut rules = self.calls.shared.watch_access_rules();
+        let current = rules.wait_for(|rules| rules.users.revision >= revision);
+        let Ok(Ok(rules)) = tokio::time::timeout_at(deadline, current).await else {
+            return Err(ApiError::from_core(Error::NoQuorum));
+        };
+        let user = rules.users.users.get(user);
+        Ok(user.map_or(0, |user| user.revocation_number))
     }
 
     /// Sets or clears a user's password. The password is hashed on this node, and only the hash is
@@ -322,19 +355,18 @@ impl UsersService for AdminService {
     ) -> RpcResult<pb::AccessResponse> {
         let ctx = authorize_change(&request)?;
         let user = request.into_inner().user;
-        let life = self
-            .users()
-            .users
-            .get(&user)
-            .map_or(0, |user| user.revocation_number);
-        self.change_users(
-            UsersRequest::RevokeCertificates {
-                user,
-                revocation_number: life,
-            },
-            ctx,
-        )
-        .await
+
+        let started = Instant::now();
+        let (principal, (authorized, timeout)) = ctx;
+        let current = self.current_revocation_number(&user, (authorized, timeout));
+        let change = UsersRequest::RevokeCertificates {
+            revocation_number: current.await.map_err(to_status)?,
+            user,
+        };
+
+        let remaining = timeout.saturating_sub(started.elapsed());
+        self.change_users(change, (principal, (authorized, remaining)))
+            .await
     }
 
     async fn user_delete(
@@ -375,8 +407,12 @@ impl UsersService for AdminService {
         // restores.
         self.check_no_lockout(&changes, principal.as_ref())
             .map_err(to_status)?;
-        for change in changes {
-            last = self.apply_user_change(change, ctx).await?.into_inner();
+        for (step, change) in changes.into_iter().enumerate() {
+            last = match self.apply_user_change(change, ctx).await {
+                Ok(response) => response,
+                Err(error) if step == 0 => return Err(to_status(error)),
+                Err(error) => return Err(to_status(error.after_possible_effect())),
+            };
         }
         Ok(Response::new(last))
     }
@@ -384,10 +420,12 @@ impl UsersService for AdminService {
 
 #[cfg(test)]
 mod tests {
+    use meridian_core::catalog::grant_policy::GrantPolicy;
     use meridian_tls::{Identity, Role};
 
     use super::*;
     use crate::access::UserDirectory;
+    use crate::access_rules::ClusterPolicy;
 
     fn exported_user(roles: &[&str]) -> pb::KeptUser {
         pb::KeptUser {
@@ -405,13 +443,35 @@ mod tests {
         let changes = user_import::import_requests(None, exported_user(roles)).unwrap();
         let after = apply_all(&Catalog::default(), &users, &changes).unwrap();
         let directory = UserDirectory {
-            users: tokio::sync::watch::channel(Arc::new(users)).1,
-            grants_required: false,
+            rules: tokio::sync::watch::channel(AccessRules {
+                users: Arc::new(users),
+                policy: ClusterPolicy::PerNode,
+            })
+            .1,
+            setting: GrantPolicy::ByCertificate,
             denials: Arc::default(),
         };
         let alice = Identity::new("demo", Role::Operator, "alice").unwrap();
         let alice = Caller::Certificate(Arc::new(alice.with_revocation_number(1)));
         directory.permissions_for(&alice, &after).is_cluster_admin()
+    }
+
+    #[test]
+    fn retried_deletion_succeeds_only_if_there_was_something_to_delete() {
+        let catalog = Catalog::default();
+        let create = UsersRequest::RoleCreate {
+            role: "shop".to_owned(),
+        };
+        let before = catalog.users_after(&Users::default(), create).unwrap();
+        let succeeds = |role: &str| {
+            let role = role.to_owned();
+            let delete = UsersRequest::RoleDelete { role };
+            let rejection = catalog.users_after(&Users::default(), delete.clone());
+            is_caused_by_itself(&catalog, &before, &delete, &rejection.unwrap_err())
+        };
+
+        assert!(succeeds("shop"));
+        assert!(!succeeds("misspelled") && !succeeds("reader"));
     }
 
     #[test]

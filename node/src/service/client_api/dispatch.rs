@@ -10,7 +10,7 @@ use meridian_causal::SiblingSet;
 use meridian_core::Error;
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::read_levels::AnnotatedRead;
-use meridian_core::api::request::{ReadResult, Request, Response};
+use meridian_core::api::request::{ReadResult, Receipt, Request, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::KeyspaceId;
 use meridian_core::ids::NodeId;
@@ -99,11 +99,7 @@ impl KvService {
         if shared.is_draining() {
             return Err(ApiError::draining());
         }
-        let awaited = || {
-            shared
-                .is_bootstrapping()
-                .then(|| self.calls.links.join_wait_reason())
-        };
+        let awaited = || (!shared.is_member()).then(|| self.calls.links.join_wait_reason());
         let reason = shared.invalid_store_reason().or_else(awaited);
         reason.map_or(Ok(()), |reason| Err(ApiError::not_admitted(reason)))
     }
@@ -285,6 +281,9 @@ impl KvService {
                 let response = scope.transact_response(&transacted, &keys, served);
                 response.map(WireResponse::Transact)
             }
+            Response::Written(receipt) if is_result_lost(ticket.kind, &receipt) => {
+                Err(ApiError::result_lost(receipt.op_id))
+            }
             Response::Written(receipt) => {
                 let written = scope.write_response(key, &receipt, served);
                 Ok(WireResponse::Write(written))
@@ -313,6 +312,15 @@ impl KvService {
             | Response::ReplicaHealth(_) => Err(ApiError::unexpected_response()),
         }
     }
+}
+
+/// Returns whether `receipt` acknowledges the retry of a write that returns a result, without that
+/// result. A client would mistake it for the number 0, or for a pop from an empty list.
+const fn is_result_lost(kind: RequestKind, receipt: &Receipt) -> bool {
+    matches!(kind, RequestKind::Add | RequestKind::Fields)
+        && receipt.repeated
+        && receipt.number.is_none()
+        && receipt.results.is_empty()
 }
 
 impl KvService {
