@@ -50,6 +50,15 @@ pub struct BackupInventory {
 }
 
 impl BackupInventory {
+    /// Returns the inventory with only the manifests of `backups`, to which a retention rule can be
+    /// applied without regard to the others.
+    #[must_use]
+    pub fn restricted_to(&self, backups: &BTreeSet<BackupId>) -> Self {
+        let mut restricted = self.clone();
+        restricted.manifests.retain(|id, _| backups.contains(id));
+        restricted
+    }
+
     /// Returns the backups that may be deleted.
     ///
     /// These backups are retained: the newest `keep` of each keyspace, the newest `keep` that

@@ -22,6 +22,7 @@
 //!   without versions means that the key does not exist.
 //! * A prune never deletes an object that a retained manifest lists, or a backup that a running
 //!   backup builds on.
+//! * Each key that a manifest records decrypts every object that it lists.
 //!
 //! Start with `manifest`, then read `object` (encoding), `merge` (layers) and `inventory`
 //! (pruning).
@@ -34,6 +35,7 @@ mod manifest;
 mod merge;
 mod object;
 pub mod paths;
+mod source_cluster;
 mod stats;
 
 pub use id::{BackupId, InvalidBackupId};
@@ -42,10 +44,11 @@ pub use keyspace_settings::Settings;
 pub use last_writer_wins::lww_winners;
 pub use manifest::{
     BackupLayer, FORMAT, FORMAT_ENCRYPTED_DESTINATION, FORMAT_WITH_MAPS, KeyspaceManifest,
-    LAYERS_MAX, LogPosition, Manifest, MissingKeyspace, ObjectRef, ShardManifest,
+    LAYERS_MAX, LogPosition, Manifest, MissingKeyspace, ObjectRef, ShardManifest, key_fingerprint,
 };
 pub use merge::{LayerMerger, MergeStep};
 pub use object::{EncodedObject, FrameReader, ObjectEncoder};
+pub use source_cluster::SourceCluster;
 pub use stats::{ContentDigest, EntryCounts, EntryStats};
 
 /// The reason why a backup file cannot be read.
@@ -65,6 +68,9 @@ pub enum ReadError {
     #[error("the file is damaged: {0}")]
     Malformed(String),
     /// The file of an encrypted backup cannot be decrypted.
-    #[error("the file is damaged, or was encrypted with another key: {0}")]
+    #[error("the file is damaged and cannot be decrypted: {0}")]
     Undecryptable(String),
+    /// The file of an encrypted backup was not encrypted for any of the given keys.
+    #[error("the file was encrypted with a key that is not in the key file")]
+    OtherKey,
 }

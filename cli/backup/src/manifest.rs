@@ -4,6 +4,8 @@
 //! Invariant: later releases can read every manifest. Changing the meaning of a field, or adding a
 //! field that cannot be omitted, requires a new format version.
 
+use std::collections::BTreeSet;
+
 use meridian_proto::admin::v1::LogPlace;
 use serde::{Deserialize, Serialize};
 
@@ -36,8 +38,15 @@ pub struct Manifest {
     format: u32,
     /// The backup's id.
     pub id: BackupId,
-    /// The cluster that was backed up.
+    /// The name of the cluster that was backed up.
     pub cluster: String,
+    /// The id of that cluster. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+    /// The [`key_fingerprint`] of each key for which the manifest and all of its objects are
+    /// encrypted. Empty if they are not encrypted, and in the manifests of earlier releases.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub encryption_keys: BTreeSet<String>,
     /// The release of `kv` that made the backup.
     pub release: String,
     /// Whether the backup contains every keyspace that the cluster had. Always `false` if `missing`
@@ -128,6 +137,12 @@ pub struct ObjectRef {
     pub blake3: String,
 }
 
+/// Returns the name under which a manifest records an encryption key. The public key itself would
+/// let the holder of one key write backups for the others.
+pub fn key_fingerprint(public_key: &str) -> String {
+    blake3::hash(public_key.as_bytes()).to_hex().to_string()
+}
+
 impl From<&LogPlace> for LogPosition {
     fn from(position: &LogPlace) -> Self {
         Self {
@@ -203,6 +218,8 @@ impl Manifest {
             format: formats.max().unwrap_or(FORMAT),
             id,
             cluster,
+            cluster_id: None,
+            encryption_keys: BTreeSet::new(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
             all,
             keyspaces,
@@ -270,6 +287,14 @@ impl Manifest {
     /// Returns the keyspace called `name`, if the backup contains it.
     pub fn keyspace(&self, name: &str) -> Option<&KeyspaceManifest> {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
+    }
+
+    /// Returns the ids of the shard logs that were read. A shard that was read without a quorum has
+    /// none.
+    pub(crate) fn log_ids(&self) -> impl Iterator<Item = &str> {
+        let shards = self.keyspaces.iter().flat_map(|keyspace| &keyspace.shards);
+        let logs = shards.map(|shard| shard.place.log.as_str());
+        logs.filter(|log| !log.is_empty())
     }
 
     /// Returns all data files that the backup needs, including those written by earlier backups.

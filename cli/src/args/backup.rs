@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 
-use super::{PolicyArgs, examples};
+use super::{ConfirmArgs, PolicyArgs, examples};
 use crate::backup::BackupSelector;
 use crate::parse;
 
@@ -16,7 +16,7 @@ pub(crate) enum BackupCommand {
     #[command(after_help = examples::BACKUP)]
     Create(BackupCreateArgs),
     /// List the backups in a destination
-    List(DestArgs),
+    List(BackupListArgs),
     /// Show the keyspaces that a backup contains
     Show(BackupShowArgs),
     /// Read every file of a backup and verify that it is intact. Does not need a cluster
@@ -34,15 +34,39 @@ pub(crate) enum BackupCommand {
 }
 
 #[derive(Clone, Debug, Args)]
+pub(crate) struct BackupListArgs {
+    #[command(flatten)]
+    pub(crate) dest: DestArgs,
+    /// List only the backups that contain this keyspace
+    #[arg(
+        id = "keyspace",
+        long = "keyspace",
+        short = 'k',
+        value_name = "NAME",
+        value_parser = parse::non_empty("omit --keyspace to list all backups")
+    )]
+    pub(crate) keyspace: Option<String>,
+}
+
+#[derive(Clone, Debug, Args)]
 pub(crate) struct BackupShowArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
+    /// Use only this keyspace, which the backup must contain [default: every keyspace in the backup]
+    #[arg(
+        id = "keyspace",
+        long = "keyspace",
+        short = 'k',
+        value_name = "NAME",
+        value_parser = parse::non_empty("omit --keyspace to use all keyspaces")
+    )]
+    pub(crate) keyspace: Option<String>,
     #[command(flatten)]
     pub(crate) at: BackupIdArgs,
 }
 
 #[derive(Clone, Debug, Args)]
-#[command(group(ArgGroup::new("retention").required(true).multiple(true).args(["keep", "keep_within"])))]
+#[command(group(ArgGroup::new("retention").required(true).multiple(true).args(["keep", "keep_within", "delete_cluster"])))]
 pub(crate) struct BackupPruneArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
@@ -53,6 +77,24 @@ pub(crate) struct BackupPruneArgs {
     /// Keep every backup that is needed to restore to a time within this period before the newest backup, such as 2d
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) keep_within: Option<Duration>,
+    /// Prune the backups of this cluster, as printed by `kv backup list` [default: the cluster of the newest backup]
+    #[arg(long, value_name = "ID|NAME", value_parser = parse::name)]
+    pub(crate) cluster: Option<String>,
+    /// Delete all backups of this cluster, in a destination that also has backups of another
+    #[arg(long, value_name = "ID|NAME", value_parser = parse::name, conflicts_with_all = ["keep", "keep_within", "cluster"])]
+    pub(crate) delete_cluster: Option<String>,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
+    /// Not supported, because a backup is deleted with all of its keyspaces
+    #[arg(
+        id = "keyspace",
+        long = "keyspace",
+        short = 'k',
+        value_name = "NAME",
+        hide = true,
+        value_parser = parse::non_empty("omit --keyspace")
+    )]
+    pub(crate) keyspace: Option<String>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -102,8 +144,8 @@ pub(crate) struct BackupCreateArgs {
     /// cause an error, because the backup disk may not be mounted
     #[arg(long)]
     pub(crate) anew: bool,
-    /// Keep running, and start a backup at this interval, such as 5m. Backups never overlap. Only a failure of the first one ends
-    /// the command
+    /// Keep running, and start a backup at this interval, such as 5m. Backups never overlap. The command ends only if the
+    /// first one fails for a reason other than an unavailable zone
     #[arg(long, value_name = "DURATION", value_parser = parse::backup_interval, conflicts_with_all = ["full", "anew"])]
     pub(crate) every: Option<Duration>,
     /// Read a keyspace that has no quorum or no home zone from its surviving replicas or mirrors, and mark it as possibly stale
@@ -128,18 +170,26 @@ pub(crate) struct DestArgs {
 }
 
 /// Selects one backup in a destination.
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct BackupIdArgs {
     /// Backup ID, as printed by `kv backup list`, or a time such as 2026-12-22T14:05:00Z, which selects the newest backup before it
     /// [default: the newest backup]
     #[arg(long, value_name = "ID|TIME")]
     pub(crate) at: Option<BackupSelector>,
+    /// Use the backups of this cluster, as printed by `kv backup list`. Required if the destination has backups of several, unless
+    /// --at is an ID
+    #[arg(long, value_name = "ID|NAME", value_parser = parse::name)]
+    pub(crate) cluster: Option<String>,
 }
 
 #[derive(Clone, Debug, Args)]
 #[command(
     group(ArgGroup::new("target").required(true).args(["name", "all"])),
     after_help = examples::RESTORE
+)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the flags are independent of each other"
 )]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
@@ -164,6 +214,12 @@ pub(crate) struct RestoreArgs {
     /// Also restore keys that have expired since the backup. They are restored without a TTL
     #[arg(long)]
     pub(crate) keep_expired: bool,
+    /// Start even if the backup seems too large for the disks. The restore still pauses before a disk runs full
+    #[arg(long)]
+    pub(crate) skip_space_check: bool,
+    /// With --all, create the keyspaces even if the backup has no keys to restore
+    #[arg(long, conflicts_with = "name")]
+    pub(crate) allow_empty: bool,
     #[command(flatten)]
     pub(crate) policy: PolicyArgs,
 }

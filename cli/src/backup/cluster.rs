@@ -11,6 +11,8 @@ use crate::settings::ConnectionSettings;
 
 pub(super) struct ClusterOverview {
     pub(super) name: String,
+    /// The cluster's id, or `None` if it has not bootstrapped yet.
+    pub(super) id: Option<String>,
     pub(super) zones: Vec<String>,
     pub(super) has_witness: bool,
     pub(super) keyspaces: Vec<wire::Keyspace>,
@@ -23,6 +25,7 @@ impl ClusterOverview {
         let zones = topology.zones.into_iter().map(|zone| zone.name);
         Ok(Self {
             name: topology.cluster,
+            id: Some(topology.cluster_id).filter(|id| !id.is_empty()),
             zones: zones.collect(),
             has_witness,
             keyspaces: topology.keyspaces,
@@ -74,25 +77,19 @@ pub(super) fn preferred_zone(policy: &wire::Policy, nearest: &str) -> String {
     zone.map_or_else(|| nearest.to_owned(), Clone::clone)
 }
 
-/// Returns the zone in which to access a keyspace: the one that `preferred_zone` selects or, if
-/// that zone is in `unreachable`, another of the keyspace's zones.
-///
-/// If no other zone can be used, returns the name of the preferred zone as the error.
-pub(super) fn reachable_zone(
+/// Returns the zones that can serve a keyspace with a quorum, except those in `unreachable`. The one
+/// that `preferred_zone` selects is first.
+pub(super) fn reachable_zones(
     policy: &wire::Policy,
     nearest: &str,
     unreachable: &[String],
-) -> Result<String, String> {
+) -> Vec<String> {
     let preferred = preferred_zone(policy, nearest);
-    if !unreachable.contains(&preferred) {
-        return Ok(preferred);
-    }
-    let mut others = policy
-        .zones
-        .iter()
-        .filter(|zone| !unreachable.contains(zone));
-    let other = others.next().filter(|_| policy.mode != "snapshot");
-    other.cloned().ok_or(preferred)
+    let others = policy.zones.iter();
+    let others = others.filter(|zone| policy.mode != "snapshot" && **zone != preferred);
+    let zones = std::iter::once(&preferred).chain(others);
+    let reachable = zones.filter(|zone| !unreachable.contains(zone));
+    reachable.cloned().collect()
 }
 
 /// Returns a client for `keyspace` that sends requests only to `zone`.
@@ -134,11 +131,12 @@ mod tests {
 
     #[test]
     fn unreachable_zone_is_replaced_unless_it_is_the_home_zone() {
-        let zones = ["a", "b"];
+        let zones = ["a", "b", "c"];
         let unreachable = ["b".to_owned()];
-        let read_in = |mode| reachable_zone(&policy(mode, &zones), "b", &unreachable);
-        assert_eq!(read_in("async"), Ok("a".to_owned()));
-        assert_eq!(read_in("snapshot"), Err("b".to_owned()));
+        let read_in = |mode, nearest| reachable_zones(&policy(mode, &zones), nearest, &unreachable);
+        assert_eq!(read_in("async", "b"), ["a", "c"]);
+        assert_eq!(read_in("sync", "c"), ["c", "a"]);
+        assert!(read_in("snapshot", "a").is_empty());
     }
 
     #[test]
@@ -150,6 +148,7 @@ mod tests {
         let cluster = ClusterOverview {
             has_witness: false,
             name: String::new(),
+            id: None,
             zones: Vec::new(),
             keyspaces: vec![keyspace("carts"), keyspace("orders")],
         };

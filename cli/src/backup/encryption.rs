@@ -3,6 +3,7 @@
 //! Invariant: no message contains any part of a secret key, even if the user passes the key instead of
 //! the name of its file.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 use age::secrecy::ExposeSecret as _;
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, NoCallbacks};
 use bytes::Bytes;
+use meridian_backup::key_fingerprint;
 use serde_json::json;
 
 use crate::app::App;
@@ -22,6 +24,8 @@ const SECRET_PREFIX: &str = "AGE-SECRET-KEY-";
 /// decrypts it.
 pub(super) struct EncryptionKey {
     pub(super) file: PathBuf,
+    /// The fingerprint of each key, as a manifest records it.
+    pub(super) fingerprints: BTreeSet<String>,
     keys: IdentityFile<NoCallbacks>,
     identities: Vec<Box<dyn age::Identity + Send + Sync>>,
 }
@@ -54,9 +58,15 @@ impl EncryptionKey {
                 &"the file has no key; create one with `kv backup keygen FILE`",
             ));
         }
+
+        let (keys, mut public_keys) = (parse()?, Vec::new());
+        keys.write_recipients_file(&mut public_keys)
+            .map_err(|error| failure(&error))?;
+        let public_keys = String::from_utf8_lossy(&public_keys);
         Ok(Self {
             file: file.to_owned(),
-            keys: parse()?,
+            fingerprints: public_keys.lines().map(key_fingerprint).collect(),
+            keys,
             identities,
         })
     }

@@ -15,6 +15,7 @@
 //! `shard_reader` (merges a shard's full and incremental backups) and `restore`.
 
 mod cluster;
+mod cluster_choice;
 mod create;
 mod dest;
 mod encryption;
@@ -41,7 +42,7 @@ pub(crate) use show::{list, show, verify};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use meridian_backup::ReadError;
 
-use crate::exit::Failure;
+use crate::exit::{CommandResult, Failure};
 use crate::output_streams::OutputStreams;
 
 /// Number of shards that are copied concurrently, so that the others make progress while one waits
@@ -51,6 +52,15 @@ const SHARD_CONCURRENCY: usize = 4;
 /// Returns the error for a backup file that is damaged or cannot be decoded.
 fn file_error(path: &str, error: &ReadError) -> Failure {
     Failure::other(format!("{path}: {error}"))
+}
+
+/// Returns the result of a command that has `printed` its report. A closed pipe alone exits with 0,
+/// so it must not hide an `outcome` that is a failure.
+fn conclude(printed: Result<(), Failure>, outcome: CommandResult) -> CommandResult {
+    match printed {
+        Err(failure) if outcome.is_ok() || !failure.is_broken_pipe() => Err(failure),
+        Ok(()) | Err(_) => outcome,
+    }
 }
 
 /// Creates a progress bar that counts keys. The bar is hidden if progress output is disabled.

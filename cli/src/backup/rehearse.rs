@@ -13,14 +13,15 @@ use super::dest::BackupDestination;
 use super::find_backups;
 use super::restore::{
     LoadStats, RestorePlan, TargetCluster, TtlPolicy, applicable_args, load, resolve_policy,
+    warn_unused_options,
 };
-use super::show::require_complete;
+use super::show::check_complete;
 use super::verify_restore;
 use crate::app::App;
 use crate::args::BackupRehearseArgs;
 use crate::commands::keyspaces::await_keyspace;
 use crate::commands::signals::SignalListener;
-use crate::exit::{CommandResult, CommandStatus, Failure};
+use crate::exit::{CommandResult, Failure};
 use crate::human_format;
 
 /// Maximum length of a keyspace name.
@@ -42,17 +43,16 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> CommandR
     let mut signals = SignalListener::listen()?;
     let dest = BackupDestination::open_for_read(&args.dest).await?;
     let requested = args.keyspace.as_deref();
-    let is_match =
-        |manifest: &Manifest| requested.is_none_or(|name| manifest.keyspace(name).is_some());
-    let manifest = find_backups::find(&dest, args.at.at, requested, is_match).await?;
-    let manifest = manifest.ok_or_else(|| find_backups::no_backup_error(&dest))?;
+    let manifest = find_backups::find_containing(&dest, &args.at, requested).await?;
+    if requested.is_none() {
+        warn_unused_options(app.out, &args.policy, &manifest);
+    }
+
     let target = TargetCluster::connect(app).await?;
     let now_ms = target.client.time_ms().await?;
-    let chosen = manifest.keyspaces.iter();
-    let chosen = chosen.filter(|keyspace| requested.is_none_or(|name| keyspace.name == name));
     let mut results = Vec::new();
     let mut oldest_ms = now_ms;
-    for from in chosen {
+    for from in manifest.selected(requested) {
         oldest_ms = oldest_ms.min(from.cut_time_ms);
         let original: Policy = from.settings.clone().into();
         let overrides = match requested {
@@ -78,11 +78,14 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> CommandR
         results.push(Box::pin(rehearse_keyspace(app, &dest, &target, plan, &mut signals)).await?);
     }
     let age = Duration::from_millis(now_ms.saturating_sub(oldest_ms));
-    print_report(app, &manifest, &results, age)?;
-    match requested {
-        Some(_) => Ok(CommandStatus::Success),
-        None => require_complete(app, &manifest),
+    if results.iter().all(|result| result.keys == 0) {
+        app.out.hint(&format!(
+            "warning: backup {} has no keys to restore, so the restore test compared no data",
+            manifest.id
+        ));
     }
+    let printed = print_report(app, &manifest, &results, age);
+    super::conclude(printed, check_complete(app, &manifest, requested))
 }
 
 /// Returns `policy`, changed to retain the values that lose under last-writer-wins for

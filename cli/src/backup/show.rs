@@ -2,36 +2,42 @@
 
 use std::collections::BTreeMap;
 
-use meridian_backup::{KeyspaceManifest, Manifest, MissingKeyspace, ObjectRef, paths};
+use meridian_backup::{
+    EntryCounts, KeyspaceManifest, Manifest, MissingKeyspace, ObjectRef, SourceCluster, paths,
+};
 use serde_json::json;
 
 use super::dest::BackupDestination;
 use super::find_backups;
 use crate::app::App;
-use crate::args::{BackupShowArgs, DestArgs};
+use crate::args::{BackupListArgs, BackupShowArgs};
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human_format, json};
 
-pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> CommandResult {
-    let dest = BackupDestination::open_for_read(&args).await?;
+pub(crate) async fn list(app: &mut App<'_>, args: BackupListArgs) -> CommandResult {
+    let dest = BackupDestination::open_for_read(&args.dest).await?;
     let listing = dest.list().await?;
+    let backups = find_backups::newest_first(&dest, &listing).await;
+    let clusters = find_backups::source_clusters(&backups);
+    let requested = args.keyspace.as_deref();
+
     let (mut rows, mut unreadable) = (Vec::new(), Vec::new());
-    for (id, manifest) in find_backups::newest_first(&dest, &listing)
-        .await
-        .into_iter()
-        .rev()
-    {
+    for (id, manifest) in backups.into_iter().rev() {
         let manifest = match manifest {
             Ok(manifest) => manifest,
-            Err(failure) => {
-                unreadable.push((id, failure));
+            Err(error) => {
+                unreadable.push((id, error.reason));
                 continue;
             }
         };
+        if requested.is_some_and(|name| manifest.keyspace(name).is_none()) {
+            continue;
+        }
+        let cluster = clusters.iter().find(|owner| owner.backups.contains(&id));
         if app.out.json {
-            app.out.object(&summary_json(&manifest))?;
+            app.out.object(&summary_json(&manifest, cluster))?;
         } else {
-            rows.push(table_row(&manifest));
+            rows.push(table_row(&manifest, cluster.filter(|_| clusters.len() > 1)));
         }
     }
     if !rows.is_empty() {
@@ -43,12 +49,11 @@ pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> CommandResult {
             && !listing.contains_key(&paths::manifest(id))
         {
             app.out.hint(&format!(
-                "backup {id} is unfinished: it is still running or was interrupted"
+                "note: backup {id} is unfinished: it is still running or was interrupted"
             ));
         }
     }
-    for (id, failure) in &unreadable {
-        let reason = human_format::failure_reason(failure);
+    for (id, reason) in &unreadable {
         app.out
             .note(&format!("backup {id} cannot be read: {reason}"));
     }
@@ -59,7 +64,8 @@ pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> CommandResult {
     }
 }
 
-fn table_row(manifest: &Manifest) -> [String; 5] {
+/// Returns the row of a backup. `cluster` is set if its name does not identify it.
+fn table_row(manifest: &Manifest, cluster: Option<&SourceCluster>) -> [String; 5] {
     let names = manifest.keyspaces.iter().map(|keyspace| {
         format!(
             "{}{}",
@@ -78,16 +84,20 @@ fn table_row(manifest: &Manifest) -> [String; 5] {
     [
         manifest.id.to_string(),
         names,
-        manifest.cluster.clone(),
+        cluster.map_or_else(
+            || manifest.cluster.clone(),
+            |cluster| format!("{} ({})", cluster.name, cluster.label()),
+        ),
         human_format::bytes(written_bytes(manifest)),
         human_format::bytes(total_bytes(manifest.objects())),
     ]
 }
 
-fn summary_json(manifest: &Manifest) -> serde_json::Value {
+fn summary_json(manifest: &Manifest, cluster: Option<&SourceCluster>) -> serde_json::Value {
     json!({
         "id": manifest.id.to_string(),
         "cluster": manifest.cluster,
+        "cluster_id": cluster.and_then(|cluster| cluster.id.as_ref()),
         "all": manifest.all,
         "keyspaces": manifest.keyspaces.iter().map(|keyspace| keyspace.name.as_str()).collect::<Vec<_>>(),
         "missing": manifest.missing_names(),
@@ -119,10 +129,10 @@ fn total_bytes<'a>(objects: impl Iterator<Item = &'a ObjectRef>) -> u64 {
 
 pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> CommandResult {
     let dest = BackupDestination::open_for_read(&args.dest).await?;
-    let manifest = find_backups::find(&dest, args.at.at, None, |_| true).await?;
-    let manifest = manifest.ok_or_else(|| find_backups::no_backup_error(&dest))?;
+    let requested = args.keyspace.as_deref();
+    let manifest = find_backups::find_containing(&dest, &args.at, requested).await?;
     if app.out.json {
-        for keyspace in &manifest.keyspaces {
+        for keyspace in manifest.selected(requested) {
             app.out.object(&keyspace_json(&manifest, keyspace))?;
         }
         return Ok(CommandStatus::Success);
@@ -131,7 +141,7 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> CommandResu
     app.out.line(&format!(
         "backup {id} of cluster {cluster}, created by kv {release}"
     ))?;
-    let rows = manifest.keyspaces.iter().map(|keyspace| {
+    let rows = manifest.selected(requested).map(|keyspace| {
         let layers = keyspace.shards.iter().map(|shard| shard.layers.len());
         [
             keyspace.name.clone(),
@@ -154,17 +164,7 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> CommandResu
     ];
     app.out
         .line(&human_format::table(header, &rows.collect::<Vec<_>>()))?;
-    for keyspace in manifest
-        .keyspaces
-        .iter()
-        .filter(|one| !one.zones_not_heard.is_empty())
-    {
-        let zones = keyspace.zones_not_heard.join(", ");
-        let name = &keyspace.name;
-        app.out
-            .line(&format!("the backup of keyspace {name} may be missing the latest writes from these zones: {zones}"))?;
-    }
-    for warning in manifest.keyspaces.iter().filter_map(stale_warning) {
+    for warning in manifest.selected(requested).flat_map(warnings) {
         app.out.line(&warning)?;
     }
     for MissingKeyspace { name, why } in &manifest.missing {
@@ -172,6 +172,18 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> CommandResu
             .line(&format!("keyspace {name} could not be backed up: {why}"))?;
     }
     Ok(CommandStatus::Success)
+}
+
+/// Returns the reasons why the backup of `keyspace` may lack acknowledged writes.
+pub(super) fn warnings(keyspace: &KeyspaceManifest) -> Vec<String> {
+    let (name, zones) = (&keyspace.name, keyspace.zones_not_heard.join(", "));
+    let unconfirmed = (!zones.is_empty()).then(|| {
+        format!("the backup of keyspace {name} may be missing the latest writes from these zones: {zones}")
+    });
+    unconfirmed
+        .into_iter()
+        .chain(stale_warning(keyspace))
+        .collect()
 }
 
 /// Returns the warning for a keyspace that was read without a quorum.
@@ -190,6 +202,7 @@ fn keyspace_json(manifest: &Manifest, keyspace: &KeyspaceManifest) -> serde_json
     json!({
         "id": manifest.id.to_string(),
         "cluster": manifest.cluster,
+        "cluster_id": manifest.cluster_id,
         "release": manifest.release,
         "keyspace": keyspace.name,
         "missing": manifest.missing_names(),
@@ -207,14 +220,30 @@ fn keyspace_json(manifest: &Manifest, keyspace: &KeyspaceManifest) -> serde_json
 /// Runs `kv backup verify`, which reads and verifies every data file that a backup needs.
 pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> CommandResult {
     let dest = BackupDestination::open_for_read(&args.dest).await?;
-    let manifest = find_backups::find(&dest, args.at.at, None, |_| true).await?;
-    let manifest = manifest.ok_or_else(|| find_backups::no_backup_error(&dest))?;
+    let requested = args.keyspace.as_deref();
+    let manifest = find_backups::find_containing(&dest, &args.at, requested).await?;
+
     let bar = super::progress_bar(app.out);
-    let mut rows = Vec::new();
-    for keyspace in &manifest.keyspaces {
+    let mut verified = Vec::new();
+    for keyspace in manifest.selected(requested) {
         bar.set_message(keyspace.name.clone());
         let counts = super::shard_reader::verify(&dest, keyspace, &bar).await?;
-        if app.out.json {
+        verified.push((keyspace, counts));
+    }
+    bar.finish_and_clear();
+
+    let printed = print_verified(app, &manifest, requested, &verified);
+    super::conclude(printed, check_complete(app, &manifest, requested))
+}
+
+fn print_verified(
+    app: &mut App<'_>,
+    manifest: &Manifest,
+    requested: Option<&str>,
+    verified: &[(&KeyspaceManifest, EntryCounts)],
+) -> Result<(), Failure> {
+    if app.out.json {
+        for (keyspace, counts) in verified {
             app.out.object(&json!({
                 "id": manifest.id.to_string(),
                 "keyspace": keyspace.name,
@@ -222,39 +251,51 @@ pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> CommandRe
                 "conflicts": counts.conflicts,
                 "expiring": counts.expiring,
                 "leased": counts.leased,
+                "stale": keyspace.stale,
+                "zones_not_heard": keyspace.zones_not_heard,
             }))?;
         }
-        let counts = [
-            counts.keys,
-            counts.conflicts,
-            counts.expiring,
-            counts.leased,
-        ];
-        let [keys, conflicts, expiring, leased] = counts.map(|count| count.to_string());
-        rows.push([keyspace.name.clone(), keys, conflicts, expiring, leased]);
+        return Ok(());
     }
-    bar.finish_and_clear();
-    if !app.out.json {
-        let header = [
-            "keyspace",
-            "keys",
-            "in conflict",
-            "expiring",
-            "leased (excluded)",
-        ];
-        app.out.line(&human_format::table(header, &rows))?;
-        let id = manifest.id;
-        app.out.line(&format!(
-            "backup {id} verified: all files match their checksums"
-        ))?;
-    }
-    require_complete(app, &manifest)
+
+    let rows = verified.iter().map(|(keyspace, counts)| {
+        [
+            keyspace.name.clone(),
+            counts.keys.to_string(),
+            counts.conflicts.to_string(),
+            counts.expiring.to_string(),
+            counts.leased.to_string(),
+        ]
+    });
+    let header = [
+        "keyspace",
+        "keys",
+        "in conflict",
+        "expiring",
+        "leased (excluded)",
+    ];
+    app.out
+        .line(&human_format::table(header, &rows.collect::<Vec<_>>()))?;
+    let scope = requested.map(|name| format!("keyspace {name} of "));
+    app.out.line(&format!(
+        "{}backup {} verified: all files match their checksums",
+        scope.unwrap_or_default(),
+        manifest.id
+    ))?;
+    Ok(())
 }
 
-/// Returns success if the backup contains every keyspace that was requested when it was made.
-/// Otherwise, prints the missing keyspaces and fails.
-pub(super) fn require_complete(app: &mut App<'_>, manifest: &Manifest) -> CommandResult {
-    if manifest.missing.is_empty() {
+/// Warns of the writes that the backup of the `requested` keyspace, or of all keyspaces, may lack.
+/// Without a request, fails if a keyspace could not be backed up.
+pub(super) fn check_complete(
+    app: &mut App<'_>,
+    manifest: &Manifest,
+    requested: Option<&str>,
+) -> CommandResult {
+    for warning in manifest.selected(requested).flat_map(warnings) {
+        app.out.note(&warning);
+    }
+    if requested.is_some() || manifest.missing.is_empty() {
         return Ok(CommandStatus::Success);
     }
     let missing = manifest.missing_names().join(", ");

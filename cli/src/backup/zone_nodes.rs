@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::proto::kv::v1 as kv;
-use meridian_client::{Admin, Error, NodeAdmin, reason};
+use meridian_client::{Admin, Effect, Error, NodeAdmin, reason};
 
 /// How long a request is retried. A failed leader is replaced in much less time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -20,6 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The gRPC status code `UNAVAILABLE`, as defined by `google.rpc.Code`.
 const UNAVAILABLE: i32 = 14;
 const INTERNAL: i32 = 13;
+const RESOURCE_EXHAUSTED: i32 = 8;
 
 /// An admin client for the nodes of one zone, which retries a failed request on the next node.
 #[derive(Clone)]
@@ -75,6 +76,7 @@ impl ZoneNodes {
         F: Future<Output = Result<T, Error>>,
     {
         let deadline = Instant::now() + timeout;
+        let mut first_unknown = None;
         loop {
             let mut nodes = self.admin.nodes();
             nodes.retain(|node| node.zone == self.zone);
@@ -90,12 +92,24 @@ impl ZoneNodes {
             let may_pass =
                 error.is_retryable() || error.reason() == meridian_client::reason::ZONES_SHORT;
             if !may_pass || Instant::now() >= deadline {
-                return Err(error);
+                return Err(match &first_unknown {
+                    Some(earlier) => error.after_unknown_attempt(earlier),
+                    None => error,
+                });
+            }
+            if error.effect() != Effect::None {
+                first_unknown.get_or_insert(error);
             }
             node_index += 1;
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
+}
+
+/// Returns the reason for which the last attempt of a call failed, whatever became of earlier ones.
+pub(super) fn last_reason(error: &Error) -> &str {
+    let last = error.metadata().get("last_reason");
+    last.map_or(error.reason(), String::as_str)
 }
 
 /// Returns the zones among `zones` in which no node responds.
@@ -132,6 +146,11 @@ pub(super) fn invalid_response(field: &str) -> Error {
         reason::BAD_ANSWER,
         format!("a node returned an invalid {field}"),
     )
+}
+
+/// Returns the error for a shortage of disk space that `message` describes.
+pub(super) fn disk_full_error(message: String) -> Error {
+    new_error(RESOURCE_EXHAUSTED, reason::DISK_FULL, message)
 }
 
 fn new_error(code: i32, reason: &str, message: String) -> Error {

@@ -1,5 +1,6 @@
 //! Dispatches `kv backup` and `kv restore` to their implementation in `crate::backup`.
 
+use super::confirm;
 use crate::app::App;
 use crate::args::BackupCommand;
 use crate::backup;
@@ -13,7 +14,17 @@ pub(crate) async fn run(app: &mut App<'_>, command: BackupCommand) -> CommandRes
         BackupCommand::List(args) => backup::list(app, args).await,
         BackupCommand::Show(args) => backup::show(app, args).await,
         BackupCommand::Verify(args) => backup::verify(app, args).await,
-        BackupCommand::Prune(args) => backup::prune(app, args).await,
+        BackupCommand::Prune(args) => {
+            if let Some(cluster) = &args.delete_cluster
+                && confirm::should_prompt(app, args.confirm)
+            {
+                let location = &args.dest.place;
+                let warning =
+                    format!("This deletes all backups of cluster {cluster} in {location}");
+                confirm::prompt(app, &warning).await?;
+            }
+            Box::pin(backup::prune(app, args)).await
+        }
         BackupCommand::Keygen { file } => backup::keygen(app, &file),
         BackupCommand::Rehearse(args) => Box::pin(backup::rehearse(app, args)).await,
     }

@@ -33,6 +33,13 @@ pub(super) struct BackupContext<'a> {
     pub(super) allow_stale: bool,
 }
 
+/// The zone from which a keyspace is read.
+struct SourceZone {
+    zone: String,
+    /// Whether it is read without a quorum.
+    stale: bool,
+}
+
 impl BackupContext<'_> {
     /// Copies a point-in-time snapshot of `keyspace`.
     pub(super) async fn copy(
@@ -43,17 +50,8 @@ impl BackupContext<'_> {
         let name = &keyspace.name;
         self.bar.set_message(name.clone());
         let policy = keyspace.policy.clone().unwrap_or_default();
-        let zone = cluster::reachable_zone(&policy, &self.nearest.zone(), self.unreachable);
-        let (zone, has_lost_home) = match zone {
-            Ok(zone) => (zone, false),
-            Err(home) => (
-                self.surviving_mirror(&policy)
-                    .ok_or_else(|| zone_nodes::unreachable_error(&home))?,
-                true,
-            ),
-        };
+        let SourceZone { zone, stale } = Box::pin(self.select_zone(app, name, &policy)).await?;
         let client = cluster::zone_client(app, &zone, name).await?;
-        let stale = has_lost_home || self.allow_stale && lacks_quorum(&client).await?;
         let copier = CutCopier {
             dest: self.dest,
             bar: self.bar,
@@ -97,6 +95,40 @@ impl BackupContext<'_> {
         Ok(manifest)
     }
 
+    /// Returns the first zone in which the keyspace has a quorum. A zone whose nodes respond may
+    /// still have lost most of them, or be partitioned from the other zones.
+    async fn select_zone(
+        &self,
+        app: &mut App<'_>,
+        name: &str,
+        policy: &wire::Policy,
+    ) -> Result<SourceZone, Failure> {
+        let nearest = self.nearest.zone();
+        let mut zones = cluster::reachable_zones(policy, &nearest, self.unreachable);
+        if app.settings.zone.is_some() {
+            // A user who names a zone needs an error if it is unavailable, not a failover.
+            zones.truncate(1);
+        }
+        let Some(first) = zones.first().cloned() else {
+            let home = cluster::preferred_zone(policy, &nearest);
+            let zone = self.surviving_mirror(policy);
+            let zone = zone.ok_or_else(|| zone_nodes::unreachable_error(&home))?;
+            return Ok(SourceZone { zone, stale: true });
+        };
+
+        if zones.len() > 1 || self.allow_stale {
+            for zone in zones {
+                if !lacks_quorum(&cluster::zone_client(app, &zone, name).await?).await {
+                    return Ok(SourceZone { zone, stale: false });
+                }
+            }
+        }
+        Ok(SourceZone {
+            zone: first,
+            stale: self.allow_stale,
+        })
+    }
+
     /// Returns a reachable zone of a keyspace whose home zone is not, if stale data is acceptable.
     fn surviving_mirror(&self, policy: &wire::Policy) -> Option<String> {
         let nearest = self.nearest.zone();
@@ -131,13 +163,11 @@ impl BackupContext<'_> {
     }
 }
 
-/// Returns whether a shard of the client's keyspace is unavailable.
-async fn lacks_quorum(client: &Client) -> Result<bool, Failure> {
-    match await_zones::check_quorum(client).await {
-        Ok(()) => Ok(false),
-        Err(error) if error.kind() == ErrorKind::Unavailable => Ok(true),
-        Err(error) => Err(error.into()),
-    }
+/// Returns whether a shard of the client's keyspace is unavailable. The copy reports other errors,
+/// if they affect it.
+async fn lacks_quorum(client: &Client) -> bool {
+    let checked = await_zones::check_quorum(client).await;
+    checked.is_err_and(|error| error.kind() == ErrorKind::Unavailable)
 }
 
 /// Sends `BackupBegin`, after which the nodes track deleted keys for the next incremental backup.

@@ -10,6 +10,7 @@
 
 mod all_keyspaces;
 mod await_zones;
+mod backup_done;
 mod cut_copier;
 mod keyspace;
 mod layer_merging;
@@ -23,8 +24,6 @@ mod start_backup;
 use std::time::Instant;
 
 use meridian_backup::{Manifest, paths};
-use meridian_client::proto::admin::v1 as wire;
-use meridian_client::{Client, NodeAdmin};
 
 use self::all_keyspaces::CopiedKeyspaces;
 use self::keyspace::BackupContext;
@@ -32,7 +31,7 @@ use self::start_backup::{BackupSpec, StartedBackup};
 use super::cluster::ClusterOverview;
 use super::dest::BackupDestination;
 use super::known_destinations;
-use super::zone_nodes::{self, ZoneNodes};
+use super::zone_nodes;
 use crate::app::App;
 use crate::args::BackupCreateArgs;
 use crate::commands::signals::SignalListener;
@@ -55,11 +54,17 @@ async fn create_one(
     let client = app.client().await?;
     let cluster = ClusterOverview::fetch(&client.admin()).await?;
     let keyspaces = cluster.select_keyspaces(&args.keyspaces)?;
+    if keyspaces.is_empty() {
+        return Err(Failure::other(
+            "no backup was created because the cluster has no keyspaces",
+        ));
+    }
+
     let location = &args.dest.place;
     let last_ms = known_destinations::last_backup_ms(location).filter(|_| !args.anew);
     let dest = BackupDestination::open_for_write(&args.dest, last_ms.is_some()).await?;
     let spec = BackupSpec {
-        cluster: &cluster.name,
+        cluster: &cluster,
         incremental: if args.full { &[] } else { &keyspaces },
         now_ms: client.time_ms().await?,
         last_backup_ms: last_ms,
@@ -68,6 +73,8 @@ async fn create_one(
     if started.is_first && !args.anew {
         new_destination::warn_if_backed_up(app, &client.admin(), location).await;
     }
+    print_start_notes(app, &started, location);
+
     let bar = super::progress_bar(app.out);
     let unreachable = zone_nodes::unreachable_zones(&client.admin(), &cluster.zones).await;
     let ctx = BackupContext {
@@ -91,13 +98,37 @@ async fn create_one(
             return Err(failure);
         }
     };
+
     let all = args.keyspaces.is_empty();
     let CopiedKeyspaces { keyspaces, missing } = copied;
-    let manifest = Manifest::new(started.id, cluster.name, all, keyspaces).with_missing(missing);
+    let mut manifest =
+        Manifest::new(started.id, cluster.name, all, keyspaces).with_missing(missing);
+    manifest.cluster_id = cluster.id;
+    manifest.encryption_keys = dest.key_fingerprints();
     commit(app, &dest, &manifest).await?;
     record_destination(app, location, &manifest);
-    send_backup_done(app, &client, &manifest).await;
-    report::print(app, &manifest, dest.name(), started_at.elapsed())?;
+    backup_done::send(app, &client.admin(), &manifest).await;
+
+    let printed = report::print(app, &manifest, dest.name(), started_at.elapsed());
+    super::conclude(printed, outcome(&manifest))
+}
+
+fn print_start_notes(app: &mut App<'_>, started: &StartedBackup, location: &str) {
+    if started.has_other_clusters {
+        app.out.hint(&format!(
+            "note: {location} also has backups of another cluster, so a restore must select one with --cluster; see `kv backup list {location}`"
+        ));
+    }
+    if !started.rekeyed.is_empty() {
+        app.out.hint(&format!(
+            "note: these keyspaces are copied in full, because their previous backup is not known to be encrypted for the same keys: {}",
+            started.rekeyed.join(", ")
+        ));
+    }
+}
+
+/// Returns success if the backup has every requested keyspace and every acknowledged write.
+fn outcome(manifest: &Manifest) -> CommandResult {
     if !manifest.missing.is_empty() {
         return Err(Failure::some_failed());
     }
@@ -118,7 +149,7 @@ async fn commit(
     if let Err(failure) = dest.put_manifest(manifest).await {
         let (id, location) = (manifest.id, dest.name());
         app.out.hint(&format!(
-            "writing the manifest failed, so backup {id} may or may not be complete; run `kv backup list {location}`: the backup \
+            "warning: writing the manifest failed, so backup {id} may or may not be complete; run `kv backup list {location}`: the backup \
              is complete if it appears in the table"
         ));
         return Err(failure);
@@ -143,33 +174,6 @@ fn record_destination(app: &mut App<'_>, location: &str, manifest: &Manifest) {
             "note: could not record on this machine that {location} contains a backup: {error}. Without this record, the next backup may \
              not notice if the destination's disk is not mounted"
         ));
-    }
-}
-
-/// Sends `BackupDone` for each keyspace, so that the nodes can report the backup's age and stop
-/// tracking the keys deleted before it.
-async fn send_backup_done(app: &mut App<'_>, client: &Client, manifest: &Manifest) {
-    for keyspace in manifest.keyspaces.iter().filter(|keyspace| !keyspace.stale) {
-        let positions = keyspace.shards.iter();
-        let positions = positions.map(|shard| shard.place.to_wire().unwrap_or_default());
-        let request = wire::BackupDoneRequest {
-            keyspace: keyspace.name.clone(),
-            places: positions.collect(),
-            cut_time_ms: keyspace.cut_time_ms,
-        };
-        let call = |node: NodeAdmin| {
-            let request = request.clone();
-            async move { node.backup_done(request).await }
-        };
-        // The request must go to the groups in the zone from which the keyspace was read.
-        let nodes = ZoneNodes::new(&client.admin(), &keyspace.zone);
-        if let Err(error) = nodes.call_any(0, call).await {
-            let note = format!(
-                "note: the backup is complete, but it could not be recorded in the cluster, so the backup age \
-                 metric is not updated: {error}"
-            );
-            app.out.hint(&note);
-        }
     }
 }
 

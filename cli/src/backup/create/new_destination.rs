@@ -22,7 +22,7 @@ pub(super) async fn warn_if_backed_up(app: &mut App<'_>, admin: &Admin, location
         .unwrap_or(0);
     if last_ms > 0 {
         let last = json::time(last_ms);
-        app.out.note(&format!(
+        app.out.hint(&format!(
             "note: {location} contains no earlier backups, but this cluster has been backed up before (most recently at {last}); if you \
              expected earlier backups here, check that the disk or network share is mounted"
         ));

@@ -3,6 +3,8 @@
 //! Invariant: a destination is either entirely encrypted or not at all. A key that does not fit its
 //! destination is an error, so that data is never uploaded in plain text by mistake.
 
+use std::collections::BTreeSet;
+
 use age::DecryptError;
 use bytes::Bytes;
 use meridian_backup::{FORMAT, FORMAT_ENCRYPTED_DESTINATION, Manifest, ReadError, paths};
@@ -22,11 +24,21 @@ impl BackupDestination {
     /// Reverses [`Self::encrypt`].
     pub(in crate::backup) fn decrypt(&self, stored: Bytes) -> Result<Bytes, ReadError> {
         match &self.key {
-            Some(key) => key
-                .decrypt(&stored)
-                .map_err(|error| ReadError::Undecryptable(error.to_string())),
+            Some(key) => key.decrypt(&stored).map_err(|error| {
+                if matches!(error, DecryptError::NoMatchingKeys) {
+                    ReadError::OtherKey
+                } else {
+                    ReadError::Undecryptable(error.to_string())
+                }
+            }),
             None => Ok(stored),
         }
+    }
+
+    /// Returns the fingerprints of the keys for which new files are encrypted.
+    pub(in crate::backup) fn key_fingerprints(&self) -> BTreeSet<String> {
+        let key = self.key.as_ref();
+        key.map(|key| key.fingerprints.clone()).unwrap_or_default()
     }
 
     pub(in crate::backup) async fn put_manifest(&self, manifest: &Manifest) -> Result<(), Failure> {

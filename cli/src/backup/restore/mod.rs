@@ -13,6 +13,7 @@ mod preserve_grants;
 mod replication_policy;
 mod report;
 mod send_buffer;
+mod space_check;
 mod split_maps;
 mod target_cluster;
 mod version_filter;
@@ -24,7 +25,7 @@ use self::load_keyspace::LoadedKeyspace;
 pub(super) use self::load_keyspace::{LoadStats, TtlPolicy, load, visible_digest};
 pub(super) use self::plans::RestorePlan;
 use self::preserve_grants::KeyspaceGrants;
-pub(super) use self::replication_policy::{applicable_args, resolve_policy};
+pub(super) use self::replication_policy::{applicable_args, resolve_policy, warn_unused_options};
 pub(super) use self::target_cluster::TargetCluster;
 use super::dest::BackupDestination;
 use crate::app::App;
@@ -34,15 +35,23 @@ use crate::commands::signals::SignalListener;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 
 pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
+    // clap does not detect this conflict if --keyspace precedes the subcommand.
+    if args.all && args.keyspace.is_some() {
+        return Err(Failure::usage(
+            "--all cannot be combined with --keyspace; to restore one keyspace, use --as NAME",
+        ));
+    }
+
     let started_at = Instant::now();
     let mut signals = SignalListener::listen()?;
     let dest = BackupDestination::open_for_read(&args.dest).await?;
     let manifest = plans::select_backup(app.out, &dest, &args).await?;
+    if args.all {
+        warn_unused_options(app.out, &args.policy, &manifest);
+    }
     let target = TargetCluster::connect(app).await?;
     let plans = plans::build(&args, &manifest, &target)?;
-    for plan in &plans {
-        plans::check_name_available(app, &target.cluster, &plan.name, args.all).await?;
-    }
+    Box::pin(check_target(app, &target, &plans, &args)).await?;
     let ttl_policy = if args.keep_expired {
         TtlPolicy::KeepExpired
     } else {
@@ -50,12 +59,17 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
     };
     let bar = super::progress_bar(app.out);
     let mut started = Vec::new();
+    let admin = target.client.admin();
     let loaded = tokio::select! {
+        never = Box::pin(space_check::report_pauses(app.out, &bar, &admin, &plans)) => match never {},
         loaded = load(&dest, &target, &bar, &plans, ttl_policy, &mut started) => loaded,
         signal = signals.next() => Err(Failure::signalled(signal)),
     };
     bar.finish_and_clear();
     let published = match loaded {
+        Ok(restored) if args.all && !args.allow_empty && report::has_no_keys(&restored) => {
+            Err(report::no_keys_error(&manifest, dest.name(), &restored))
+        }
         Ok(restored) => Box::pin(publish_all(app, &target, &restored, args.all))
             .await
             .map(|grants_kept| (restored, grants_kept)),
@@ -70,14 +84,30 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> CommandResult {
             return Err(failure);
         }
     };
-    report::print(app, &manifest, args.at.at, &restored, started_at.elapsed())?;
-    if !grants_kept {
-        return Err(Failure::some_failed());
+
+    let printed = report::print(app, &manifest, args.at.at, &restored, started_at.elapsed());
+    let outcome = match (grants_kept, report::warn_excluded_zones(app, &plans)) {
+        (false, _) => Err(Failure::some_failed()),
+        (true, true) => Err(Failure::incomplete()),
+        (true, false) => Ok(CommandStatus::Success),
+    };
+    super::conclude(printed, outcome)
+}
+
+/// Checks that the cluster has the names and the disk space for `plans`.
+async fn check_target(
+    app: &mut App<'_>,
+    target: &TargetCluster,
+    plans: &[RestorePlan<'_>],
+    args: &RestoreArgs,
+) -> Result<(), Failure> {
+    for plan in plans {
+        plans::check_name_available(app, &target.cluster, &plan.name, args.all).await?;
     }
-    if report::warn_excluded_zones(app, &plans) {
-        return Err(Failure::incomplete());
+    if args.skip_space_check {
+        return Ok(());
     }
-    Ok(CommandStatus::Success)
+    Box::pin(space_check::check(&target.client.admin(), plans)).await
 }
 
 /// Publishes the restored keyspaces, that is, makes them available to clients under their names.

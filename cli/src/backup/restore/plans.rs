@@ -12,6 +12,7 @@ use crate::app::App;
 use crate::args::RestoreArgs;
 use crate::backup::find_backups;
 use crate::exit::Failure;
+use crate::human_format;
 use crate::output_streams::OutputStreams;
 
 /// The plan for restoring one keyspace: its source in the backup, its new name and its policy.
@@ -32,7 +33,7 @@ pub(super) async fn select_backup(
     args: &RestoreArgs,
 ) -> Result<Manifest, Failure> {
     let keyspace = args.keyspace.as_deref();
-    let mut skipped = Vec::new();
+    let (mut skipped, mut selective) = (Vec::new(), 0_usize);
     let is_match = |manifest: &Manifest| {
         let missing = manifest.missing_names();
         if keyspace.map_or(args.all && !missing.is_empty(), |name| {
@@ -45,17 +46,31 @@ pub(super) async fn select_backup(
             ));
             return false;
         }
-        match keyspace {
-            Some(name) => manifest.keyspace(name).is_some(),
-            None => manifest.all || !args.all,
+        if args.all && !manifest.all {
+            selective += 1;
+            return false;
         }
+        keyspace.is_none_or(|name| manifest.keyspace(name).is_some())
     };
-    let found = find_backups::find(dest, args.at.at, keyspace, is_match).await?;
+    let found = find_backups::find(dest, &args.at, keyspace, is_match).await?;
     if let Some(manifest) = found {
         reject_partial(&manifest, dest.name(), args)?;
         for newer in skipped {
             out.hint(&format!(
                 "note: using an earlier backup because the newer {newer}"
+            ));
+        }
+        if selective > 0 {
+            let newer = human_format::pluralize(selective, "newer backup", "newer backups");
+            out.hint(&format!(
+                "note: skipped {newer} of only some keyspaces; see `kv backup list {}`",
+                dest.name()
+            ));
+        }
+        if args.all && !manifest.all {
+            out.hint(&format!(
+                "note: backup {} was created with --keyspace, so the cluster may have had other keyspaces, which are not restored",
+                manifest.id
             ));
         }
         return Ok(manifest);
@@ -153,9 +168,7 @@ fn single_keyspace<'a>(
         .map(|keyspace| keyspace.name.as_str());
     let (id, names) = (manifest.id, names.collect::<Vec<_>>().join(", "));
     match (&args.keyspace, manifest.keyspaces.as_slice()) {
-        (Some(name), _) => Err(Failure::other(format!(
-            "backup {id} does not contain keyspace {name}; it contains: {names}"
-        ))),
+        (Some(name), _) => Err(find_backups::missing_keyspace_error(manifest, name)),
         (None, [only]) if manifest.missing.is_empty() => Ok(only),
         (None, _) => Err(Failure::usage(format!(
             "backup {id} covers several keyspaces; select one with -k KEYSPACE (available: {names})"

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use meridian_backup::Manifest;
 use meridian_client::proto::admin::v1::Policy;
 
 use crate::args::PolicyArgs;
 use crate::backup::zone_nodes;
 use crate::exit::Failure;
+use crate::output_streams::OutputStreams;
 
 /// Minimum number of zones of a `sync` keyspace.
 const SYNC_ZONES_MIN: usize = 3;
@@ -64,6 +66,41 @@ pub(in crate::backup) fn applicable_args(args: &PolicyArgs, original_mode: &str)
         args.interval = None;
     }
     args
+}
+
+/// Warns of each option in `args` that applies to none of the keyspaces in `manifest`.
+pub(in crate::backup) fn warn_unused_options(
+    out: &mut OutputStreams,
+    args: &PolicyArgs,
+    manifest: &Manifest,
+) {
+    let mut unused = mode_specific_options(args);
+    for keyspace in &manifest.keyspaces {
+        let original: Policy = keyspace.settings.clone().into();
+        unused = &unused - &mode_specific_options(&applicable_args(args, &original.mode));
+    }
+
+    for option in unused {
+        out.hint(&format!(
+            "warning: {option} has no effect, because no keyspace is restored in a mode that supports it"
+        ));
+    }
+}
+
+/// Returns the names of the options in `args` that only some modes support.
+fn mode_specific_options(args: &PolicyArgs) -> BTreeSet<&'static str> {
+    let options = [
+        args.home.is_some().then_some("--home"),
+        args.max_lag.is_some().then_some("--max-lag"),
+        args.on_breach.is_some().then_some("--on-breach"),
+        args.pops.is_some().then_some("--pops"),
+        args.ack.is_some().then_some("--ack"),
+        args.on_zone_loss.is_some().then_some("--on-zone-loss"),
+        args.witness.is_some().then_some("--witness"),
+        args.read_leases.is_some().then_some("--read-leases"),
+        args.interval.is_some().then_some("--interval"),
+    ];
+    options.into_iter().flatten().collect()
 }
 
 /// Rejects a policy before the restore starts if the keyspace could never become available while

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{LoadedKeyspace, RestorePlan};
 use crate::app::App;
 use crate::backup::BackupSelector;
-use crate::backup::show::stale_warning;
+use crate::backup::show::warnings;
 use crate::exit::Failure;
 use crate::{human_format, json};
 
@@ -20,12 +20,15 @@ pub(super) fn print(
     restored: &[LoadedKeyspace<'_>],
     elapsed: Duration,
 ) -> Result<(), Failure> {
-    for warning in restored
-        .iter()
-        .filter_map(|loaded| stale_warning(loaded.from))
-    {
+    for warning in restored.iter().flat_map(|loaded| warnings(loaded.from)) {
         app.out.note(&warning);
     }
+    if has_no_keys(restored) {
+        let cause = no_keys_cause(manifest, restored);
+        app.out
+            .hint(&format!("warning: no keys were restored, because {cause}"));
+    }
+
     let gap = |loaded: &LoadedKeyspace<'_>| at.and_then(|at| at.gap(loaded.from));
     if app.out.json {
         for loaded in restored {
@@ -37,6 +40,7 @@ pub(super) fn print(
                 "cut_at": json::time(from.cut_time_ms),
                 "gap_seconds": gap(loaded).map(|gap| gap.as_secs_f64()),
                 "stale": from.stale,
+                "zones_not_heard": from.zones_not_heard,
                 "keys": loaded.stats.keys,
                 "expired": loaded.stats.filtered.expired,
                 "lost": loaded.stats.filtered.lww_losers,
@@ -74,6 +78,33 @@ pub(super) fn print(
     app.out
         .line(&format!("restored from backup {id} in {elapsed}"))?;
     Ok(())
+}
+
+pub(super) fn has_no_keys(restored: &[LoadedKeyspace<'_>]) -> bool {
+    restored.iter().all(|loaded| loaded.stats.keys == 0)
+}
+
+/// Returns the error for a restore of all keyspaces that would restore no key.
+pub(super) fn no_keys_error(
+    manifest: &Manifest,
+    location: &str,
+    restored: &[LoadedKeyspace<'_>],
+) -> Failure {
+    Failure::other(format!(
+        "nothing was restored because {}; run `kv backup list {location}` and select another backup with --at ID, or add \
+         --allow-empty to create the empty keyspaces",
+        no_keys_cause(manifest, restored)
+    ))
+}
+
+fn no_keys_cause(manifest: &Manifest, restored: &[LoadedKeyspace<'_>]) -> String {
+    let id = manifest.id;
+    let mut stats = restored.iter().map(|loaded| &loaded.stats);
+    if stats.any(|stats| stats.filtered.expired > 0) {
+        format!("the values in backup {id} have expired (--keep-expired restores them)")
+    } else {
+        format!("backup {id} has no keys to restore")
+    }
 }
 
 /// Warns about the zones that a restored keyspace is not replicated to because they were

@@ -13,7 +13,7 @@ use super::plans::RestorePlan;
 use super::replication_policy;
 use crate::app::App;
 use crate::backup::cluster::ClusterOverview;
-use crate::backup::zone_nodes::{self, ZoneNodes};
+use crate::backup::zone_nodes::{self, ZoneNodes, last_reason};
 use crate::exit::Failure;
 
 /// How long to wait for all nodes to learn of a new keyspace. Nodes that take longer are
@@ -185,5 +185,5 @@ impl TargetCluster {
 }
 
 fn is_keyspace_not_found(error: &Error) -> bool {
-    error.reason() == reason::KEYSPACE_NOT_FOUND
+    last_reason(error) == reason::KEYSPACE_NOT_FOUND
 }

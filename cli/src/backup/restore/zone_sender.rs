@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_client::proto::admin::v1 as wire;
-use meridian_client::{Error, NodeAdmin};
+use meridian_client::{Error, NodeAdmin, reason};
 
 use super::send_buffer::VersionSendBuffer;
 use super::split_maps;
-use crate::backup::zone_nodes::ZoneNodes;
+use crate::backup::zone_nodes::{ZoneNodes, disk_full_error, last_reason};
 use crate::exit::Failure;
 use crate::human_format;
 
@@ -26,6 +26,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The restore fails if a zone acknowledges nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The restore fails, and frees its space, if a zone stays short of disk space for this long.
+const PAUSE_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// Interval between attempts while a zone is short of disk space.
+const PAUSE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The keyspace into which a restore loads its data, and the zones that must receive that data. The
 /// keyspace is hidden from clients until the restore completes.
@@ -142,8 +148,8 @@ impl<'a> ZoneSender<'a> {
         Ok(())
     }
 
-    /// Sends the next batch of `stream`. Returns whether the response acknowledged more versions,
-    /// and whether the batch was empty and thus only a poll.
+    /// Sends the next batch of `stream`. Returns whether the response acknowledged more versions
+    /// or ended a pause, and whether the batch was empty and thus only a poll.
     async fn send_batch(
         &mut self,
         zone: &str,
@@ -165,9 +171,32 @@ impl<'a> ZoneSender<'a> {
             async move { node.restore_write(request).await }
         };
         let node_index = usize::try_from(self.shard).unwrap_or(0);
-        let response = self.nodes.call_any(node_index, call).await?;
+        let mut paused_at = None;
+        let response = loop {
+            match self.nodes.call_any(node_index, &call).await {
+                Err(error) if last_reason(&error) == reason::DISK_FULL => {}
+                result => break result?,
+            }
+            if paused_at.get_or_insert_with(Instant::now).elapsed() > PAUSE_TIMEOUT {
+                return Err(self.out_of_space_error());
+            }
+            tokio::time::sleep(PAUSE_RETRY_INTERVAL).await;
+        };
+
         self.op_floor_ms = response.op_floor_ms;
-        Ok((stream.acknowledge(response.received), is_poll))
+        Ok((
+            stream.acknowledge(response.received) || paused_at.is_some(),
+            is_poll,
+        ))
+    }
+
+    fn out_of_space_error(&self) -> Error {
+        disk_full_error(format!(
+            "the restore was abandoned: a node in zone {} has been short of disk space for {}; add disk space or delete data, and \
+             restore again",
+            self.nodes.zone(),
+            human_format::age(PAUSE_TIMEOUT)
+        ))
     }
 
     fn stalled_error(&self) -> Failure {

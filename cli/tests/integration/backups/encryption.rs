@@ -1,6 +1,6 @@
 //! Tests of encrypted backups.
 
-use super::{Fixture, stderr_text};
+use super::{Fixture, json, stderr_text};
 
 /// Returns a fixture with the key `key` and an encrypted backup in `b`.
 async fn encrypted() -> Fixture {
@@ -35,6 +35,65 @@ async fn every_manifest_and_data_file_is_encrypted_and_can_be_restored() {
                 .starts_with(b"age-encryption.org/v1")
         );
     }
+}
+
+/// Returns a fixture like `encrypted`, with the further key files `next` and `both`.
+async fn encrypted_with_next_key() -> Fixture {
+    let fixture = encrypted().await;
+    fixture.kv(0, "backup keygen next").await;
+    let read = |name| std::fs::read(fixture.dir.path().join(name)).unwrap();
+    let both = [read("key"), read("next")].concat();
+    std::fs::write(fixture.dir.path().join("both"), both).unwrap();
+    fixture
+}
+
+#[tokio::test]
+async fn each_key_in_use_restores_a_backup_on_its_own() {
+    let fixture = encrypted_with_next_key().await;
+    let steps = [
+        ("both", 2, &["key", "next"][..]),
+        ("both", 1, &["key", "next"]),
+        ("next", 2, &["next"]),
+        ("next", 1, &["next"]),
+    ];
+
+    for (step, (file, copied, keys)) in steps.into_iter().enumerate() {
+        fixture.kv(0, &format!("put b {step}")).await;
+        let create = format!("backup create b -k default --json --encryption-key {file}");
+        let created = json(&fixture.kv(0, &create).await);
+        assert_eq!(created["keyspaces"][0]["keys"], copied, "step {step}");
+
+        for key in keys {
+            let restore = format!("restore b --as {key}{step} --encryption-key {key}");
+            fixture.kv(0, &restore).await;
+            let expected = ["a=confidential".to_owned(), format!("b={step}")];
+            assert_eq!(fixture.restored(&format!("{key}{step}")), expected);
+        }
+    }
+    fixture.kv(1, "backup verify b --encryption-key key").await;
+}
+
+#[tokio::test]
+async fn backups_of_a_removed_key_need_it_for_pruning_but_not_for_new_backups() {
+    let fixture = encrypted_with_next_key().await;
+    fixture.kv(0, "backup create b --encryption-key both").await;
+    // This keyspace has no base, so the search for one reaches the oldest manifest.
+    fixture
+        .kv(0, "restore b --as added --encryption-key next")
+        .await;
+    fixture.kv(0, "backup create b --encryption-key next").await;
+
+    let files = fixture.files("");
+    let rejected = fixture.kv(1, "backup prune b --keep 1 --encryption-key next");
+    let error = stderr_text(&rejected.await);
+    assert!(error.contains("also contains that key"), "{error}");
+    assert_eq!(fixture.files(""), files);
+
+    fixture
+        .kv(0, "backup prune b --keep 1 --encryption-key both")
+        .await;
+    fixture.kv(0, "backup list b --encryption-key next").await;
+    fixture.kv(0, "backup verify b --encryption-key next").await;
 }
 
 #[tokio::test]

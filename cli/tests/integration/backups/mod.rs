@@ -2,6 +2,7 @@
 //! either complete or have no effect.
 
 mod buckets;
+mod clusters;
 mod damaged;
 mod destinations;
 mod encryption;
@@ -9,6 +10,7 @@ mod ordering;
 mod partial;
 mod point_in_time;
 mod s3_server;
+mod truthful_results;
 
 use std::path::{Path, PathBuf};
 use std::process::Output;

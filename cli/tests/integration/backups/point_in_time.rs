@@ -6,6 +6,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::{Fixture, json, stderr_text};
+use crate::support::MockNode;
 
 impl Fixture {
     /// Creates a backup, and changes its manifest to say that its snapshot was taken between two times.
@@ -111,6 +112,39 @@ async fn repeated_backups_continue_until_the_command_is_stopped() {
     }
     child.kill().await.unwrap();
     assert!(fixture.files("manifest.json").len() >= 2);
+}
+
+#[tokio::test]
+async fn repeated_backups_use_another_zone_while_the_first_is_down() {
+    let (fixture, other) = (Fixture::new().await, MockNode::start().await);
+    other.state.lock().unwrap().backups.zone = Some("b");
+    // Each mock lists only its own zone, so a client must never reach both.
+    other.state.lock().unwrap().backups.is_down = true;
+    let line = format!(
+        "--endpoints {} backup create b --every 1s --json",
+        other.addr
+    );
+    let arguments: Vec<&str> = line.split(' ').collect();
+    let mut command = fixture.node.command(fixture.dir.path(), &arguments);
+    let mut child = command.kill_on_drop(true).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+
+    for (is_down, zone) in [(false, "a"), (true, "b"), (false, "a")] {
+        fixture.node.state.lock().unwrap().backups.is_down = is_down;
+        other.state.lock().unwrap().backups.is_down = !is_down;
+        let backup_from_zone = async {
+            let expected = format!(r#""zone":"{zone}""#);
+            while !lines
+                .next_line()
+                .await
+                .unwrap()
+                .unwrap()
+                .contains(&expected)
+            {}
+        };
+        let found = tokio::time::timeout(Duration::from_mins(1), backup_from_zone).await;
+        assert!(found.is_ok(), "no backup from zone {zone}");
+    }
 }
 
 #[tokio::test]

@@ -18,6 +18,12 @@ pub(crate) const SHARDS: u32 = 2;
 /// The mock node's state and injected faults for backups and restores.
 #[derive(Default)]
 pub(crate) struct BackupState {
+    /// The number of times that the cluster was replaced. It determines the cluster id and log id.
+    pub(crate) cluster: u64,
+    /// The node's zone, if it is not `a`.
+    pub(crate) zone: Option<&'static str>,
+    /// Whether the node rejects the requests with which a client connects.
+    pub(crate) is_down: bool,
     /// The keys that were written or deleted, in order.
     pub(crate) changes: Vec<Vec<u8>>,
     /// The number of upcoming backup reads that fail with `VIEW_LOST`, as if the node had lost the
@@ -63,6 +69,17 @@ fn to_backup_version(sibling: &kv::Sibling) -> admin::BackupVersion {
 }
 
 impl MockNodeState {
+    pub(super) fn zone(&self) -> String {
+        self.backups.zone.unwrap_or("a").to_owned()
+    }
+
+    pub(super) fn check_running(&self) -> Result<(), Status> {
+        if self.backups.is_down {
+            return Err(Status::unavailable("the node is down"));
+        }
+        Ok(())
+    }
+
     pub(super) fn keyspaces(&self) -> Vec<admin::Keyspace> {
         let names = self.backups.restored.keys().map(String::as_str);
         let keyspace = |name: &str| admin::Keyspace {
@@ -71,7 +88,7 @@ impl MockNodeState {
             shards: SHARDS,
             policy: Some(admin::Policy {
                 mode: "async".to_owned(),
-                zones: vec!["a".to_owned()],
+                zones: vec![self.zone()],
                 ..admin::Policy::default()
             }),
             ..admin::Keyspace::default()
@@ -91,9 +108,11 @@ impl MockNodeState {
             return Err(error_status(tonic::Code::NotFound, "KEYSPACE_NOT_FOUND"));
         }
         let index = u64::try_from(self.backups.changes.len()).unwrap();
+        let log = 7 + self.backups.cluster;
+        let since = params.since.filter(|since| since.log == log);
         let mut page = admin::ChangedResponse {
-            place: Some(admin::LogPlace { log: 7, index }),
-            full: params.since.is_none(),
+            place: Some(admin::LogPlace { log, index }),
+            full: since.is_none(),
             ..admin::ChangedResponse::default()
         };
         if params.want() != admin::Want::Entries {
@@ -103,7 +122,7 @@ impl MockNodeState {
             self.backups.reads_to_fail -= 1;
             return Err(error_status(tonic::Code::FailedPrecondition, "VIEW_LOST"));
         }
-        let keys: BTreeSet<Vec<u8>> = match params.since {
+        let keys: BTreeSet<Vec<u8>> = match since {
             None => self.keys.keys().cloned().collect(),
             Some(position) => {
                 let since = usize::try_from(position.index).unwrap();

@@ -56,7 +56,7 @@ pub(crate) use backups::BackupState;
 
 #[derive(Clone)]
 pub(crate) struct MockNode {
-    addr: String,
+    pub(crate) addr: String,
     /// Additional environment variables for `kv`.
     pub(crate) env_vars: Vec<(&'static str, String)>,
     pub(crate) state: Arc<Mutex<MockNodeState>>,
@@ -372,6 +372,7 @@ impl Kv for MockNode {
     }
 
     async fn hello(&self, _: Request<kv::HelloRequest>) -> UnaryResult<kv::HelloResponse> {
+        self.state.lock().unwrap().check_running()?;
         Ok(Response::new(kv::HelloResponse {
             stamp_ms: now_ms(),
             ..kv::HelloResponse::default()
@@ -468,19 +469,23 @@ impl Admin for MockNode {
         &self,
         _: Request<admin::TopologyRequest>,
     ) -> UnaryResult<admin::TopologyResponse> {
+        let state = self.state.lock().unwrap();
+        state.check_running()?;
         Ok(Response::new(admin::TopologyResponse {
+            cluster: "mock".to_owned(),
+            cluster_id: state.backups.cluster.to_string().repeat(32),
             zones: vec![admin::Zone {
-                name: "a".to_owned(),
+                name: state.zone(),
                 ..admin::Zone::default()
             }],
             nodes: vec![admin::Node {
                 name: "n1".to_owned(),
-                zone: "a".to_owned(),
+                zone: state.zone(),
                 addr: self.addr.clone(),
                 ..admin::Node::default()
             }],
-            keyspaces: self.state.lock().unwrap().keyspaces(),
-            zone: "a".to_owned(),
+            keyspaces: state.keyspaces(),
+            zone: state.zone(),
             node: "n1".to_owned(),
             ..admin::TopologyResponse::default()
         }))
