@@ -10,7 +10,7 @@ use meridian_client::{Client, DEFAULT_KEYSPACE, ReadLevel, ReadOptions, SessionT
 use crate::args::{KeyArgs, RangeArgs};
 use crate::exit::Failure;
 use crate::output_streams::OutputStreams;
-use crate::settings::{CertificatePaths, ConnectionSettings};
+use crate::settings::{CertificatePaths, ConnectionSettings, Login};
 
 /// Minimum length of a `--session` value that is treated as a token. A shorter value names a
 /// session file, even if the file does not exist yet.
@@ -22,6 +22,7 @@ type ConnectionKey = (
     Duration,
     bool,
     CertificatePaths,
+    Option<Login>,
 );
 
 /// Connected clients, cached so that `kv shell` can reuse them from one command to the next.
@@ -42,6 +43,7 @@ impl ClientCache {
             settings.timeout,
             settings.forward,
             settings.tls.clone(),
+            settings.login.clone(),
         );
         let keyspace = settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
         if let Some((_, client)) = self

@@ -31,10 +31,15 @@ pub(crate) fn run(command: CertsCommand, out: &mut OutputStreams) -> CommandResu
         CertsCommand::User {
             name,
             admin,
+            monitor,
             life,
             issue,
         } => {
-            let role = if admin { Role::Operator } else { Role::User };
+            let role = match (admin, monitor) {
+                (true, _) => Role::Operator,
+                (false, true) => Role::Monitor,
+                (false, false) => Role::User,
+            };
             issue_certificate(&name, role, life, &[], &issue, out)
         }
         CertsCommand::Show { location } => show(&location.dir, out),
@@ -161,6 +166,8 @@ fn read_inherited(path: &Path, identity: &Identity) -> Result<InheritedCertField
             let path = path.display();
             let advice = match (identity.role(), other.role()) {
                 (Role::User, Role::Operator) => ". To renew this operator certificate, add --admin",
+                (Role::User, Role::Monitor) => ". To renew this monitor certificate, add --monitor",
+                (Role::Monitor, Role::User) => ". To replace it, delete the file first",
                 _ => "",
             };
             Err(Failure::other(format!(
@@ -301,6 +308,10 @@ mod tests {
         assert_eq!(code("user alice"), None);
         assert_eq!(code("user alice"), None);
         assert_eq!(code("user alice --admin"), Some(1));
+        assert_eq!(code("user alice --monitor"), Some(1));
+        assert_eq!(code("user prometheus --monitor --admin"), Some(2));
+        assert_eq!(code("user prometheus --monitor"), None);
+        assert!(error_message(&dir, "user prometheus").contains("add --monitor"));
         assert_eq!(code("user ca"), Some(2));
         assert_eq!(code("show"), None);
         let found = CertInfo::read(&dir.join("alice.crt")).unwrap();

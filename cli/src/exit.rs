@@ -87,6 +87,19 @@ impl Failure {
         Self::Reported(DENIED)
     }
 
+    /// Records that the command had already changed the cluster as `done` describes, so that the
+    /// failure does not report no effect.
+    pub(crate) fn after_change(self, done: &str) -> Self {
+        match self {
+            Self::Client(error) => Self::Client(error.after_change(done)),
+            Self::WithAdvice { error, advice } => Self::WithAdvice {
+                error: error.after_change(done),
+                advice,
+            },
+            Self::Usage(_) | Self::Output(_) | Self::Other(_) | Self::Reported(_) => self,
+        }
+    }
+
     /// Returns whether the only problem is that the reader of the output closed the pipe. The
     /// command itself did not fail.
     pub(crate) fn is_broken_pipe(&self) -> bool {

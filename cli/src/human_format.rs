@@ -387,7 +387,7 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
 /// home zone.
 pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> String {
     let last_contact = match divergence.heard_time_ms {
-        0 => "had not been reachable since the node that hosts the mirror started".to_owned(),
+        0 => "has no recorded contact with the mirror".to_owned(),
         last_contact => format!("was last reachable at {}", json::time(last_contact)),
     };
     let missing = match divergence.lacking_keys {
@@ -408,11 +408,17 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
             "The old home zone's unreplicated writes will be merged into the keyspace when that zone reconnects."
         }
     };
+    let time = json::time(divergence.cut_time_ms);
+    let source = match (divergence.generation, divergence.cut_time_ms) {
+        (0, 0) => "the zone's replicas from before the last alter".to_owned(),
+        (0, _) => {
+            format!("the zone's replicas from before the last alter, which were complete at {time}")
+        }
+        (generation, _) => format!("snapshot number {generation}, taken at {time}"),
+    };
     format!(
-        "A mirror of keyspace {keyspace} was promoted. It continued from snapshot number {}, taken at {}.{missing}\n\
+        "A mirror of keyspace {keyspace} was promoted. It continued from {source}.{missing}\n\
          The old home zone {} {last_contact}. {recovery}",
-        divergence.generation,
-        json::time(divergence.cut_time_ms),
         divergence.old_home,
     )
 }

@@ -410,26 +410,42 @@ pub(crate) fn keyspace(keyspace: &admin::Keyspace) -> Value {
     if let Some(object) = output.as_object_mut().filter(|_| keyspace.recovered) {
         object.insert("recovered".to_owned(), true.into());
     }
+    if let Some(object) = output
+        .as_object_mut()
+        .filter(|_| !keyspace.incomplete_zones.is_empty())
+    {
+        object.insert(
+            "incomplete_zones".to_owned(),
+            json!(keyspace.incomplete_zones),
+        );
+        object.insert(
+            "retaining_zones".to_owned(),
+            json!(keyspace.retaining_zones),
+        );
+    }
     if let (Some(object), Some(altering)) = (output.as_object_mut(), &keyspace.altering) {
-        let to = altering.to.clone().unwrap_or_default();
-        let altering = json!({
-            "mode": to.mode,
-            "epoch": to.epoch,
-            "shards": altering.shards.max(keyspace.shards),
-            "groups": altering.successor_groups,
-            "filled": altering.filled,
-            "sealing": altering.sealing,
-            "old_groups": altering.old_groups,
-            "sealed": altering.sealed,
-            "ready": altering.ready,
-            "waits_for": altering.waits_for,
-        });
-        object.insert("altering".to_owned(), altering);
+        object.insert("altering".to_owned(), altering_fields(keyspace, altering));
     }
     if let (Some(object), Some(divergence)) = (output.as_object_mut(), &keyspace.divergence) {
         object.insert("divergence".to_owned(), divergence_fields(divergence));
     }
     output
+}
+
+fn altering_fields(keyspace: &admin::Keyspace, altering: &admin::Altering) -> Value {
+    let to = altering.to.clone().unwrap_or_default();
+    json!({
+        "mode": to.mode,
+        "epoch": to.epoch,
+        "shards": altering.shards.max(keyspace.shards),
+        "groups": altering.successor_groups,
+        "filled": altering.filled,
+        "sealing": altering.sealing,
+        "old_groups": altering.old_groups,
+        "sealed": altering.sealed,
+        "ready": altering.ready,
+        "waits_for": altering.waits_for,
+    })
 }
 
 fn divergence_fields(divergence: &admin::Divergence) -> Value {

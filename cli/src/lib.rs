@@ -26,6 +26,7 @@ mod certs;
 mod commands;
 mod demo;
 mod exit;
+mod global_flags;
 mod human_format;
 mod json;
 mod man_pages;
@@ -102,6 +103,8 @@ fn print_usage(error: &clap::Error) -> ExitCode {
 }
 
 async fn run(cli: Cli, command_line: Vec<String>, out: &mut OutputStreams) -> CommandResult {
+    global_flags::check(&cli, out)?;
+
     let settings = || ConnectionSettings::from_process(&cli.global);
     match cli.command {
         Command::Profile(command) => profile::run(command, &cli.global, out),

@@ -133,10 +133,16 @@ impl OutputStreams {
         drop(self.messages.flush());
     }
 
-    /// Writes a line to standard error, unless the output is JSON.
+    /// Writes a line to standard error. If the output is JSON, a warning (a line that starts with `warning: `
+    /// or `note: `) is written as an object, and any other line is omitted.
     pub(crate) fn hint(&mut self, line: &str) {
         if !self.json {
             self.note(line);
+        } else if let Some(message) = line
+            .strip_prefix("warning: ")
+            .or_else(|| line.strip_prefix("note: "))
+        {
+            self.note(&serde_json::json!({"warning": {"message": message}}).to_string());
         }
     }
 

@@ -46,9 +46,11 @@ where
     })
 }
 
-/// Parses a duration, such as `500ms`, `5s` or `10m`.
+/// Parses a duration, such as `500ms`, `5s` or `10m`. It saturates at the largest one that requests can
+/// carry, so that a deadline cannot overflow.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
+        .map(|duration| duration.min(Duration::from_millis(u64::MAX)))
         .map_err(|error| format!("{error}; expected a duration such as 500ms, 5s or 10m"))
 }
 

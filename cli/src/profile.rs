@@ -143,6 +143,10 @@ pub(crate) fn run(
         ProfileCommand::List => {
             for name in profiles.profile.keys() {
                 let is_current = profiles.current.as_ref() == Some(name);
+                if out.json {
+                    out.object(&serde_json::json!({"profile": name, "in_use": is_current}))?;
+                    continue;
+                }
                 out.line(&format!(
                     "{name}{}",
                     if is_current { " (in use)" } else { "" }

@@ -37,6 +37,9 @@ pub(crate) enum CertsCommand {
         /// Create an operator certificate, which also allows administering the cluster
         #[arg(long)]
         admin: bool,
+        /// Create a monitor certificate, such as for Prometheus. It can read metrics, but never keys
+        #[arg(long, conflicts_with = "admin")]
+        monitor: bool,
         /// The user's current revocation number, as shown by `kv user list`. `kv user revoke` increments this number, and nodes
         /// reject certificates that contain a lower one. Required if the user's certificates were revoked, or if the user was deleted
         /// and created again

@@ -48,8 +48,11 @@ pub(crate) struct RedisSourceArgs {
     #[arg(long, conflicts_with = "preview")]
     pub(crate) verify: bool,
     /// Compare every key with Redis, and import nothing
-    #[arg(long, conflicts_with_all = ["preview", "verify"])]
+    #[arg(long, conflicts_with_all = ["preview", "verify", "restart", "resume_file", "max_failures", "in_flight"])]
     pub(crate) verify_only: bool,
+    /// Let a verification exit with 0 although it covers only one node of a Redis Cluster. Verify each primary in this way
+    #[arg(long)]
+    pub(crate) this_node_only: bool,
     /// Exit with 0 although keys were skipped for these reasons, such as `stream`
     #[arg(long, value_name = "REASON,...", value_delimiter = ',')]
     pub(crate) allow_skipped: Vec<String>,

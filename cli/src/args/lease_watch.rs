@@ -66,7 +66,7 @@ pub(crate) struct WatchArgs {
     /// Key to watch
     pub(crate) key: Option<OsString>,
     /// Decode KEY from base64, for binary keys
-    #[arg(long, requires = "key")]
+    #[arg(long, conflicts_with = "prefix")]
     pub(crate) key_base64: bool,
     /// Watch all keys with this prefix. An empty prefix watches the entire keyspace
     #[arg(long)]

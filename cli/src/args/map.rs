@@ -23,7 +23,7 @@ pub(crate) enum MapCommand {
         )]
         pairs: Vec<OsString>,
         /// Write only if none of these fields exists
-        #[arg(long)]
+        #[arg(long, conflicts_with = "overwrite")]
         if_absent: bool,
         /// Replace the key's current contents, of any type, with a new map that has only these fields. A concurrent write that has
         /// not yet arrived from another zone is not replaced

@@ -36,8 +36,8 @@ mod txn;
 mod users;
 
 pub(crate) use backup::{
-    BackupCommand, BackupCreateArgs, BackupPruneArgs, BackupRehearseArgs, BackupShowArgs, DestArgs,
-    RestoreArgs,
+    BackupCommand, BackupCreateArgs, BackupIdArgs, BackupListArgs, BackupPruneArgs,
+    BackupRehearseArgs, BackupShowArgs, DestArgs, RestoreArgs,
 };
 pub(crate) use certs::{CertIssueArgs, CertsCommand};
 pub(crate) use collections::{
@@ -319,7 +319,7 @@ pub(crate) enum UpgradeCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ReplicationWaitArgs {
-    /// Maximum time to wait for replication. `kv lag` waits until earlier writes have reached every zone. `kv digest` waits until all
+    /// Maximum time to wait for replication. `kv lag` waits until earlier writes have reached every zone and mirror. `kv digest` waits until all
     /// zones hold the same data. Exits with 5 on timeout
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) wait: Option<Duration>,

@@ -23,10 +23,10 @@ pub(crate) struct PromoteArgs {
     #[arg(long, requires = "zone")]
     pub(crate) force: bool,
     /// Cancel a promotion that is still in progress
-    #[arg(long, conflicts_with_all = ["zone", "force"])]
+    #[arg(long, conflicts_with_all = ["zone", "force", "wait"])]
     pub(crate) cancel: bool,
     /// Start the promotion and return immediately
-    #[arg(long)]
+    #[arg(long, conflicts_with = "wait")]
     pub(crate) no_wait: bool,
     /// Maximum time to wait for the promotion to finish
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]

@@ -128,11 +128,11 @@ pub(crate) struct AlterArgs {
     /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
         "mode", "zones", "witness", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",
-        "read_level", "conflicts", "keep_losers", "read_leases", "pops",
+        "read_level", "conflicts", "keep_losers", "read_leases", "pops", "wait",
     ])]
     pub(crate) cancel: bool,
     /// Start the change and return immediately
-    #[arg(long)]
+    #[arg(long, conflicts_with = "wait")]
     pub(crate) no_wait: bool,
     /// Maximum time to wait for the change to finish
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]

@@ -12,6 +12,8 @@ use crate::parse;
 /// because nothing is locked before the commit.
 const INTERACTIVE_DURATION: Duration = Duration::from_mins(10);
 
+const OPERATIONS_DEFAULT: usize = 128;
+
 const SYNTAX_HELP: &str = r#"The input is either a JSON object (if it starts with "{") or a script.
 
 A JSON object is a compare-and-swap transaction, as in etcd. If all comparisons succeed, the "then"
@@ -56,8 +58,9 @@ pub(crate) struct TxnArgs {
     #[arg(long, conflicts_with = "op_id")]
     pub(crate) interactive: bool,
     /// Maximum number of operations in the transaction, up to 4096. Each key read, range scanned or key written counts as one
-    #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=4096))]
-    pub(crate) max_operations: u16,
+    /// [default: 128]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    pub(crate) max_operations: Option<u16>,
     /// Maximum time from the start of the transaction to its commit [default: 10s; 10m when interactive]
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout)]
     pub(crate) max_duration: Option<Duration>,
@@ -70,7 +73,7 @@ impl TxnArgs {
     pub(crate) fn options(&self) -> TxnOptions {
         let options = TxnOptions::default();
         TxnOptions {
-            operations_max: usize::from(self.max_operations),
+            operations_max: self.max_operations.map_or(OPERATIONS_DEFAULT, usize::from),
             duration_max: self.max_duration.unwrap_or(options.duration_max),
             ..options
         }

@@ -12,6 +12,7 @@ mod broken_pipe;
 mod cluster;
 pub(crate) mod confirm;
 pub(crate) mod control;
+pub(crate) mod copy_pauses;
 mod debug_bundle;
 mod digest;
 mod keys;

@@ -36,6 +36,8 @@ pub(super) struct ZoneQueryResult<T> {
     pub(super) keyspace: String,
     /// Whether the keyspace's Raft groups span zones, as they do in `sync` mode.
     pub(super) spans_zones: bool,
+    /// Whether the keyspace is in `snapshot` mode and has several zones.
+    pub(super) has_mirrors: bool,
     /// Whether the zone responded at all, even if the query for this keyspace failed.
     is_reachable: bool,
     pub(super) rows: Result<Vec<T>, Failed>,
@@ -69,6 +71,7 @@ struct QueryTarget<'a> {
     zone: &'a ZoneKeyspaces,
     keyspace: String,
     spans_zones: bool,
+    has_mirrors: bool,
 }
 
 /// Runs `call` in every zone that stores the keyspace `name`. If `name` is empty, does so for every
@@ -147,28 +150,29 @@ async fn zone(admin: &Admin, name: String) -> ZoneKeyspaces {
 /// Returns the pairs of zone and keyspace to query, ordered by zone and then by keyspace. A
 /// keyspace that no zone knows of is queried in every zone.
 fn query_targets<'a>(zones: &'a [ZoneKeyspaces], name: &str) -> Vec<QueryTarget<'a>> {
-    let mut known: Vec<(&str, bool, BTreeSet<&str>)> = Vec::new();
+    let mut known: Vec<(&str, &str, BTreeSet<&str>)> = Vec::new();
     for keyspace in zones.iter().flat_map(|zone| &zone.keyspaces).flatten() {
         let stored_in = keyspace.policy.iter().flat_map(|policy| &policy.zones);
         let stored_in = stored_in.map(String::as_str);
         match known.iter_mut().find(|(known, ..)| *known == keyspace.name) {
             Some((_, _, all)) => all.extend(stored_in),
-            None => known.push((&keyspace.name, keyspace.mode == "sync", stored_in.collect())),
+            None => known.push((&keyspace.name, &keyspace.mode, stored_in.collect())),
         }
     }
     known.retain(|(known, ..)| name.is_empty() || *known == name);
     if known.is_empty() && !name.is_empty() {
         let all = zones.iter().map(|zone| zone.name.as_str());
-        known.push((name, false, all.collect()));
+        known.push((name, "", all.collect()));
     }
     let zone_targets = |zone: &'a ZoneKeyspaces| {
         let known = known
             .iter()
             .filter(|(.., stored_in)| stored_in.contains(&*zone.name));
-        let targets = known.map(|(keyspace, spans_zones, _)| QueryTarget {
+        let targets = known.map(|(keyspace, mode, stored_in)| QueryTarget {
             zone,
             keyspace: (*keyspace).to_owned(),
-            spans_zones: *spans_zones,
+            spans_zones: *mode == "sync",
+            has_mirrors: *mode == "snapshot" && stored_in.len() > 1,
         });
         targets.collect::<Vec<_>>()
     };
@@ -186,6 +190,7 @@ where
         zone,
         keyspace,
         spans_zones,
+        has_mirrors,
     } = target;
     let rows = match &zone.keyspaces {
         Ok(_) => first_response(&zone.nodes, |node| call(node, keyspace.clone())).await,
@@ -195,6 +200,7 @@ where
         zone: zone.name.clone(),
         keyspace,
         spans_zones,
+        has_mirrors,
         is_reachable: zone.keyspaces.is_ok(),
         rows,
     }
@@ -289,6 +295,7 @@ mod tests {
                 zone: zone.to_owned(),
                 keyspace: keyspace.to_owned(),
                 spans_zones: false,
+                has_mirrors: false,
                 is_reachable: true,
                 rows: rows.ok_or_else(failed),
             }

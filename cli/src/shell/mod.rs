@@ -257,6 +257,13 @@ impl Shell {
             Ok(cli) => cli,
             Err(error) => return self.handle_clap_error(&error, json),
         };
+        if cli.global.profile.is_some() {
+            return Err(Failure::usage(
+                "--profile cannot change inside kv shell: run `kv --profile NAME shell`",
+            ));
+        }
+        let mut out = OutputStreams::capturing(json || cli.global.json, self.last_output.clone());
+        crate::global_flags::check(&cli, &mut out)?;
         let Command::OnCluster(command) = cli.command else {
             return Err(Failure::usage(
                 "this command is not available inside kv shell: run it from your system shell",
@@ -269,7 +276,6 @@ impl Shell {
             ));
         }
         let settings = self.settings.overridden_by(&cli.global)?;
-        let mut out = OutputStreams::capturing(json || cli.global.json, self.last_output.clone());
         let mut app = App::new(settings, &mut self.clients, &mut out);
         app.is_scripted = !self.is_interactive;
         (app.is_in_shell, app.command_line) = (true, words);

@@ -19,7 +19,7 @@ use serde_json::json;
 
 use super::export_destination::{ExportDestination, part_file_path};
 use super::records::{Record, RecordMembers, file_footer, file_header, write_record};
-use super::resume::{ExportProgress, KeyspaceIdentity, ResumeFile};
+use super::resume::{ExportProgress, KeyspaceIdentity, ResumeFile, is_stream};
 use super::source::{AmbiguityDetector, END_OF_EXPORT};
 use crate::app::{App, CommandSession};
 use crate::args::{ExportArgs, ExportFormat};
@@ -33,6 +33,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> CommandResult {
     let format = args.format.or_else(|| super::export_format_for(&args.file));
     let format = format.unwrap_or(ExportFormat::Jsonl);
     reject_compressed_name(&args.file)?;
+    reject_resume_of_stream(&args)?;
     let session = CommandSession::from_settings(&app.settings)?;
     let read = app.read_options(args.range.level, &session)?;
     let mut query = ScanQuery {
@@ -49,16 +50,23 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> CommandResult {
     let mut progress = ExportProgress {
         place: KeyspaceIdentity::fetch(&client, &keyspace).await?,
         query: range,
+        level: Some(format!("{:?}", query.read.level)),
         ..ExportProgress::default()
     };
     let resume = ResumeFile::locate(args.resume_file.as_deref(), &args.file, ".kv-export");
     if let Some(saved) = load_progress(resume.as_ref(), &progress, &args) {
         query.from = key_after(&saved.last_key)?;
         app.out.hint(&format!(
-            "resuming the export after {}",
+            "note: resuming the export after {}",
             human_format::records(saved.exported)
         ));
         progress = saved;
+    } else if args.resume
+        || resume
+            .as_ref()
+            .is_some_and(|file| wants_resume(&args) && file.exists())
+    {
+        app.out.hint("note: starting from the beginning, because no progress is saved for an export with these options");
     }
     let read = query.read.clone();
     let mut scan = client.scan(query).with_large_maps(true);
@@ -73,14 +81,13 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> CommandResult {
         target: ExportDestination::open(&args.file, progress.bytes)?,
         resume,
         progress,
-        in_conflict: 0,
-        expiring: 0,
-        maps: 0,
         started_at: Instant::now(),
         saved_at: Instant::now(),
         bar: super::progress_bar(app.out, None),
     };
     if export.progress.exported == 0 {
+        // Any saved progress describes the partial file that has just been emptied.
+        export.resume.iter().for_each(ResumeFile::remove);
         export.write_bytes(app, file_header(format))?;
     }
     let written = tokio::select! {
@@ -100,9 +107,21 @@ fn load_progress(
     current: &ExportProgress,
     args: &ExportArgs,
 ) -> Option<ExportProgress> {
-    let should_resume = (args.resume || args.resume_file.is_some()) && !args.restart;
-    let saved: ExportProgress = resume.filter(|_| should_resume)?.load()?;
+    let saved: ExportProgress = resume.filter(|_| wants_resume(args))?.load()?;
     can_resume(&saved, current, args).then_some(saved)
+}
+
+const fn wants_resume(args: &ExportArgs) -> bool {
+    (args.resume || args.resume_file.is_some()) && !args.restart
+}
+
+fn reject_resume_of_stream(args: &ExportArgs) -> Result<(), Failure> {
+    if (args.resume || args.resume_file.is_some()) && is_stream(&args.file) {
+        return Err(Failure::usage(
+            "an export to standard output or a pipe cannot be resumed: export to a file, or omit --resume and --resume-file",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns whether `saved` belongs to the same export as `current`, and the partial output that it
@@ -117,6 +136,7 @@ fn can_resume(saved: &ExportProgress, current: &ExportProgress, args: &ExportArg
     output_exists
         && saved.place == current.place
         && saved.query == current.query
+        && (saved.level.is_none() || saved.level == current.level)
         && !saved.last_key.is_empty()
 }
 
@@ -157,9 +177,6 @@ struct ExportRun {
     target: ExportDestination,
     resume: Option<ResumeFile>,
     progress: ExportProgress,
-    in_conflict: u64,
-    expiring: u64,
-    maps: u64,
     started_at: Instant,
     saved_at: Instant,
     bar: ProgressBar,
@@ -195,15 +212,15 @@ impl ExportRun {
         let mut lines = Vec::new();
         let mut last_key = None;
         for entry in &page {
-            self.in_conflict += u64::from(entry.in_conflict());
+            self.progress.in_conflict += u64::from(entry.in_conflict());
             let siblings = u32::try_from(entry.values().count()).unwrap_or(u32::MAX);
             let live = entry.siblings.iter().enumerate();
             let live = live.filter(|(_, sibling)| !sibling.deleted);
             for (sibling, (index, version)) in (1..).zip(live) {
                 let expiry = entry.expiry(index);
-                self.expiring += u64::from(expiry.is_some());
+                self.progress.expiring += u64::from(expiry.is_some());
                 let collection = entry.collection(index);
-                self.maps += u64::from(entry.map(index).is_some() || collection.is_some());
+                self.progress.maps += u64::from(entry.map(index).is_some() || collection.is_some());
                 let record = Record {
                     key: entry.key.clone(),
                     value: version.value.clone(),
@@ -339,7 +356,7 @@ impl ExportRun {
         let is_resumable = !matches!(failure, Failure::Usage(_)) && self.progress.exported > 0;
         if is_resumable && self.save_progress().unwrap_or(false) {
             app.out
-                .hint("the export is incomplete and the output file is unchanged; run the same command with --resume to continue");
+                .hint("note: the export is incomplete and the output file is unchanged; run the same command with --resume to continue");
         } else {
             self.target.discard();
             if let Some(resume) = &self.resume {
@@ -355,7 +372,7 @@ impl ExportRun {
         if self.format == ExportFormat::Tsv && self.ambiguity.is_ambiguous() {
             self.write_bytes(app, &[END_OF_EXPORT])?;
         }
-        let is_stream = matches!(
+        let is_streamed = matches!(
             self.target,
             ExportDestination::Stdout | ExportDestination::Stream(_)
         );
@@ -367,18 +384,23 @@ impl ExportRun {
         }
         let exported = self.progress.exported;
         let seconds = self.started_at.elapsed().as_secs_f64();
-        let keys = self.in_conflict;
-        for hint in data_loss_hints(self.format, keys, self.expiring, self.maps) {
-            app.out.hint(&hint);
+        let keys = self.progress.in_conflict;
+        for hint in data_loss_hints(
+            self.format,
+            keys,
+            self.progress.expiring,
+            self.progress.maps,
+        ) {
+            app.out.hint(&format!("warning: {hint}"));
         }
-        if is_stream {
+        if is_streamed {
             app.out
                 .hint(&format!("exported {}", human_format::records(exported)));
         } else if app.out.json {
             app.out.object(&json!({
                 "exported": exported,
                 "conflicts": keys,
-                "expiring": self.expiring,
+                "expiring": self.progress.expiring,
                 "seconds": seconds,
             }))?;
         } else {

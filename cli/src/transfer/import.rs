@@ -7,7 +7,7 @@ use serde_json::Map;
 
 use super::import_run::{ImportFeed, ImportRun, ProgressStore};
 use super::import_stats::ImportUnit;
-use super::resume::{ImportIdentity, ImportProgress, KeyspaceIdentity, ResumeFile, is_stream};
+use super::resume::{ImportIdentity, ImportProgress, KeyspaceIdentity, ResumeFile};
 use super::source::ImportSource;
 use super::{format_prompt, import_preview, redis};
 use crate::app::App;
@@ -22,7 +22,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> CommandResult {
     redis::reject_data_file(app, &args)?;
     if args.redis != RedisSourceArgs::default() {
         return Err(Failure::usage(
-            "--verify, --verify-only, --allow-skipped and the --redis options apply only to an import from redis://HOST:PORT/DB",
+            "--verify, --verify-only, --allow-skipped, --this-node-only and the --redis options apply only to an import from redis://HOST:PORT/DB",
         ));
     }
     let (source, args) = format_prompt::open_source(app, args).await?;
@@ -44,15 +44,20 @@ fn file_feed(
     source: ImportSource,
     destination: KeyspaceIdentity,
 ) -> Result<ImportFeed, Failure> {
-    let input = match std::fs::metadata(&args.file) {
-        Ok(metadata) if !is_stream(&args.file) => {
-            ImportIdentity::new(&metadata, destination, format!("{:?}", source.format))
-        }
-        Ok(_) | Err(_) => ImportIdentity::default(),
-    };
+    let input = ImportIdentity::new(args, &source, destination);
     let resume = ResumeFile::locate(args.resume_file.as_deref(), &args.file, ".kv-import");
     let saved = resume.as_ref().filter(|_| !args.restart);
     let saved: Option<ImportProgress> = saved.and_then(ResumeFile::load);
+    if saved
+        .as_ref()
+        .is_some_and(|saved| saved.last > 0 && saved.input != input)
+    {
+        app.out.hint(
+            "warning: starting from the beginning, because the saved progress is of another input, other options, another \
+             keyspace or an earlier release. The keys that the earlier run stored are not removed",
+        );
+    }
+
     let prior_progress = saved
         .filter(|saved| saved.input == input)
         .unwrap_or_default();
@@ -60,7 +65,7 @@ fn file_feed(
     if prior_progress.last > 0 {
         let (last, left) = (prior_progress.last, prior_progress.left.len());
         app.out.hint(&format!(
-            "resuming the import after {position} {last} of the input; also retrying {} not confirmed as imported",
+            "note: resuming the import after {position} {last} of the input; also retrying {} not confirmed as imported",
             human_format::pluralize(left, "earlier record that was", "earlier records that were")
         ));
     }

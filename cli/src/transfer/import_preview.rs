@@ -88,7 +88,8 @@ pub(super) fn print_intro(app: &mut App<'_>, source: &ImportSource) {
         }
     }
     if findings.duplicates > 0 {
-        app.out.hint(&duplicates_warning(findings));
+        app.out
+            .hint(&format!("warning: {}", duplicates_warning(findings)));
     }
 }
 

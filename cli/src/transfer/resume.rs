@@ -15,6 +15,8 @@ use meridian_client::proto::admin::v1::TopologyRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::source::ImportSource;
+use crate::args::ImportArgs;
 use crate::exit::Failure;
 
 /// Identifies a keyspace by cluster id and keyspace id. Unlike a keyspace name or a cluster
@@ -65,8 +67,8 @@ impl ImportProgress {
     }
 }
 
-/// Identifies an import. It is compared on resume to check that the file, its detected format and
-/// the destination keyspace are unchanged.
+/// Identifies an import. It is compared on resume to check that the input, its detected format, the
+/// options and the destination keyspace are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ImportIdentity {
     pub(super) place: KeyspaceIdentity,
@@ -75,20 +77,30 @@ pub(super) struct ImportIdentity {
     pub(super) shape: String,
     pub(super) bytes: u64,
     pub(super) modified_ms: u64,
+    /// The options that determine which records are stored, and how. Earlier releases did not record them, so
+    /// their resume files match no import.
+    #[serde(default)]
+    options: String,
+    /// A fingerprint of a stream, which has no size and no modification time.
+    #[serde(default)]
+    stream: Option<u64>,
 }
 
 impl ImportIdentity {
-    pub(super) fn new(
-        metadata: &std::fs::Metadata,
-        place: KeyspaceIdentity,
-        shape: String,
-    ) -> Self {
-        let modified = metadata.modified().ok();
+    pub(super) fn new(args: &ImportArgs, source: &ImportSource, place: KeyspaceIdentity) -> Self {
+        let metadata = std::fs::metadata(&args.file)
+            .ok()
+            .filter(|_| !is_stream(&args.file));
+        let modified = metadata
+            .as_ref()
+            .and_then(|metadata| metadata.modified().ok());
         let since_epoch = modified.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         Self {
             place,
-            shape,
-            bytes: metadata.len(),
+            shape: format!("{:?}", source.format),
+            options: format!("{:?} {}", args.parsing, args.if_absent),
+            stream: metadata.is_none().then(|| source.findings.fingerprint()),
+            bytes: metadata.map_or(0, |metadata| metadata.len()),
             modified_ms: since_epoch.map_or(0, crate::json::millis),
         }
     }
@@ -106,6 +118,16 @@ pub(super) struct ExportProgress {
     /// The length of the output up to the end of the last record of `last_key`.
     pub(super) bytes: u64,
     pub(super) exported: u64,
+    /// The `Debug` form of the read level. Earlier releases did not record it.
+    #[serde(default)]
+    pub(super) level: Option<String>,
+    /// The numbers of exported keys in conflict, records with a TTL, and collections.
+    #[serde(default)]
+    pub(super) in_conflict: u64,
+    #[serde(default)]
+    pub(super) expiring: u64,
+    #[serde(default)]
+    pub(super) maps: u64,
 }
 
 /// The file that stores the progress of a transfer.
@@ -142,6 +164,10 @@ impl ResumeFile {
             drop(std::fs::remove_file(&temp_path));
             self.save_error(&error)
         })
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.path.exists()
     }
 
     /// Deletes the resume file. Called when there is nothing left to resume.

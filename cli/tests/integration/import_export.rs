@@ -1,8 +1,11 @@
 //! Tests of `kv import` and `kv export` against a mock node. A file must be imported as intended,
 //! or not at all.
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::process::Output;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -158,6 +161,163 @@ async fn interrupted_import_resumes_correctly_with_any_line_ending() {
         fixture.node.state.lock().unwrap().failing_key.clear();
         fixture.kv(0, "import in.csv").await;
         assert_eq!(fixture.stored(), ["b=2"], "{ending:?}");
+    }
+}
+
+impl Fixture {
+    /// Runs an import that fails for the key `b`, and then empties the node.
+    async fn interrupt(&self, line: &str, input: &str) {
+        self.node.state.lock().unwrap().failing_key = b"b".to_vec();
+        self.kv_with_stdin(1, line, input).await;
+        self.node.state.lock().unwrap().failing_key.clear();
+        self.clear();
+    }
+}
+
+#[tokio::test]
+async fn import_starts_again_if_an_option_has_changed() {
+    let fixture = Fixture::new().await;
+    fixture.write("in.env", "a=é\nb=2\nc=3\n");
+    for options in ["--skip 1", "--until 2", "--encoding bytes", "--if-absent"] {
+        fixture
+            .interrupt(&format!("import in.env --format env {options}"), "")
+            .await;
+
+        let output = fixture.kv(0, "import in.env --format env --json").await;
+
+        assert_eq!(fixture.stored(), ["a=é", "b=2", "c=3"], "{options}");
+        let line: Value = serde_json::from_str(&stderr_text(&output)).unwrap();
+        assert!(
+            line["warning"]["message"]
+                .as_str()
+                .unwrap()
+                .starts_with("starting from the beginning")
+        );
+        fixture.clear();
+    }
+}
+
+#[tokio::test]
+async fn import_starts_again_if_the_resume_file_has_no_options() {
+    let fixture = Fixture::new().await;
+    fixture.write("in.env", "a=1\nb=2\n");
+    fixture.interrupt("import in.env --format env", "").await;
+    let mut saved: Value = serde_json::from_slice(&fixture.read(".in.env.kv-import")).unwrap();
+    saved["input"]
+        .as_object_mut()
+        .unwrap()
+        .retain(|name, _| name != "options" && name != "stream");
+    fixture.write(".in.env.kv-import", saved.to_string());
+
+    fixture.kv(0, "import in.env --format env").await;
+
+    assert_eq!(fixture.stored(), ["a=1", "b=2"]);
+}
+
+#[tokio::test]
+async fn piped_import_resumes_only_with_the_same_records() {
+    let (fixture, line) = (
+        Fixture::new().await,
+        "import - --format env --resume-file progress",
+    );
+    for (input, stored) in [
+        ("a=1\nb=2\n", &["b=2"][..]),
+        ("x=1\nb=2\n", &["b=2", "x=1"]),
+    ] {
+        fixture.interrupt(line, "a=1\nb=2\n").await;
+        fixture.kv_with_stdin(0, line, input).await;
+        assert_eq!(fixture.stored(), stored);
+    }
+}
+
+#[tokio::test]
+async fn options_that_would_have_no_effect_are_rejected() {
+    let fixture = Fixture::new().await;
+    fixture.write("in.env", "a=MQ==\n");
+    fixture.write("in.jsonl", "{\"key\":\"a\",\"value\":\" 1\"}\n");
+    for (line, option) in [
+        ("import in.env --format env --base64 value", "--base64"),
+        ("import in.jsonl --trim yes", "--trim"),
+        ("export - --resume", "--resume"),
+        ("txn in.jsonl --interactive", "--interactive"),
+        ("--json get a --raw", "--raw"),
+        ("--json scan --null", "--null"),
+        ("get a --on-behind fail", "--on-behind"),
+    ] {
+        assert!(
+            stderr_text(&fixture.kv(2, line).await).contains(option),
+            "{line}"
+        );
+    }
+    assert!(fixture.stored().is_empty());
+}
+
+#[tokio::test]
+async fn largest_timeout_does_not_overflow() {
+    let fixture = Fixture::new().await;
+    let line = "txn --max-duration 500000000000years";
+    fixture.kv_with_stdin(0, line, "put a 1\ncommit\n").await;
+    fixture.kv(2, "txn --max-duration 5000000000000years").await;
+}
+
+/// Starts an empty mock Redis whose `INFO` replies are `infos`, of which the last repeats. Returns its URL.
+fn start_redis(infos: &'static [&'static str]) -> String {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}/0", listener.local_addr().unwrap());
+    let requests = Arc::new(AtomicUsize::new(0));
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let (stream, requests) = (stream.unwrap(), Arc::clone(&requests));
+            std::thread::spawn(move || serve_redis(&stream, infos, &requests));
+        }
+    });
+    url
+}
+
+fn serve_redis(mut stream: &TcpStream, infos: &[&str], requests: &AtomicUsize) {
+    let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+    while let Some(header) = lines.next() {
+        let count: usize = header.trim_start_matches('*').parse().unwrap();
+        let words: Vec<String> = lines.by_ref().take(2 * count).collect();
+        let reply = match words.get(1).unwrap().as_str() {
+            "DBSIZE" => ":0\r\n".to_owned(),
+            "SCAN" => "*2\r\n$1\r\n0\r\n*0\r\n".to_owned(),
+            "INFO" => {
+                let info = infos
+                    .get(requests.fetch_add(1, Ordering::Relaxed))
+                    .or(infos.last())
+                    .unwrap();
+                format!("${}\r\n{info}\r\n", info.len())
+            }
+            _ => "+OK\r\n".to_owned(),
+        };
+        stream.write_all(reply.as_bytes()).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn verification_fails_against_a_redis_that_may_lack_data() {
+    const UP: &str = "master_link_status:up";
+    const DOWN: &str = "master_link_status:down";
+    const CLUSTER: &str = "cluster_enabled:1";
+    let fixture = Fixture::new().await;
+    let cases: [(&[&str], _, _, _); 6] = [
+        (&[UP], "--verify-only", 0, ""),
+        (
+            &[DOWN],
+            "--verify",
+            1,
+            r#"{"warning":{"message":"this Redis is a replica"#,
+        ),
+        (&[DOWN], "--verify-only --this-node-only", 1, "not verified"),
+        (&[UP, DOWN], "--verify", 1, "not verified"),
+        (&[CLUSTER], "--verify-only", 1, "--this-node-only"),
+        (&[CLUSTER], "--verify --this-node-only", 0, "each primary"),
+    ];
+    for (infos, options, code, message) in cases {
+        let line = format!("import {} --json {options}", start_redis(infos));
+        let stderr = stderr_text(&fixture.kv(code, &line).await);
+        assert!(stderr.contains(message), "{infos:?} {options}: {stderr}");
     }
 }
 

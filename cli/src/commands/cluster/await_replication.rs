@@ -53,7 +53,7 @@ pub(in crate::commands) async fn wait(
         }
     }
     if let Some(note) = new_writes_note(&keyspaces) {
-        app.out.hint(&note);
+        app.out.hint(&format!("note: {note}"));
     }
     Ok(())
 }
@@ -88,10 +88,10 @@ async fn is_replicated(
     item: &SingleReplicaKeyspace,
     started: Instant,
 ) -> Result<bool, Error> {
-    let elapsed_ms = |started: Instant| u64::try_from(started.elapsed().as_millis()).unwrap_or(0);
+    // Taken before the query, because an age may be measured long before the last zone responds.
+    let since_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(0);
     if item.is_mirrored {
         let mirrors = fetch_mirrors(admin, item, false).await?;
-        let since_ms = elapsed_ms(started);
         let mut zones = mirrors.zones.iter().filter(|zone| zone.generation > 0);
         return Ok(zones.any(|zone| zone.age_ms < since_ms));
     }
@@ -100,11 +100,7 @@ async fn is_replicated(
         Ok(response.rows)
     };
     let response = zone_query::query_zones(admin, &item.keyspace, call).await;
-    Ok(has_reached_any_zone(
-        &response,
-        &item.zone,
-        elapsed_ms(started),
-    ))
+    Ok(has_reached_any_zone(&response, &item.zone, since_ms))
 }
 
 /// Returns whether at least one zone has received every write that zone `from` accepted more than

@@ -77,7 +77,8 @@ pub(in crate::commands) async fn run(
             let node = topology.nodes.iter().find(|node| node.name == name);
             (node.map_or(0, |node| node.replicas), health.problem_lines())
         };
-        wait_for(app, admin, args.wait, remaining).await?;
+        let drained = wait_for(app, admin, args.wait, remaining).await;
+        drained.map_err(|failure| failure.after_change("the drain has started"))?;
     }
     let state = if args.no_wait {
         "is draining. Follow the progress with: kv node list"
@@ -158,6 +159,11 @@ pub(in crate::commands) async fn prepare_restart(
     wait_for(app, admin, wait, blockers).await?;
     let deadline = Instant::now() + wait;
     let mut progress = node.node_rest(wire::NodeRestRequest {}).await?;
+    let poll = async || {
+        let progress = node.node_rest(wire::NodeRestRequest {}).await;
+        progress
+            .map_err(|error| error.after_change("the node has begun to give up its leaderships"))
+    };
     while progress.required_moving > 0 {
         if Instant::now() >= deadline {
             return Err(Failure::Other(format!(
@@ -167,7 +173,7 @@ pub(in crate::commands) async fn prepare_restart(
             )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        progress = node.node_rest(wire::NodeRestRequest {}).await?;
+        progress = poll().await?;
     }
     if !progress.hold_error.is_empty() {
         app.out.note(&format!(
@@ -186,9 +192,19 @@ pub(in crate::commands) async fn prepare_restart(
     let mut led = progress.led;
     while led > 0 && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
-        led = node.node_rest(wire::NodeRestRequest {}).await?.led;
+        led = poll().await?.led;
     }
-    let line = match led {
+    if app.out.json {
+        app.out.object(
+            &json!({"node": name, "leads": led, "required_replicas": progress.required_staying}),
+        )?;
+        return Ok(CommandStatus::Success);
+    }
+    print_node_result(app, name, &describe_leaderships(name, led))
+}
+
+fn describe_leaderships(name: &str, led: u32) -> String {
+    match led {
         0 => format!(
             "node {name} has transferred leadership of all its shards and will not lead any until it restarts. Restart it now"
         ),
@@ -196,18 +212,11 @@ pub(in crate::commands) async fn prepare_restart(
             "node {name} still leads {}, because no other node can take over the leadership",
             human_format::pluralize(led, "shard", "shards")
         ),
-    };
-    if app.out.json {
-        app.out.object(
-            &json!({"node": name, "leads": led, "required_replicas": progress.required_staying}),
-        )?;
-        return Ok(CommandStatus::Success);
     }
-    print_node_result(app, name, &line)
 }
 
 /// Polls until `check` finds no remaining work, and displays a progress bar. Prints the reasons if
-/// there is no progress for `STUCK_AFTER`.
+/// there is no progress for `STUCK_AFTER`, and the running catch-ups at that interval.
 async fn wait_for(
     app: &mut App<'_>,
     admin: &Admin,
@@ -216,7 +225,7 @@ async fn wait_for(
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + wait;
     let bar = progress_bar(app);
-    let (mut total, mut settled) = (0, 0);
+    let (mut total, mut settled, mut catch_ups_due) = (0, 0, Instant::now());
     let mut previous: (RemainingWork, Instant, bool) = ((0, Vec::new()), Instant::now(), false);
     loop {
         let copies = replica_health::fetch(admin).await?;
@@ -238,6 +247,12 @@ async fn wait_for(
             } else {
                 Err(timeout_error(&current, wait))
             };
+        }
+        if left > 0 && !copies.catch_ups.is_empty() && Instant::now() >= catch_ups_due {
+            catch_ups_due = Instant::now() + STUCK_AFTER;
+            for catch_up in &copies.catch_ups {
+                bar.suspend(|| app.out.hint(&catch_up.line()));
+            }
         }
         if current != previous.0 {
             previous = (current, Instant::now(), false);

@@ -26,7 +26,7 @@ pub(super) fn to_text(response: &wire::RecoverResponse, args: &RecoverArgs) -> S
             "  {} ({}): {}",
             keyspace.name,
             keyspace.mode,
-            describe(keyspace, response.finished)
+            describe(keyspace)
         ));
         lines.extend(
             warnings(keyspace)
@@ -70,10 +70,9 @@ pub(super) fn to_text(response: &wire::RecoverResponse, args: &RecoverArgs) -> S
     lines.join("\n")
 }
 
-fn describe(keyspace: &wire::KeyspaceRecovery, is_finished: bool) -> String {
+fn describe(keyspace: &wire::KeyspaceRecovery) -> String {
     let zones = keyspace.zones.join(", ");
     let loss = match keyspace.complete_at_ms {
-        _ if is_finished => String::new(),
         0 => "; writes that had not been replicated to a survivor are missing".to_owned(),
         at_ms => format!(
             "; writes acknowledged after about {} may be missing",
@@ -93,6 +92,7 @@ fn describe(keyspace: &wire::KeyspaceRecovery, is_finished: bool) -> String {
             format!("has lost its home zone and the writes since the last snapshot in {zones}")
         }
         "lost" => "has no surviving copy, and must be restored from a backup".to_owned(),
+        "possible_loss" => "needs no action now, but may have lost writes with the lost zones, as the accepted plan described".to_owned(),
         other => other.to_owned(),
     }
 }
@@ -101,7 +101,7 @@ fn warnings(keyspace: &wire::KeyspaceRecovery) -> Vec<String> {
     let mut warnings = Vec::new();
     if !keyspace.lost_shards.is_empty() {
         let shards: Vec<String> = keyspace.lost_shards.iter().map(u32::to_string).collect();
-        warnings.push(format!("ALL KEYS ARE LOST in these shards, which have no surviving replica: {}. Restore a backup", shards.join(", ")));
+        warnings.push(format!("SOME OR ALL KEYS ARE LOST in these shards, which have no complete surviving copy: {}. Restore a backup", shards.join(", ")));
     }
     warnings.extend(keyspace.zones_without_quorum.iter().map(|zone| format!("stays unavailable in {zone}, which has lost the majority of its own replicas of a shard")));
     warnings.extend(keyspace.partial_transactions.iter().map(|transaction| {
@@ -205,11 +205,17 @@ mod tests {
     #[test]
     fn plan_names_the_lost_shards_and_ends_with_the_command_that_accepts_it() {
         let plan = text(false, "read_only");
-        assert!(plan.contains("no surviving replica: 2."), "{plan}");
+        assert!(plan.contains("no complete surviving copy: 2."), "{plan}");
         assert!(
             plan.ends_with("kv cluster recover --lost eu,ap --lost-node n2 --accept-data-loss 1f"),
             "{plan}"
         );
+    }
+
+    #[test]
+    fn result_still_reports_missing_writes() {
+        assert!(text(true, "read_only").contains("are missing"));
+        assert!(text(true, "possible_loss").contains("may have lost writes"));
     }
 
     #[test]

@@ -49,7 +49,8 @@ pub(in crate::commands) async fn run(
     } else if no_wait {
         "retiring"
     } else {
-        await_removal(app, admin, &name, wait).await?;
+        let removed = await_removal(app, admin, &name, wait).await;
+        removed.map_err(|failure| failure.after_change("the retirement has started"))?;
         "retired"
     };
     report(app, admin, &name, state).await

@@ -133,10 +133,16 @@ impl FailedAttempts {
     /// another attempt is allowed.
     fn record(&mut self, error: Error) -> (Error, bool) {
         if error.effect() == Effect::None {
-            if !is_transient(&error) {
-                return (error, false);
-            }
-            return (self.unknown_outcome_error.clone().unwrap_or(error), true);
+            let may_continue = is_transient(&error);
+            let error = match &self.unknown_outcome_error {
+                None => error,
+                // The earlier attempt may be the very cause of this rejection.
+                Some(earlier) if !may_continue && earlier.effect() == Effect::Unknown => {
+                    error.after_unknown_attempt(earlier)
+                }
+                Some(earlier) => earlier.clone(),
+            };
+            return (error, may_continue);
         }
         // Resend only once, because each attempt may take the full timeout. One resend is enough to
         // get past a node that was partitioned just before the survey.
@@ -367,6 +373,15 @@ mod tests {
     fn non_idempotent_change_is_resent_only_after_an_error_without_effect() {
         let outcomes = decisions(ResendPolicy::Never, &["NO_QUORUM", "DEADLINE_EXCEEDED"]);
         assert_eq!((outcomes[0].1, outcomes[1].1), (true, false));
+    }
+
+    #[test]
+    fn rejection_of_a_resent_change_leaves_its_outcome_unknown() {
+        let outcomes = decisions(
+            ResendPolicy::Safe,
+            &["DEADLINE_EXCEEDED", "KEYSPACE_NOT_FOUND"],
+        );
+        assert_eq!(outcomes[1], ("OUTCOME_UNKNOWN".to_owned(), false));
     }
 
     #[test]

@@ -332,7 +332,7 @@ async fn print_pages(
         (from, hidden) = (page.next, page.hidden);
     }
     if hidden > 0 {
-        app.out.hint(&format!("another zone concurrently wrote {hidden} members of another type to this key; they are hidden until these are removed"));
+        app.out.hint(&format!("note: another zone concurrently wrote {hidden} members of another type to this key; they are hidden until these are removed"));
     }
     Ok(found_status(app, is_found))
 }

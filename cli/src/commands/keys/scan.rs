@@ -6,12 +6,18 @@ use meridian_client::{ScanQuery, Versions};
 
 use crate::app::{App, CommandSession};
 use crate::args::ScanArgs;
-use crate::exit::{CommandResult, CommandStatus};
+use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::{human_format, json};
 
 const PAGE_KEYS: u32 = 1000;
 
 pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> CommandResult {
+    if args.null && app.out.json {
+        return Err(Failure::usage(
+            "--null and --json select different output: omit one of them",
+        ));
+    }
+
     let session = CommandSession::from_settings(&app.settings)?;
     let read = app.read_options(args.range.level, &session)?;
     let mut remaining = args.limit.unwrap_or(u64::MAX);

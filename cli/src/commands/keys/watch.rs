@@ -93,7 +93,7 @@ impl WatchPrinter {
                 Err(error) if error.kind() == ErrorKind::Unavailable => {
                     if !std::mem::replace(&mut self.is_interrupted, true) {
                         out.hint(&format!(
-                            "the watch is interrupted and will keep retrying: {}",
+                            "warning: the watch is interrupted and will keep retrying: {}",
                             human_format::error(&error)
                         ));
                     }

@@ -7,15 +7,16 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error};
 
-use super::{alter_warnings, split_checks};
+use super::{alter_warnings, incomplete_zones, split_checks};
 use crate::app::App;
 use crate::args::AlterArgs;
 use crate::commands::control::catalog_survey::CatalogSurvey;
 use crate::commands::control::{self, CatalogPoller, LaggingNodes, ResendPolicy};
+use crate::commands::copy_pauses::PauseWatcher;
 use crate::exit::{CommandResult, CommandStatus, Failure};
 use crate::json;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Alters a keyspace and prints its resulting state.
 pub(in crate::commands) async fn run(
@@ -54,13 +55,30 @@ pub(in crate::commands) async fn run(
         app.out.hint(&format!("warning: after this change, {line}"));
     }
     let is_moving = altering.is_some() && !alter.cancel;
-    if let Some(line) =
-        alter_warnings::lease_loss_warning(survey.feature_level()).filter(|_| is_moving)
-    {
+    let level = survey.feature_level().filter(|_| is_moving);
+    let of_level = [
+        alter_warnings::lease_loss_warning(level),
+        alter_warnings::copy_loss_warning(level),
+    ];
+    for line in of_level.into_iter().flatten() {
         app.out.hint(&format!("warning: {line}"));
         warnings.push(line);
     }
-    let (keyspace, lagging) = Box::pin(finish(app, admin, accepted, wait)).await?;
+
+    let started = Instant::now();
+    let (mut keyspace, lagging) = Box::pin(finish(app, admin, accepted, wait)).await?;
+    if let Some(wait) = wait.filter(|_| is_moving || alter.shards.is_some()) {
+        let remaining = wait.saturating_sub(started.elapsed());
+        keyspace = Box::pin(incomplete_zones::await_reachable(
+            app, admin, keyspace, remaining,
+        ))
+        .await?;
+        if let Some(line) = incomplete_zones::describe(&keyspace) {
+            app.out.hint(&format!("warning: {line}"));
+            warnings.push(line);
+        }
+    }
+
     show(app, &keyspace, &lagging, &warnings)?;
     Ok(CommandStatus::Success)
 }
@@ -141,7 +159,7 @@ pub(in crate::commands) async fn finish(
         let bar = progress_bar(app, &keyspace);
         let completed = await_completion(app, admin, keyspace, wait, &bar).await;
         bar.finish_and_clear();
-        keyspace = completed?;
+        keyspace = completed.map_err(|failure| failure.after_change("the change has started"))?;
     }
     Ok((keyspace, control::await_propagation(app, admin).await))
 }
@@ -164,7 +182,15 @@ async fn await_completion(
     let deadline = Instant::now() + wait;
     let mut progress = CatalogPoller::default();
     let mut absent_polls = 0;
+    let target = latest
+        .altering
+        .as_ref()
+        .and_then(|altering| altering.to.as_ref());
+    let mut pauses = PauseWatcher::new(target.map(|to| to.zones.clone()).unwrap_or_default());
     loop {
+        for line in Box::pin(pauses.poll(admin)).await {
+            bar.suspend(|| app.out.hint(&line));
+        }
         if let Some(survey) = progress.poll(app, admin).await {
             match fetch_keyspace(&survey, admin, &name).await {
                 Ok(keyspace) if current_epoch(&keyspace) >= epoch => return Ok(keyspace),
@@ -183,7 +209,7 @@ async fn await_completion(
             return Err(abandoned_error(&name));
         }
         if Instant::now() >= deadline {
-            return Err(progress.timed_out(timeout_message(&name, &latest)));
+            return Err(progress.timed_out(pauses.explain(timeout_message(&name, &latest))));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

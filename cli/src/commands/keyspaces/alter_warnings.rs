@@ -52,6 +52,20 @@ pub(super) fn lease_loss_warning(level: Option<u32>) -> Option<String> {
     ))
 }
 
+/// The feature level from which a zone keeps its old copy of a keyspace until the new one is complete.
+const RETAINED_COPIES_FEATURE_LEVEL: u32 = 12;
+
+/// Returns a warning that moving a keyspace to new Raft groups discards the copies of slow zones, if
+/// the cluster's feature level is too low to retain them.
+pub(super) fn copy_loss_warning(level: Option<u32>) -> Option<String> {
+    let level = level.filter(|level| *level < RETAINED_COPIES_FEATURE_LEVEL)?;
+    Some(format!(
+        "mirrors and zones that are down discard their copy at the switchover, and cannot be used for recovery until they have \
+         a new one. Keeping the old copies requires feature level {RETAINED_COPIES_FEATURE_LEVEL}, but the cluster is at feature \
+         level {level}. To keep them, first upgrade all nodes and run `kv upgrade finish`"
+    ))
+}
+
 /// Returns whether several zones accept writes without coordination. An empty zone list means all
 /// zones.
 fn has_independent_writers(policy: &Policy) -> bool {

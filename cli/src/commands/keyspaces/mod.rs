@@ -6,6 +6,7 @@
 
 mod alter;
 mod alter_warnings;
+mod incomplete_zones;
 pub(super) mod mirror;
 pub(super) mod promote_mirror;
 mod split_checks;
@@ -265,6 +266,7 @@ fn format_options(keyspace: &wire::Keyspace) -> String {
             altering.waits_for.join(", ")
         ));
     }
+    parts.extend(incomplete_zones::describe(keyspace).map(|line| format!("({line})")));
     parts.join(" ")
 }
 

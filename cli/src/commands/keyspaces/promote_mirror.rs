@@ -74,7 +74,13 @@ pub(in crate::commands) async fn divergence(
         };
         Box::pin(alter::submit(&admin, request)).await?;
         control::await_propagation(app, &admin).await;
+        let shown = Box::pin(show_divergence(app, admin, &args)).await;
+        return shown.map_err(|failure| failure.after_change("the writes were given up"));
     }
+    Box::pin(show_divergence(app, admin, &args)).await
+}
+
+async fn show_divergence(app: &mut App<'_>, admin: Admin, args: &DivergenceArgs) -> CommandResult {
     let survey = CatalogSurvey::take(&admin).await;
     let keyspace = alter::fetch_keyspace(&survey, &admin, &args.keyspace).await?;
     let Some(divergence) = keyspace.divergence else {

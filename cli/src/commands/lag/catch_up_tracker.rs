@@ -35,11 +35,11 @@ impl CatchUpTracker {
     /// has caught up. `waited` is the time from the start of `kv lag --wait` until the lag was
     /// requested.
     pub(super) fn observe(&mut self, row: &wire::LagRow, waited: Duration) {
-        // Entries that have been dropped from the outbox have neither a size nor an age.
+        // Entries that have been dropped from the outbox have no size, and on earlier releases no age.
         let has_age = row.untold_shards == 0 && row.bytes > 0;
         let age = Duration::from_millis(row.lag_ms).saturating_add(CLOCK_MARGIN);
-        // A full outbox drops its oldest entries, so the age also stays low during a partition. The
-        // entry count never falls in that case, so require a falling count too.
+        // On earlier releases the age stays low during a partition once the outbox is full. The entry
+        // count never falls in that case, so require a falling count too.
         let previous = self.entries.insert(stream_key(row), row.entries);
         let is_delivering = previous.is_some_and(|previous| row.entries < previous);
         if row.entries == 0 || (has_age && is_delivering && age < waited) {

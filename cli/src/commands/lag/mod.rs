@@ -1,7 +1,9 @@
 //! `kv lag`: reports the replication backlog from each zone to each other zone.
 
 mod catch_up_tracker;
+mod mirror_wait;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use meridian_client::proto::admin::v1 as wire;
@@ -13,6 +15,7 @@ use crate::args::ReplicationWaitArgs;
 use crate::exit::{CommandResult, Failure};
 use crate::{human_format, json};
 use catch_up_tracker::CatchUpTracker;
+use mirror_wait::MirrorWait;
 
 pub(crate) async fn run(app: &mut App<'_>, args: ReplicationWaitArgs) -> CommandResult {
     let admin = app.client().await?.admin();
@@ -20,9 +23,17 @@ pub(crate) async fn run(app: &mut App<'_>, args: ReplicationWaitArgs) -> Command
     let started = Instant::now();
     let deadline = started + args.wait.unwrap_or_default();
     let mut backlog = CatchUpTracker::default();
+    let mut mirrors = MirrorWait::default();
     loop {
         let waited = started.elapsed();
         let reports = query_lag(&admin, &keyspace).await;
+        let mirrored = reports.iter().filter(|report| report.has_mirrors);
+        let mirrored: BTreeSet<String> = mirrored.map(|report| report.keyspace.clone()).collect();
+        let mirror_problems = match args.wait {
+            Some(_) => mirrors.poll(&admin, &mirrored, started.elapsed()).await,
+            None => Vec::new(),
+        };
+
         let (rows, failed) = (merge_rows(&reports), query_errors(&reports));
         for row in reports.iter().flat_map(|reports| &reports.rows).flatten() {
             backlog.observe(row, waited);
@@ -31,13 +42,20 @@ pub(crate) async fn run(app: &mut App<'_>, args: ReplicationWaitArgs) -> Command
             .iter()
             .filter(|row| !backlog.is_complete(row))
             .collect();
-        let settled = failed.is_empty() && pending.is_empty();
+        let settled = failed.is_empty() && pending.is_empty() && mirror_problems.is_empty();
         if settled || Instant::now() >= deadline {
             show(app, &rows)?;
+            if args.wait.is_none() && !mirrored.is_empty() {
+                app.out
+                    .note(&unchecked_mirrors_note(&mirrored, app.out.json));
+            }
             let timed_out = args.wait.filter(|_| !settled);
             if let Some(wait) = timed_out {
-                app.out
-                    .failure(&Failure::Other(timeout_message(wait, &pending)));
+                app.out.failure(&Failure::Other(timeout_message(
+                    wait,
+                    &pending,
+                    &mirror_problems,
+                )));
             }
             return zone_query::finish(app, &failed, timed_out.is_none());
         }
@@ -45,17 +63,33 @@ pub(crate) async fn run(app: &mut App<'_>, args: ReplicationWaitArgs) -> Command
     }
 }
 
-fn timeout_message(wait: Duration, pending: &[&wire::LagRow]) -> String {
+/// Returns the note that the rows do not cover the mirrors of `keyspaces`.
+fn unchecked_mirrors_note(keyspaces: &BTreeSet<String>, is_json: bool) -> String {
+    if is_json {
+        return serde_json::json!({"mirrors_not_checked": keyspaces}).to_string();
+    }
+    let names: Vec<&str> = keyspaces.iter().map(String::as_str).collect();
+    format!(
+        "the mirrors of keyspace {} were not checked; see kv mirror status, or wait for them with --wait",
+        names.join(", ")
+    )
+}
+
+fn timeout_message(
+    wait: Duration,
+    pending: &[&wire::LagRow],
+    mirror_problems: &[String],
+) -> String {
     let streams = pending.iter().map(|row| {
         format!(
             "keyspace {} has a backlog from zone {} to zone {}",
             row.keyspace, row.from, row.to
         )
     });
-    let cause = if pending.is_empty() {
+    let cause = if pending.is_empty() && mirror_problems.is_empty() {
         "not every zone has reported its lag".to_owned()
     } else {
-        let streams: Vec<String> = streams.collect();
+        let streams: Vec<String> = streams.chain(mirror_problems.iter().cloned()).collect();
         format!(
             "writes made before this command started are not yet replicated: {}",
             streams.join(", ")
@@ -166,12 +200,12 @@ mod tests {
 
     #[test]
     fn timeout_message_lists_the_lagging_keyspaces_and_zones() {
-        let message = timeout_message(Duration::from_secs(30), &[&row("a", "k", 5)]);
+        let message = timeout_message(Duration::from_secs(30), &[&row("a", "k", 5)], &[]);
         assert!(
             message.starts_with("timed out after 30s")
                 && message.contains("k has a backlog from zone a to zone b")
         );
-        assert!(timeout_message(Duration::ZERO, &[]).contains("not every zone"));
+        assert!(timeout_message(Duration::ZERO, &[], &[]).contains("not every zone"));
     }
 
     #[test]

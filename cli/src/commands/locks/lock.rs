@@ -119,7 +119,7 @@ async fn acquire(app: &mut App<'_>, args: &LockArgs, op_id: OpId) -> Result<Leas
         .lease(arg_bytes(&args.acquire.name), &options)
         .await?;
     if in_one_zone {
-        app.out.note(
+        app.out.hint(
             "note: in an async keyspace a lock is exclusive only within one zone, so another zone can grant the same lock. For a \
              cluster-wide lock, run `kv keyspace create locks --mode sync` and then `kv -k locks lock NAME -- COMMAND`",
         );

@@ -17,7 +17,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, Health, NodeAdmin};
-use meridian_health_summary::HealthSummary;
+use meridian_health_summary::{CatchUpSummary, HealthSummary, access_mismatches};
 use serde_json::{Value, json};
 
 use super::cluster::{retire_zone, upgrade};
@@ -85,6 +85,7 @@ pub(super) fn status_json(topology: &wire::TopologyResponse, nodes: &[NodeStatus
         "level": feature_level(nodes),
         "zones": zones,
         "keyspaces": keyspaces,
+        "catch_ups": CatchUpSummary::list(statuses.iter().copied()),
         "split_advice": split_advice::advise(topology, &statuses),
     })
 }
@@ -140,12 +141,14 @@ fn node_json((node, response): &NodeStatusResult, replicas: &ReplicaHealth) -> V
             "differences": status.differences,
             "refused": rejections_json(status),
             "disk": status.disk,
+            "copying_paused": super::copy_pauses::is_paused(status),
             "stale_mirrors": stale_mirrors_json(status),
             "saturated_links": saturated_links_json(status),
             "damaged_records": status.damaged_records,
             "clocks_apart": clock_skew_json(status),
             "only_here": loopback_warnings::to_json(status),
             "tls": status.tls,
+            "grants": status.grants,
             "certificate_ends_ms": status.certificate_ends_ms,
             "certificate_trouble": status.certificate_trouble,
         }),
@@ -242,14 +245,13 @@ pub(super) fn status_text(topology: &wire::TopologyResponse, nodes: &[NodeStatus
     text.extend(clock_skew_lines(
         nodes.iter().flat_map(|(_, response)| response),
     ));
-    let missing_lines = check_replicas(nodes).missing_lines();
-    text.extend(missing_lines.iter().flat_map(|line| ["\n", line]));
+    let replicas = check_replicas(nodes);
+    let catch_ups = replicas.catch_ups.iter().map(CatchUpSummary::line);
     let advice = split_advice::advise(topology, &statuses);
-    text.extend(
-        advice
-            .iter()
-            .flat_map(|advice| ["\n".to_owned(), advice.line()]),
-    );
+    let lines = replicas.missing_lines().into_iter().chain(catch_ups);
+    for line in lines.chain(advice.iter().map(split_advice::SplitAdvice::line)) {
+        text.extend(["\n", &line]);
+    }
     text
 }
 
@@ -404,11 +406,26 @@ pub(crate) async fn health(app: &mut App<'_>) -> CommandResult {
             app.out.hint(line.trim_start());
         }
     }
-    if all_serving {
+    let statuses = results.iter().filter_map(|(_, result)| status_of(result));
+    let is_access_uniform = report_access_mismatches(app, statuses);
+    if all_serving && is_access_uniform {
         Ok(CommandStatus::Success)
     } else {
         Err(Failure::incomplete())
     }
+}
+
+/// Prints the security settings on which the nodes disagree, and returns whether they agree on all.
+fn report_access_mismatches<'a>(
+    app: &mut App<'_>,
+    statuses: impl Iterator<Item = &'a wire::StatusResponse>,
+) -> bool {
+    let mismatches = access_mismatches(statuses);
+    for mismatch in &mismatches {
+        app.out
+            .note(&format!("{}. {}", mismatch.what, mismatch.advice));
+    }
+    mismatches.is_empty()
 }
 
 /// Returns the problems of a node that `kv health` prints although the node serves its clients.

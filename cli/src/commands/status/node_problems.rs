@@ -7,6 +7,7 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_health_summary::{RETIRE_NEEDS_QUORUM, is_quorum_lost, mirror_to_promote};
 use serde_json::{Value, json};
 
+use crate::commands::copy_pauses;
 use crate::human_format;
 
 /// Returns, as JSON, the degraded keyspaces, each with the zones that it currently does not wait
@@ -114,6 +115,7 @@ pub(super) fn rejection_lines(node: &str, status: &wire::StatusResponse) -> Vec<
         )),
         _ => {}
     }
+    lines.extend(copy_pauses::describe(status).map(|line| format!("\n{node}: {line}")));
     for rejection in &status.refused {
         let operations = if rejection.reads {
             "reads and writes"

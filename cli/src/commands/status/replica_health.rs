@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error, NodeAdmin};
+use meridian_health_summary::CatchUpSummary;
+
+use crate::commands::copy_pauses;
 
 /// The state of the cluster's replicas, aggregated from the reports of all nodes.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -27,6 +30,10 @@ pub(in crate::commands) struct ReplicaHealth {
     fragile_shards: u32,
     /// Nodes that responded without a replica report, as nodes of an earlier release do.
     nodes_without_report: Vec<String>,
+    /// For each node that is short of disk space, the explanation that copying to it is paused.
+    paused: BTreeMap<String, String>,
+    /// The progress of the nodes, zones and mirrors that are catching up.
+    pub(in crate::commands) catch_ups: Vec<CatchUpSummary>,
 }
 
 /// Maximum number of times to query the nodes. One query that finds every replica complete is
@@ -69,9 +76,12 @@ impl ReplicaHealth {
     ) -> Self {
         let mut health = Self::default();
         let mut reports: Vec<(&str, &wire::Copies)> = Vec::new();
-        let mut unreachable = BTreeSet::new();
+        let (mut unreachable, mut statuses) = (BTreeSet::new(), Vec::new());
         for (node, response) in responses {
+            statuses.extend(response);
             let name = node.to_owned();
+            let pause = response.and_then(copy_pauses::describe);
+            health.paused.extend(pause.map(|line| (name.clone(), line)));
             unreachable.extend(response.into_iter().flat_map(unreachable_nodes));
             match response.map(|status| &status.copies) {
                 None => health.unresponsive.push(name),
@@ -82,6 +92,7 @@ impl ReplicaHealth {
         }
         health.aggregate(&reports);
         health.unreachable = unreachable;
+        health.catch_ups = CatchUpSummary::list(statuses);
         health
     }
 
@@ -229,6 +240,8 @@ impl ReplicaHealth {
         let missing = nodes.into_iter().map(|(node, copies)| {
             if self.unreachable.contains(node) {
                 format!("shard leaders cannot reach node {node}, so {copies} of its replicas may be out of date")
+            } else if let Some(pause) = self.paused.get(node) {
+                format!("{} ({pause})", missing_line(node, copies))
             } else {
                 missing_line(node, copies)
             }
@@ -247,7 +260,7 @@ impl ReplicaHealth {
         let nodes = self.nodes_without_report.join(", ");
         (!nodes.is_empty()).then(|| {
             format!(
-                "cannot verify that these nodes have all their shard data, because they did not report the state of their \
+                "warning: cannot verify that these nodes have all their shard data, because they did not report the state of their \
                  replicas: {nodes}. Either they run a release that is too old to report it, or one of their shard threads \
                  did not respond"
             )

@@ -29,7 +29,22 @@ pub(crate) async fn run(app: &mut App<'_>, args: TxnArgs) -> CommandResult {
         .file
         .as_ref()
         .is_none_or(|file| file.as_os_str() == "-");
+    if args.interactive && !from_stdin {
+        return Err(Failure::usage(
+            "--interactive reads standard input: omit --interactive or the file",
+        ));
+    }
+    if args.read_only && (args.max_operations.is_some() || args.max_duration.is_some()) {
+        app.out
+            .hint("note: --max-operations and --max-duration have no effect with --read-only");
+    }
+
     if from_stdin && (args.interactive || std::io::stdin().is_terminal()) {
+        if args.op_id.is_some() {
+            return Err(Failure::usage(
+                "--op-id applies only to a JSON transaction, not to lines typed at a terminal: pass the JSON in a file or through a pipe",
+            ));
+        }
         return interactive::run(app, &args).await;
     }
     let text = match &args.file {

@@ -18,6 +18,9 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Comman
             "--read-only applies only to line-by-line transaction scripts, not to a JSON transaction",
         ));
     }
+    if args.max_duration.is_some() {
+        app.out.hint("note: --max-duration has no effect on a JSON transaction, which is one request: use --timeout");
+    }
     let mut transaction = parse(text).map_err(Failure::Usage)?.options(args.options());
     if let Some(op_id) = args.op_id {
         transaction = transaction.op_id(op_id);

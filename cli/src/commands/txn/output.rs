@@ -90,8 +90,14 @@ pub(super) fn print_outcome(
     let branch = if outcome.succeeded { "then" } else { "else" };
     out.line(&format!("{branch}: {}", success_line(outcome)))?;
     if outcome.repeated {
-        out.note("an earlier attempt with this op id (idempotency key) already committed the transaction. The results of its reads \
-                  are no longer available");
+        let missing = if outcome.results.is_empty() {
+            ". The results of its operations are no longer available"
+        } else {
+            ""
+        };
+        out.note(&format!(
+            "an earlier attempt with this op id (idempotency key) already committed the transaction{missing}"
+        ));
     }
     outcome
         .results

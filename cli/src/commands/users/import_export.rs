@@ -78,25 +78,20 @@ pub(super) async fn import(app: &mut App<'_>, admin: &Admin, file: &Path) -> Com
     let exported = read_export(file)?;
     reject_conflicts(&exported, &fetch_export(admin).await?)?;
     reject_unknown_keyspaces(admin, &exported).await?;
-    let mut behind = BTreeSet::new();
-    for role in &exported.roles {
-        let name = &role.name;
-        let request = wire::RoleCreateRequest { role: name.clone() };
-        behind.extend(change!(admin, role_create, request).behind);
-        for grant in role.grants()? {
-            let request = wire::RoleGrantRequest {
-                role: name.clone(),
-                grant: Some(grant),
-            };
-            behind.extend(change!(admin, role_grant, request).behind);
+
+    let mut applied = Vec::new();
+    match Box::pin(send_changes(admin, &exported, &mut applied)).await {
+        Ok(()) => {}
+        Err(failure) if applied.is_empty() => return Err(failure),
+        Err(failure) => {
+            return Err(failure.after_change(
+                "part of the file was imported (run the command again to continue)",
+            ));
         }
     }
-    for user in &exported.users {
-        let request = wire::UserImportRequest {
-            user: Some(user.into()),
-        };
-        behind.extend(change!(admin, user_import, request).behind);
-    }
+
+    let behind = applied.into_iter().flat_map(|response| response.behind);
+    let behind: BTreeSet<String> = behind.collect();
     let (users, roles) = (exported.users.len(), exported.roles.len());
     if app.out.json {
         app.out
@@ -114,6 +109,34 @@ pub(super) async fn import(app: &mut App<'_>, admin: &Admin, file: &Path) -> Com
         behind.join(", ")
     ));
     Err(Failure::incomplete())
+}
+
+/// Creates the roles, grants and users of `exported`, and appends the response of each change to
+/// `applied`.
+async fn send_changes(
+    admin: &Admin,
+    exported: &UsersFile,
+    applied: &mut Vec<wire::AccessResponse>,
+) -> Result<(), Failure> {
+    for role in &exported.roles {
+        let name = &role.name;
+        let request = wire::RoleCreateRequest { role: name.clone() };
+        applied.push(change!(admin, role_create, request));
+        for grant in role.grants()? {
+            let request = wire::RoleGrantRequest {
+                role: name.clone(),
+                grant: Some(grant),
+            };
+            applied.push(change!(admin, role_grant, request));
+        }
+    }
+    for user in &exported.users {
+        let request = wire::UserImportRequest {
+            user: Some(user.into()),
+        };
+        applied.push(change!(admin, user_import, request));
+    }
+    Ok(())
 }
 
 /// Fails if a user or role in the file already exists in the cluster with different settings.

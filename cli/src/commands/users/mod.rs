@@ -35,9 +35,24 @@ macro_rules! change {
 }
 use change;
 
-/// The message that is printed after a user or role change if the new state cannot be shown,
-/// because the node that `kv` queried has not applied the change yet.
-const GENERIC_CHANGE_MESSAGE: &str = "was updated";
+/// Describes the state after a committed change. Returns a generic message if the users cannot be
+/// read, or are older than the change, because the command has succeeded in any case.
+async fn describe_change(
+    app: &mut App<'_>,
+    admin: &Admin,
+    response: &wire::AccessResponse,
+    describe: impl FnOnce(&wire::UserListResponse) -> String,
+) -> String {
+    match fetch_users(admin).await {
+        Ok(listed) if listed.revision >= response.revision => return describe(&listed),
+        Ok(_) => {}
+        Err(error) => app.out.hint(&format!(
+            "note: the change is committed, but its result could not be read: {}",
+            error.message()
+        )),
+    }
+    "was updated".to_owned()
+}
 
 async fn fetch_users(admin: &Admin) -> Result<wire::UserListResponse, Error> {
     let call = |node: NodeAdmin| async move { node.user_list(wire::UserListRequest {}).await };
@@ -142,12 +157,10 @@ async fn change_roles(
     let user = name.clone();
     let request = wire::UserRolesRequest { user, add, remove };
     let response = change!(admin, user_roles, request);
-    let listed = fetch_users(admin).await?;
-    let line = if listed.revision < response.revision {
-        GENERIC_CHANGE_MESSAGE.to_owned()
-    } else {
-        describe_roles(&listed, &name)
-    };
+    let line = describe_change(app, admin, &response, |listed| {
+        describe_roles(listed, &name)
+    })
+    .await;
     print_user_change(app, &name, &line, &response)
 }
 

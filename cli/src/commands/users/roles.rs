@@ -5,7 +5,7 @@ use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
 
 use super::output::{describe_grants, grant_json, print_change};
-use super::{GENERIC_CHANGE_MESSAGE, change, fetch_users};
+use super::{change, describe_change, fetch_users};
 use crate::app::{App, optional_bytes};
 use crate::args::{GrantArgs, GrantScopeArgs, RoleCommand};
 use crate::commands::confirm;
@@ -53,12 +53,10 @@ pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> CommandResul
             (role, change!(&admin, role_revoke, request))
         }
     };
-    let listed = fetch_users(&admin).await?;
-    let line = if listed.revision < response.revision {
-        GENERIC_CHANGE_MESSAGE.to_owned()
-    } else {
-        describe_role(&listed, &role)
-    };
+    let line = describe_change(app, &admin, &response, |listed| {
+        describe_role(listed, &role)
+    })
+    .await;
     print_change(app, "role", &role, &line, &response)
 }
 

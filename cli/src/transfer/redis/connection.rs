@@ -165,6 +165,10 @@ pub(super) struct RedisConnection(redis::Connection);
 impl RedisConnection {
     /// Sends `commands` as one pipeline, and returns their replies, which may be error replies.
     pub(super) fn pipeline(&mut self, commands: &[Cmd]) -> io::Result<Vec<Reply>> {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+
         let packed: Vec<u8> = commands.iter().flat_map(Cmd::get_packed_command).collect();
         self.0
             .send_packed_command(&packed)

@@ -155,7 +155,7 @@ fn open_resume_file(
     let state = match file.load::<SavedScan>().filter(|_| !args.restart) {
         Some(saved) if saved.identity == *identity => saved.state,
         Some(_) => {
-            out.hint("starting from the beginning: Redis has restarted, or the saved progress belongs to another import");
+            out.hint("note: starting from the beginning: Redis has restarted, or the saved progress belongs to another import");
             ScanState::default()
         }
         None => ScanState::default(),
@@ -163,7 +163,7 @@ fn open_resume_file(
     if state.scanned > 0 {
         let keys = human_format::keys(state.scanned);
         out.hint(&format!(
-            "resuming the import after {keys}; if those have changed in Redis since, add --restart"
+            "note: resuming the import after {keys}; if those have changed in Redis since, add --restart"
         ));
     }
     match file.save(&SavedScan {

@@ -38,8 +38,8 @@ pub(super) async fn import(app: &mut App<'_>, args: &ImportArgs, url: &str) -> C
         args.key_prefix.as_deref().unwrap_or_default(),
     ))
     .await?;
-    if let Some(note) = source.info.scope_note(source.address.database()) {
-        app.out.hint(&note);
+    for warning in source.info.scope_warnings(source.address.database()) {
+        app.out.hint(&warning);
     }
     let state = if args.preview {
         interruptible(copy::preview(app.out, source)).await?
@@ -53,7 +53,8 @@ pub(super) async fn import(app: &mut App<'_>, args: &ImportArgs, url: &str) -> C
         match copied {
             Some(copied) if !args.redis.verify => copied,
             Some(_) | None => {
-                interruptible(Box::pin(verify::run(app.out, &client, source))).await?
+                let verified = verify::run(app.out, &client, source, args.redis.this_node_only);
+                interruptible(Box::pin(verified)).await?
             }
         }
     };
@@ -65,6 +66,11 @@ fn check_options(args: &ImportArgs) -> Result<(), Failure> {
     if args.parsing != ParseArgs::default() {
         return Err(Failure::usage(
             "options that describe the format of a file do not apply to an import from Redis: omit them",
+        ));
+    }
+    if args.redis.this_node_only && !args.redis.verify && !args.redis.verify_only {
+        return Err(Failure::usage(
+            "--this-node-only applies only to a verification: add --verify or --verify-only",
         ));
     }
     if args.if_absent {

@@ -42,11 +42,7 @@ impl RedisSource {
     pub(super) async fn open(address: RedisAddress, key_prefix: &str) -> Result<Self, Failure> {
         let inspection = address.spawn(|mut connection| {
             let keys: u64 = connection.query(redis::cmd("DBSIZE"))?.parse()?;
-            let info = connection.query(redis::cmd("INFO"))?.parse::<String>();
-            let info = info.map_err(|error| {
-                io::Error::other(format!("the import needs the command INFO: {error}"))
-            })?;
-            Ok((keys, ServerInfo::parse(&info)))
+            Ok((keys, ServerInfo::fetch(&mut connection)?))
         });
         let (keys, info) = inspection.await?;
         if let Some(others) = info.other_databases(0).filter(|_| !address.has_database) {

@@ -1,8 +1,15 @@
 //! The facts about a Redis that an import takes from its `INFO` reply.
 
 use std::collections::BTreeMap;
+use std::io;
 
+use super::connection::RedisConnection;
 use crate::human_format;
+
+const STALE_REPLICA: &str =
+    "this Redis is a replica that is not connected to its primary, so its data may be out of date";
+const CLUSTER_NODE: &str =
+    "this Redis is one node of a cluster, and may have only some of its keys";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ServerInfo {
@@ -18,6 +25,26 @@ pub(super) struct ServerInfo {
 }
 
 impl ServerInfo {
+    pub(super) fn fetch(connection: &mut RedisConnection) -> io::Result<Self> {
+        let text = connection.query(redis::cmd("INFO"))?.parse::<String>();
+        let text = text.map_err(|error| {
+            io::Error::other(format!("the import needs the command INFO: {error}"))
+        })?;
+        Ok(Self::parse(&text))
+    }
+
+    /// Returns why a comparison with this Redis does not show that the copy is complete, and the way out.
+    pub(super) fn verification_gap(&self, accepts_one_node: bool) -> Option<String> {
+        if self.is_stale_replica {
+            return Some(format!(
+                "{STALE_REPLICA}; verify against the primary, or wait until the replica has reconnected"
+            ));
+        }
+        (self.is_cluster_node && !accepts_one_node).then(|| {
+            format!("{CLUSTER_NODE}; verify each primary, and add --this-node-only to each command")
+        })
+    }
+
     pub(super) fn parse(text: &str) -> Self {
         let mut info = Self::default();
         for (name, value) in text.lines().filter_map(|line| line.trim().split_once(':')) {
@@ -60,18 +87,18 @@ impl ServerInfo {
         (!others.is_empty()).then(|| others.join(", "))
     }
 
-    /// Returns a note about the data that an import of `database` does not cover, if there is any.
-    pub(super) fn scope_note(&self, database: i64) -> Option<String> {
-        if self.is_stale_replica {
-            Some("warning: this Redis is a replica that is not connected to its primary, so its data may be out of date".to_owned())
-        } else if self.is_cluster_node {
-            Some("note: this Redis is one node of a cluster, and has only some of its keys; run the command for each primary".to_owned())
-        } else {
-            let others = self.other_databases(database)?;
-            Some(format!(
-                "note: only database {database} is read; run the command again for each other database that you need: {others}"
-            ))
-        }
+    /// Returns the warnings about the data that an import of `database` does not cover.
+    pub(super) fn scope_warnings(&self, database: i64) -> Vec<String> {
+        let stale = self
+            .is_stale_replica
+            .then(|| format!("warning: {STALE_REPLICA}"));
+        let partial = self
+            .is_cluster_node
+            .then(|| format!("note: {CLUSTER_NODE}; run the command for each primary"));
+        let others = self.other_databases(database).map(|others| {
+            format!("note: only database {database} is read; run the command again for each other database that you need: {others}")
+        });
+        [stale, partial, others].into_iter().flatten().collect()
     }
 }
 
@@ -90,10 +117,7 @@ mod tests {
         );
         assert_eq!(info.other_databases(0).as_deref(), Some("12 (1 key)"));
         assert!(
-            ServerInfo::parse("cluster_enabled:1")
-                .scope_note(0)
-                .unwrap()
-                .contains("each primary")
+            ServerInfo::parse("cluster_enabled:1").scope_warnings(0)[0].contains("each primary")
         );
     }
 

@@ -19,6 +19,7 @@ use super::connection::key_command;
 use super::key_parts::KeyPart;
 use super::scan_state::{KeyTally, ScanState};
 use super::scanner::{RedisSource, Scanner, unix_time_ms};
+use super::server_info::ServerInfo;
 use crate::exit::Failure;
 use crate::human_format;
 use crate::output_streams::OutputStreams;
@@ -34,11 +35,13 @@ const EXPIRY_TOLERANCE_MS: u64 = 5000;
 /// The keys that differ, by the kind of difference.
 type Differences = BTreeMap<&'static str, KeyTally>;
 
-/// Compares all keys, prints the result, and returns the totals of the scan. Fails if any key differs.
+/// Compares all keys, prints the result, and returns the totals of the scan. Fails if any key differs, or if this
+/// Redis may lack keys or changes.
 pub(super) async fn run(
     out: &mut OutputStreams,
     client: &Client,
     source: RedisSource,
+    accepts_one_node: bool,
 ) -> Result<ScanState, Failure> {
     let (started_at, bar, mut differences) = (
         Instant::now(),
@@ -54,12 +57,23 @@ pub(super) async fn run(
     let compared = compared.await;
     bar.finish_and_clear();
     let (state, seconds) = (compared?, started_at.elapsed().as_secs_f64());
+
+    // A replica may have lost its primary since the command started.
+    let latest = source
+        .address
+        .spawn(|mut connection| ServerInfo::fetch(&mut connection))
+        .await?;
+    let gap = [&source.info, &latest]
+        .into_iter()
+        .find_map(|info| info.verification_gap(accepts_one_node));
+
     let differing: u64 = differences.values().map(|tally| tally.keys).sum();
     if out.json {
         let mut summary = state.to_json();
         let fields = [
             ("compared", json!(state.keys_read())),
             ("differences", json!(differences)),
+            ("verified", json!(differing == 0 && gap.is_none())),
             ("seconds", json!(seconds)),
         ];
         summary.extend(fields.map(|(name, value)| (name.to_owned(), value)));
@@ -84,7 +98,13 @@ pub(super) async fn run(
             "the keyspace differs from Redis; stop all writes to both, and import into an empty keyspace",
         ));
     }
-    Ok(state)
+    match gap {
+        Some(gap) => {
+            state.print_skipped(out);
+            Err(Failure::other(format!("the copy is not verified: {gap}")))
+        }
+        None => Ok(state),
+    }
 }
 
 async fn compare_keys(

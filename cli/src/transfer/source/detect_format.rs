@@ -13,7 +13,7 @@ use super::parsed_entry::{EntrySink, ParsedEntry};
 use super::rewindable_input::RewindableInput;
 use super::table::{self, Table};
 use super::{alternating_lines, env_file, export_tsv};
-use crate::args::{ImportFormat, ParseArgs};
+use crate::args::{Base64Fields, ImportFormat, Nulls, ParseArgs};
 
 /// The format of an import file, with all settings that are needed to parse it.
 ///
@@ -50,10 +50,73 @@ impl DetectedFormat {
                 "--database applies only to JSON dumps of Redis; omit --database".into(),
             ));
         }
+        if let Some(option) = format
+            .unused_option(reading)
+            .filter(|_| !input.sample().trim_ascii().is_empty())
+        {
+            let message = format!(
+                "{option} does not apply to this {} file; omit {option}, or choose another --format",
+                format.name()
+            );
+            return Err(SourceError::Ambiguous(Ambiguity::new(message)));
+        }
         Ok(match &options.key_prefix {
             Some(prefix) => Self::Prefixed(prefix.clone(), Box::new(format)),
             None => format,
         })
+    }
+
+    /// Returns an option in `reading` that this format would ignore.
+    fn unused_option(&self, reading: &ParseArgs) -> Option<&'static str> {
+        let of_tables = [
+            ("--header", reading.header == Some(true)),
+            (
+                "--delimiter",
+                reading.delimiter.is_some() && *self != Self::Export,
+            ),
+            (
+                "--quotes",
+                reading
+                    .quotes
+                    .is_some_and(|quotes| quotes || *self == Self::Env),
+            ),
+            (
+                "--escapes",
+                reading
+                    .escapes
+                    .is_some_and(|escapes| escapes != (*self == Self::Export)),
+            ),
+            ("--trim", reading.trim == Some(true)),
+            ("--formulas", reading.formulas == Some(true)),
+        ];
+        let of_fields = [
+            ("--key", reading.key.is_some()),
+            ("--value", reading.value.is_some()),
+            ("--ignore", !reading.ignore.is_empty()),
+            ("--drop-marked", !reading.drop_marked.is_empty()),
+            ("--under", reading.under.is_some()),
+            (
+                "--base64",
+                reading
+                    .base64
+                    .is_some_and(|fields| fields != Base64Fields::None),
+            ),
+            ("--ttl-unit", reading.ttl_unit.is_some()),
+            ("--time-zone", reading.time_zone.is_some()),
+            (
+                "--nulls",
+                reading.nulls.is_some_and(|nulls| nulls != Nulls::Text),
+            ),
+            ("--json-values", reading.json_values),
+        ];
+        let unused = match self {
+            Self::Table(_) | Self::Prefixed(..) => Vec::new(),
+            Self::Json(_) => of_tables.to_vec(),
+            Self::Export | Self::Turns | Self::Env => [&of_tables[..], &of_fields].concat(),
+        };
+        unused
+            .into_iter()
+            .find_map(|(option, is_given)| is_given.then_some(option))
     }
 
     fn detect_syntax(

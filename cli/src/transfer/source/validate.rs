@@ -46,6 +46,16 @@ pub(in crate::transfer) struct ValidationSummary {
 }
 
 impl ValidationSummary {
+    /// Returns a hash that distinguishes inputs. How much of a long stream is validated depends on timing, so
+    /// only its first records count.
+    pub(in crate::transfer) fn fingerprint(&self) -> u64 {
+        if self.is_complete {
+            self.digest
+        } else {
+            self.sample.iter().fold(0, extend_digest)
+        }
+    }
+
     pub(super) fn collect(
         input: &RewindableInput,
         format: &DetectedFormat,

@@ -29,7 +29,10 @@ async fn scan_with_an_empty_prefix_returns_all_keys_with_a_warning() {
     );
     assert!(output.stderr.contains("--prefix is empty"));
     let json = fixture.kv(&["scan", "--json", "--prefix", ""]).await;
-    assert_eq!(json.stderr, "");
+    assert_eq!(
+        json.stderr.trim_end(),
+        r#"{"warning":{"message":"--prefix is empty and is ignored"}}"#
+    );
 }
 
 #[tokio::test]

@@ -55,6 +55,21 @@ async fn keyspace_delete_prompt_includes_the_key_count() {
 }
 
 #[tokio::test]
+async fn transaction_at_a_terminal_rejects_an_op_id() {
+    let fixture = Fixture::with_keys(&[]).await;
+    let arguments = [
+        "txn",
+        "--op-id",
+        "1700000000000-000102030405060708090a0b0c0d0e0f",
+    ];
+    let (code, output) = run_interactively(&fixture, &arguments, "put a 1\ncommit\n").await;
+    assert!(
+        code == Some(2) && output.contains("through a pipe"),
+        "{output}"
+    );
+}
+
+#[tokio::test]
 async fn yes_flag_skips_the_prompt() {
     let fixture = Fixture::with_keys(&[("a", "x")]).await;
     let delete = ["keyspace", "delete", "default", "--yes"];
