@@ -19,7 +19,9 @@ use meridian_chaos::histories::simulator_export;
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::parallel_seeds::{SwarmLimits, SwarmTotals, run_seeds};
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{
+    RunOptions, ScenarioKind, ScenarioToggle, Topology, unmet_toggles,
+};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 
@@ -173,7 +175,7 @@ struct SimArgs {
     /// Write every simulator event to this file.
     #[arg(long)]
     trace: Option<PathBuf>,
-    /// Include the full contents of network messages in the trace.
+    /// Include the full contents of network messages, requests and responses in the trace.
     #[arg(long, requires = "trace")]
     whole: bool,
 }
@@ -204,7 +206,25 @@ fn mode(name: &str) -> Result<Mode, String> {
         .ok_or_else(|| format!("unknown mode {name:?}, expected async, sync or snapshot"))
 }
 
+/// The number of seeds that a swarm examines to find an option that has no effect.
+const SEEDS_EXAMINED: u64 = 1000;
+
 impl CommonArgs {
+    /// Describes the options that have no effect on any of `seeds` seeds, starting at `first`.
+    fn unused_options(&self, first: u64, seeds: u64) -> Option<String> {
+        let toggles = unmet_toggles(&self.options(first), seeds).into_iter();
+        let mut unused: Vec<String> = toggles.map(|flag| format!("{flag} always")).collect();
+        if self.mode == Mode::Snapshot
+            && matches!(
+                self.scenario,
+                ScenarioKind::Witness | ScenarioKind::Disaster
+            )
+        {
+            unused.push("--mode snapshot".to_owned());
+        }
+        (!unused.is_empty()).then(|| unused.join(", "))
+    }
+
     fn options(&self, seed: u64) -> RunOptions {
         let injected_bugs = self.plant.map(InjectedBug::switches).unwrap_or_default();
         RunOptions {
@@ -237,7 +257,7 @@ fn main() -> ExitCode {
         Command::Wan => print_report(meridian_chaos::wan::report()),
         Command::Scale => print_report(meridian_chaos::scale::report()),
         Command::Sim(sim) => run_sim(&sim),
-        Command::Swarm(swarm) => Ok(run_swarm(&swarm)),
+        Command::Swarm(swarm) => run_swarm(&swarm),
         #[cfg(feature = "local")]
         Command::Local(args) => return meridian_chaos::processes::main(&args),
         #[cfg(feature = "local")]
@@ -282,6 +302,10 @@ fn main() -> ExitCode {
 
 fn run_sim(args: &SimArgs) -> Result<bool, std::io::Error> {
     println!("seed {}", args.seed);
+    // This is no error, because the line that reproduces a failure repeats the options of its swarm.
+    if let Some(unused) = args.common.unused_options(args.seed, 1) {
+        println!("note: this seed and the other options rule out {unused}");
+    }
     let trace = match &args.trace {
         Some(path) => {
             TraceWriter::with_writer(Box::new(BufWriter::new(File::create(path)?)), args.whole)
@@ -327,12 +351,18 @@ fn print_violation(report: &RunReport) -> bool {
     false
 }
 
-fn run_swarm(args: &SwarmArgs) -> bool {
+fn run_swarm(args: &SwarmArgs) -> Result<bool, std::io::Error> {
+    if let Some(unused) = args.common.unused_options(args.from, SEEDS_EXAMINED) {
+        return Err(std::io::Error::other(format!(
+            "the other options rule out {unused}: omit that, or change --scenario, --mode or --topology"
+        )));
+    }
+
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let limits = SwarmLimits {
-        time: args
-            .minutes
-            .map(|minutes| Duration::from_secs_f64(minutes.max(0.0) * 60.0)),
+        time: args.minutes.map(|minutes| {
+            Duration::try_from_secs_f64(minutes.max(0.0) * 60.0).unwrap_or(Duration::MAX)
+        }),
         seeds: args.seeds,
         jobs: args.jobs.unwrap_or(cpus),
         stop_on_failure: args.first,
@@ -348,7 +378,7 @@ fn run_swarm(args: &SwarmArgs) -> bool {
         .failures
         .iter()
         .for_each(|(line, _)| println!("{line}"));
-    totals.failures.is_empty()
+    Ok(totals.failures.is_empty())
 }
 
 fn print_progress(totals: &SwarmTotals) {

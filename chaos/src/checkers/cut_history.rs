@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_causal::SiblingSet;
+use meridian_causal::{SiblingSet, ZoneId};
 use meridian_core::api::inputs_outputs::Observation;
 use meridian_core::api::live_versions::LiveVersions;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
@@ -59,6 +59,7 @@ impl CutHistory {
             | Observation::Committed { .. }
             | Observation::VersionExpired { .. }
             | Observation::WriteChecked { .. }
+            | Observation::WriteResult { .. }
             | Observation::Effect { .. }
             | Observation::CrashPointReached { .. }
             | Observation::Durable { .. }
@@ -97,6 +98,24 @@ impl CutHistory {
         let keys = shard_groups.flat_map(|(_, keys)| keys);
         keys.filter_map(|(key, history)| Some((key, history.last_key_value()?.1.as_ref()?)))
             .collect()
+    }
+
+    /// Runs `check` on the state at `index` of the group from which `zone` had its copy of a shard:
+    /// its own group if it had one, and otherwise the shard's only group.
+    pub(super) fn mismatch_at_index(
+        &self,
+        (keyspace, zone): (KeyspaceId, ZoneId),
+        shard: ShardId,
+        index: u64,
+        check: impl Fn(GroupStateAtIndex<'_>) -> Option<String>,
+    ) -> Option<String> {
+        let groups = self.stored.iter();
+        let of_shard = groups.filter(|(id, _)| id.keyspace == keyspace && id.shard == shard);
+        let source = of_shard.max_by_key(|(id, _)| (id.zone == zone, id.epoch));
+
+        let no_keys = BTreeMap::new();
+        let keys = source.map_or(&no_keys, |(_, keys)| keys);
+        check(GroupStateAtIndex { keys, index })
     }
 
     /// Runs `check` on the shard's state at each log index at which the shard took the snapshot

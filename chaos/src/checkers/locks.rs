@@ -45,6 +45,8 @@ pub struct LockHolder {
     pub token: u64,
     /// The time until which the client considers itself the holder.
     pub good_until: u64,
+    /// Whether the client has renewed a lease that it held, instead of acquiring one.
+    pub is_renewal: bool,
 }
 
 /// Tracks the current holders and the greatest fencing token of each lease.
@@ -80,9 +82,9 @@ impl LockChecker {
             .iter()
             .filter(|(other_lock, _)| other_lock.overlaps(lock));
         let max_token = earlier.map(|(_, token)| *token).max().unwrap_or(0);
-        if holder.token < max_token {
+        if holder.token < max_token || (holder.token == max_token && !holder.is_renewal) {
             let message = format!(
-                "the fencing token of lock {lock:?} decreased: {holder:?} acquired it after token {max_token} was issued"
+                "the fencing token of lock {lock:?} did not increase: {holder:?} acquired it after token {max_token} was issued"
             );
             return Err(Violation::new("locks", now, message));
         }
@@ -120,6 +122,14 @@ mod tests {
             client,
             token,
             good_until,
+            is_renewal: false,
+        }
+    }
+
+    const fn renewal(client: usize, token: u64, good_until: u64) -> LockHolder {
+        LockHolder {
+            is_renewal: true,
+            ..holder(client, token, good_until)
         }
     }
 
@@ -127,7 +137,7 @@ mod tests {
     fn successive_holders_pass_and_concurrent_holders_are_detected() {
         let mut locks = LockChecker::default();
         assert!(locks.check_grant(0, &lock(), holder(1, 1, 10)).is_ok());
-        assert!(locks.check_grant(5, &lock(), holder(1, 1, 15)).is_ok());
+        assert!(locks.check_grant(5, &lock(), renewal(1, 1, 15)).is_ok());
         assert!(locks.check_grant(15, &lock(), holder(2, 2, 25)).is_ok());
         locks.record_release(&lock(), 2);
         assert!(locks.check_grant(16, &lock(), holder(3, 3, 26)).is_ok());
@@ -166,6 +176,20 @@ mod tests {
                 .check_grant(19, &in_zone(Some(1)), holder(2, 3, 30))
                 .is_err()
         );
+    }
+
+    #[test]
+    fn equal_fencing_token_of_a_later_holder_is_detected() {
+        for client in [1, 2] {
+            let mut locks = LockChecker::default();
+            assert!(locks.check_grant(0, &lock(), holder(1, 5, 10)).is_ok());
+            assert!(locks.check_grant(5, &lock(), renewal(1, 5, 15)).is_ok());
+            assert!(
+                locks
+                    .check_grant(20, &lock(), holder(client, 5, 30))
+                    .is_err()
+            );
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::request::ReadResult;
 use meridian_core::catalog::shard_of;
+use meridian_core::catalog::zone_copies::FallbackSource;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
 use super::cut_history::CutHistory;
@@ -48,6 +49,10 @@ pub(super) fn check_promoted(
     shards: u16,
     promoted: &PromotedKeyspace,
 ) -> CheckerResult {
+    if let Some(source) = &promoted.retained {
+        return check_promoted_copy(cuts, now, shards, promoted.keyspace, source);
+    }
+
     let view = promoted.point.view;
     for shard in (0..shards).map(ShardId) {
         let mismatch = cuts.mismatch_at_view(promoted.predecessor, shard, view, |source| {
@@ -58,6 +63,34 @@ pub(super) fn check_promoted(
                 "a failover to a read-only mirror changed the data: the new keyspace {} should equal snapshot {view} of the old \
                  keyspace {}: {mismatch}",
                 promoted.keyspace.0, promoted.predecessor.0
+            );
+            return Err(Violation::new("promotion", now, message));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a keyspace that was created from a retained copy contains exactly that copy's state.
+fn check_promoted_copy(
+    cuts: &CutHistory,
+    now: u64,
+    shards: u16,
+    promoted: KeyspaceId,
+    source: &FallbackSource,
+) -> CheckerResult {
+    for (parent, chosen) in (0..).map(ShardId).zip(&source.shards) {
+        let children = (parent.0..shards).step_by(source.shards.len());
+        let keys = children
+            .flat_map(|child| cuts.live_keys(promoted, ShardId(child)))
+            .collect();
+        let index = chosen.map_or(0, |(_, state)| state.index);
+
+        if let Some(mismatch) =
+            cuts.mismatch_at_index(source.copy, parent, index, |old| old.state_mismatch(&keys))
+        {
+            let message = format!(
+                "the new keyspace {} should equal the retained copy of keyspace {}: {mismatch}",
+                promoted.0, source.copy.0.0
             );
             return Err(Violation::new("promotion", now, message));
         }

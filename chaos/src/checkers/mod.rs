@@ -7,6 +7,7 @@
 //! * `sync_reads` observes the linearizable reads and read leases of `sync` keyspaces.
 //! * `node_replacement` compares successive catalogs in runs in which nodes die.
 //! * `quorum_recovery` observes the runs in which most zones are lost.
+//! * `results` records the result of each executed write, and compares it with the response.
 //! * `locks` observes the lease grants that clients receive.
 //! * `mirrors` and `backups` compare each mirror response and each backup, as it arrives, with the
 //!   past states of the Raft groups that `cut_history` records.
@@ -50,6 +51,7 @@ mod placement;
 mod promotions;
 mod quorum_recovery;
 mod registers;
+mod results;
 mod sessions;
 mod shard_keys;
 mod sync_durability;
@@ -57,6 +59,7 @@ mod sync_reads;
 mod tombstones;
 mod watches;
 mod write_visibility;
+mod zone_copies;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +68,7 @@ use causal_history::{CausalHistory, describe_key};
 use meridian_causal::{OpId, ZoneId};
 use meridian_core::api::fast_path::LogPosition;
 use meridian_core::api::inputs_outputs::Observation;
-use meridian_core::api::request::Write;
+use meridian_core::api::request::{Receipt, Write};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::{Catalog, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId};
@@ -93,6 +96,7 @@ pub use shard_keys::check_own_key;
 pub use sync_durability::WriteAck;
 pub use sync_reads::SyncReadChecker;
 pub use watches::WatchChecker;
+pub use zone_copies::{NodeDisk, ZoneCopyChecker};
 
 /// Receives the events of a simulated run and passes them to the checkers.
 #[derive(Debug, Default)]
@@ -110,6 +114,7 @@ pub struct RunObserver {
     counters: counters::CounterChecker,
     maps: maps::MapChecker,
     members: members::MemberChecker,
+    results: results::ResultChecker,
     losers: lww_losers::LwwLoserChecker,
     locks: locks::LockChecker,
     /// Keys from which the store removed the losing version of a last-writer-wins conflict. No
@@ -175,8 +180,10 @@ impl RunObserver {
     }
 
     /// Records that a counter or map update was acknowledged.
-    pub fn record_update_ack(&mut self, op_id: OpId, results: &[meridian_causal::MemberResult]) {
-        self.members.record_ack(op_id, results);
+    pub fn record_update_ack(&mut self, now: u64, write: &Write, receipt: &Receipt) {
+        let op_id = write.op_id;
+        self.results.record_ack(now, write, receipt);
+        self.members.record_ack(op_id, &receipt.results);
         self.counters.record_ack(op_id);
         self.maps.record_ack(op_id);
     }
@@ -245,11 +252,13 @@ impl RunObserver {
     /// Records that a node has lost its disk.
     pub fn record_disk_loss(&mut self, node: usize) {
         self.sync.record_disk_loss(node);
+        self.results.record_disk_loss();
     }
 
     /// Records that a zone that accepts writes independently of other zones has lost its only disk.
     pub fn record_zone_wipe(&mut self, zone: usize) {
         self.wiped_zones.insert(zone);
+        self.results.record_disk_loss();
     }
 
     /// Returns the zones that accept writes independently and have lost their only disk.
@@ -261,6 +270,7 @@ impl RunObserver {
     /// newest one again.
     pub fn record_disk_swap(&mut self, node: usize, is_old: bool) {
         self.sync.record_disk_swap(node, is_old);
+        self.results.record_disk_loss();
     }
 
     /// Checks that a write that a node acknowledges is durable in enough zones.
@@ -294,6 +304,7 @@ impl RunObserver {
     /// that use it.
     pub fn observe(&mut self, now: u64, node: usize, observation: Observation) -> CheckerResult {
         self.cuts.observe(&observation);
+        self.results.observe(&observation);
         self.sync_reads.observe(now, node, &observation)?;
         match observation {
             Observation::Applied {
@@ -337,6 +348,7 @@ impl RunObserver {
                 self.apply.check_leader(now, node, group, term)
             }
             Observation::CrashPointReached { .. }
+            | Observation::WriteResult { .. }
             | Observation::Stored { .. }
             | Observation::SyncRead { .. }
             | Observation::WitnessDiscarded { .. }
@@ -374,6 +386,7 @@ impl RunObserver {
         if effect.key.starts_with(COUNTER_PREFIX) {
             self.counters
                 .record_effect(&effect, self.lineage.era(effect.group.keyspace));
+            self.results.record_effect(&effect);
             self.maps.record_effect(effect.group, effect.op_id);
             self.members.record_effect(effect.group, effect.op_id);
         }
@@ -431,6 +444,8 @@ impl RunObserver {
         self.counters.check(state)?;
         self.maps.check(state)?;
         self.members.check(state)?;
+        self.results
+            .check(state.lineage.first_promoted().is_some())?;
         let keys = self.causal_history.key_histories(history, state.at_ns)?;
         for key in keys
             .iter()

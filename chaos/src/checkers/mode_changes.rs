@@ -8,8 +8,8 @@
 //! 1. The later keyspace accepts no write of its own before the keyspace name has moved to it.
 //! 2. A linearizable read of the later keyspace, in any zone, observes every write that took effect
 //!    in the earlier keyspace, in any zone and whether acknowledged or not. It returns no version
-//!    that one of those writes replaced. The same holds for a read-only mirror, because its
-//!    snapshots come from a keyspace that has all of those writes.
+//!    that one of those writes replaced. The same holds for `eventual` reads, which only
+//!    filled replicas and complete mirrors serve.
 //! 3. Once the later keyspace has completed a linearizable operation, the earlier keyspace serves
 //!    no linearizable operation that is sent after that.
 //!
@@ -56,18 +56,18 @@ pub(super) fn check_no_early_write(
     Err(Violation::new("moves", now, message))
 }
 
-/// Checks that the linearizable reads and mirror reads of a key observe the writes that were made
+/// Checks that the linearizable and `eventual` reads of a key observe the writes that were made
 /// before a mode change replaced the keyspace.
 pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalClusterState) -> CheckerResult {
-    let is_mirror_read = |read: &KeyRead| {
+    let is_from_complete_copy = |read: &KeyRead| {
+        let lineage = &state.lineage;
         read.is_eventual
-            && state
-                .lineage
-                .is_mirrored_in(read.keyspace, zone_id(read.zone))
+            && (lineage.tracks_fills(read.keyspace)
+                || lineage.is_mirrored_in(read.keyspace, zone_id(read.zone)))
     };
     let mut reads: BTreeMap<KeyspaceId, Vec<&KeyRead>> = BTreeMap::new();
     for read in &key.reads {
-        if read.is_linearizable || is_mirror_read(read) {
+        if read.is_linearizable || is_from_complete_copy(read) {
             reads.entry(read.keyspace).or_default().push(read);
         }
     }

@@ -1,8 +1,8 @@
 //! Checks replica placement after rebalancing has finished. An operator who adds or drains a node
 //! can rely on these guarantees:
 //!
-//! * A shard has one or three replicas in a zone. It has two only if it had two from the start, or
-//!   if a node was drained while it was down.
+//! * A shard has three replicas in a zone with three or more usable nodes, and one to three in a
+//!   smaller zone. A group that spans zones has one replica in each of them.
 //! * With three or more zones, no zone has half of the voters of the control group (the Raft group
 //!   that stores the cluster metadata).
 //! * A draining node has no replicas, unless no other node in its zone can take them.
@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use meridian_causal::ZoneId;
-use meridian_core::catalog::{Catalog, Keyspace};
+use meridian_core::catalog::{Catalog, GroupRecord, Keyspace};
 use meridian_core::ids::NodeId;
 
 /// Describes a violation of the placement guarantees, or returns `None` if there is none.
@@ -41,19 +41,9 @@ pub fn find_misplacement(catalog: &Catalog) -> Option<String> {
         return None;
     }
     for keyspace in keyspaces {
-        for group in &keyspace.groups {
-            let mut zones: BTreeMap<ZoneId, usize> = BTreeMap::new();
-            for voter in &group.voters {
-                let zone = catalog.nodes.get(&voter.node()).map(|node| node.zone);
-                *zones.entry(zone.unwrap_or_default()).or_default() += 1;
-            }
-            let max = if group.id.spans_zones() { 1 } else { 3 };
-            if let Some((zone, count)) = zones.iter().find(|(_, count)| **count > max) {
-                let id = group.id;
-                return Some(format!(
-                    "group {id} has too many replicas in zone {zone}: {count}"
-                ));
-            }
+        let mut groups = keyspace.groups.iter();
+        if let Some(problem) = groups.find_map(|group| find_wrong_count(catalog, keyspace, group)) {
+            return Some(problem);
         }
     }
     let zones = || catalog.zones.keys().copied();
@@ -63,6 +53,34 @@ pub fn find_misplacement(catalog: &Catalog) -> Option<String> {
         Some(format!(
             "read-only mirrors are not spread evenly over the nodes: {problem}"
         ))
+    })
+}
+
+/// Describes a zone in which `group` has too many or too few replicas.
+fn find_wrong_count(catalog: &Catalog, keyspace: &Keyspace, group: &GroupRecord) -> Option<String> {
+    let id = group.id;
+    let (zones, max): (Vec<ZoneId>, usize) = if id.spans_zones() {
+        (keyspace.policy.voting_zones().collect(), 1)
+    } else {
+        (vec![id.zone], 3)
+    };
+    let mut counts: BTreeMap<ZoneId, usize> = zones.iter().map(|zone| (*zone, 0)).collect();
+    for voter in &group.voters {
+        let zone = catalog.nodes.get(&voter.node()).map(|node| node.zone);
+        *counts.entry(zone.unwrap_or_default()).or_default() += 1;
+    }
+
+    counts.into_iter().find_map(|(zone, count)| {
+        let nodes = catalog
+            .live_nodes(zone)
+            .filter(|_| zones.contains(&zone))
+            .count();
+        let min = if nodes >= max { max } else { nodes.min(1) };
+        (!(min..=max).contains(&count)).then(|| {
+            format!(
+                "group {id} has {count} replicas in zone {zone}, and must have from {min} to {max}"
+            )
+        })
     })
 }
 
@@ -117,7 +135,7 @@ mod tests {
     use super::*;
     use meridian_core::catalog::feature_level::FeatureLevel;
     use meridian_core::catalog::mirror_placement::MirrorPlacement;
-    use meridian_core::catalog::{GroupRecord, NodeRecord, Policy};
+    use meridian_core::catalog::{NodeRecord, Policy};
     use meridian_core::ids::{GroupId, KeyspaceId, ReplicaId, ShardId};
 
     /// Returns cluster metadata with one zone of `nodes` nodes. `shards` lists, for each shard, the
@@ -163,6 +181,26 @@ mod tests {
     fn balanced_replicas_pass_and_an_overloaded_node_is_detected() {
         assert_eq!(find_misplacement(&catalog(2, &[&[1], &[2], &[1]])), None);
         assert!(find_misplacement(&catalog(2, &[&[1], &[1]])).is_some());
+    }
+
+    #[test]
+    fn lowered_replica_count_is_detected_although_the_nodes_are_balanced() {
+        assert_eq!(find_misplacement(&catalog(3, &[&[1, 2, 3]])), None);
+        for lowered in [&[1, 2][..], &[1], &[]] {
+            let problem = find_misplacement(&catalog(3, &[lowered])).unwrap();
+            assert!(problem.contains("must have from 3 to 3"), "{problem}");
+        }
+    }
+
+    #[test]
+    fn group_that_spans_zones_needs_a_replica_in_each() {
+        let mut catalog = catalog(2, &[&[1]]);
+        catalog.nodes.get_mut(&NodeId(2)).unwrap().zone = ZoneId(2);
+        let keyspace = catalog.keyspaces.get_mut(&KeyspaceId(1)).unwrap();
+        keyspace.policy.zones = [ZoneId(1), ZoneId(2)].into();
+        keyspace.groups[0].id.zone = ZoneId::GLOBAL;
+        let problem = find_misplacement(&catalog).unwrap();
+        assert!(problem.contains("has 0 replicas"), "{problem}");
     }
 
     #[test]

@@ -24,7 +24,7 @@ use meridian_core::limits::RECOVERED_WRITES_MAX;
 use super::final_state::FinalClusterState;
 use super::key_history::{KeyHistory, KeyWrite, may_be_tombstone};
 use crate::sim::history::{Operation, OperationHistory, OperationOutcome};
-use crate::sim::keyspace_history::KeyspaceLineage;
+use crate::sim::keyspace_history::{KeyspaceLineage, PromotedKeyspace};
 use crate::sim::rng::MS;
 use crate::sim::violation::{CheckerResult, Violation};
 
@@ -54,6 +54,18 @@ fn inheritance(
     let Some(promoted) = state.lineage.promotion_between(write.origin, keyspace) else {
         return WriteInheritance::Certain;
     };
+    let copied_keyspace = |promotion: &PromotedKeyspace| Some(promotion.retained.as_ref()?.copy.0);
+    if copied_keyspace(promoted).is_some_and(|copied| copied < write.origin) {
+        return WriteInheritance::AfterCut;
+    }
+    // `mirrors::check_promoted` compares a promoted retained copy with its source, key by key.
+    let mut since = state
+        .lineage
+        .promotions()
+        .filter(|next| (promoted.keyspace..=keyspace).contains(&next.keyspace));
+    if since.any(|next| copied_keyspace(next).is_some_and(|copied| copied <= write.origin)) {
+        return WriteInheritance::Possible;
+    }
     if write.origin < promoted.predecessor {
         // The mirror's source keyspace contained the write from its creation.
         return WriteInheritance::Certain;

@@ -92,6 +92,7 @@ impl QuorumRecoveryChecker {
             | Observation::Committed { .. }
             | Observation::VersionExpired { .. }
             | Observation::WriteChecked { .. }
+            | Observation::WriteResult { .. }
             | Observation::CrashPointReached { .. }
             | Observation::WitnessDiscarded { .. }
             | Observation::Stored { .. }

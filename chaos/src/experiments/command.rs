@@ -33,30 +33,48 @@ pub struct RunArgs {
     /// Path of an experiment file, or the name of a built-in experiment. Omit it to list the built-in experiments.
     experiment: Option<String>,
     /// Where to run the experiment.
-    #[arg(long, value_enum, default_value_t = RunTarget::Sim)]
+    #[arg(long, value_enum, default_value_t = RunTarget::Sim, requires = "experiment")]
     on: RunTarget,
     /// Random seed for the clients' operations. In the simulator, it determines the entire run.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, requires = "experiment")]
     seed: u64,
     /// Number of consecutive seeds to run. The report covers the first seed that broke a guarantee, otherwise the first that did not
     /// exercise all required guarantees, otherwise the first seed.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, requires = "experiment", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
     /// Write a self-contained HTML report to this file.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", requires = "experiment")]
     report: Option<PathBuf>,
     /// Print the result as JSON, for `kv-chaos compare` and for scripts.
-    #[arg(long)]
+    #[arg(long, requires = "experiment")]
     json: bool,
     /// Print the experiment's TOML definition instead of running it, for use as a template.
-    #[arg(long, requires = "experiment")]
+    #[arg(long, requires = "experiment", conflicts_with_all = ["report", "json", "seed", "seeds"])]
     show: bool,
     /// Inject a known bug, to verify that the experiment detects it (simulator only).
-    #[arg(long)]
+    #[arg(long, requires = "experiment")]
     plant: Option<InjectedBug>,
     /// Path of the `kv-node` binary for `--on local`. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
-    #[arg(long)]
+    #[arg(long, requires = "experiment")]
     node_bin: Option<PathBuf>,
+}
+
+impl RunArgs {
+    /// Rejects the options that do not apply to the target.
+    fn check_target(&self) -> Result<(), String> {
+        let on = self.on.name();
+        if self.plant.is_some() && self.on != RunTarget::Sim {
+            return Err(format!(
+                "--plant cannot be used with --on {on}, because only the simulator has injected bugs: use --on sim, or omit --plant"
+            ));
+        }
+        if self.node_bin.is_some() && on != "local" {
+            return Err(format!(
+                "--node-bin cannot be used with --on {on}: use --on local, or omit --node-bin"
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// Puts outcomes side by side.
@@ -104,7 +122,13 @@ pub fn run(args: &RunArgs) -> ExitCode {
         return list_builtin();
     };
     let result = load_experiment(name).and_then(|experiment| {
+        args.check_target()?;
         if args.show {
+            if args.plant.is_some() || args.on != RunTarget::Sim {
+                eprintln!(
+                    "note: --show runs nothing, so --plant, --on and --node-bin have no effect"
+                );
+            }
             print!("{}", experiment.text);
             return Ok(ExitCode::SUCCESS);
         }
@@ -204,7 +228,7 @@ fn run_seeds(args: &RunArgs, experiment: &Experiment) -> Result<ExperimentOutcom
 }
 
 fn seed_count(seeds: u64) -> usize {
-    usize::try_from(seeds.max(1)).unwrap_or(usize::MAX)
+    usize::try_from(seeds).unwrap_or(usize::MAX)
 }
 
 fn run_in_parallel(

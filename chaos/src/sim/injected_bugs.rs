@@ -73,6 +73,14 @@ pub enum InjectedBug {
     SplitFieldsByName,
     /// A child shard does not wait for the final writes of a parent with another number.
     ReadyOnWrongParent,
+    /// A node erases its copy of a replaced keyspace before its zone's new copy is complete.
+    EraseRetainedCopies,
+    /// A replica serves reads before it has the data with which an alter filled its group.
+    UnfilledReplicaServes,
+    /// A replica erases its state when the first page of a Raft snapshot arrives.
+    EraseBeforeSnapshot,
+    /// A comparison of key hashes in anti-entropy omits its last difference.
+    OmitLastDifference,
     /// A Raft group is bootstrapped again as soon as one of its replicas is empty.
     FoundAnewEarly,
     /// Replicas are reported as complete as soon as they are assigned to a node.
@@ -185,6 +193,10 @@ pub enum InjectedBug {
     IndexSkipsReadded,
     /// A retried pop returns no element.
     PopRetryForgets,
+    /// A retried increment returns the counter's current value.
+    RetryReadsCounter,
+    /// The successor of an alter or a split discards the results of writes that it already has.
+    HandoverDropsResults,
     /// The elements that zones push at the same position replace each other.
     PushesShareNames,
     /// All zones add their increments of a score to one total.
@@ -226,6 +238,10 @@ impl InjectedBug {
             Self::DeadAsDraining => &mut bugs.dead_as_draining,
             Self::DeadDuringPartition => &mut bugs.dead_during_partition,
             Self::RepairWithoutQuorum => &mut bugs.repair_without_quorum,
+            Self::EraseRetainedCopies => &mut bugs.erase_retained_copies,
+            Self::UnfilledReplicaServes => &mut bugs.unfilled_replica_serves,
+            Self::EraseBeforeSnapshot => &mut bugs.erase_before_snapshot,
+            Self::OmitLastDifference => &mut bugs.omit_last_difference,
             Self::RebuildTwoAtOnce => &mut bugs.rebuild_two_at_once,
             Self::CheckAtWrongIndex => &mut bugs.check_at_wrong_index,
             Self::ParentMergesFromChild => &mut bugs.parent_merges_from_child,
@@ -287,6 +303,8 @@ impl InjectedBug {
             Self::ClearDeletesUnseen => &mut bugs.clear_deletes_unseen,
             Self::IndexSkipsReadded => &mut bugs.index_skips_readded,
             Self::PopRetryForgets => &mut bugs.pop_retry_forgets,
+            Self::RetryReadsCounter => &mut bugs.retry_reads_counter,
+            Self::HandoverDropsResults => &mut bugs.handover_drops_results,
             Self::PushesShareNames => &mut bugs.pushes_share_names,
             Self::ScoresShareTotals => &mut bugs.scores_share_totals,
         };

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::feature_level::FeatureLevel;
+use meridian_core::catalog::zone_copies::FallbackSource;
 use meridian_core::catalog::{
     Catalog, Keyspace, KeyspaceReplacement, Mode, OnZoneLoss, Policy, PromotionPoint,
     WriteRecoveryStatus,
@@ -43,6 +44,8 @@ struct TrackedKeyspace {
     zones_max: usize,
     /// Whether any of the keyspace's policies had `--on-zone-loss degrade`.
     has_allowed_degrading: bool,
+    /// Whether the catalog has recorded which of the keyspace's replicas are filled.
+    tracks_fills: bool,
 }
 
 /// A keyspace that was created by promoting a read-only mirror to be the home zone, in a failover.
@@ -56,6 +59,8 @@ pub struct PromotedKeyspace {
     pub zone: ZoneId,
     /// The snapshot (mirror generation) at which the mirror was frozen when it was promoted.
     pub point: PromotionPoint,
+    /// The zone's copy of an earlier keyspace, if that was promoted because the mirror had no snapshot.
+    pub retained: Option<FallbackSource>,
 }
 
 /// Returns whether `keyspace` precedes `first_promoted`, the first keyspace that was created from a
@@ -129,6 +134,7 @@ impl KeyspaceLineage {
             has_allowed_degrading: policy.on_zone_loss == OnZoneLoss::Degrade,
             policy,
             shards: None,
+            tracks_fills: false,
             is_opened: true,
         };
         Self {
@@ -158,7 +164,7 @@ impl KeyspaceLineage {
         let was_serving = self.serving;
         let keyspaces = catalog.keyspaces.values();
         for keyspace in keyspaces.filter(|candidate| candidate.lineage == KeyspaceId::DEFAULT) {
-            self.observe_promotion(now, keyspace);
+            self.observe_promotion(now, catalog, keyspace);
             let is_opened = keyspace.is_open() || keyspace.moved;
             let policy = keyspace.policy.clone();
             let previous = self.keyspaces.get(&keyspace.id);
@@ -169,6 +175,8 @@ impl KeyspaceLineage {
                     || self.has_allowed_degrading(keyspace.id),
                 policy,
                 shards: Some(keyspace.shards),
+                tracks_fills: self.tracks_fills(keyspace.id)
+                    || (!is_opened && catalog.level >= FeatureLevel::RETAINED_COPIES),
                 is_opened,
             };
             self.keyspaces.insert(keyspace.id, info);
@@ -184,7 +192,7 @@ impl KeyspaceLineage {
         promoted.filter(|_| self.serving != was_serving).cloned()
     }
 
-    fn observe_promotion(&mut self, now: u64, keyspace: &Keyspace) {
+    fn observe_promotion(&mut self, now: u64, catalog: &Catalog, keyspace: &Keyspace) {
         let recovery = keyspace
             .divergence
             .as_ref()
@@ -198,7 +206,9 @@ impl KeyspaceLineage {
         if let Some(promotion) = &alter.promotion
             && let Some(point) = &promotion.point
         {
+            let fallback = catalog.copies.fallbacks.get(&alter.successor);
             let promoted = PromotedKeyspace {
+                retained: fallback.and_then(|fallback| fallback.source.clone()),
                 keyspace: alter.successor,
                 predecessor: keyspace.id,
                 zone: promotion.zone,
@@ -266,6 +276,13 @@ impl KeyspaceLineage {
         self.keyspaces
             .get(&keyspace)
             .map_or(0, |info| info.zones_max)
+    }
+
+    /// Returns whether `keyspace` opened at a feature level at which its unfilled replicas serve no reads.
+    pub fn tracks_fills(&self, keyspace: KeyspaceId) -> bool {
+        self.keyspaces
+            .get(&keyspace)
+            .is_some_and(|info| info.tracks_fills)
     }
 
     /// Returns whether a keyspace has ever had `--on-zone-loss degrade`.

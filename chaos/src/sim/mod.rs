@@ -13,6 +13,7 @@
 
 pub mod backup;
 pub mod bandwidth;
+pub mod catch_up;
 pub mod client;
 pub mod cluster_clock;
 pub mod disaster;
@@ -41,4 +42,5 @@ pub mod scripted_cluster;
 pub mod trace;
 pub mod transact;
 pub mod violation;
+pub mod wire;
 pub mod world;

@@ -5,7 +5,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use meridian_core::catalog::Mode;
 use meridian_core::ids::KeyspaceId;
 
-use crate::sim::disaster;
 use crate::sim::history::OperationHistory;
 use crate::sim::injected_bugs::InjectedBug;
 use crate::sim::replication_lag::EffectArrivals;
@@ -13,6 +12,7 @@ use crate::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, T
 use crate::sim::trace::TraceWriter;
 use crate::sim::violation::Violation;
 use crate::sim::world::{RunStats, World};
+use crate::sim::{catch_up, disaster};
 
 /// The result of a simulation run.
 #[derive(Debug)]
@@ -50,6 +50,7 @@ pub fn run_scenario(options: RunOptions, scenario: Scenario, trace: TraceWriter)
             World::new(scenario, trace).run()
         }
         ScenarioKind::Disaster => disaster::run(&scenario, trace),
+        ScenarioKind::CatchUp => catch_up::run(&scenario, catch_up::draw_plan(options.seed), trace),
     }));
     match result {
         Ok(finished) => {
@@ -102,7 +103,8 @@ impl RunReport {
                 ScenarioKind::Ordinary => String::new(),
                 kind @ (ScenarioKind::Witness
                 | ScenarioKind::Disaster
-                | ScenarioKind::Collections) => format!(" --scenario {}", kind.name()),
+                | ScenarioKind::Collections
+                | ScenarioKind::CatchUp) => format!(" --scenario {}", kind.name()),
             },
             seed = self.options.seed,
             topology = self.topology,
@@ -112,7 +114,7 @@ impl RunReport {
             seconds = self.options.seconds,
             mode = if matches!(
                 self.options.kind,
-                ScenarioKind::Ordinary | ScenarioKind::Collections
+                ScenarioKind::Ordinary | ScenarioKind::Collections | ScenarioKind::CatchUp
             ) {
                 self.options.mode
             } else {

@@ -10,7 +10,7 @@ use meridian_core::api::inputs_outputs::{Observation, OperatorNotice};
 use meridian_core::api::message_size::estimate_size;
 use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
 use meridian_core::api::request::{Request, Response};
-use meridian_core::catalog::feature_level::VersionAnnouncement;
+use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
 use meridian_core::catalog::{Catalog, Policy};
 use meridian_core::config::{ConfigurableLimits, CoreConfig, InjectedBugs, TimingConfig};
 use meridian_core::ids::{KeyspaceId, RequestId, ShardId};
@@ -25,6 +25,7 @@ use crate::sim::replication_lag::EffectArrivals;
 use crate::sim::rng::MS;
 use crate::sim::scenario::Topology;
 use crate::sim::violation::Violation;
+use crate::sim::wire::Link;
 
 /// The deadline of every request.
 const TIMEOUT_MS: u64 = 5_000;
@@ -65,14 +66,15 @@ pub struct ScriptedNode {
     pub clock_percent: u64,
     /// The time by which the wall clock is ahead.
     pub wall_ahead_ms: u64,
-    /// Whether the node crashes instead of performing its next fsync.
-    pub crashes_before_fsync: bool,
+    /// The number of fsyncs that the node performs before it crashes instead of the next one.
+    pub fsyncs_before_crash: Option<u32>,
 }
 
 /// A cluster of real cores on in-memory stores.
 pub struct ScriptedCluster {
     topology: Topology,
     bugs: InjectedBugs,
+    bounds: ConfigurableLimits,
     starts: u8,
     sequence: u64,
     in_flight: BTreeMap<(u64, u64), Envelope>,
@@ -95,6 +97,8 @@ pub struct ScriptedCluster {
     pub arrivals: EffectArrivals,
     /// The number of elections that have been won.
     pub elections: u64,
+    /// The notices that the nodes have logged, oldest first.
+    pub notices: Vec<OperatorNotice>,
     /// The first violation that a checker has found, or the first failure of a node.
     pub violation: Option<Box<Violation>>,
 }
@@ -102,6 +106,26 @@ pub struct ScriptedCluster {
 impl ScriptedCluster {
     /// Starts a cluster, and runs it until it has bootstrapped.
     pub fn new(topology: Topology, delay_ms: fn(usize, usize) -> u64, bugs: InjectedBugs) -> Self {
+        Self::with_bounds(topology, delay_ms, bugs, Self::default_bounds())
+    }
+
+    /// Returns the limits of a node with default settings and a disk of 10 GiB, except for a smaller cache.
+    pub fn default_bounds() -> ConfigurableLimits {
+        ConfigurableLimits {
+            record_cache_bytes: 1 << 20,
+            is_outbox_elastic: true,
+            catch_up_bytes: 1 << 30,
+            ..ConfigurableLimits::default()
+        }
+    }
+
+    /// Like [`Self::new`], with other limits.
+    pub fn with_bounds(
+        topology: Topology,
+        delay_ms: fn(usize, usize) -> u64,
+        bugs: InjectedBugs,
+        bounds: ConfigurableLimits,
+    ) -> Self {
         let node = |_| ScriptedNode {
             core: None,
             engine: Arc::new(MemoryEngine::new()),
@@ -109,11 +133,12 @@ impl ScriptedCluster {
             tick_due_ns: 0,
             clock_percent: 100,
             wall_ahead_ms: 0,
-            crashes_before_fsync: false,
+            fsyncs_before_crash: None,
         };
         let mut cluster = Self {
             topology,
             bugs,
+            bounds,
             starts: 0,
             sequence: 0,
             in_flight: BTreeMap::new(),
@@ -128,6 +153,7 @@ impl ScriptedCluster {
             traffic: BTreeMap::new(),
             arrivals: EffectArrivals::default(),
             elections: 0,
+            notices: Vec::new(),
             violation: None,
         };
         (0..topology.nodes()).for_each(|node| cluster.restart(node));
@@ -148,10 +174,7 @@ impl ScriptedCluster {
             default_shards: 1,
             default_policy: Policy::default(),
             timing: TimingConfig::default(),
-            bounds: ConfigurableLimits {
-                record_cache_bytes: 1 << 20,
-                ..ConfigurableLimits::default()
-            },
+            bounds: self.bounds,
             announcement: VersionAnnouncement::default(),
             observe: true,
             injected_bugs: self.bugs,
@@ -305,7 +328,23 @@ impl ScriptedCluster {
         }
     }
 
-    fn deliver(&mut self, Envelope { from, to, message }: Envelope) {
+    fn deliver(
+        &mut self,
+        Envelope {
+            from,
+            to,
+            mut message,
+        }: Envelope,
+    ) {
+        let link = Link {
+            from,
+            to,
+            receiver_level: FeatureLevel::NEWEST,
+        };
+        if let Err(violation) = link.transmit(self.now_ms * MS, &mut message) {
+            self.violation.get_or_insert(violation);
+        }
+
         self.input(
             to,
             Input::Peer {
@@ -353,9 +392,12 @@ impl ScriptedCluster {
         }
         while let Some(turn) = core.turn(now, &mut out) {
             if turn.durability == Durability::Synced
-                && std::mem::take(&mut machine.crashes_before_fsync)
+                && let Some(left) = machine.fsyncs_before_crash
             {
-                return self.route(node, out);
+                machine.fsyncs_before_crash = left.checked_sub(1);
+                if left == 0 {
+                    return self.route(node, out);
+                }
             }
             if let Err(error) = machine.engine.write(&turn.batch, turn.durability) {
                 return self.record_failure(node, &error);
@@ -398,6 +440,7 @@ impl ScriptedCluster {
                 self.record_failure(node, detail);
             }
         }
+        self.notices.extend(out.notices);
     }
 
     fn send(&mut self, from: usize, to: usize, message: PeerMessage) {

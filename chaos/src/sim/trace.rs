@@ -2,6 +2,9 @@
 //!
 //! Two runs of the same seed must produce identical bytes, and a test compares them. Nothing is
 //! formatted unless tracing is enabled.
+//!
+//! Requests, responses and other postcard payloads are hashed in their encoded form. Changing the
+//! types that represent them therefore leaves a trace unchanged, as long as the bytes stay the same.
 
 use std::fmt::{self, Write as _};
 use std::io::Write;
@@ -9,8 +12,10 @@ use std::io::Write;
 use meridian_core::api::peer_message::{
     AdmissionMessage, PeerMessage, RaftSnapshotMessage, ReplicationMessage,
 };
+use serde::Serialize;
 
 use crate::sim::rng::{Hash64, MS};
+use crate::sim::wire::encode;
 
 /// The writer for the trace of a run. The default value has tracing disabled.
 #[derive(Default)]
@@ -50,7 +55,15 @@ impl TraceWriter {
         if self.full_messages {
             return format!("{message:?}");
         }
-        format!("{} #{:016x}", summarize(message), debug_hash(message))
+        format!("{} #{:016x}", summarize(message), message_hash(message))
+    }
+
+    /// Formats a client's request or response as a hash, or in full if `full_messages` is set.
+    pub fn format_payload(&self, payload: &(impl Serialize + fmt::Debug)) -> String {
+        if self.full_messages {
+            return format!("{payload:?}");
+        }
+        format!("#{:016x}", encoded_hash(payload))
     }
 
     /// Flushes the trace. Returns an error if any line could not be written.
@@ -76,8 +89,52 @@ impl fmt::Debug for TraceWriter {
     }
 }
 
+/// Returns a hash of the entire contents of a message.
+fn message_hash(message: &PeerMessage) -> u64 {
+    match message {
+        PeerMessage::Forward {
+            id,
+            deadline_ms,
+            request,
+        } => encoded_hash(&(id, deadline_ms, request)),
+        PeerMessage::ForwardResponse { id, result } => encoded_hash(&(id, result)),
+        PeerMessage::FastPath { group, message } => encoded_hash(&(group, message)),
+        PeerMessage::Relayed(relayed) => {
+            let inner = message_hash(&relayed.message);
+            encoded_hash(&(relayed.from, relayed.to, relayed.can_relay_again, inner))
+        }
+        PeerMessage::Replication {
+            from,
+            to,
+            reply_to,
+            forwarded,
+            body:
+                ReplicationMessage::Effects {
+                    incarnation,
+                    first,
+                    effects,
+                    received,
+                },
+        } => encoded_hash(&(
+            (from, to, reply_to, forwarded),
+            (incarnation, first, effects, received),
+        )),
+        // These have no postcard form. The log entries and records in them are already bytes.
+        PeerMessage::Raft { .. }
+        | PeerMessage::Replication { .. }
+        | PeerMessage::RaftSnapshot { .. }
+        | PeerMessage::Admission(_) => debug_hash(message),
+    }
+}
+
+fn encoded_hash(value: &impl Serialize) -> u64 {
+    let mut hash = Hash64::default();
+    hash.write_bytes(&encode(value));
+    hash.finish()
+}
+
 /// Returns a hash of the value's entire `Debug` output.
-pub fn debug_hash(value: &impl fmt::Debug) -> u64 {
+fn debug_hash(value: &impl fmt::Debug) -> u64 {
     let mut hash = Hash64::default();
     // Writing into a hash never fails.
     if write!(hash, "{value:?}").is_err() {
@@ -163,6 +220,16 @@ fn summarize_replication(body: &ReplicationMessage) -> String {
         ReplicationMessage::AntiEntropyStates {
             session, states, ..
         } => format!("compare-states {session} {}", states.len()),
+        ReplicationMessage::AntiEntropyCompareKeys { session, ranges } => {
+            format!("compare-keys {session} {}", ranges.len())
+        }
+        ReplicationMessage::AntiEntropyDifferences {
+            session,
+            differences,
+            ..
+        } => {
+            format!("compare-differences {session} {}", differences.len())
+        }
         ReplicationMessage::AntiEntropyFetchOpIds { session, .. } => {
             format!("compare-recall {session}")
         }
@@ -185,5 +252,37 @@ fn summarize_snapshot(body: &RaftSnapshotMessage) -> String {
             ..
         } => format!("page {snapshot} records={} done={done}", records.len()),
         RaftSnapshotMessage::Lost { snapshot } => format!("lost {snapshot}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_core::api::request::Request;
+    use meridian_core::ids::RequestId;
+
+    use super::*;
+
+    #[test]
+    fn payload_hash_depends_on_the_bytes_and_not_on_the_type() {
+        let trace = TraceWriter::default();
+        let delete = |name: &str| Request::KeyspaceDelete { name: name.into() };
+        let forward = |request| PeerMessage::Forward {
+            id: RequestId(1),
+            deadline_ms: 2,
+            request: Box::new(request),
+        };
+
+        assert_eq!(
+            trace.format_payload(&delete("a")),
+            trace.format_payload(&(5_u8, "a"))
+        );
+        assert_eq!(
+            message_hash(&forward(delete("a"))),
+            encoded_hash(&(1_u8, 2_u8, 5_u8, "a"))
+        );
+        assert_ne!(
+            message_hash(&forward(delete("a"))),
+            message_hash(&forward(delete("b")))
+        );
     }
 }

@@ -36,7 +36,20 @@ pub struct DriveArgs {
     /// Number of keys in use at any time. Default: 5 for registers, 12 for transactions.
     #[arg(long)]
     pub keys: Option<u64>,
-    /// Number of accounts in the bank workload.
-    #[arg(long, default_value_t = 100)]
-    pub accounts: u64,
+    /// Number of accounts in the bank workload. Default: 100.
+    #[arg(long)]
+    pub accounts: Option<u64>,
+}
+
+impl DriveArgs {
+    /// Rejects the options that do not apply to the workload.
+    pub(super) fn check_workload(&self) -> Result<(), &'static str> {
+        if self.accounts.is_some() && !matches!(self.workload, Workload::Bank) {
+            return Err("--accounts applies only to --workload bank: omit it");
+        }
+        if self.keys.is_some() && matches!(self.workload, Workload::Bank | Workload::Set) {
+            return Err("--keys does not apply to the workloads bank and set: omit it");
+        }
+        Ok(())
+    }
 }

@@ -59,11 +59,13 @@ async fn connect(args: &DriveArgs) -> Result<Client, String> {
 }
 
 async fn drive(args: &DriveArgs) -> Result<HistoryCheckResult, String> {
+    args.check_workload()?;
+
     let settings = WorkloadSettings {
         clients: args.clients.max(1),
         seed: args.seed,
         keys: args.keys,
-        accounts: args.accounts.max(2),
+        accounts: args.accounts.unwrap_or(100).max(2),
         rate: None,
         writes_percent: None,
     };

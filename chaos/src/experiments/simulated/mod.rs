@@ -10,6 +10,7 @@ mod verdicts;
 
 use meridian_core::api::request::ReadLevel;
 use meridian_core::catalog::Mode;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::config::{ConfigurableLimits, InjectedBugs};
 
 use super::experiment::{
@@ -142,6 +143,7 @@ impl SimulatedTrial<'_> {
             alters,
             promotions,
             mixed_versions: false,
+            previous_level: FeatureLevel::FIRST,
             disk_poll_ns: None,
             ends_partitioned: false,
             sole_disk_loss: None,

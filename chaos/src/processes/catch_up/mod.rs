@@ -70,7 +70,7 @@ pub struct CatchUpArgs {
     #[arg(long, default_value_t = 10)]
     pub rate_seconds: u64,
     /// Maximum rate of all zones combined, in puts per second. The load is a fraction of it. Default: measured first.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["rate_seconds", "in_flight"])]
     pub rate: Option<f64>,
     /// Number of concurrent puts during the measurement of the maximum rate.
     #[arg(long, default_value_t = 256)]
@@ -113,10 +113,13 @@ impl CatchUpArgs {
             node_bin: _,
         } = self;
         let delays: Vec<String> = delays_ms.iter().map(u64::to_string).collect();
-        let rate = rate.map_or_else(String::new, |rate| format!(" --rate {rate}"));
+        let rate = rate.map_or_else(
+            || format!(" --rate-seconds {rate_seconds} --in-flight {in_flight}"),
+            |rate| format!(" --rate {rate}"),
+        );
         format!(
             "kv-chaos drain --seed {seed} --delays-ms {} --runs {runs} --seconds {seconds} --quiet-seconds \
-             {quiet_seconds} --rate-seconds {rate_seconds} --in-flight {in_flight} --value-bytes {value_bytes} --keys {keys} --core-threads \
+             {quiet_seconds} --value-bytes {value_bytes} --keys {keys} --core-threads \
              {core_threads}{rate}",
             delays.join(",")
         )

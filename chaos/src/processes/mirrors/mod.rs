@@ -163,7 +163,7 @@ async fn measure(args: &MirrorsArgs, dir: &Path) -> Result<MirrorsReport, String
     let sizes = (args.keys.max(1), shards);
     let readers = MirrorReaders::start(&zones.names, &clients, (HOME, sizes));
     let start = Instant::now();
-    let kills = kill_and_restart(args, &mut zones).await;
+    let kills = kill_and_restart(args, &mut zones, &readers).await;
     let written = writers.finish().await?;
     let kills = kills?;
     let stuck = wait_for_final_writes(&zones, &readers, &written)
@@ -187,6 +187,7 @@ struct KillCounts {
 async fn kill_and_restart(
     args: &MirrorsArgs,
     zones: &mut ThreeZoneCluster,
+    readers: &MirrorReaders,
 ) -> Result<KillCounts, String> {
     let name = zones.name(KILLED_ZONE)?;
     let nodes = zones.cluster.topology.nodes();
@@ -195,6 +196,7 @@ async fn kill_and_restart(
     let mut rng = SmallRng::seed_from_u64(args.seed);
     let mut kills = KillCounts::default();
     for _ in 0..args.kills {
+        wait_for_new_generation(readers, &name).await?;
         wait_for_transfer(zones, &name).await?;
         sleep_random(&mut rng, KILL_DELAY_MS_MAX).await;
         let receiving = is_receiving(zones, &name).await;
@@ -247,6 +249,22 @@ async fn mirror_status(zones: &ThreeZoneCluster, zone: &str) -> Option<admin::Zo
 async fn is_receiving(zones: &ThreeZoneCluster, zone: &str) -> bool {
     let status = mirror_status(zones, zone).await;
     status.is_some_and(|mirror| mirror.receiving)
+}
+
+/// Waits until the reader of `zone` has checked another snapshot. A client takes a while to reconnect
+/// to a restarted node, and the next kill could otherwise come before it has read anything.
+async fn wait_for_new_generation(readers: &MirrorReaders, zone: &str) -> Result<(), String> {
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    let before = readers.generations_read(zone);
+    while readers.generations_read(zone) == before {
+        if Instant::now() >= deadline {
+            return Err(format!(
+                "timed out waiting for the mirror in {zone} to serve a new snapshot"
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// Waits until the mirror in `zone` has switched to a newer snapshot than it had at the start of

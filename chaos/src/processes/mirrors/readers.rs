@@ -124,6 +124,14 @@ impl MirrorReaders {
         })
     }
 
+    /// Returns the number of different snapshots that the reader of `zone` has checked.
+    pub(super) fn generations_read(&self, zone: &str) -> u64 {
+        let states = self.states.iter();
+        let states = states.map(|state| state.lock().unwrap_or_else(PoisonError::into_inner));
+        let states = states.filter(|state| state.zone == zone);
+        states.map(|state| state.generations).sum()
+    }
+
     /// Stops the readers, and returns their results.
     pub(super) async fn finish(self) -> Result<Vec<MirrorReaderState>, String> {
         self.stop.send_replace(true);

@@ -21,6 +21,7 @@ use crate::sim::rng::{RngStreams, SEC};
 use crate::sim::scenario::Scenario;
 use crate::sim::trace::TraceWriter;
 use crate::sim::violation::{CheckerResult, Violation};
+use crate::sim::wire::Link;
 
 /// The deadline of every request.
 pub(super) const REQUEST_TIMEOUT_NS: u64 = 2 * SEC;
@@ -291,10 +292,18 @@ impl Machines {
         }
     }
 
-    fn deliver(&mut self, from: usize, to: usize, message: PeerMessage) -> CheckerResult {
+    fn deliver(&mut self, from: usize, to: usize, mut message: PeerMessage) -> CheckerResult {
         let Some((machine, catalog)) = self.nodes.get(to).zip(self.catalog(to)) else {
             return Ok(());
         };
+        let receiver_level = machine.feature_level();
+        Link {
+            from,
+            to,
+            receiver_level,
+        }
+        .transmit(self.now(), &mut message)?;
+
         let (core, message) = core_routing::incoming(message, &catalog, machine.core_count());
         if self.trace.is_enabled() {
             let text = self.trace.format_message(&message);

@@ -144,7 +144,8 @@ impl<'a> Disaster<'a> {
         self.wait(3 * SEC)?;
         self.has_load = false;
         self.wait(REQUEST_TIMEOUT_NS)?;
-        self.check_result(&plan)
+        self.check_result(&plan)?;
+        self.check_repeated_report(&plan)
     }
 
     fn create_keyspaces(&mut self) -> CheckerResult {

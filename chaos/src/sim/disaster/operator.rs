@@ -6,7 +6,7 @@ use meridian_core::api::quorum_recovery::{RecoveryRequest, RecoveryStep};
 use meridian_core::api::request::{AlterAction, Request, Response};
 use meridian_core::catalog::{Catalog, Keyspace, Mode, PolicyChange};
 use meridian_core::quorum_recovery::{
-    LostMembers, RecoveryAction, RecoveryCoordinator, RecoveryError, RecoveryPlan,
+    KeyspaceState, LostMembers, RecoveryAction, RecoveryCoordinator, RecoveryError, RecoveryPlan,
 };
 
 use super::Disaster;
@@ -25,17 +25,13 @@ impl Disaster<'_> {
     /// Recovers the cluster, and returns the final report.
     pub(super) fn recover(&mut self) -> Result<RecoveryPlan, Box<Violation>> {
         let mut returns = self.rng.chance(0.7);
-        let mut lost_shards = Vec::new();
+        let mut planned = Vec::new();
         let mut report = self.retry("the recovery", |run, node| {
             let plan = match run.run_command(node, None)? {
                 Ok(plan) if !plan.is_finished => plan,
                 other => return Ok(other),
             };
-            lost_shards.extend(
-                plan.keyspaces
-                    .iter()
-                    .map(|keyspace| (keyspace.name.clone(), keyspace.lost_shards.clone())),
-            );
+            planned.extend(plan.keyspaces);
             if std::mem::take(&mut returns) {
                 let delay_ms = if run.rng.chance(0.3) { 300 } else { 8_000 };
                 run.return_at = Some(run.machines.now() + run.rng.between(0, delay_ms) * MS);
@@ -43,12 +39,43 @@ impl Disaster<'_> {
             run.counts.runs += 1;
             run.run_command(node, Some(plan.id))
         })?;
-        // Only the plan names the shards without a replica, because they exist again afterwards.
+        // Only the plan names all losses, because the shards without a replica exist again afterwards.
         for keyspace in &mut report.keyspaces {
-            let last = lost_shards.iter().rfind(|(name, _)| *name == keyspace.name);
-            keyspace.lost_shards = last.map(|(_, shards)| shards.clone()).unwrap_or_default();
+            let last = planned
+                .iter()
+                .rfind(|outlook| outlook.name == keyspace.name);
+            keyspace.lost_shards = last
+                .map(|outlook| outlook.lost_shards.clone())
+                .unwrap_or_default();
+            if let Some(outlook) = last.filter(|_| keyspace.state == KeyspaceState::PossibleLoss) {
+                keyspace.state = outlook.state;
+            }
         }
         Ok(report)
+    }
+
+    /// Repeats the command after all repairs, and checks that it denies no loss of the `first` report.
+    pub(super) fn check_repeated_report(&mut self, first: &RecoveryPlan) -> CheckerResult {
+        self.crashes_left = 0;
+        let repeated = self.retry("the repeated recovery", |run, node| {
+            run.run_command(node, None)
+        })?;
+
+        let state = |report: &RecoveryPlan, name: &str| {
+            let outlook = report.keyspaces.iter().find(|outlook| outlook.name == name);
+            outlook.map(|outlook| outlook.state)
+        };
+        let denied = first.keyspaces.iter().find(|outlook| {
+            outlook.state != KeyspaceState::Unaffected
+                && state(&repeated, &outlook.name) == Some(KeyspaceState::Unaffected)
+        });
+        denied.map_or(Ok(()), |outlook| {
+            let message = format!(
+                "the repeated report lists the keyspace {} as unaffected",
+                outlook.name
+            );
+            Err(Violation::new("report", self.machines.now(), message))
+        })
     }
 
     /// Runs the command once on `node`, which may crash meanwhile.
@@ -219,8 +246,9 @@ impl Disaster<'_> {
             _ if catalog.keyspaces.values().any(is_deposed) => AlterAction::AbandonRecovery,
             Mode::Snapshot if policy.home.is_some_and(|home| catalog.is_zone_lost(home)) => {
                 self.promotions += u32::from(keyspace.name == ALTERED);
-                // An alter that ended just before the disaster may have left no mirror to promote.
-                if keyspace.name == ALTERED && self.promotions > PROMOTIONS_MAX {
+                // Just after an alter, the lost node may have had its zone's only copy of a shard.
+                let may_lack_copy = keyspace.name == ALTERED && self.lost_node.is_some();
+                if may_lack_copy && self.promotions > PROMOTIONS_MAX {
                     return Some(Request::KeyspaceDelete {
                         name: keyspace.name.clone(),
                     });

@@ -131,6 +131,7 @@ pub(super) fn draw_bounds(rng: &mut SmallRng) -> ConfigurableLimits {
     let mut bounds = ConfigurableLimits {
         watch_bytes: 0,
         record_cache_bytes: 16 << 10,
+        changed_keys_bytes: 16 << 10,
         ..ConfigurableLimits::default()
     };
     if rng.chance(0.4) {
@@ -149,6 +150,14 @@ pub(super) fn draw_bounds(rng: &mut SmallRng) -> ConfigurableLimits {
     }
     if rng.chance(0.25) {
         bounds.op_id_age_ms = rng.between(20_000, 40_000);
+    }
+    // An outage of a few seconds exhausts the smaller budgets, and none exhausts the larger ones.
+    if rng.chance(0.5) {
+        bounds.catch_up_bytes = 4_000 << rng.between(0, 10);
+        bounds.is_outbox_elastic = rng.chance(0.5);
+    }
+    if rng.chance(0.5) {
+        bounds.snapshot_page_bytes = 4_096 << rng.between(0, 4);
     }
     bounds
 }

@@ -13,19 +13,23 @@ mod node_deaths;
 mod options;
 mod profiles;
 mod topology;
+mod unmet_toggles;
 mod witness;
 mod zone_retirement;
 
 use std::collections::BTreeSet;
 
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::config::{ConfigurableLimits, InjectedBugs};
+use meridian_core::formats::RELEASED_LEVELS;
 
 pub use node_deaths::NodeDeaths;
 pub use options::{RunOptions, ScenarioKind, ScenarioToggle};
 pub use profiles::{DiskProfile, FaultProfile, NetworkProfile, OperationMix, WorkloadProfile};
 pub use topology::Topology;
+pub use unmet_toggles::unmet_toggles;
 pub use zone_retirement::{ZoneFailure, ZoneRetirement};
 
 use crate::sim::fault_script::FaultScript;
@@ -118,6 +122,8 @@ pub struct Scenario {
     pub promotions: u32,
     /// Whether some nodes start on the previous release and are upgraded during the run.
     pub mixed_versions: bool,
+    /// The newest feature level of the previous release.
+    pub previous_level: FeatureLevel,
     /// Whether nodes are added, drained and removed.
     pub changes_members: bool,
     /// If set, disks are replaced one after the other, each as soon as the cluster reports that all
@@ -189,6 +195,22 @@ impl Scenario {
                 ..*options
             })),
             ScenarioKind::Disaster => disaster::draw(options),
+            ScenarioKind::CatchUp => {
+                let is_large = RngStreams::new(options.seed)
+                    .stream("scenario.catch-up", 0)
+                    .chance(0.3);
+                let by_seed = if is_large {
+                    Topology::THREE_BY_THREE
+                } else {
+                    Topology::THREE_BY_ONE
+                };
+                Self::draw_ordinary(&RunOptions {
+                    topology: Some(options.topology.unwrap_or(by_seed).for_mode(Mode::Sync)),
+                    members: ScenarioToggle::Never,
+                    deaths: ScenarioToggle::Never,
+                    ..*options
+                })
+            }
             ScenarioKind::Collections => {
                 let mut scenario = Self::draw_ordinary(options);
                 scenario.injected_bugs.tiny_collections = meridian_storage::BugSwitch::ON;
@@ -317,6 +339,7 @@ impl Scenario {
                 .stream("scenario.releases", 0)
                 .chance(MIXED_VERSIONS_SHARE)
                 && retirement.is_none(),
+            previous_level: draw_previous_level(streams),
             changes_members: changes_members || retirement.is_some(),
             absent: if with_member_changes {
                 draw_absent(topology, &mut members_rng)
@@ -342,6 +365,15 @@ impl Scenario {
             script: FaultScript::new(),
         }
     }
+}
+
+/// Draws the level of a release from which a cluster can be upgraded to this one.
+fn draw_previous_level(streams: RngStreams) -> FeatureLevel {
+    let mut levels = RELEASED_LEVELS.to_vec();
+    levels.retain(|level| *level < FeatureLevel::NEWEST);
+
+    let mut rng = streams.stream("scenario.previous_level", 0);
+    rng.pick(&levels).copied().unwrap_or(FeatureLevel::FIRST)
 }
 
 #[cfg(test)]

@@ -55,6 +55,8 @@ pub enum ScenarioKind {
     Disaster,
     /// Like `ordinary`, with sets, sorted sets and lists, and with maps that count as large from a few fields on.
     Collections,
+    /// A zone behind a narrow link has an outage, and must catch up while writes continue.
+    CatchUp,
 }
 
 impl ScenarioKind {
@@ -65,6 +67,7 @@ impl ScenarioKind {
             Self::Witness => "witness",
             Self::Disaster => "disaster",
             Self::Collections => "collections",
+            Self::CatchUp => "catch-up",
         }
     }
 }

@@ -42,9 +42,6 @@ pub struct TxnRecord {
     pub reads: Vec<TxnRead>,
     /// Whether all conditions (comparisons) of the transaction held.
     pub succeeded: bool,
-    /// Whether the commit was a retry of an attempt that had already taken effect. The results of
-    /// reads inside the commit request are then unknown.
-    pub repeated: bool,
     /// The oldest keyspace in which the transaction may have taken effect, and the newest keyspace
     /// that it was sent to. They can differ because a change of the replication policy replaces the
     /// keyspace with a new one.
@@ -64,7 +61,7 @@ const fn register_number(key: u64) -> u64 {
 impl TxnRecord {
     fn sibling_set(&self, key: &[u8]) -> Option<&SiblingSet> {
         let read = self.reads.iter().find(|read| read.key == key);
-        read.map(|read| &read.set).filter(|_| !self.repeated)
+        read.map(|read| &read.set)
     }
 
     fn register_read(&self, key: u64) -> MicroOp {

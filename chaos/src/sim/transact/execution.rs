@@ -85,9 +85,9 @@ pub struct TxnExecution {
     /// Whether all conditions (comparisons) of the transaction held. This is known once the
     /// transaction has finished.
     pub succeeded: bool,
-    /// Whether the commit was a retry of an attempt that had already taken effect. The results of
-    /// reads inside the commit request are then unknown.
-    pub repeated: bool,
+    /// Whether the commit was a retry of an attempt that had already taken effect, and returned the
+    /// reads of that attempt.
+    pub has_stored_reads: bool,
     ranges: Vec<TransactionComparison>,
     pending_reads: VecDeque<PendingRead>,
     validations: VecDeque<(ShardId, Vec<TransactionComparison>)>,
@@ -148,7 +148,7 @@ impl TxnExecution {
             program,
             reads: Vec::new(),
             succeeded: false,
-            repeated: false,
+            has_stored_reads: false,
             ranges: Vec::new(),
             pending_reads,
             validations: VecDeque::new(),
@@ -352,7 +352,7 @@ impl TxnExecution {
             }
             Response::Transacted(transacted) => {
                 self.succeeded = transacted.succeeded;
-                self.repeated = transacted.repeated;
+                self.has_stored_reads = transacted.repeated && !transacted.results.is_empty();
                 let keys = self.result_keys();
                 for (key, result) in keys.into_iter().zip(transacted.results) {
                     if let ActionResult::Read(set) = result {

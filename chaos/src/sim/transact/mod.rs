@@ -112,6 +112,10 @@ impl TxnClient {
     /// Remembers the last register value that a transaction read. The client's next
     /// compare-and-swap uses it as its expected value.
     pub fn remember_register(&mut self, txn: &TxnExecution) {
+        // The reads of an earlier attempt are too old to predict the register's value.
+        if txn.has_stored_reads {
+            return;
+        }
         let seen = txn
             .reads
             .iter()

@@ -149,7 +149,6 @@ impl World {
                 reads: found.collect(),
                 program,
                 succeeded: true,
-                repeated: false,
                 keyspaces: (backup.keyspace, backup.keyspace),
             });
         }

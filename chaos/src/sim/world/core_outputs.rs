@@ -241,6 +241,7 @@ impl World {
                 | Observation::Committed { .. }
                 | Observation::VersionExpired { .. }
                 | Observation::WriteChecked { .. }
+                | Observation::WriteResult { .. }
                 | Observation::CrashPointReached { .. }
                 | Observation::Stored { .. }
                 | Observation::Pinned { .. }
@@ -320,6 +321,7 @@ impl World {
     ) -> CheckerResult {
         let now = self.queue.now();
         self.observer.observe_catalog(now, &catalog)?;
+        self.observe_zone_copies(&catalog)?;
         let shards = self.shards();
         self.keys.shards = shards;
         self.track_catalog(node, &catalog)?;

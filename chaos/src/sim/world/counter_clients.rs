@@ -7,6 +7,9 @@
 //! and the client that receives the value 1 sets the counter's TTL. `checkers::expiry` requires
 //! that counter to expire, however often zones are partitioned in the meantime. Some runs also add
 //! clients that write maps (`map_workload`) and other collections (`member_workload`).
+//!
+//! A response is rarely lost just before an alter or a split finishes. The clients of collections
+//! therefore resend their last write after each switchover, and `checkers::results` checks its result.
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
@@ -58,6 +61,8 @@ struct CounterClient {
     writes_maps: bool,
     /// Whether the maps that it writes are sets, sorted sets and lists.
     writes_members: bool,
+    /// The write of members to resend after a switchover, and the keyspace that acknowledged it.
+    last_acked: Option<(Write, KeyspaceId)>,
 }
 
 /// The next operation of a rate-limiter client.
@@ -103,6 +108,7 @@ impl CounterClients {
             limiter: step,
             writes_maps: false,
             writes_members: false,
+            last_acked: None,
         };
         let has_limiters = streams.stream("limiting", 0).chance(LIMITER_SHARE);
         let limiters = (0..zones).filter(|_| has_limiters);
@@ -262,11 +268,14 @@ impl World {
             self.toggle_conflict_policy();
             return;
         };
+        let mut is_resent = false;
         if !is_retry {
             if self.is_healing && !client.is_some_and(CounterClient::must_set_ttl) {
                 return;
             }
-            let write = self.begin_counter_write(index, zone);
+            let resent = self.take_write_before_switchover(index);
+            is_resent = resent.is_some();
+            let write = resent.unwrap_or_else(|| self.begin_counter_write(index, zone));
             if let Some(client) = self.counters.clients.get_mut(index) {
                 client.pending = Some(PendingCounterWrite {
                     op_id: write.op_id,
@@ -277,7 +286,17 @@ impl World {
                 });
             }
         }
-        self.send_counter_write(index, zone, is_retry);
+        self.send_counter_write(index, zone, is_retry || is_resent);
+    }
+
+    /// Returns the last acknowledged write of a client, if an alter or a split has replaced the
+    /// keyspace since then.
+    fn take_write_before_switchover(&mut self, index: usize) -> Option<Write> {
+        let lineage = self.observer.lineage();
+        let serving = lineage.serving();
+        let last_acked = &mut self.counters.clients.get_mut(index)?.last_acked;
+        let (write, keyspace) = last_acked.take_if(|(_, keyspace)| *keyspace != serving)?;
+        (lineage.era(serving) == lineage.era(keyspace)).then_some(write)
     }
 
     /// Generates the next write of a client and registers it with the checkers.
@@ -429,10 +448,16 @@ impl World {
             .retirement
             .is_some_and(|entry| entry.zone == client.zone);
         if let Some(Ok(Response::Written(receipt))) = &result
+            && let Request::Write(write) = &pending.request
             && !in_lost_zone
         {
-            self.observer
-                .record_update_ack(pending.op_id, &receipt.results);
+            self.observer.record_update_ack(now, write, receipt);
+            let serving = self.observer.lineage().serving();
+            let last_acked = client.last_acked.as_ref();
+            let awaits_resend = last_acked.is_some_and(|(_, keyspace)| *keyspace != serving);
+            if client.writes_members && !awaits_resend {
+                client.last_acked = Some((write.clone(), serving));
+            }
         }
         if !again || now >= pending.deadline_ns {
             let done = pending.clone();

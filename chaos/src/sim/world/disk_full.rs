@@ -29,7 +29,8 @@ impl World {
     pub(super) fn report_initial_condition(&mut self, node: usize) -> CheckerResult {
         match self.advertised_condition(node) {
             NodeCondition::Healthy => Ok(()),
-            condition @ (NodeCondition::DiskLow
+            condition @ (NodeCondition::DiskTight
+            | NodeCondition::DiskLow
             | NodeCondition::DiskFull
             | NodeCondition::Stopping
             | NodeCondition::Damaged) => self.notify_condition(node, node, condition),

@@ -15,6 +15,7 @@ use crate::sim::node::NextCoreStep;
 use crate::sim::operator_plan;
 use crate::sim::rng::{MS, RandomDraws, RngStreams};
 use crate::sim::violation::{CheckerResult, Violation};
+use crate::sim::wire::Link;
 
 impl World {
     /// Starts every machine, and schedules the first events of the clients, the operator and the
@@ -161,10 +162,20 @@ impl World {
         self.report_initial_condition(node)
     }
 
-    fn on_message(&mut self, from: usize, to: usize, message: PeerMessage) -> CheckerResult {
+    fn on_message(&mut self, from: usize, to: usize, mut message: PeerMessage) -> CheckerResult {
         if self.is_peer_rejected(from, to) || self.is_repeated_after_restart(from, to, &message) {
             return Ok(());
         }
+        if let Some(machine) = self.nodes.get(to).filter(|machine| machine.is_up()) {
+            let receiver_level = machine.feature_level();
+            Link {
+                from,
+                to,
+                receiver_level,
+            }
+            .transmit(self.queue.now(), &mut message)?;
+        }
+
         self.stats.messages += 1;
         self.receive_condition(from, to)?;
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
@@ -275,6 +286,7 @@ impl World {
         };
         let next = machine.finish_write(core, now, &mut self.out);
         self.route_outputs(node, core)?;
+        self.check_zone_copies()?;
         if self.schedule_next(node, core, next) {
             self.drive_core(node, core)
         } else {
@@ -376,9 +388,24 @@ impl World {
                 now,
                 format_args!("due n{} boot {boot} core {core}", node + 1),
             ),
-            other @ (Event::Request { .. }
-            | Event::ServeRead { .. }
-            | Event::Response { .. }
+            Event::Request {
+                node,
+                id,
+                timeout_ns,
+                request,
+            } => {
+                let (node, text) = (node + 1, self.trace.format_payload(request));
+                self.trace.record(
+                    now,
+                    format_args!("request {id} n{node} timeout_ns={timeout_ns} {text}"),
+                );
+            }
+            Event::Response { id, result } => {
+                let (is_ok, text) = (result.is_ok(), self.trace.format_payload(result));
+                self.trace
+                    .record(now, format_args!("response {id} ok={is_ok} {text}"));
+            }
+            other @ (Event::ServeRead { .. }
             | Event::WakeClient { .. }
             | Event::WakeTxn { .. }
             | Event::Timeout { .. }

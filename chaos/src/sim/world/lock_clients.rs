@@ -351,6 +351,7 @@ impl World {
             client: index,
             token: holding.lease.token,
             good_until: new_deadline,
+            is_renewal: old_deadline != u64::MAX,
         };
         let checked = self.observer.check_lock_grant(now, &lock, holder);
         self.stats.locks += u64::from(old_deadline == u64::MAX);

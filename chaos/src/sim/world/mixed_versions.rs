@@ -1,9 +1,10 @@
 //! Rolling upgrades: some nodes start with the previous release, are upgraded one at a time during
 //! the run, and are occasionally downgraded again.
 //!
-//! An old node supports only the first feature level (version of the stored formats and messages),
-//! and treats data of a later level as corruption. A node is downgraded only while another node is
-//! still old. After that, the cluster may raise its feature level, which cannot be undone.
+//! An old node supports the feature levels (versions of the stored formats and messages) up to the
+//! scenario's `previous_level`, and treats data of a later level as corruption. A node is downgraded
+//! only while another member is still old. After that, the cluster may raise its feature level, which
+//! cannot be undone.
 
 use meridian_core::Input;
 use meridian_core::catalog::feature_level::{FeatureLevel, VersionAnnouncement};
@@ -15,7 +16,7 @@ use crate::sim::node::SimNode;
 use crate::sim::rng::{MS, RandomDraws, RngStreams, SEC};
 use crate::sim::violation::CheckerResult;
 
-/// Fraction of nodes that start with the previous release.
+/// Fraction of nodes that start with the previous release, if that has only the first level.
 const OLD_SHARE: f64 = 0.7;
 /// Fraction of upgrades that are temporarily rolled back.
 const DOWNGRADE_SHARE: f64 = 0.4;
@@ -29,11 +30,17 @@ impl World {
         let mut rng = RngStreams::new(self.scenario.seed).stream("releases", 0);
         let last = self.scenario.duration_ns.saturating_sub(5 * SEC);
         let always_old = rng.index(self.nodes.len());
+
+        // Every cluster is bootstrapped at the first level, and a leader raises it only to the level
+        // of its own release. A cluster at a later level therefore begins with old nodes only.
+        let previous_level = self.scenario.previous_level;
+        let are_all_old = previous_level > FeatureLevel::FIRST;
+
         let absent = &self.absent;
         let is_member = |(node, _): &(usize, &mut SimNode)| !absent.contains(node);
         for (node, machine) in self.nodes.iter_mut().enumerate().filter(is_member) {
-            if rng.chance(OLD_SHARE) || node == always_old {
-                machine.set_feature_level(FeatureLevel::FIRST);
+            if rng.chance(OLD_SHARE) || node == always_old || are_all_old {
+                machine.set_feature_level(previous_level);
                 let at = rng.between(3 * SEC, last.max(4 * SEC));
                 self.queue.at(at, Event::SwitchRelease { node });
             }
@@ -46,10 +53,10 @@ impl World {
         if self.is_healing {
             return;
         }
-        let is_old = |machine: &SimNode| machine.feature_level() == FeatureLevel::FIRST;
+        let is_old = |machine: &SimNode| machine.feature_level() < FeatureLevel::NEWEST;
         let others = self.nodes.iter().enumerate();
         let another_is_old = others
-            .filter(|(other, _)| *other != node)
+            .filter(|(other, _)| *other != node && self.is_member(*other))
             .any(|(_, machine)| is_old(machine));
         let Some(machine) = self.nodes.get(node) else {
             return;
@@ -58,13 +65,15 @@ impl World {
         if !is_upgrade && !another_is_old {
             return;
         }
+
+        self.record_level_before_upgrade();
         let down_ns = self.rng.between(20, 2_000) * MS;
         self.crash(node, down_ns);
         if let Some(machine) = self.nodes.get_mut(node) {
             machine.set_feature_level(if is_upgrade {
                 FeatureLevel::NEWEST
             } else {
-                FeatureLevel::FIRST
+                self.scenario.previous_level
             });
         }
         if !is_upgrade || self.rng.chance(DOWNGRADE_SHARE) {
@@ -78,12 +87,20 @@ impl World {
         for node in 0..self.nodes.len() {
             let old = self.nodes.get(node);
             if old.is_some_and(|machine| machine.feature_level() < FeatureLevel::NEWEST) {
+                self.record_level_before_upgrade();
                 self.crash(node, MS);
                 if let Some(machine) = self.nodes.get_mut(node) {
                     machine.set_feature_level(FeatureLevel::NEWEST);
                 }
             }
         }
+    }
+
+    /// Records the cluster's feature level at a time when some node still runs the previous release.
+    fn record_level_before_upgrade(&mut self) {
+        let catalogs = self.nodes.iter().filter_map(SimNode::catalog);
+        let level = catalogs.map(|catalog| catalog.level).max();
+        self.stats.upgraded_from = self.stats.upgraded_from.max(level);
     }
 
     /// Simulates the connection of a newly started node to its peers: both ends of each link
@@ -103,7 +120,7 @@ impl World {
         let level = self.nodes.get(from).map(SimNode::feature_level);
         let announcement = level.map(|level| VersionAnnouncement {
             level,
-            manual_upgrade: false,
+            ..VersionAnnouncement::default()
         });
         let node = self.node_id_of(from);
         self.push_input(to, 0, Input::VersionAnnounced { node, announcement })

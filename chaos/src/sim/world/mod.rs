@@ -49,6 +49,7 @@ mod txn_crash_points;
 mod users;
 mod wan_faults;
 mod watch_clients;
+mod zone_copies;
 mod zone_disk_loss;
 mod zone_retirement;
 
@@ -56,6 +57,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meridian_core::api::inputs_outputs::CrashPoint;
+use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::KeyspaceId;
 use meridian_core::{Input, Outputs};
@@ -87,6 +89,8 @@ pub struct RunStats {
     pub events: u64,
     /// Number of messages delivered.
     pub messages: u64,
+    /// The cluster's feature level when its last node was upgraded, if the run had an upgrade.
+    pub upgraded_from: Option<FeatureLevel>,
     /// Number of operations that succeeded: writes that took effect and reads that returned a
     /// result.
     pub ok: u64,
@@ -164,6 +168,7 @@ pub struct World {
     network: Network,
     forwards: ForwardDeliveries,
     wan: wan_faults::WanFaults,
+    zone_copies: zone_copies::ZoneCopyState,
     deaths: node_deaths::DeathFaults,
     scrub: rebuilds::ScrubState,
     clients: Vec<KeyValueClient>,
@@ -269,6 +274,7 @@ impl World {
                 .collect(),
             network: Network::new(&scenario, streams),
             forwards: ForwardDeliveries::default(),
+            zone_copies: zone_copies::ZoneCopyState::new(streams),
             wan: wan_faults::WanFaults::new(&scenario, streams),
             deaths: node_deaths::DeathFaults::new(streams),
             scrub: rebuilds::ScrubState::new(streams),

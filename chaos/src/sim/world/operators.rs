@@ -118,6 +118,9 @@ impl World {
             | OperatorAction::ReplaceDisk => FaultKind::CancelAlter,
         };
         self.record_operator_attempt(kind, attempt);
+        if kind == FaultKind::Alter && attempt == 0 {
+            self.slow_down_a_zone();
+        }
         let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
             name: KEYSPACE_NAME.to_owned(),
             request: change,

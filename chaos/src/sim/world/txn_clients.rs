@@ -168,7 +168,6 @@ impl World {
             program: attempt.program.clone(),
             reads: std::mem::take(&mut attempt.reads),
             succeeded: attempt.succeeded,
-            repeated: attempt.repeated,
             keyspaces: attempt.keyspaces(),
         });
         let pause = if self.is_healing {

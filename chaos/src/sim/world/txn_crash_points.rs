@@ -38,6 +38,7 @@ impl World {
                 | Observation::Committed { .. }
                 | Observation::VersionExpired { .. }
                 | Observation::WriteChecked { .. }
+                | Observation::WriteResult { .. }
                 | Observation::Effect { .. }
                 | Observation::Durable { .. }
                 | Observation::WitnessDiscarded { .. }
