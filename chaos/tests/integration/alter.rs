@@ -9,11 +9,13 @@
 //! `kv-chaos swarm --alters always` runs hundreds.
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
-use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::run::RunReport;
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
+
+use crate::recorded_seeds::run;
 
 fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {

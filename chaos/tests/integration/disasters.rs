@@ -136,12 +136,38 @@ fn one_of_two_data_replicas_is_repaired_instead_of_discarded() {
     assert!(report.stats.values_repaired > 0);
 }
 
-/// The damaged record is a log entry that the other data replica has compacted.
+/// Most damage is repaired in place. The test searches for a run in which it is not, because any change to
+/// the core shifts the schedule of a single seed.
 #[test]
 fn damage_without_another_copy_causes_a_rebuild() {
-    let report = run_seed(ScenarioKind::Witness, 734, None, None);
-    assert_eq!(report.failure_line(), None);
-    assert!(report.stats.rebuilds > 0);
+    let options = |seed| RunOptions {
+        seed,
+        seconds: 30,
+        topology: Some(Topology::THREE_BY_THREE),
+        mode: Mode::Sync,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::BySeed,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::BySeed,
+        deaths: ScenarioToggle::Always,
+        splits: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Witness,
+        injected_bugs: meridian_core::config::InjectedBugs::default(),
+    };
+    let has_rebuilds = |options: &RunOptions| {
+        let deaths = meridian_chaos::sim::scenario::Scenario::draw(options).deaths;
+        deaths.is_some_and(|deaths| deaths.with_rebuilds)
+    };
+
+    let has_rebuilt = (1..=200).map(options).filter(has_rebuilds).any(|options| {
+        let report = run(options, TraceWriter::default());
+        assert_eq!(report.failure_line(), None);
+        report.stats.rebuilds > 0
+    });
+    assert!(has_rebuilt);
 }
 
 #[test]

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
@@ -17,25 +17,34 @@ const TRANSACTION_SECONDS: u64 = 60;
 
 fn run_seed(seed: u64, seconds: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     run(
-        RunOptions {
-            seed,
-            seconds,
-            topology: Some(topology),
-            mode: meridian_core::catalog::Mode::Async,
-            alters: ScenarioToggle::Never,
-            members: ScenarioToggle::Never,
-            backups: ScenarioToggle::Never,
-            retires: ScenarioToggle::Never,
-            caches: ScenarioToggle::Never,
-            corruption: ScenarioToggle::Never,
-            deaths: ScenarioToggle::Never,
-            splits: ScenarioToggle::Never,
-            wan: ScenarioToggle::Never,
-            kind: ScenarioKind::Ordinary,
-            injected_bugs,
-        },
+        options(seed, seconds, topology, injected_bugs),
         TraceWriter::default(),
     )
+}
+
+const fn options(
+    seed: u64,
+    seconds: u64,
+    topology: Topology,
+    injected_bugs: InjectedBugs,
+) -> RunOptions {
+    RunOptions {
+        seed,
+        seconds,
+        topology: Some(topology),
+        mode: meridian_core::catalog::Mode::Async,
+        alters: ScenarioToggle::Never,
+        members: ScenarioToggle::Never,
+        backups: ScenarioToggle::Never,
+        retires: ScenarioToggle::Never,
+        caches: ScenarioToggle::Never,
+        corruption: ScenarioToggle::Never,
+        deaths: ScenarioToggle::Never,
+        splits: ScenarioToggle::Never,
+        wan: ScenarioToggle::Never,
+        kind: ScenarioKind::Ordinary,
+        injected_bugs,
+    }
 }
 
 /// A run must complete more operations than this, or its checkers have too little to check.
@@ -197,14 +206,22 @@ fn retried_increment_that_is_applied_twice_is_detected() {
     );
 }
 
+/// Only a run in which a zone loses its only disk can detect this bug, and about one in 25 of those does.
 #[test]
 fn lock_granted_to_two_holders_after_a_disk_loss_is_detected() {
-    assert_detected(
-        Topology::THREE_BY_ONE,
-        InjectedBugs {
-            regrant_lost_leases: BugSwitch::ON,
-            ..InjectedBugs::default()
-        },
+    let bugs = InjectedBugs {
+        regrant_lost_leases: BugSwitch::ON,
+        ..InjectedBugs::default()
+    };
+    let runs = (1..=500).map(|seed| options(seed, 20, Topology::THREE_BY_ONE, bugs));
+    let line = runs
+        .filter(|options| Scenario::draw(options).sole_disk_loss.is_some())
+        .find_map(|options| run(options, TraceWriter::default()).failure_line());
+
+    assert!(
+        line.as_ref()
+            .is_some_and(|line| line.contains("check=locks")),
+        "{line:?}"
     );
 }
 

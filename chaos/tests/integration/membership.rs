@@ -7,11 +7,18 @@
 //! `kv-chaos swarm --members always` runs hundreds.
 
 use meridian_chaos::sim::nemesis::FaultKind;
-use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::run::RunReport;
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scripted_cluster::{Envelope, ScriptedCluster};
 use meridian_chaos::sim::trace::TraceWriter;
+use meridian_chaos::wan::requests::put;
+use meridian_core::api::peer_message::PeerMessage;
+use meridian_core::api::request::Request;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
+use meridian_core::ids::{KeyspaceId, ShardId};
+
+use crate::recorded_seeds::run;
 
 /// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: usize = 60;
@@ -234,11 +241,36 @@ fn mirror_relocated_to_nodes_without_its_data_is_detected() {
     assert!(line.contains("check=mirrors"), "not found: {line:?}");
 }
 
-#[test]
-fn learners_counted_in_a_quorum_are_detected() {
-    let injected_bugs = InjectedBugs {
-        count_learners: BugSwitch::ON,
+/// Returns whether a write is acknowledged that only the leader and a learner can store. Fewer than one
+/// random schedule in a hundred loses such a write.
+fn is_acknowledged_with_a_learner(count_learners: BugSwitch) -> bool {
+    let bugs = InjectedBugs {
+        count_learners,
         ..InjectedBugs::default()
     };
-    assert_bug_detected(injected_bugs, 315);
+    let mut cluster = ScriptedCluster::new(Topology::ONE_BY_THREE, |_, _| 0, bugs);
+    let keyspace = KeyspaceId::DEFAULT;
+    let leader = cluster.leader(0, keyspace, ShardId(0)).unwrap();
+    let (voter, learner) = ((leader + 1) % 3, (leader + 2) % 3);
+    let cut_off = move |node| {
+        move |envelope: &Envelope| {
+            envelope.to == node
+                && matches!(&envelope.message, PeerMessage::Raft { group, .. } if group.keyspace == keyspace)
+        }
+    };
+
+    cluster.intercept(cut_off(learner));
+    cluster.wipe(learner);
+    cluster.run(10_000);
+    cluster.intercept(cut_off(voter));
+
+    let write = put(&mut cluster, keyspace, "k", "v");
+    let id = cluster.submit(leader, Request::Write(write));
+    matches!(cluster.await_response(id, 3_000), Some(Ok(_)))
+}
+
+#[test]
+fn learner_does_not_count_toward_a_quorum() {
+    assert!(!is_acknowledged_with_a_learner(BugSwitch::default()));
+    assert!(is_acknowledged_with_a_learner(BugSwitch::ON));
 }

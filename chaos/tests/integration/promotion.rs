@@ -7,11 +7,13 @@
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --mode snapshot --alters always` runs thousands.
 
-use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::run::RunReport;
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
+
+use crate::recorded_seeds::run;
 
 /// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: u64 = 40;

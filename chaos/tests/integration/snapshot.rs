@@ -6,11 +6,13 @@
 //! Only a few seeds run here, because the test build is barely optimized.
 //! `kv-chaos swarm --mode snapshot` runs hundreds.
 
-use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::run::RunReport;
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
+
+use crate::recorded_seeds::run;
 
 fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {

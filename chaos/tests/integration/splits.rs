@@ -149,14 +149,19 @@ fn child_that_is_ready_before_its_parents_last_write_is_detected() {
 }
 
 /// Only a follower can lack a write from before a split, which random schedules rarely combine with
-/// a session read of that key.
+/// a session read of that key. Such a follower serves reads only below feature level 12, which the
+/// injected bug imitates.
 #[test]
 fn session_that_ignores_the_parent_misses_its_write_on_a_lagging_follower() {
     let one_zone = Topology {
         zones: 1,
         nodes_per_zone: 3,
     };
-    let (mut cluster, parent) = start_split(one_zone, InjectedBugs::default());
+    let bugs = InjectedBugs {
+        unfilled_replica_serves: BugSwitch::ON,
+        ..InjectedBugs::default()
+    };
+    let (mut cluster, parent) = start_split(one_zone, bugs);
     let children = cluster.catalog().keyspaces[&parent]
         .alter
         .as_ref()

@@ -8,11 +8,13 @@
 //! `kv-chaos swarm --mode sync` runs thousands.
 
 use meridian_chaos::sim::nemesis::FaultKind;
-use meridian_chaos::sim::run::{RunReport, run};
+use meridian_chaos::sim::run::RunReport;
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
+
+use crate::recorded_seeds::run;
 
 /// The default duration of the load, in simulated seconds.
 const SECONDS: u64 = 20;

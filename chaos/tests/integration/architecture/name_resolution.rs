@@ -105,8 +105,8 @@ impl FileSymbols {
         self.defined
             .extend(defined.map(|(_, name)| name.to_owned()));
         let paths = code.split(|c| !is_identifier_char(c) && c != ':');
-        self.paths
-            .extend(paths.filter(|text| text.contains("::")).map(parse_path));
+        let paths = paths.filter(|text| text.contains("::")).map(parse_path);
+        self.paths.extend(paths.filter(|path| !path.is_empty()));
     }
 }
 

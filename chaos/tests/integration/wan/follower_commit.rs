@@ -14,7 +14,7 @@ fn follower_does_not_acknowledge_a_write_that_the_leader_has_not_stored() {
     check(InjectedBug::ReportBeforeFsync, |bugs| {
         let mut run = Schedule::new(Off, bugs);
         run.cluster.intercept(|message| message.to == 2);
-        run.cluster.nodes[0].crashes_before_fsync = true;
+        run.cluster.nodes[0].fsyncs_before_crash = Some(0);
         !run.is_put_acked(1, 300)
     });
 }
@@ -35,7 +35,7 @@ fn report_of_an_earlier_leader_commits_nothing() {
             .unwrap();
         let follower = 3 - leader;
         let before = run.commit_index(follower);
-        run.cluster.nodes[leader].crashes_before_fsync = true;
+        run.cluster.nodes[leader].fsyncs_before_crash = Some(0);
         run.start_put(leader);
         run.cluster.run(100);
         run.cluster.release(|message| kind(message) == Kind::Stored);

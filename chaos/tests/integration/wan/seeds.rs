@@ -1,10 +1,11 @@
 //! Whole simulations with the WAN faults, at seeds that reach rare combinations of events.
 
-use meridian_chaos::sim::run::run;
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
+
+use crate::recorded_seeds::run;
 
 /// Returns the options with which `kv-chaos swarm --mode sync --wan always` runs a seed.
 fn swarm_options(seed: u64) -> RunOptions {

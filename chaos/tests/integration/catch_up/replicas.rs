@@ -1,0 +1,142 @@
+//! Tests that a replica of a `sync` shard catches up under load.
+
+use super::*;
+
+const LOAD: Load = Load::new(100, 2_000);
+
+/// The zone whose replica falls behind.
+const LAST: usize = 2;
+
+/// Returns a cluster whose Raft logs keep half a second of the load in memory.
+fn fixture(catch_up_bytes: u64) -> Fixture {
+    let bounds = ConfigurableLimits {
+        log_entries_max: 48,
+        catch_up_bytes,
+        ..ScriptedCluster::default_bounds()
+    };
+    Fixture::new(3, Mode::Sync, bounds)
+}
+
+fn snapshots(fixture: &Fixture) -> usize {
+    fixture.count_notices(|notice| {
+        matches!(notice, OperatorNotice::SnapshotInstalled { group, .. } if group.keyspace == fixture.keyspace)
+    })
+}
+
+#[test]
+fn absent_replica_catches_up_from_the_log_unless_the_disk_budget_is_exceeded() {
+    for (catch_up_bytes, needs_snapshot) in [(8 << 20, false), (1 << 20, true)] {
+        let mut fixture = fixture(catch_up_bytes);
+        fixture.cluster.stop(LAST);
+        fixture.run(LOAD, 15);
+        assert!(fixture.status(0).log_entries < 100);
+
+        fixture.cluster.restart(LAST);
+        assert!(fixture.catches_up(LAST, LOAD, 15));
+        assert_eq!(snapshots(&fixture), usize::from(needs_snapshot));
+    }
+}
+
+#[test]
+fn member_with_a_round_trip_of_entries_in_flight_has_caught_up_but_a_slow_one_has_not() {
+    let load = Load::new(1_000, 100);
+    let mut fixture = Fixture::new(3, Mode::Sync, ScriptedCluster::default_bounds());
+    let missing_replicas = |fixture: &mut Fixture| {
+        fixture.run(load, 3);
+        match fixture.cluster.call(0, Request::ReplicaHealth) {
+            Ok(Response::ReplicaHealth(health)) => health.missing.len(),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(missing_replicas(&mut fixture), 0);
+
+    fixture.limit_links_to(LAST, 1_000_000);
+    assert_eq!(missing_replicas(&mut fixture), 1);
+}
+
+#[test]
+fn log_is_sent_once_at_the_pace_of_a_slow_link_and_again_after_a_loss() {
+    for log_entries_max in [48, 4_096] {
+        let bounds = ConfigurableLimits {
+            log_entries_max,
+            ..ScriptedCluster::default_bounds()
+        };
+        let mut fixture = Fixture::new(3, Mode::Sync, bounds);
+        fixture.cluster.stop(LAST);
+        fixture.run(Load::new(300, 50_000), 2);
+        fixture.limit_links_to(LAST, 8_000_000);
+        fixture.cluster.run(2_000);
+
+        let start = fixture.bytes_sent_to(LAST);
+        fixture.cluster.restart(LAST);
+        fixture.cluster.run(8_000);
+        let sent = fixture.bytes_sent_to(LAST) - start;
+        assert!((8_000_000..19_000_000).contains(&sent), "{sent}");
+
+        fixture.cluster.intercept(|envelope| {
+            meridian_core::api::message_size::estimate_size(&envelope.message) > 50_000
+        });
+        fixture.cluster.run(12_000);
+        fixture.cluster.intercept(|_| false);
+        fixture.cluster.run(45_000);
+        assert!(fixture.has_write(LAST, 599));
+        assert_eq!(snapshots(&fixture), 0);
+    }
+}
+
+#[test]
+fn retained_log_survives_restarts_and_a_change_of_leader() {
+    let mut fixture = fixture(8 << 20);
+    fixture.cluster.stop(LAST);
+    fixture.run(LOAD, 10);
+    fixture.cluster.restart(1);
+    fixture.run(LOAD, 3);
+
+    fixture.cluster.stop(0);
+    fixture.cluster.restart(LAST);
+    fixture.cluster.run(10_000);
+    assert!(fixture.has_write(LAST, 900));
+    assert_eq!(snapshots(&fixture), 0);
+}
+
+#[test]
+fn snapshot_that_outlasts_the_log_in_memory_is_sent_once() {
+    for (catch_up_bytes, is_sent_once) in [(8 << 20, true), (0, false)] {
+        let mut fixture = fixture(catch_up_bytes);
+        fixture.run(Load::new(100, 50_000), 1);
+        fixture.limit_links_to(LAST, 16_000_000);
+        fixture.cluster.wipe(LAST);
+
+        fixture.run(LOAD, 30);
+        assert_eq!(
+            snapshots(&fixture) == 1,
+            is_sent_once,
+            "{}",
+            snapshots(&fixture)
+        );
+        assert!(!is_sent_once || fixture.catches_up(LAST, LOAD, 1));
+    }
+}
+
+#[test]
+fn snapshot_has_several_pages_in_flight_and_sends_each_once() {
+    let mut fixture = fixture(8 << 20);
+    fixture.run(Load::new(100, 100_000), 2);
+    fixture.cluster.run(3_000);
+    fixture.cluster.wipe(LAST);
+
+    let (start, mut largest_burst) = (fixture.bytes_sent_to(LAST), 0);
+    for _ in 0..200 {
+        let before = fixture.bytes_sent_to(LAST);
+        fixture.cluster.run(100);
+        largest_burst = largest_burst.max(fixture.bytes_sent_to(LAST) - before);
+    }
+    assert!(fixture.has_write(LAST, 199));
+    assert!(
+        (4 << 20..10 << 20).contains(&largest_burst),
+        "{largest_burst}"
+    );
+    // The shard has each value twice: in its key, and in the history for watches.
+    let sent = fixture.bytes_sent_to(LAST) - start;
+    assert!(sent < 42_000_000, "{sent}");
+}

@@ -1,0 +1,165 @@
+//! Tests that a replica has a usable copy at every point of a Raft snapshot's transfer.
+
+use std::ops::ControlFlow;
+
+use meridian_core::api::catch_up::{CatchUp, CatchUpMethod};
+use meridian_core::api::inputs_outputs::Input;
+use meridian_core::api::node_condition::NodeCondition;
+use meridian_core::api::peer_message::{PeerMessage, RaftSnapshotMessage};
+use meridian_core::ids::NodeId;
+use meridian_core::store::keys::StagedSnapshotKey;
+use meridian_storage::{Batch, Durability, Engine as _, Read as _};
+
+use super::*;
+
+const LAST: usize = 2;
+const OLD_KEYS: u64 = 100;
+const NEW_KEYS: u64 = 300;
+
+/// Returns a cluster whose last replica has the old keys, and all pages of a snapshot but the last.
+fn fixture() -> Fixture {
+    let bounds = ConfigurableLimits {
+        log_entries_max: 48,
+        catch_up_bytes: 0,
+        watch_bytes: 0,
+        snapshot_page_bytes: 50_000,
+        ..ScriptedCluster::default_bounds()
+    };
+    let mut fixture = Fixture::new(3, Mode::Sync, bounds);
+    fixture.run(Load::new(OLD_KEYS, 2_000), 1);
+    fixture.cluster.run(1_000);
+    fixture.cluster.stop(LAST);
+    fixture.run(Load::new(NEW_KEYS, 2_000), 1);
+    fixture.cluster.run(1_000);
+
+    let keyspace = fixture.keyspace;
+    fixture.cluster.intercept(move |envelope| {
+        matches!(&envelope.message, PeerMessage::RaftSnapshot { group, body: RaftSnapshotMessage::Page { done: true, .. } }
+            if group.keyspace == keyspace)
+    });
+    fixture.cluster.restart(LAST);
+    fixture.cluster.run(4_000);
+    assert!(staged_pages(&mut fixture).len() > 10);
+    fixture
+}
+
+fn staged_pages(fixture: &mut Fixture) -> Vec<Vec<u8>> {
+    let (from, to) = StagedSnapshotKey::all(fixture.status(LAST).group);
+    let mut keys = Vec::new();
+    let mut collect = |key: &[u8], _: &[u8]| {
+        keys.push(key.to_vec());
+        ControlFlow::Continue(())
+    };
+    fixture.cluster.nodes[LAST]
+        .engine
+        .scan(&from, &to, &mut collect)
+        .unwrap();
+    keys
+}
+
+fn stored_writes(fixture: &mut Fixture) -> u64 {
+    let place = fixture.status(LAST).group.into();
+    let store = &*fixture.cluster.nodes[LAST].engine;
+    let load = |number| {
+        meridian_core::shard::records::versions::load(store, place, key(number).as_bytes())
+    };
+    (0..fixture.writes)
+        .map(|number| u64::from(load(number).unwrap().has_live()))
+        .sum()
+}
+
+fn finish(fixture: &mut Fixture) {
+    fixture.cluster.intercept(|_| false);
+    fixture.cluster.run(15_000);
+    assert!(fixture.has_write(LAST, OLD_KEYS + NEW_KEYS - 1));
+    assert_eq!(stored_writes(fixture), OLD_KEYS + NEW_KEYS);
+    assert!(staged_pages(fixture).is_empty() && !fixture.status(LAST).backlogs.has_erased_copy);
+}
+
+#[test]
+fn old_copy_survives_a_download_and_a_restart_during_it() {
+    let mut fixture = fixture();
+    assert!(fixture.has_write(LAST, 0) && !fixture.has_write(LAST, OLD_KEYS));
+
+    fixture.cluster.restart(LAST);
+    assert!(staged_pages(&mut fixture).is_empty());
+    assert_eq!(stored_writes(&mut fixture), OLD_KEYS);
+    finish(&mut fixture);
+}
+
+#[test]
+fn installation_resumes_after_any_crash_without_the_leader() {
+    for fsyncs in [1, 2, 9] {
+        let mut fixture = fixture();
+        fixture.cluster.nodes[LAST].fsyncs_before_crash = Some(fsyncs);
+        fixture.cluster.release(|_| true);
+        fixture.cluster.intercept(|envelope| envelope.to == LAST);
+
+        fixture.cluster.restart(LAST);
+        assert_eq!(fixture.cluster.nodes[LAST].fsyncs_before_crash, None);
+        assert_eq!(stored_writes(&mut fixture), OLD_KEYS + NEW_KEYS);
+        finish(&mut fixture);
+    }
+}
+
+#[test]
+fn lost_page_is_reported_and_replaced_by_another_snapshot() {
+    let mut fixture = fixture();
+    let mut batch = Batch::new();
+    batch.delete(staged_pages(&mut fixture).remove(3));
+    fixture.cluster.nodes[LAST]
+        .engine
+        .write(&batch, Durability::Synced)
+        .unwrap();
+
+    fixture.cluster.release(|_| true);
+    assert_eq!(fixture.cluster.violation.take().unwrap().check, "damage");
+    finish(&mut fixture);
+}
+
+#[test]
+fn replica_that_is_short_of_space_erases_its_copy_first_and_reports_it() {
+    let mut fixture = fixture();
+    fixture.cluster.restart(LAST);
+    let (node, condition) = (NodeId(3), NodeCondition::DiskTight);
+    fixture
+        .cluster
+        .input(LAST, Input::NodeCondition { node, condition });
+    fixture.cluster.run(9_000);
+
+    assert!(staged_pages(&mut fixture).is_empty());
+    assert!(fixture.status(LAST).backlogs.has_erased_copy);
+    finish(&mut fixture);
+}
+
+#[test]
+fn leader_reports_the_progress_of_a_snapshot_and_then_of_the_log() {
+    let bounds = ConfigurableLimits {
+        snapshot_page_bytes: 50_000,
+        watch_bytes: 0,
+        ..ScriptedCluster::default_bounds()
+    };
+    let mut fixture = Fixture::new(3, Mode::Sync, bounds);
+    fixture.run(Load::new(500, 2_000), 4);
+    fixture.limit_links_to(LAST, 4_000_000);
+    fixture.cluster.wipe(LAST);
+
+    let mut samples: Vec<CatchUp> = Vec::new();
+    for _ in 0..40 {
+        fixture.run(Load::new(100, 2_000), 1);
+        samples.extend(fixture.status(0).backlogs.catch_ups);
+    }
+    let of = |method| samples.iter().filter(move |sample| sample.method == method);
+    let copied: Vec<u64> = of(CatchUpMethod::Snapshot)
+        .map(|sample| sample.copy.copied_bytes)
+        .collect();
+    assert!(
+        copied.is_sorted() && copied.last() > Some(&3_000_000),
+        "{copied:?}"
+    );
+    let queued: Vec<u64> = of(CatchUpMethod::Log)
+        .map(|sample| sample.queued_bytes)
+        .collect();
+    assert!(queued.first() > queued.last(), "{queued:?}");
+    assert_eq!(fixture.status(0).backlogs.catch_ups, []);
+}
