@@ -143,6 +143,9 @@ sites-check: binaries ## Destroy, retire and rebuild sites: one of three, and ea
 	@deploy/retire-check.sh "$(BIN_DIR)"
 	@deploy/witness-check.sh "$(BIN_DIR)"
 
+space-check: binaries ## Fill disks and outboxes during splits, drains and restores; needs root
+	@deploy/space-check.sh "$(BIN_DIR)"
+
 drills: image ## Rehearse disasters on containers: two zones lost, each of two sites lost, a restore by time (DRILLS=two-zones)
 	@deploy/drills.sh "$(BIN_DIR)" $(DRILLS)
 
@@ -164,6 +167,7 @@ swarm-long: ## Simulate new seeds of every mode and run the experiments (SEEDS=1
 	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$(SEEDS) MODE=$$mode; done
 	@$(MAKE) swarm PROFILE=sim FROM=$$(($(FROM) + $(SEEDS))) SEEDS=$$(($(SEEDS) / 2)) ALTERS=always
 	@for scenario in witness disaster collections; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$$(($(SEEDS) / 2)) SCENARIO=$$scenario || exit; done
+	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$$(($(SEEDS) / 10)) MODE=$$mode SCENARIO=catch-up; done
 	@$(MAKE) experiments SEEDS=3
 
 experiments: binaries ## Run the built-in experiments: all on the simulator (SEEDS=3), some on real processes

@@ -7,6 +7,7 @@ from pathlib import Path
 from control_plane import ControlPlane, run
 
 KINDS = [("cert-manager.io", "Certificate"), ("cert-manager.io", "Issuer"), ("monitoring.coreos.com", "ServiceMonitor")]
+CERT_ARGUMENTS = {"node": ["node"], "operator": ["user", "--admin"], "monitor": ["user", "--monitor"]}
 
 
 def define_resources(plane: ControlPlane) -> None:
@@ -30,7 +31,7 @@ def issue_forever(plane: ControlPlane, namespace: str, directory: Path) -> None:
                 continue
             issued.add(spec["secretName"])
             role, name = spec["uris"][0].split("/")[-2:]
-            kind = {"node": ["node"], "user": ["user"], "operator": ["user", "--admin"]}[role]
+            kind = CERT_ARGUMENTS[role]
             hosts = [f"--host={host}" for host in spec.get("dnsNames", [])]
             run("kv", "certs", *kind, name, *hosts, f"--dir={directory}")
             files = {"tls.crt": f"{name}.crt", "tls.key": f"{name}.key", "ca.crt": "ca.crt"}

@@ -59,6 +59,14 @@ groups:
           summary: "A witness log is {{ $value | humanizePercentage }} full"
           todo: "Bring the missing site back, or raise `bounds.witness_log_bytes`. When the log is full, the shard rejects writes or degrades."
 
+      - alert: MeridianCatchUpNotGaining
+        expr: max by (to, keyspace) (avg_over_time(meridian_catch_up_not_gaining[2m])) > 0.5
+        for: 3m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.to }} is not catching up in keyspace {{ $labels.keyspace }}"
+          todo: "Run `kv status` to see the rate. Lower the write rate, or check the link and the disk of the receiver."
+
       - alert: MeridianLag
         expr: max by (zone, to, keyspace) (meridian_lag_seconds) > 30
         for: 1m
@@ -99,8 +107,21 @@ groups:
           summary: "No node in zone {{ $labels.zone }} has had contact with zone {{ $labels.of_zone }} for {{ $value | humanizeDuration }}"
           todo: "Check the network between the two zones. `kv status` shows which nodes are unreachable and the replication backlog."
 
+      # No node exports the age of a backup while the zones that recorded it are down, nor after the keyspace was split or altered.
+      # This rule retains the backup's time for as long as the keyspace exists, or no node is left to report that. It ignores
+      # a node whose cores are stalled, because that node repeats the last age that it knew.
+      - record: meridian:last_backup_timestamp_seconds
+        expr: |
+          max by (keyspace) (
+              timestamp(meridian_backup_age_seconds) - meridian_backup_age_seconds unless on (zone, node) meridian_cores_silent_seconds > 0
+            or
+              last_over_time(meridian:last_backup_timestamp_seconds[1d]) and on (keyspace) meridian_keyspace_shards
+            or
+              last_over_time(meridian:last_backup_timestamp_seconds[1d]) and on () (up{job="meridian"} == 0) unless on () meridian_keyspace_shards
+          )
+
       - alert: MeridianBackupOld
-        expr: min by (keyspace) (meridian_backup_age_seconds) > 2 * 86400
+        expr: time() - meridian:last_backup_timestamp_seconds > 2 * 86400
         for: 10m
         labels: { severity: ticket }
         annotations:

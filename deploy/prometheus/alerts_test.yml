@@ -76,6 +76,72 @@ tests:
               summary: "The last complete backup of keyspace carts is 3d 0h 0m 0s old"
               todo: "Run `journalctl -u meridian-backup` to see why there is no newer backup. To take one now, run `kv backup create DEST`."
 
+  - name: us-east is lost after a minute; it has an aging backup of carts, the newest one of orders, and one of a deleted keyspace
+    interval: 15s
+    input_series:
+      - series: 'up{job="meridian", zone="us-east", node="n1"}'
+        values: "1x4 0x120"
+      - series: 'meridian_backup_age_seconds{zone="us-east", node="n1", keyspace="carts"}'
+        values: "172200+15x4 stale"
+      - series: 'meridian_backup_age_seconds{zone="us-east", node="n1", keyspace="deleted"}'
+        values: "172200+15x2 stale"
+      - series: 'meridian_backup_age_seconds{zone="us-east", node="n1", keyspace="orders"}'
+        values: "3600+15x4 stale"
+      - series: 'meridian_backup_age_seconds{zone="eu-west", node="n2", keyspace="orders"}'
+        values: "259200+15x125"
+      - series: 'meridian_keyspace_shards{zone="eu-west", node="n2", keyspace="carts"}'
+        values: "4x125"
+      - series: 'meridian_keyspace_shards{zone="eu-west", node="n2", keyspace="orders"}'
+        values: "4x125"
+      - series: 'meridian_keyspace_shards{zone="eu-west", node="n2", keyspace="deleted"}'
+        values: "4x2 stale"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: MeridianBackupOld
+      - eval_time: 30m
+        alertname: MeridianBackupOld
+        exp_alerts:
+          - exp_labels: { severity: ticket, keyspace: carts }
+            exp_annotations:
+              summary: "The last complete backup of keyspace carts is 2d 0h 20m 0s old"
+              todo: "Run `journalctl -u meridian-backup` to see why there is no newer backup. To take one now, run `kv backup create DEST`."
+
+  - name: the only node is lost after a minute; it has an aging backup of carts
+    interval: 15s
+    input_series:
+      - series: 'up{job="meridian", zone="us-east", node="n1"}'
+        values: "1x4 0x120"
+      - series: 'meridian_backup_age_seconds{zone="us-east", node="n1", keyspace="carts"}'
+        values: "172200+15x4 stale"
+      - series: 'meridian_keyspace_shards{zone="us-east", node="n1", keyspace="carts"}'
+        values: "4x4 stale"
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: MeridianBackupOld
+        exp_alerts:
+          - exp_labels: { severity: ticket, keyspace: carts }
+            exp_annotations:
+              summary: "The last complete backup of keyspace carts is 2d 0h 20m 0s old"
+              todo: "Run `journalctl -u meridian-backup` to see why there is no newer backup. To take one now, run `kv backup create DEST`."
+
+  - name: the cores of n1 stall after a minute, so the age that it reports for carts stops growing
+    interval: 15s
+    input_series:
+      - series: 'meridian_cores_silent_seconds{zone="us-east", node="n1"}'
+        values: "0x4 15+15x120"
+      - series: 'meridian_backup_age_seconds{zone="us-east", node="n1", keyspace="carts"}'
+        values: "172200+15x4 172260x120"
+      - series: 'meridian_keyspace_shards{zone="us-east", node="n1", keyspace="carts"}'
+        values: "4x125"
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: MeridianBackupOld
+        exp_alerts:
+          - exp_labels: { severity: ticket, keyspace: carts }
+            exp_annotations:
+              summary: "The last complete backup of keyspace carts is 2d 0h 20m 0s old"
+              todo: "Run `journalctl -u meridian-backup` to see why there is no newer backup. To take one now, run `kv backup create DEST`."
+
   - name: n1 finds a damaged value, and the key is overwritten two minutes later
     interval: 15s
     input_series:
@@ -94,6 +160,25 @@ tests:
       - eval_time: 4m
         alertname: MeridianDamagedValues
         exp_alerts: []
+
+  - name: one zone gains after a pause and another does not
+    interval: 15s
+    input_series:
+      - series: 'meridian_catch_up_not_gaining{zone="us-east", node="n1", to="eu-west", keyspace="orders"}'
+        values: "1+0x4 0+0x20"
+      - series: 'meridian_catch_up_not_gaining{zone="us-east", node="n1", to="ap-south", keyspace="orders"}'
+        values: "1+0x24"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MeridianCatchUpNotGaining
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: MeridianCatchUpNotGaining
+        exp_alerts:
+          - exp_labels: { severity: page, to: ap-south, keyspace: orders }
+            exp_annotations:
+              summary: "ap-south is not catching up in keyspace orders"
+              todo: "Run `kv status` to see the rate. Lower the write rate, or check the link and the disk of the receiver."
 
   - name: a witness log fills while one site is down
     interval: 15s

@@ -9,7 +9,7 @@ rule_files:
 
 scrape_configs:
   - job_name: meridian
-    # Nodes that use TLS require a client certificate of the cluster. Create one with: kv certs user prometheus
+    # Nodes that use TLS require a client certificate of the cluster. Create one with: kv certs user prometheus --monitor
     # Without TLS, remove `scheme` and `tls_config`.
     scheme: https
     tls_config:

@@ -73,6 +73,6 @@ spec:
 {{ include "meridian.certificate" (dict "root" . "name" (printf "%s-operator" $cluster) "holder" "operator/kubernetes") }}
 {{- if .Values.serviceMonitor.enabled }}
 ---
-{{ include "meridian.certificate" (dict "root" . "name" (printf "%s-monitor" $cluster) "holder" "user/prometheus") }}
+{{ include "meridian.certificate" (dict "root" . "name" (printf "%s-monitor" $cluster) "holder" "monitor/prometheus") }}
 {{- end }}
 {{- end }}
