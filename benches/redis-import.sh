@@ -37,7 +37,7 @@ redis-cli -s "$work/redis.sock" eval "
     return redis.call('dbsize')" 0 "$keys"
 
 measure() {
-    /usr/bin/time --format '%e s, peak memory %M KiB' kv import "redis+unix://$work/redis.sock" --resume-file "$work/progress" "$@"
+    /usr/bin/time --format '%e s, peak memory %M KiB' kv import "redis+unix://$work/redis.sock" "$@"
 }
-measure
+measure --resume-file "$work/progress"
 measure --verify-only

@@ -20,27 +20,8 @@ source "$(dirname "${BASH_SOURCE[0]}")/servers.sh" "$1"
 "$benches/../deploy/prerequisites.sh" iproute2 python3 >&2
 etcd_binary=$(find_etcd)
 leader=${LEADER:-1}
-hosts=(10.201.1.1 10.201.2.1 10.201.3.1)
-prefix=meridian-wan-$$-
-
-in_zone() { ip netns exec "$prefix$1" "${@:2}"; }
-kv() { in_zone 1 "$bin/kv" --endpoints "${hosts[0]}:7400" --zone z1 "$@"; }
-
-create_network() {
-    local name i
-    for name in relay 1 2 3; do
-        ip netns add "$prefix$name"
-        namespaces+=("$prefix$name")
-    done
-    start relay ip netns exec "${prefix}relay" python3 "$benches/wan_relay.py" --loss-percent "${LOSS:-0}"
-    await relay grep -q ^READY "$work/relay.log"
-    for i in 1 2 3; do
-        in_zone relay ip link set "wan$i" netns "$prefix$i"
-        in_zone "$i" ip link set lo up
-        in_zone "$i" ip addr add "${hosts[i - 1]}/16" dev "wan$i"
-        in_zone "$i" ip link set "wan$i" mtu 1500 txqueuelen 5000 up
-    done
-}
+# shellcheck source=benches/wan_network.sh
+source "$benches/wan_network.sh"
 
 start_stores() {
     local i election_ms
@@ -114,7 +95,7 @@ measure_busy_links() {
     fi
 }
 
-create_network
+create_network 1500 --loss-percent "${LOSS:-0}"
 start_stores
 if [[ $scenario == latency ]]; then measure_latency; else measure_busy_links; fi
 # One header, then the rows of all tables. The ratio column is left out, because each table has a single store.

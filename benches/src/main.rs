@@ -54,6 +54,8 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(10);
 const DRAIN_TIME_MAX: Duration = Duration::from_mins(2);
 const FDATASYNC_TIME: Duration = Duration::from_secs(2);
 const FDATASYNC_WRITERS: usize = 3;
+/// Maximum duration of a phase, which keeps its deadline from overflowing.
+const SECONDS_MAX: u64 = u32::MAX as u64;
 
 /// Measure the throughput, latency and CPU usage of a Meridian cluster.
 #[derive(Debug, Parser)]
@@ -61,7 +63,7 @@ const FDATASYNC_WRITERS: usize = 3;
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 struct Args {
     /// Comma-separated node addresses (HOST:PORT) of an existing cluster. Default: start a temporary local cluster.
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["cluster", "core_threads", "dir", "node_bin"])]
     endpoints: Vec<String>,
     /// Keyspace to use in the existing cluster.
     #[arg(long, requires = "endpoints", default_value = "default")]
@@ -70,10 +72,10 @@ struct Args {
     #[arg(long, default_value = "3x1")]
     cluster: ClusterShape,
     /// Duration of each phase (puts, gets, and each kind of transaction), in seconds.
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(..=SECONDS_MAX))]
     seconds: u64,
     /// Duration of the phase that sends one put at a time, in seconds.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(..=SECONDS_MAX))]
     single_seconds: u64,
     /// Number of concurrent requests.
     #[arg(long, default_value_t = 256)]
@@ -92,7 +94,7 @@ struct Args {
     zones: ClientZones,
     /// Send this many operations per second, without waiting for responses (open loop). By default, each response
     /// triggers the next request (closed loop).
-    #[arg(long)]
+    #[arg(long, value_parser = parse_rate)]
     rate: Option<f64>,
     /// Number of core threads (the threads that run Raft groups) per started node.
     #[arg(long, default_value_t = 1)]
@@ -155,6 +157,11 @@ enum ClientZones {
     All,
     /// The first zone.
     One,
+}
+
+fn parse_rate(text: &str) -> Result<f64, &'static str> {
+    let rate = text.parse().ok().filter(|rate: &f64| *rate >= 0.001);
+    rate.ok_or("expected a number of operations per second, at least 0.001")
 }
 
 fn main() -> ExitCode {
