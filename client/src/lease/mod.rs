@@ -12,6 +12,7 @@
 //!   provided that clock rates differ by at most 10%.
 //! * A lost lease never becomes valid again.
 
+mod abandoned;
 mod types;
 
 use std::time::{Duration, Instant};
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use wire::kv_client::KvClient;
 
+use self::abandoned::ReleaseOnDrop;
 use crate::client::Client;
 use crate::error::Error;
 use crate::failed_attempts::FailedAttempts;
@@ -39,6 +41,14 @@ pub use types::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
 type NodeClient = KvClient<crate::password_auth::AuthenticatedChannel>;
+
+#[derive(Clone, Copy)]
+struct AcquireDeadlines {
+    /// The end of the wait for another holder.
+    wait: Instant,
+    /// The end of the retries after other failures.
+    call: Instant,
+}
 
 /// A distributed lock with a TTL and a fencing token, renewed in the background.
 ///
@@ -197,20 +207,43 @@ impl Client {
         name: Bytes,
         options: &LeaseOptions,
     ) -> Result<LeaseHeld, Error> {
-        let started_at = Instant::now();
-        let wait_deadline = started_at + crate::retry::bounded_timeout(options.wait);
-        let deadline = wait_deadline.max(started_at + self.inner().timeout);
-        let op_id = match options.op_id {
-            Some(op_id) => op_id,
-            None => OpId::fresh(self.fetch_stamp_ms(&name, deadline).await?),
-        };
+        let deadlines = self.acquire_deadlines(options.wait);
+        if let Some(op_id) = options.op_id {
+            return self.acquire_as(op_id, &name, options.ttl, deadlines).await;
+        }
+
+        let op_id = OpId::fresh(self.fetch_stamp_ms(&name, deadlines.call).await?);
+        let release = ReleaseOnDrop::arm(self, &name, op_id);
+        let result = self.acquire_as(op_id, &name, options.ttl, deadlines).await;
+        release.disarm();
+        result
+    }
+
+    fn acquire_deadlines(&self, wait: Duration) -> AcquireDeadlines {
+        let now = Instant::now();
+        let wait = now + crate::retry::bounded_timeout(wait);
+        AcquireDeadlines {
+            wait,
+            call: wait.max(now + self.inner().timeout),
+        }
+    }
+
+    /// Acquires the lease for the owner `op_id`, or returns it if that owner already holds it.
+    async fn acquire_as(
+        &self,
+        op_id: OpId,
+        name: &Bytes,
+        ttl: Duration,
+        deadlines: AcquireDeadlines,
+    ) -> Result<LeaseHeld, Error> {
+        let (wait_deadline, deadline) = (deadlines.wait, deadlines.call);
         let mut failures = FailedAttempts::default();
         let mut attempts = 0;
         loop {
             let request = wire::LeaseAcquireRequest {
                 keyspace: self.keyspace_name().to_owned(),
                 name: name.clone(),
-                ttl_ms: millis(options.ttl),
+                ttl_ms: millis(ttl),
                 op_id: Some(op_id.to_wire()),
                 wait: Instant::now() < wait_deadline,
             };

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use meridian_client::{Client, LeaseOptions};
 use meridian_proto::admin::v1 as admin;
 use meridian_proto::kv::v1 as kv;
 use tonic::{Code, Request, Status};
@@ -229,6 +231,62 @@ async fn lease_becomes_free_when_its_next_waiter_has_cancelled() {
             .unwrap();
     }
     cluster.expect_no_panic();
+}
+
+async fn connect(cluster: &Cluster) -> Client {
+    let builder = Client::builder().endpoints([format!("{}:7400", cluster.nodes[0].ip)]);
+    eventually(async || builder.clone().connect().await)
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn lease_becomes_free_when_a_call_is_cancelled_after_its_grant_was_sent() {
+    let cluster = Cluster::start(&[1], &[]);
+    let client = connect(&cluster).await;
+    let options = LeaseOptions {
+        ttl: Duration::from_millis(LONG_TTL_MS),
+        ..LeaseOptions::default()
+    };
+
+    // The call is polled only while the lease is free. If it completes all the same, start again.
+    let cancelled = eventually(async || {
+        let mut call = Box::pin(client.lease("l", &options));
+        while client.lease_show("l").await?.is_none() {
+            if let Some(lease) = call.as_mut().now_or_never() {
+                lease?.end().await?;
+                return Err("the call completed".into());
+            }
+            // Gives the node the time of one write to grant the lease.
+            client.open_here().put("l", "1").await?;
+        }
+        Ok::<_, Box<dyn std::error::Error>>(())
+    });
+    cancelled.await.unwrap();
+
+    let free = eventually(async || match client.lease_show("l").await {
+        Ok(None) => Ok(()),
+        held => Err(held),
+    });
+    free.await.unwrap();
+}
+
+#[tokio::test]
+async fn cancelled_waiter_does_not_release_the_lease_of_another_holder() {
+    let cluster = Cluster::start(&[1], &[]);
+    let holder = lease_request("l", LONG_TTL_MS, 1, false);
+    let lease = cluster.must_acquire(0, &holder).await;
+    let client = connect(&cluster).await;
+    let options = LeaseOptions {
+        wait: Duration::from_mins(10),
+        ..LeaseOptions::default()
+    };
+
+    for _ in 0..3 {
+        let waiting = tokio::time::timeout(Duration::from_millis(300), client.lease("l", &options));
+        assert!(waiting.await.is_err());
+    }
+    cluster.renew(0, &lease).await.unwrap();
 }
 
 #[tokio::test]
