@@ -31,6 +31,7 @@ mod rebuilds;
 mod recorded_seeds;
 mod results;
 mod retained_copies;
+mod scripted_recovery;
 mod snapshot;
 mod splits;
 mod stale_disks;

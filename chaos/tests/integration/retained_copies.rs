@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_chaos::sim::node::{node_id, zone_id};
+use meridian_chaos::sim::node::zone_id;
 use meridian_chaos::sim::run::{RunReport, run};
 use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
 use meridian_chaos::sim::scripted_cluster::{Envelope, ScriptedCluster};
@@ -14,11 +14,11 @@ use meridian_core::api::request::{AlterAction, KeyspaceAlter, ReadLevel, Request
 use meridian_core::catalog::{Keyspace, Mode, PolicyChange};
 use meridian_core::config::{BugSwitch, InjectedBugs};
 use meridian_core::ids::{KeyspaceId, ShardId};
-use meridian_core::quorum_recovery::{
-    LostMembers, RecoveryAction, RecoveryCoordinator, RecoveryPlan,
-};
+use meridian_core::quorum_recovery::RecoveryPlan;
 use meridian_core::store::keys::{MirrorShardKey, ShardMetaKey, ShardPrefix};
 use meridian_storage::Read as _;
+
+use crate::scripted_recovery::recover_without_first_two_zones;
 
 const KEYS: usize = 24;
 
@@ -178,34 +178,9 @@ impl Fixture {
         assert_eq!(self.read_keys(LAST), (KEYS, 0));
     }
 
-    /// Runs `kv cluster recover` in the last zone, for the loss of the other two.
     fn recover(&mut self, accepted_plan: Option<String>) -> RecoveryPlan {
         let node = self.node_in(LAST);
-        let lost = LostMembers {
-            zones: ["zone-1".to_owned(), "zone-2".to_owned()].into(),
-            nodes: BTreeSet::new(),
-        };
-        let mut coordinator =
-            RecoveryCoordinator::new(node_id(node), self.cluster.catalog(), lost, accepted_plan);
-        let deadline_ms = self.cluster.now_ms + 60_000;
-        loop {
-            assert!(
-                self.cluster.now_ms < deadline_ms,
-                "the recovery does not finish"
-            );
-            match coordinator.advance().unwrap() {
-                RecoveryAction::Report(plan) => return plan,
-                RecoveryAction::Wait => self.cluster.run(200),
-                RecoveryAction::Send(requests) => {
-                    for request in requests {
-                        let result = self
-                            .cluster
-                            .call(node, Request::Recovery(Box::new(request.clone())));
-                        coordinator.record(&request, result).unwrap();
-                    }
-                }
-            }
-        }
+        recover_without_first_two_zones(&mut self.cluster, node, accepted_plan)
     }
 
     fn lose_first_two_zones(&mut self) {

@@ -6,11 +6,12 @@ use meridian_core::api::catch_up::{CatchUp, CatchUpMethod};
 use meridian_core::api::inputs_outputs::Input;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::peer_message::{PeerMessage, RaftSnapshotMessage};
-use meridian_core::ids::NodeId;
+use meridian_core::ids::{NodeId, ShardId};
 use meridian_core::store::keys::StagedSnapshotKey;
 use meridian_storage::{Batch, Durability, Engine as _, Read as _};
 
 use super::*;
+use crate::scripted_recovery::recover_without_first_two_zones;
 
 const LAST: usize = 2;
 const OLD_KEYS: u64 = 100;
@@ -87,6 +88,41 @@ fn old_copy_survives_a_download_and_a_restart_during_it() {
     finish(&mut fixture);
 }
 
+/// Loses the other two zones, and recovers from the last. Returns the shards that the plan lists as lost.
+fn recover_from_last_zone(fixture: &mut Fixture) -> Vec<ShardId> {
+    let cluster = &mut fixture.cluster;
+    cluster.stop(0);
+    cluster.stop(1);
+    cluster.intercepted.clear();
+    cluster.intercept(|_| false);
+    cluster.run(35_000);
+
+    let plan = recover_without_first_two_zones(cluster, LAST, None);
+    recover_without_first_two_zones(cluster, LAST, Some(plan.id));
+    cluster.run(2_000);
+
+    let mut outlooks = plan.keyspaces.into_iter();
+    let outlook = outlooks.find(|keyspace| keyspace.name == "data");
+    outlook.unwrap().lost_shards
+}
+
+#[test]
+fn recovery_from_a_zone_that_is_downloading_a_snapshot_keeps_its_old_keys() {
+    let mut fixture = fixture();
+
+    assert_eq!(recover_from_last_zone(&mut fixture), []);
+
+    assert!((0..OLD_KEYS).all(|number| fixture.has_write(LAST, number)));
+}
+
+#[test]
+fn recovery_plan_lists_a_shard_whose_copy_was_erased_for_a_snapshot_as_lost() {
+    let mut fixture = fixture();
+    erase_for_lack_of_space(&mut fixture);
+
+    assert_eq!(recover_from_last_zone(&mut fixture), [ShardId(0)]);
+}
+
 #[test]
 fn installation_resumes_after_any_crash_without_the_leader() {
     for fsyncs in [1, 2, 9] {
@@ -117,15 +153,19 @@ fn lost_page_is_reported_and_replaced_by_another_snapshot() {
     finish(&mut fixture);
 }
 
-#[test]
-fn replica_that_is_short_of_space_erases_its_copy_first_and_reports_it() {
-    let mut fixture = fixture();
+fn erase_for_lack_of_space(fixture: &mut Fixture) {
     fixture.cluster.restart(LAST);
     let (node, condition) = (NodeId(3), NodeCondition::DiskTight);
     fixture
         .cluster
         .input(LAST, Input::NodeCondition { node, condition });
     fixture.cluster.run(9_000);
+}
+
+#[test]
+fn replica_that_is_short_of_space_erases_its_copy_first_and_reports_it() {
+    let mut fixture = fixture();
+    erase_for_lack_of_space(&mut fixture);
 
     assert!(staged_pages(&mut fixture).is_empty());
     assert!(fixture.status(LAST).backlogs.has_erased_copy);
