@@ -104,26 +104,9 @@ mod tests {
     use super::*;
     use crate::sim::rng::RngStreams;
     use crate::sim::scenario::{RunOptions, Scenario};
-    use meridian_core::config::InjectedBugs;
 
     fn clock(seed: u64) -> NodeClock {
-        let options = RunOptions {
-            wan: crate::sim::scenario::ScenarioToggle::Never,
-            kind: crate::sim::scenario::ScenarioKind::Ordinary,
-            seed,
-            seconds: 60,
-            topology: None,
-            mode: meridian_core::catalog::Mode::Async,
-            alters: crate::sim::scenario::ScenarioToggle::Never,
-            members: crate::sim::scenario::ScenarioToggle::Never,
-            backups: crate::sim::scenario::ScenarioToggle::Never,
-            retires: crate::sim::scenario::ScenarioToggle::Never,
-            caches: crate::sim::scenario::ScenarioToggle::Never,
-            corruption: crate::sim::scenario::ScenarioToggle::Never,
-            deaths: crate::sim::scenario::ScenarioToggle::Never,
-            splits: crate::sim::scenario::ScenarioToggle::Never,
-            injected_bugs: InjectedBugs::default(),
-        };
+        let options = RunOptions::plain(seed, 60, meridian_core::catalog::Mode::Async);
         NodeClock::new(
             &Scenario::draw(&options).faults,
             RngStreams::new(seed).stream("clock", 0),

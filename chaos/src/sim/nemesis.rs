@@ -556,7 +556,6 @@ mod tests {
     use super::*;
     use crate::sim::scenario::{RunOptions, Scenario};
     use meridian_core::catalog::Mode;
-    use meridian_core::config::InjectedBugs;
 
     fn nemesis(seed: u64, topology: Topology) -> Nemesis {
         nemesis_in_mode(seed, topology, Mode::Async)
@@ -564,21 +563,8 @@ mod tests {
 
     fn nemesis_in_mode(seed: u64, topology: Topology, mode: Mode) -> Nemesis {
         let options = RunOptions {
-            wan: crate::sim::scenario::ScenarioToggle::Never,
-            kind: crate::sim::scenario::ScenarioKind::Ordinary,
-            seed,
-            seconds: 60,
             topology: Some(topology),
-            mode,
-            alters: crate::sim::scenario::ScenarioToggle::Never,
-            members: crate::sim::scenario::ScenarioToggle::Never,
-            backups: crate::sim::scenario::ScenarioToggle::Never,
-            retires: crate::sim::scenario::ScenarioToggle::Never,
-            caches: crate::sim::scenario::ScenarioToggle::Never,
-            corruption: crate::sim::scenario::ScenarioToggle::Never,
-            deaths: crate::sim::scenario::ScenarioToggle::Never,
-            splits: crate::sim::scenario::ScenarioToggle::Never,
-            injected_bugs: InjectedBugs::default(),
+            ..RunOptions::plain(seed, 60, mode)
         };
         Nemesis::new(
             topology,

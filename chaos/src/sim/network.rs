@@ -175,27 +175,13 @@ impl Network {
 mod tests {
     use super::*;
     use crate::sim::rng::MS;
-    use crate::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle};
+    use crate::sim::scenario::RunOptions;
     use meridian_core::catalog::Mode;
-    use meridian_core::config::InjectedBugs;
 
     fn reliable_network() -> Network {
         let mut scenario = Scenario::draw(&RunOptions {
-            seed: 1,
-            seconds: 1,
             topology: Some(Topology::THREE_BY_ONE),
-            mode: Mode::Async,
-            alters: ScenarioToggle::Never,
-            members: ScenarioToggle::Never,
-            backups: ScenarioToggle::Never,
-            retires: ScenarioToggle::Never,
-            caches: ScenarioToggle::Never,
-            corruption: ScenarioToggle::Never,
-            deaths: ScenarioToggle::Never,
-            splits: ScenarioToggle::Never,
-            wan: ScenarioToggle::Never,
-            kind: ScenarioKind::Ordinary,
-            injected_bugs: InjectedBugs::default(),
+            ..RunOptions::plain(1, 1, Mode::Async)
         });
         scenario.network = NetworkProfile::RELIABLE;
         Network::new(&scenario, RngStreams::new(1))

@@ -10,7 +10,7 @@
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::run::RunReport;
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -19,21 +19,10 @@ use crate::recorded_seeds::run;
 
 fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
-        seed,
-        seconds: 30,
         topology: Some(topology),
-        mode,
         alters: ScenarioToggle::Always,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 30, mode)
     };
     run(options, TraceWriter::default())
 }
@@ -62,21 +51,9 @@ fn count_completed_alters(seeds: std::ops::Range<u64>, mode: Mode, topology: Top
 #[test]
 fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
     let options = RunOptions {
-        seed: 20_118,
-        seconds: 60,
         topology: Some(Topology::THREE_BY_THREE),
-        mode: Mode::Sync,
         alters: ScenarioToggle::Always,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
-        injected_bugs: InjectedBugs::default(),
+        ..RunOptions::plain(20_118, 60, Mode::Sync)
     };
     let report = run(options, TraceWriter::default());
     assert!(report.violation.is_none(), "{:?}", report.failure_line());
@@ -88,21 +65,9 @@ fn delete_that_the_home_zone_learns_by_anti_entropy_reaches_its_mirrors() {
 #[test]
 fn read_from_the_old_keyspace_does_not_validate_against_the_successor_log() {
     let options = RunOptions {
-        seed: 2668,
-        seconds: 60,
         topology: Some(Topology::THREE_BY_ONE),
-        mode: Mode::Async,
         alters: ScenarioToggle::BySeed,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
-        injected_bugs: InjectedBugs::default(),
+        ..RunOptions::plain(2668, 60, Mode::Async)
     };
     let report = run(options, TraceWriter::default());
     assert!(report.violation.is_none(), "{:?}", report.failure_line());
@@ -147,21 +112,9 @@ fn guarantees_hold_when_a_single_zone_keyspace_is_altered() {
 fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
     let failure_line = |seed, mode, topology| {
         let options = RunOptions {
-            seed,
-            seconds: 60,
             topology: Some(topology),
-            mode,
             alters: ScenarioToggle::Always,
-            members: ScenarioToggle::Never,
-            backups: ScenarioToggle::Never,
-            retires: ScenarioToggle::Never,
-            caches: ScenarioToggle::Never,
-            corruption: ScenarioToggle::Never,
-            deaths: ScenarioToggle::Never,
-            splits: ScenarioToggle::Never,
-            wan: ScenarioToggle::Never,
-            kind: ScenarioKind::Ordinary,
-            injected_bugs: InjectedBugs::default(),
+            ..RunOptions::plain(seed, 60, mode)
         };
         run(options, TraceWriter::default()).failure_line()
     };
@@ -174,21 +127,9 @@ fn anti_entropy_does_not_hang_when_an_alter_completes_during_the_round() {
 
 fn sync_failure_line(seed: u64, topology: Topology) -> Option<String> {
     let options = RunOptions {
-        seed,
-        seconds: 60,
         topology: Some(topology),
-        mode: Mode::Sync,
         alters: ScenarioToggle::Always,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
-        injected_bugs: InjectedBugs::default(),
+        ..RunOptions::plain(seed, 60, Mode::Sync)
     };
     run(options, TraceWriter::default()).failure_line()
 }
@@ -237,21 +178,10 @@ fn old_group_that_writes_after_its_final_report_is_detected() {
 /// that mode is altered most often.
 fn detecting_check(bug: InjectedBug) -> &'static str {
     let options = |seed| RunOptions {
-        seed,
-        seconds: 60,
         topology: Some(Topology::THREE_BY_ONE),
-        mode: Mode::Snapshot,
         alters: ScenarioToggle::Always,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs: bug.switches(),
+        ..RunOptions::plain(seed, 60, Mode::Snapshot)
     };
     let first = (8..80).find_map(|seed| run(options(seed), TraceWriter::default()).violation);
     first.map_or("none", |violation| violation.check)

@@ -7,7 +7,7 @@
 //! `kv-chaos swarm --backups always` runs hundreds.
 
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -17,21 +17,10 @@ const SEEDS_MAX: u64 = 40;
 
 fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
-        seed,
-        seconds: 30,
         topology: Some(topology),
-        mode,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
         backups: ScenarioToggle::Always,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 30, mode)
     };
     run(options, TraceWriter::default())
 }

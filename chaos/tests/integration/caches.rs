@@ -8,7 +8,7 @@
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
@@ -28,21 +28,10 @@ fn run_seed_on(
     injected_bugs: InjectedBugs,
 ) -> RunReport {
     let options = RunOptions {
-        seed,
-        seconds: 20,
         topology,
-        mode,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
         caches: ScenarioToggle::Always,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 20, mode)
     };
     run(options, TraceWriter::default())
 }

@@ -5,7 +5,7 @@
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::InjectedBugs;
@@ -17,21 +17,10 @@ fn run_seed(
     injected_bugs: InjectedBugs,
 ) -> RunReport {
     let options = RunOptions {
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
-        seed,
-        seconds: 15,
         topology: Some(Topology::THREE_BY_THREE),
-        mode,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
         corruption,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
         injected_bugs,
+        ..RunOptions::plain(seed, 15, mode)
     };
     run(options, TraceWriter::default())
 }

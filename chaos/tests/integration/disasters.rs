@@ -141,21 +141,13 @@ fn one_of_two_data_replicas_is_repaired_instead_of_discarded() {
 #[test]
 fn damage_without_another_copy_causes_a_rebuild() {
     let options = |seed| RunOptions {
-        seed,
-        seconds: 30,
         topology: Some(Topology::THREE_BY_THREE),
-        mode: Mode::Sync,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
         retires: ScenarioToggle::BySeed,
-        caches: ScenarioToggle::Never,
         corruption: ScenarioToggle::BySeed,
         deaths: ScenarioToggle::Always,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
         kind: ScenarioKind::Witness,
         injected_bugs: meridian_core::config::InjectedBugs::default(),
+        ..RunOptions::plain(seed, 30, Mode::Sync)
     };
     let has_rebuilds = |options: &RunOptions| {
         let deaths = meridian_chaos::sim::scenario::Scenario::draw(options).deaths;

@@ -2,30 +2,16 @@
 //! nodes has no free disk space.
 
 use meridian_chaos::sim::nemesis::FaultKind;
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::sim::world::{RunResult, World};
 use meridian_core::catalog::Mode;
-use meridian_core::config::InjectedBugs;
 
 /// Runs a scenario in which the only fault is that disks fill up temporarily.
 fn run_seed(seed: u64, topology: Topology, mode: Mode) -> RunResult {
     let mut scenario = Scenario::draw(&RunOptions {
-        seed,
-        seconds: 40,
         topology: Some(topology),
-        mode,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
-        injected_bugs: InjectedBugs::default(),
+        ..RunOptions::plain(seed, 40, mode)
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];
     scenario.faults.set_weight(FaultKind::FillDisk, 1);

@@ -6,28 +6,16 @@
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::rng::MS;
 use meridian_chaos::sim::run::run_scenario;
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
 fn options(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunOptions {
     RunOptions {
-        seed,
-        seconds: 30,
         topology: Some(Topology::THREE_BY_THREE),
-        mode,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 30, mode)
     }
 }
 

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
@@ -22,28 +22,11 @@ fn run_seed(seed: u64, seconds: u64, topology: Topology, injected_bugs: Injected
     )
 }
 
-const fn options(
-    seed: u64,
-    seconds: u64,
-    topology: Topology,
-    injected_bugs: InjectedBugs,
-) -> RunOptions {
+fn options(seed: u64, seconds: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunOptions {
     RunOptions {
-        seed,
-        seconds,
         topology: Some(topology),
-        mode: meridian_core::catalog::Mode::Async,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, seconds, meridian_core::catalog::Mode::Async)
     }
 }
 

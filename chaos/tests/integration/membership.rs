@@ -8,7 +8,7 @@
 
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::run::RunReport;
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::scripted_cluster::{Envelope, ScriptedCluster};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::wan::requests::put;
@@ -25,21 +25,10 @@ const SEEDS_MAX: usize = 60;
 
 fn run_seed(seed: u64, mode: Mode, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
-        seed,
-        seconds: 30,
         topology: Some(topology),
-        mode,
-        alters: ScenarioToggle::Never,
         members: ScenarioToggle::Always,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 30, mode)
     };
     run(options, TraceWriter::default())
 }

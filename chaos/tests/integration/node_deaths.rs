@@ -3,7 +3,7 @@
 
 use meridian_chaos::sim::node::node_id;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, check, get, put, value_of};
@@ -204,21 +204,11 @@ pub(crate) fn run_seed(
     injected_bugs: InjectedBugs,
 ) -> RunReport {
     let options = RunOptions {
-        seed,
-        seconds: 30,
         topology: Some(topology),
-        mode,
         alters: ScenarioToggle::BySeed,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
         deaths: ScenarioToggle::Always,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 30, mode)
     };
     run(options, TraceWriter::default())
 }

@@ -5,7 +5,7 @@
 
 use meridian_chaos::sim::rng::SEC;
 use meridian_chaos::sim::run::{RunReport, run_scenario};
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -15,21 +15,9 @@ const CONVERGENCE_TIMEOUT_NS: u64 = 30 * SEC;
 
 fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
-        seed,
-        seconds: 15,
         topology: Some(Topology::THREE_BY_THREE),
-        mode,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 15, mode)
     };
     let scenario = Scenario {
         ends_partitioned: true,

@@ -8,7 +8,7 @@
 //! `kv-chaos swarm --mode snapshot --alters always` runs thousands.
 
 use meridian_chaos::sim::run::RunReport;
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -20,21 +20,9 @@ const SEEDS_MAX: u64 = 40;
 
 fn run_seed(seed: u64, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
-        seed,
-        seconds: 60,
-        topology: None,
-        mode: Mode::Snapshot,
         alters: ScenarioToggle::Always,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 60, Mode::Snapshot)
     };
     run(options, TraceWriter::default())
 }
@@ -63,21 +51,9 @@ fn run_and_count_promotions(seeds: &[u64]) -> u64 {
 /// guarantee.
 fn assert_guarantees_hold(seed: u64, topology: Topology) {
     let options = RunOptions {
-        seed,
-        seconds: 60,
         topology: Some(topology),
-        mode: Mode::Snapshot,
         alters: ScenarioToggle::BySeed,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
-        injected_bugs: InjectedBugs::default(),
+        ..RunOptions::plain(seed, 60, Mode::Snapshot)
     };
     assert_eq!(run(options, TraceWriter::default()).failure_line(), None);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use meridian_chaos::sim::node::zone_id;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::scripted_cluster::{Envelope, ScriptedCluster};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, get, put, value_of};
@@ -440,21 +440,10 @@ fn old_copy_is_erased_once_the_new_one_is_complete() {
 
 fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
-        seed,
-        seconds: 30,
         topology: Some(Topology::THREE_BY_ONE),
-        mode,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Always,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 30, mode)
     };
     run(options, TraceWriter::default())
 }

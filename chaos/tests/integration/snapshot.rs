@@ -7,7 +7,7 @@
 //! `kv-chaos swarm --mode snapshot` runs hundreds.
 
 use meridian_chaos::sim::run::RunReport;
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -16,21 +16,9 @@ use crate::recorded_seeds::run;
 
 fn run_seed(seed: u64, topology: Topology, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
-        seed,
-        seconds: 20,
         topology: Some(topology),
-        mode: Mode::Snapshot,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 20, Mode::Snapshot)
     };
     run(options, TraceWriter::default())
 }
@@ -72,21 +60,8 @@ fn mirrors_in_three_node_zones_serve_complete_cuts_under_faults() {
 #[test]
 fn generation_number_that_a_shard_used_for_another_cut_does_not_stall_the_mirror() {
     let options = RunOptions {
-        seed: 874,
-        seconds: 60,
         topology: Some(Topology::THREE_BY_THREE),
-        mode: Mode::Snapshot,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
-        injected_bugs: InjectedBugs::default(),
+        ..RunOptions::plain(874, 60, Mode::Snapshot)
     };
     assert_eq!(run(options, TraceWriter::default()).failure_line(), None);
 }

@@ -3,7 +3,7 @@
 use meridian_causal::SessionVector;
 use meridian_chaos::sim::node::zone_id;
 use meridian_chaos::sim::run::{RunReport, run};
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, ScenarioToggle, Topology};
 use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, get, put, value_of};
@@ -19,21 +19,12 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 
 fn run_seed(seed: u64, mode: Mode, injected_bugs: InjectedBugs) -> RunReport {
     let options = RunOptions {
-        seed,
-        seconds: 30,
         topology: Some(Topology::THREE_BY_ONE),
-        mode,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
         backups: ScenarioToggle::BySeed,
-        retires: ScenarioToggle::Never,
         caches: ScenarioToggle::BySeed,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
         splits: ScenarioToggle::Always,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 30, mode)
     };
     run(options, TraceWriter::default())
 }

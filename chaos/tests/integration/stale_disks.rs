@@ -7,7 +7,7 @@
 use meridian_chaos::sim::fault_script::ScriptedFault;
 use meridian_chaos::sim::nemesis::{FaultAction, FaultKind};
 use meridian_chaos::sim::rng::SEC;
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::sim::world::{RunResult, World};
 use meridian_core::catalog::Mode;
@@ -17,21 +17,9 @@ use meridian_core::config::{BugSwitch, InjectedBugs};
 /// back.
 fn run_seed(seed: u64, topology: Topology, mode: Mode, injected_bugs: InjectedBugs) -> RunResult {
     let mut scenario = Scenario::draw(&RunOptions {
-        seed,
-        seconds: 30,
         topology: Some(topology),
-        mode,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 30, mode)
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];
     scenario.faults.stage_crash_rate = 0.0;

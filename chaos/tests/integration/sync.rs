@@ -9,7 +9,7 @@
 
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::run::RunReport;
-use meridian_chaos::sim::scenario::{RunOptions, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -31,21 +31,9 @@ fn run_seed_for(
 ) -> RunReport {
     run(
         RunOptions {
-            seed,
-            seconds,
             topology: Some(topology),
-            mode: Mode::Sync,
-            alters: ScenarioToggle::Never,
-            members: ScenarioToggle::Never,
-            backups: ScenarioToggle::Never,
-            retires: ScenarioToggle::Never,
-            caches: ScenarioToggle::Never,
-            corruption: ScenarioToggle::Never,
-            deaths: ScenarioToggle::Never,
-            splits: ScenarioToggle::Never,
-            wan: ScenarioToggle::Never,
-            kind: ScenarioKind::Ordinary,
             injected_bugs,
+            ..RunOptions::plain(seed, seconds, Mode::Sync)
         },
         TraceWriter::default(),
     )

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use meridian_chaos::sim::run::{RunReport, run_scenario};
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle, Topology};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, Topology};
 use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::catalog::feature_level::FeatureLevel;
@@ -15,21 +15,9 @@ const SEEDS_MAX: u64 = 20;
 
 fn options(seed: u64, injected_bugs: InjectedBugs) -> RunOptions {
     RunOptions {
-        seed,
-        seconds: 12,
         topology: Some(Topology::THREE_BY_ONE),
-        mode: Mode::Async,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
-        kind: ScenarioKind::Ordinary,
         injected_bugs,
+        ..RunOptions::plain(seed, 12, Mode::Async)
     }
 }
 

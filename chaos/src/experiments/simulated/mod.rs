@@ -24,8 +24,8 @@ use crate::sim::node::zone_id;
 use crate::sim::rng::{MS, SEC};
 use crate::sim::run::run_scenario;
 use crate::sim::scenario::{
-    DiskProfile, FaultProfile, NetworkProfile, OperationMix, RunOptions, Scenario, ScenarioKind,
-    ScenarioToggle, Topology, WorkloadProfile,
+    DiskProfile, FaultProfile, NetworkProfile, OperationMix, RunOptions, Scenario, Topology,
+    WorkloadProfile,
 };
 use crate::sim::trace::TraceWriter;
 use client_operations::{collect_operations, count_keys_in_conflict};
@@ -56,21 +56,13 @@ impl SimulatedTrial<'_> {
             ..
         } = self.experiment;
         let options = RunOptions {
-            seed: self.seed,
-            seconds: length_ms.div_ceil(1_000) + BOOTSTRAP_NS / SEC,
             topology: Some(to_sim_topology(cluster)),
-            mode: self.keyspace.policy.mode,
-            alters: ScenarioToggle::Never,
-            members: ScenarioToggle::Never,
-            backups: ScenarioToggle::Never,
-            retires: ScenarioToggle::Never,
-            caches: ScenarioToggle::Never,
-            corruption: ScenarioToggle::Never,
-            deaths: ScenarioToggle::Never,
-            splits: ScenarioToggle::Never,
-            wan: ScenarioToggle::Never,
-            kind: ScenarioKind::Ordinary,
             injected_bugs: self.injected_bugs,
+            ..RunOptions::plain(
+                self.seed,
+                length_ms.div_ceil(1_000) + BOOTSTRAP_NS / SEC,
+                self.keyspace.policy.mode,
+            )
         };
         let report = run_scenario(options, self.build_scenario(&options), trace);
         let samples = collect_operations(&report, self.keyspace.policy.mode);

@@ -382,21 +382,9 @@ mod tests {
 
     fn options(seed: u64, topology: Option<Topology>) -> RunOptions {
         RunOptions {
-            seed,
-            seconds: 60,
             topology,
-            mode: Mode::Async,
             alters: ScenarioToggle::BySeed,
-            members: ScenarioToggle::Never,
-            backups: ScenarioToggle::Never,
-            retires: ScenarioToggle::Never,
-            caches: ScenarioToggle::Never,
-            corruption: ScenarioToggle::Never,
-            deaths: ScenarioToggle::Never,
-            splits: ScenarioToggle::Never,
-            wan: ScenarioToggle::Never,
-            kind: ScenarioKind::Ordinary,
-            injected_bugs: InjectedBugs::default(),
+            ..RunOptions::plain(seed, 60, Mode::Async)
         }
     }
 

@@ -43,6 +43,29 @@ pub struct RunOptions {
     pub injected_bugs: InjectedBugs,
 }
 
+impl RunOptions {
+    /// Returns the options of an ordinary run without any optional part or injected bug.
+    pub fn plain(seed: u64, seconds: u64, mode: Mode) -> Self {
+        Self {
+            seed,
+            seconds,
+            topology: None,
+            mode,
+            alters: ScenarioToggle::Never,
+            members: ScenarioToggle::Never,
+            backups: ScenarioToggle::Never,
+            retires: ScenarioToggle::Never,
+            caches: ScenarioToggle::Never,
+            corruption: ScenarioToggle::Never,
+            deaths: ScenarioToggle::Never,
+            splits: ScenarioToggle::Never,
+            wan: ScenarioToggle::Never,
+            kind: ScenarioKind::Ordinary,
+            injected_bugs: InjectedBugs::default(),
+        }
+    }
+}
+
 /// The kind of cluster that a run simulates, and what happens to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum ScenarioKind {

@@ -2,7 +2,7 @@
 
 use meridian_chaos::sim::catch_up::{CatchUpPlan, Outage, draw_plan, run};
 use meridian_chaos::sim::injected_bugs::InjectedBug;
-use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind, ScenarioToggle};
+use meridian_chaos::sim::scenario::{RunOptions, Scenario, ScenarioKind};
 use meridian_chaos::sim::trace::TraceWriter;
 
 use super::*;
@@ -10,21 +10,10 @@ use super::*;
 /// Returns the check that `plan` fails, if any.
 fn failed_check(mode: Mode, plan: CatchUpPlan, bug: Option<InjectedBug>) -> Option<&'static str> {
     let options = RunOptions {
-        seed: 1,
-        seconds: 30,
         topology: Some(Topology::THREE_BY_ONE),
-        mode,
-        alters: ScenarioToggle::Never,
-        members: ScenarioToggle::Never,
-        backups: ScenarioToggle::Never,
-        retires: ScenarioToggle::Never,
-        caches: ScenarioToggle::Never,
-        corruption: ScenarioToggle::Never,
-        deaths: ScenarioToggle::Never,
-        splits: ScenarioToggle::Never,
-        wan: ScenarioToggle::Never,
         kind: ScenarioKind::CatchUp,
         injected_bugs: bug.map(InjectedBug::switches).unwrap_or_default(),
+        ..RunOptions::plain(1, 30, mode)
     };
     let result = run(&Scenario::draw(&options), plan, TraceWriter::default());
     result.violation.map(|violation| violation.check)
