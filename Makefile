@@ -94,16 +94,16 @@ release: ## Build packages, image, wheel, checksums and release notes (SINCE=REV
 
 containers-check: binaries ## Test a temporary cluster in containers, with the tour and an experiment
 	@$(BUILD) --bin kv-chaos
-	@deploy/containers-check.sh "$(BIN_DIR)"
+	@chaos/e2e/containers-check.sh "$(BIN_DIR)"
 
 grpc-check: binaries ## Run the examples of docs/guides/grpc.md against a temporary cluster
-	@deploy/grpc-check.sh "$(BIN_DIR)"
+	@chaos/e2e/grpc-check.sh "$(BIN_DIR)"
 
 redis-check: binaries ## Compare replies with Redis, and run Redis client libraries against a temporary cluster
-	@deploy/redis-check.sh "$(BIN_DIR)"
+	@chaos/e2e/redis-check.sh "$(BIN_DIR)"
 
 console-check: binaries ## Test the web console in a browser against a temporary cluster
-	@deploy/console-check.sh "$(BIN_DIR)"
+	@chaos/e2e/console-check.sh "$(BIN_DIR)"
 
 python: PROFILE = release
 python: ## Build the Python wheel, in target/python
@@ -113,41 +113,41 @@ python: ## Build the Python wheel, in target/python
 # The dev profile reuses most of the test build.
 python-check: binaries ## Test the Python package, its guide and its type hints against a temporary cluster
 	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
-	@deploy/python-check.sh "$(BIN_DIR)" "$(TARGET)/python-check"
+	@chaos/e2e/python-check.sh "$(BIN_DIR)" "$(TARGET)/python-check"
 
 conformance: binaries ## Run every feature on every mode, topology and fault condition (OPTIONS="--topology 3x3 --condition killed")
 	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
-	@deploy/conformance.sh "$(BIN_DIR)" "$(TARGET)/python-check" $(OPTIONS)
+	@chaos/e2e/conformance.sh "$(BIN_DIR)" "$(TARGET)/python-check" $(OPTIONS)
 
 analytics-check: ## Run python-check with Spark and Dask as well
 	@ENGINES=all $(MAKE) python-check
 
 members-check: binaries ## Grow a zone from one node to six, move the nodes and shrink it again, under load
 	@$(BUILD) --bin kv-chaos
-	@deploy/members-check.sh "$(BIN_DIR)"
+	@chaos/e2e/members-check.sh "$(BIN_DIR)"
 
 repair-check: binaries ## Check that a zone replaces a dead node and rebuilds damaged ones by itself, under load
 	@$(BUILD) --bin kv-chaos
-	@deploy/repair-check.sh "$(BIN_DIR)"
+	@chaos/e2e/repair-check.sh "$(BIN_DIR)"
 
 chart-check: ## Lint the Helm chart and test its values schema; needs micromamba
-	@deploy/chart-check.sh
+	@chaos/e2e/chart-check.sh
 
 # The memory limit is tested with the allocator that ships.
 kubernetes-check: PROFILE = release
 kubernetes-check: image ## Test the Helm chart on a real control plane, with pods as containers; needs root and micromamba (SCENARIOS=lifecycle)
 	@$(BUILD) --bin kv-bench
-	@deploy/kubernetes-check.sh "$(BIN_DIR)" $(SCENARIOS)
+	@chaos/e2e/kubernetes-check.sh "$(BIN_DIR)" $(SCENARIOS)
 
 sites-check: binaries ## Destroy, retire and rebuild sites: one of three, and each of two that have a witness
-	@deploy/retire-check.sh "$(BIN_DIR)"
-	@deploy/witness-check.sh "$(BIN_DIR)"
+	@chaos/e2e/retire-check.sh "$(BIN_DIR)"
+	@chaos/e2e/witness-check.sh "$(BIN_DIR)"
 
 space-check: binaries ## Fill disks and outboxes during splits, drains and restores; needs root
-	@deploy/space-check.sh "$(BIN_DIR)"
+	@chaos/e2e/space-check.sh "$(BIN_DIR)"
 
 drills: image ## Rehearse disasters on containers: two zones lost, each of two sites lost, a restore by time (DRILLS=two-zones)
-	@deploy/drills.sh "$(BIN_DIR)" $(DRILLS)
+	@chaos/e2e/drills.sh "$(BIN_DIR)" $(DRILLS)
 
 up: ## Start three zones in containers (NODES=3: three nodes per zone; WAN=1: delays between zones)
 	@deploy/containers.sh fits
@@ -172,7 +172,7 @@ swarm-long: ## Simulate new seeds of every mode and run the experiments (SEEDS=1
 
 experiments: binaries ## Run the built-in experiments: all on the simulator (SEEDS=3), some on real processes
 	@$(BUILD) --bin kv-chaos
-	@deploy/experiments.sh "$(BIN_DIR)"
+	@chaos/e2e/experiments.sh "$(BIN_DIR)"
 
 clippy: ## Lint the Rust code; warnings are errors
 	@$(SETUP) cargo clippy --workspace --all-targets $(FEATURES) -- -D warnings

@@ -21,7 +21,7 @@ while IFS= read -r file; do
     elif [[ $file == *.py || $file == *.pyi || $shebang == '#!'*python* ]]; then
         python+=("$file")
         case $file in
-            */tests/* | deploy/conformance/* | deploy/console/* | deploy/kubernetes/* | deploy/redis/* | python/meridian/*) ;;
+            */tests/* | chaos/e2e/conformance/* | chaos/e2e/console/* | chaos/e2e/kubernetes/* | chaos/e2e/redis/* | python/meridian/*) ;;
             *) typed+=("$file") ;;
         esac
     fi

@@ -16,8 +16,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 placement_seconds=45
 
 venv=$(python/venv.sh bench-clients grpcio-reflection 'redis>=6,<8')
-# shellcheck source=deploy/own-demo.sh
-source deploy/own-demo.sh
+# shellcheck source=chaos/e2e/own-demo.sh
+source chaos/e2e/own-demo.sh
 "$venv/bin/pip" --quiet --disable-pip-version-check install --no-index --target "$work/package" "${wheels[@]}"
 
 start_demo --nodes 3

@@ -10,8 +10,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export PATH="${1:?usage: collections.sh BIN_DIR [MEMBERS [TYPE...]]}:$PATH"
 tools=$(python/venv.sh collections 'redis>=8,<9')
 
-# shellcheck source=deploy/own-demo.sh
-source deploy/own-demo.sh
+# shellcheck source=chaos/e2e/own-demo.sh
+source chaos/e2e/own-demo.sh
 # shellcheck disable=SC2119
 start_demo
 "$tools/bin/python" -B benches/collection_costs.py "${2:-1000000}" "${@:3}"

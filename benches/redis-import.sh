@@ -10,7 +10,7 @@ export PATH="${1:?usage: redis-import.sh BIN_DIR [KEYS]}:$PATH"
 keys=${2:-1000000}
 deploy/prerequisites.sh redis-server time
 
-source deploy/own-demo.sh
+source chaos/e2e/own-demo.sh
 end_others() {
     if [[ -f $work/redis.pid ]]; then kill "$(<"$work/redis.pid")"; fi
 }

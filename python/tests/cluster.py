@@ -1,4 +1,4 @@
-"""The cluster that deploy/python-check.sh has started: three zones of one node, far apart."""
+"""The cluster that chaos/e2e/python-check.sh has started: three zones of one node, far apart."""
 
 import os
 import socket

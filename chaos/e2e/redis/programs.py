@@ -197,7 +197,7 @@ PROGRAMS: dict[str, Callable[[], object]] = {
 
 def promised() -> set[str]:
     """The names in the first table of the page."""
-    table = (HERE / "../../docs/guides/redis.md").read_text().split("|---|---|\n")[1].split("\n\n")[0]
+    table = (HERE / "../../../docs/guides/redis.md").read_text().split("|---|---|\n")[1].split("\n\n")[0]
     return {name.strip() for row in table.splitlines() for name in row.split("|")[2].split(",")}
 
 

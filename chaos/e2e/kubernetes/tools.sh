@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints a directory with the programs of some conda-forge packages. They are installed once, beside RocksDB's cache:
 #
-#     bin=$(deploy/kubernetes/tools.sh NAME PACKAGE...)
+#     bin=$(chaos/e2e/kubernetes/tools.sh NAME PACKAGE...)
 #
 # KUBERNETES_TOOLS names a directory that already has the programs.
 set -euo pipefail

@@ -2,7 +2,7 @@
 # Two sites and a witness: each site in turn is killed for good while a client writes in the other, is retired, and is built anew. All that
 # was acknowledged is there in the end, on machines of which none was there in the beginning.
 #
-#     deploy/witness-check.sh FOLDER_OF_THE_PROGRAMS
+#     chaos/e2e/witness-check.sh FOLDER_OF_THE_PROGRAMS
 set -euo pipefail
 check=witness
 source "$(dirname "${BASH_SOURCE[0]}")/own-sites.sh"

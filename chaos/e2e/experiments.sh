@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Makes the experiments that come with kv-chaos: each on the simulator with a few seeds, and some on real processes.
 #
-#     deploy/experiments.sh FOLDER_OF_THE_PROGRAMS
+#     chaos/e2e/experiments.sh FOLDER_OF_THE_PROGRAMS
 #
 # SEEDS: how many (3). REAL: which on real processes (bank-cut leader-killed); "all" for every one that can be. Beside each stands what
 # the mode promises and this run did not try.

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Runs the examples of docs/guides/grpc.md, as they stand there, against a cluster of its own. Expects kv and kv-node in BIN_DIR.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 export PATH="${1:?usage: grpc-check.sh BIN_DIR}:$PATH"
 tools=$(python/venv.sh grpc grpcio-reflection grpcio-status)
 
-source deploy/own-demo.sh
+source chaos/e2e/own-demo.sh
 
 awk '/^```python$/ { inside = 1; next } /^```$/ { inside = 0 } inside' docs/guides/grpc.md >"$work/examples.py"
 if [[ $(grep -c '^call(\|= call(' "$work/examples.py") -lt 5 ]]; then

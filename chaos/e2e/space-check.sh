@@ -2,11 +2,11 @@
 # Checks three zones whose disks and outboxes run full. Splits, drains and restores are rejected, pause, resume and are cancelled while another
 # keyspace accepts writes. The lag stays true after an outbox has overflowed. Needs root for the small file systems, and 1.3 GiB of memory.
 #
-#     deploy/space-check.sh DIRECTORY_OF_THE_BINARIES
+#     chaos/e2e/space-check.sh DIRECTORY_OF_THE_BINARIES
 set -euo pipefail
 [[ -n ${OWN_MOUNTS:-} ]] || OWN_MOUNTS=1 exec unshare --mount "$0" "$@"
 check=space
-# shellcheck source=deploy/own-sites.sh
+# shellcheck source=chaos/e2e/own-sites.sh
 source "$(dirname "${BASH_SOURCE[0]}")/own-sites.sh"
 export XDG_STATE_HOME=$work/state
 

@@ -2,14 +2,14 @@
 # Tests the Python package as its users get it, installed from its wheel, against a cluster of its own; and its type hints. Expects kv and
 # kv-node in BIN_DIR, and the wheel in WHEEL_DIR. With ENGINES=all, Spark and Dask are tried too: they take minutes.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 usage="usage: python-check.sh BIN_DIR WHEEL_DIR"
 export PATH="${1:?$usage}:$PATH"
 wheels=("${2:?$usage}"/meridian-*.whl)
 tools=$(python/venv.sh mypy 'mypy>=1.18,<3')
 
-source deploy/own-demo.sh
+source chaos/e2e/own-demo.sh
 
 python3 -m venv "$work/venv"
 "$work/venv/bin/pip" --quiet --disable-pip-version-check install --no-index "${wheels[@]}"

@@ -2,15 +2,15 @@
 # Installs the .deb in a clean root file system made of Debian's own packages, and lets the unit's command line start, serve and stop there.
 # As root; it keeps the clean root in ~/.cache/meridian for the next time. It listens on loopback alone.
 set -euo pipefail
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+deploy=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../deploy" && pwd)
 
-deb=$(readlink -f "${1:?usage: check.sh FILE.deb}")
+deb=$(readlink -f "${1:?usage: package-check.sh FILE.deb}")
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/meridian
 base=$cache/debian-root.tar
 say() { echo "package: $*"; }
 fail() { echo "package: FAILED: $*" >&2; exit 1; }
 
-"$here/../prerequisites.sh" debootstrap
+"$deploy/prerequisites.sh" debootstrap
 if [[ ! -f $base ]]; then
     say "making a clean Debian (once)"
     made=$(mktemp -d)

@@ -2,7 +2,7 @@
 # Follows docs/operations/disaster-recovery.md on three zones. One loses its disk and is restarted empty. Then it is partitioned while `kv` still reaches it
 # first, and is retired while clients write in the others. Its old disk serves nobody, and the zone is rebuilt with every keyspace.
 #
-#     deploy/retire-check.sh FOLDER_OF_THE_PROGRAMS
+#     chaos/e2e/retire-check.sh FOLDER_OF_THE_PROGRAMS
 set -euo pipefail
 check=retire
 source "$(dirname "${BASH_SOURCE[0]}")/own-sites.sh"

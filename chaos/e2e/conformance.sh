@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the conformance matrix (conformance/matrix.py) with the kv and kv-node in BIN_DIR and the Python wheel in WHEEL_DIR.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 usage="usage: conformance.sh BIN_DIR WHEEL_DIR [OPTION...]"
 export PATH="${1:?$usage}:$PATH"
@@ -12,4 +12,4 @@ venv=$(python/venv.sh conformance 'redis>=6,<8')
 package=$(mktemp -d)
 trap 'rm -rf "$package"' EXIT
 "$venv/bin/pip" --quiet --disable-pip-version-check install --no-index --target "$package" "${wheels[@]}"
-PYTHONPATH=$package "$venv/bin/python" -B deploy/conformance/matrix.py "$@"
+PYTHONPATH=$package "$venv/bin/python" -B chaos/e2e/conformance/matrix.py "$@"

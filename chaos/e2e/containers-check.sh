@@ -4,7 +4,7 @@
 set -euo pipefail
 
 bin_dir=$(realpath "${1:?usage: containers-check.sh BIN_DIR}")
-cd "$(dirname "${BASH_SOURCE[0]}")"
+cd "$(dirname "${BASH_SOURCE[0]}")/../../deploy"
 export PROJECT=meridian-check PORT_BASE=${PORT_BASE:-7510}
 source ./compose.sh
 if ((${#COMPOSE[@]} == 0)) || ! docker info >/dev/null 2>&1; then

@@ -3,7 +3,7 @@
 # read and write; on the way three disks are replaced one after the other, and every node moves to another address. Every answer is
 # judged.
 #
-#     deploy/members-check.sh FOLDER_OF_THE_PROGRAMS
+#     chaos/e2e/members-check.sh FOLDER_OF_THE_PROGRAMS
 #
 # CLIENTS: how many (64). SHARDS: of the keyspace (32).
 set -euo pipefail

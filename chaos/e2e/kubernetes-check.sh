@@ -6,12 +6,12 @@
 # BIN_DIR holds kv and kv-bench. Everything runs on an internal Docker network: the control plane, the clients and the test itself share
 # the network namespace of an idle container.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 bin=$(realpath "${1:?usage: kubernetes-check.sh BIN_DIR [SCENARIO...]}")
 ((EUID == 0)) || { echo "kubernetes-check: run this as root, because it enters a network namespace" >&2; exit 1; }
 deploy/prerequisites.sh python3 openssl
-tools=$(deploy/kubernetes/tools.sh kubernetes 'kubernetes-server>=1.34' kubernetes-client 'kubernetes-helm>=4' etcd)
+tools=$(chaos/e2e/kubernetes/tools.sh kubernetes 'kubernetes-server>=1.34' kubernetes-client 'kubernetes-helm>=4' etcd)
 work=$(mktemp -d)
 network=meridian-kubernetes-$$
 
@@ -38,4 +38,4 @@ read -r pid address resolver < <(docker inspect --format \
 # shellcheck disable=SC2016 # The inner shell expands its own arguments.
 PATH="$tools:$bin:$PATH" KUBECONFIG="$work/kubeconfig" HOME=$work nsenter --target "$pid" --net unshare --mount \
     sh -c 'mount --bind "$0" /etc/resolv.conf && exec "$@"' "$resolver" \
-    "$(python3 -c 'import sys; print(sys.executable)')" -B deploy/kubernetes/check.py "$work" "$network" "$address" "${@:2}"
+    "$(python3 -c 'import sys; print(sys.executable)')" -B chaos/e2e/kubernetes/check.py "$work" "$network" "$address" "${@:2}"

@@ -4,9 +4,9 @@
 # only node is killed. Every panel of Grafana's dashboard must have data too. Expects kv and kv-node in the path; listens on
 # loopback alone.
 set -euo pipefail
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+deploy=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../deploy" && pwd)
 
-"$here/../prerequisites.sh" prometheus curl jq
+"$deploy/prerequisites.sh" prometheus curl jq
 work=$(mktemp -d)
 export XDG_STATE_HOME="$work/state"
 prometheus=
@@ -30,7 +30,7 @@ waits_for() { # what, command...
 }
 ask() { curl --silent --fail --get "http://$listen/api/v1/$1" "${@:2}"; }
 
-promtool test rules "$here/alerts_test.yml" >"$work/log" || { cat "$work/log"; fail "the rules do not say what they should"; }
+promtool test rules "$deploy/prometheus/alerts_test.yml" >"$work/log" || { cat "$work/log"; fail "the rules do not say what they should"; }
 say "the rules name whom they are about"
 
 environment=$(kv demo --detach)
@@ -40,7 +40,7 @@ kv backup create "$work/backup" >/dev/null
 kv keyspace create mirrored --mode snapshot --home us-east --interval 1s >/dev/null
 
 # The same rules, told of things sooner: a test should not take as long as an outage.
-sed -E 's/for: [0-9]+[smh]/for: 1s/; s/(meridian_lag_seconds\)) > 30/\1 > 3/' "$here/alerts.yml" >"$work/alerts.yml"
+sed -E 's/for: [0-9]+[smh]/for: 1s/; s/(meridian_lag_seconds\)) > 30/\1 > 3/' "$deploy/prometheus/alerts.yml" >"$work/alerts.yml"
 {
     printf 'global: { scrape_interval: 1s, evaluation_interval: 1s }\nrule_files: [alerts.yml]\n'
     printf 'scrape_configs:\n  - job_name: meridian\n    static_configs:\n'
@@ -56,7 +56,7 @@ fires() { ask alerts | jq --exit-status --arg name "$1" 'any(.data.alerts[]; .la
 is_quiet() { [[ $(ask alerts | jq '.data.alerts | length') == 0 ]]; }
 
 waits_for "Prometheus answers" ask status/buildinfo >/dev/null
-for metric in $(grep -oE 'meridian_[a-z_]+|up\{' "$here/alerts.yml" | sort -u); do
+for metric in $(grep -oE 'meridian_[a-z_]+|up\{' "$deploy/prometheus/alerts.yml" | sort -u); do
     waits_for "${metric%\{} has data" has_data "${metric%\{}"
 done
 say "every metric of the rules has data"
@@ -66,7 +66,7 @@ waits_for "no alert while all is well" is_quiet
 kv put greeting hello >/dev/null
 kv get greeting >/dev/null
 ! kv put greeting hello --if-absent 2>/dev/null || fail "a second version was taken for the first"
-"$here/../grafana/check.sh" "$listen"
+"$(dirname "${BASH_SOURCE[0]}")/grafana-check.sh" "$listen"
 
 # From both, as each hands on what it has.
 for zone in eu-west ap-south; do kv fault block us-east "$zone"; done

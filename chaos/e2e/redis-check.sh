@@ -2,7 +2,7 @@
 # Holds the door for clients of Redis against Redis itself, and tries it with the programs that docs/guides/redis.md names; on
 # three zones of its own, one of which is cut off meanwhile. Expects kv and kv-node in BIN_DIR.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 export PATH="${1:?usage: redis-check.sh BIN_DIR}:$PATH"
 deploy/prerequisites.sh redis-server php-cli php-redis php-illuminate-cache php-illuminate-redis ruby ruby-redis ruby-activesupport \
@@ -12,9 +12,9 @@ tools=$(python/venv.sh redis 'redis>=8,<9' 'django>=5.2,<7' 'django-redis>=6,<8'
 # arq requires an older redis-py.
 queue_tools=$(python/venv.sh redis-collections 'arq>=0.26,<1' 'dramatiq[redis]>=1.17,<3' 'huey>=2.5,<4' 'apscheduler>=3.10,<4' \
     'django>=5.2,<7' 'django-cacheops>=7,<8' 'limits>=5,<6' 'channels-redis>=4,<5')
-"$tools/bin/ruff" check --no-cache --config python/pyproject.toml deploy/redis/lua.py
+"$tools/bin/ruff" check --no-cache --config python/pyproject.toml chaos/e2e/redis/lua.py
 
-source deploy/own-demo.sh
+source chaos/e2e/own-demo.sh
 end_others() {
     if [[ -f $work/redis.pid ]]; then kill "$(<"$work/redis.pid")"; fi
 }
@@ -23,16 +23,16 @@ start_demo
 redis-server --port 0 --unixsocket "$work/redis.sock" --save '' --dir "$work" --pidfile "$work/redis.pid" --daemonize yes >/dev/null
 host=${KV_ENDPOINTS%%:*}
 
-"$tools/bin/python" deploy/redis/same.py "$host" "$work/redis.sock" "${SEEDS:-60}"
-"$tools/bin/python" deploy/redis/lua.py "$host" "$work/redis.sock"
-"$tools/bin/python" deploy/redis/programs.py "$host" 7403
-"$tools/bin/python" -B deploy/redis/hashes.py "$work"
-"$tools/bin/python" -B deploy/redis/large_hashes.py "$work" "$work/redis.sock"
-"$tools/bin/python" -B deploy/redis/members.py "$work" "$work/redis.sock"
-"$tools/bin/python" -B deploy/redis/migration.py "$work"
-"$tools/bin/python" -B deploy/redis/job_queues.py "$work"
-"$queue_tools/bin/python" -B deploy/redis/collection_programs.py "$work"
-"$tools/bin/python" -B deploy/redis/zones.py
+"$tools/bin/python" chaos/e2e/redis/same.py "$host" "$work/redis.sock" "${SEEDS:-60}"
+"$tools/bin/python" chaos/e2e/redis/lua.py "$host" "$work/redis.sock"
+"$tools/bin/python" chaos/e2e/redis/programs.py "$host" 7403
+"$tools/bin/python" -B chaos/e2e/redis/hashes.py "$work"
+"$tools/bin/python" -B chaos/e2e/redis/large_hashes.py "$work" "$work/redis.sock"
+"$tools/bin/python" -B chaos/e2e/redis/members.py "$work" "$work/redis.sock"
+"$tools/bin/python" -B chaos/e2e/redis/migration.py "$work"
+"$tools/bin/python" -B chaos/e2e/redis/job_queues.py "$work"
+"$queue_tools/bin/python" -B chaos/e2e/redis/collection_programs.py "$work"
+"$tools/bin/python" -B chaos/e2e/redis/zones.py
 for pipeline in 1 16; do
     redis-benchmark -h "$host" -p 7403 -t set,get,incr -n 5000 -P "$pipeline" --csv | tail -n +2 | grep -c '^"' | grep -qx 3
 done

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Lints the Helm chart with several sets of values, and checks that invalid values are rejected. Needs no Kubernetes cluster.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-tools=$(deploy/kubernetes/tools.sh helm 'kubernetes-helm>=4')
+tools=$(chaos/e2e/kubernetes/tools.sh helm 'kubernetes-helm>=4')
 chart=deploy/helm/meridian
 
 fail() {

@@ -2,10 +2,10 @@
 # Tries meridian.json: panels stand side by side and have units, and every alert is named by a panel that shows what it goes by. With the
 # address of a Prometheus that watches a cluster, each query is asked there: it must parse, and nodes must export what it names.
 #
-#   check.sh [HOST:PORT]
+#   grafana-check.sh [HOST:PORT]
 set -euo pipefail
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-board=$here/meridian.json
+deploy=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../deploy" && pwd)
+board=$deploy/grafana/meridian.json
 prometheus=${1:-}
 
 say() { echo "dashboard: $*"; }
@@ -28,7 +28,7 @@ model() {
 
 alerts() {
     local alert
-    for alert in $(sed -n 's/.*- alert: //p' "$here/../prometheus/alerts.yml"); do
+    for alert in $(sed -n 's/.*- alert: //p' "$deploy/prometheus/alerts.yml"); do
         holds "no panel names $alert" "any(.panels[].description; contains(\"$alert\"))"
     done
 }
@@ -66,7 +66,7 @@ model
 alerts
 say "its panels stand side by side, and name all alerts"
 if [[ -z $prometheus ]]; then
-    say "its queries were not tried: deploy/prometheus/check.sh does, on a cluster of its own"
+    say "its queries were not tried: chaos/e2e/prometheus-check.sh does, on a cluster of its own"
     exit
 fi
 data
