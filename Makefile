@@ -39,11 +39,33 @@ BUILD = $(CARGO_BUILD) --workspace
 # Builds kv and kv-node. Every profile but dev selects only their packages, so that they contain no injected bugs.
 BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meridian-cli -p meridian-node) --bin kv --bin kv-node
 
-.PHONY: help setup build build-tests binaries all-binaries bench-binaries test demo tour image package release containers-check grpc-check redis-check \
-	console-check conformance python python-check analytics-check members-check repair-check chart-check kubernetes-check sites-check drills up down swarm swarm-long experiments clippy lint audit fmt fmt-check
+.PHONY: help demo tour up down
+.PHONY: setup build binaries all-binaries bench-binaries python image package release
+.PHONY: test build-tests fmt fmt-check clippy lint audit
+.PHONY: swarm swarm-long experiments
+.PHONY: conformance python-check analytics-check grpc-check redis-check console-check
+.PHONY: members-check repair-check sites-check space-check drills containers-check chart-check kubernetes-check
+
+##@ Try Meridian
 
 help: ## List the targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
+	@sed -n -E 's/^##@ (.*)/\n\1/p; s/^([a-z-]+):.*## /  \1\t/p' $(MAKEFILE_LIST) | expand -t 20
+
+demo: binaries ## Start three zones on this machine and open a prompt
+	@$(BIN_DIR)/kv demo
+
+tour: binaries ## Run a scripted tour on real data: a partition, conflicts, their resolution, a killed node
+	@PATH="$(BIN_DIR):$$PATH" deploy/tour.sh
+
+up: ## Start three zones in containers (NODES=3: three nodes per zone; WAN=1: delays between zones)
+	@deploy/containers.sh fits
+	@$(MAKE) image
+	@KV="$(BIN_DIR)/kv" deploy/containers.sh up
+
+down: ## Stop the containers (WIPE=1: also delete their data)
+	@deploy/containers.sh down
+
+##@ Build
 
 setup: ## Install missing prerequisites and compile RocksDB once
 	@$(SETUP) echo "RocksDB: $$ROCKSDB_LIB_DIR"
@@ -63,22 +85,10 @@ bench-binaries: ## Build kv, kv-node, kv-bench and kv-chaos for benchmarks, in t
 	@$(BUILD_SHIPPED)
 	@$(BUILD) --bin kv-bench --bin kv-chaos
 
-build-tests: ## Compile the tests without running them
-	@$(TEST_SETUP) cargo test --workspace $(FEATURES) --no-run
-
-test: ## Run all tests of the workspace
-	@$(TEST_SETUP) if command -v cargo-nextest >/dev/null; then \
-		cargo nextest run --workspace $(FEATURES) --test-threads $$(($$(nproc) + 2)); \
-		cargo test --workspace $(FEATURES) --doc; \
-	else \
-		cargo test --workspace $(FEATURES); \
-	fi
-
-demo: binaries ## Start three zones on this machine and open a prompt
-	@$(BIN_DIR)/kv demo
-
-tour: binaries ## Run a scripted tour on real data: a partition, conflicts, their resolution, a killed node
-	@PATH="$(BIN_DIR):$$PATH" deploy/tour.sh
+python: PROFILE = release
+python: ## Build the Python wheel, in target/python
+	@deploy/prerequisites.sh
+	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python" $(PROFILE)
 
 image: binaries ## Build a container image of kv and kv-node; needs a Docker engine, but no registry
 	@deploy/containers.sh image "$(BIN_DIR)"
@@ -92,70 +102,36 @@ release: ## Build packages, image, wheel, checksums and release notes (SINCE=REV
 	@$(MAKE) binaries python PROFILE=release
 	@deploy/release/make.sh "$(TARGET)/release" "$(TARGET)/release-files" "$(TARGET)"/python/meridian-*.whl
 
-containers-check: binaries ## Test a temporary cluster in containers, with the tour and an experiment
-	@$(BUILD) --bin kv-chaos
-	@chaos/e2e/containers-check.sh "$(BIN_DIR)"
+##@ Check the code
 
-grpc-check: binaries ## Run the examples of docs/guides/grpc.md against a temporary cluster
-	@chaos/e2e/grpc-check.sh "$(BIN_DIR)"
+test: ## Run all tests of the workspace
+	@$(TEST_SETUP) if command -v cargo-nextest >/dev/null; then \
+		cargo nextest run --workspace $(FEATURES) --test-threads $$(($$(nproc) + 2)); \
+		cargo test --workspace $(FEATURES) --doc; \
+	else \
+		cargo test --workspace $(FEATURES); \
+	fi
 
-redis-check: binaries ## Compare replies with Redis, and run Redis client libraries against a temporary cluster
-	@chaos/e2e/redis-check.sh "$(BIN_DIR)"
+build-tests: ## Compile the tests without running them
+	@$(TEST_SETUP) cargo test --workspace $(FEATURES) --no-run
 
-console-check: binaries ## Test the web console in a browser against a temporary cluster
-	@chaos/e2e/console-check.sh "$(BIN_DIR)"
+fmt: ## Format the Rust code
+	@cargo fmt --all
 
-python: PROFILE = release
-python: ## Build the Python wheel, in target/python
-	@deploy/prerequisites.sh
-	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python" $(PROFILE)
+fmt-check: ## Fail if any Rust code is not formatted
+	@cargo fmt --all --check
 
-# The dev profile reuses most of the test build.
-python-check: binaries ## Test the Python package, its guide and its type hints against a temporary cluster
-	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
-	@chaos/e2e/python-check.sh "$(BIN_DIR)" "$(TARGET)/python-check"
+clippy: ## Lint the Rust code; warnings are errors
+	@$(SETUP) cargo clippy --workspace --all-targets $(FEATURES) -- -D warnings
 
-conformance: binaries ## Run every feature on every mode, topology and fault condition (OPTIONS="--topology 3x3 --condition killed")
-	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
-	@chaos/e2e/conformance.sh "$(BIN_DIR)" "$(TARGET)/python-check" $(OPTIONS)
+lint: ## Lint Python and shell files (ruff, mypy, shellcheck)
+	@.ci/lint.sh
 
-analytics-check: ## Run python-check with Spark and Dask as well
-	@ENGINES=all $(MAKE) python-check
+audit: ## Check the dependencies' licenses and security advisories; needs internet access; run it before a release
+	@command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
+	@cargo deny check
 
-members-check: binaries ## Grow a zone from one node to six, move the nodes and shrink it again, under load
-	@$(BUILD) --bin kv-chaos
-	@chaos/e2e/members-check.sh "$(BIN_DIR)"
-
-repair-check: binaries ## Check that a zone replaces a dead node and rebuilds damaged ones by itself, under load
-	@$(BUILD) --bin kv-chaos
-	@chaos/e2e/repair-check.sh "$(BIN_DIR)"
-
-chart-check: ## Lint the Helm chart and test its values schema; needs micromamba
-	@chaos/e2e/chart-check.sh
-
-# The memory limit is tested with the allocator that ships.
-kubernetes-check: PROFILE = release
-kubernetes-check: image ## Test the Helm chart on a real control plane, with pods as containers; needs root and micromamba (SCENARIOS=lifecycle)
-	@$(BUILD) --bin kv-bench
-	@chaos/e2e/kubernetes-check.sh "$(BIN_DIR)" $(SCENARIOS)
-
-sites-check: binaries ## Destroy, retire and rebuild sites: one of three, and each of two that have a witness
-	@chaos/e2e/retire-check.sh "$(BIN_DIR)"
-	@chaos/e2e/witness-check.sh "$(BIN_DIR)"
-
-space-check: binaries ## Fill disks and outboxes during splits, drains and restores; needs root
-	@chaos/e2e/space-check.sh "$(BIN_DIR)"
-
-drills: image ## Rehearse disasters on containers: two zones lost, each of two sites lost, a restore by time (DRILLS=two-zones)
-	@chaos/e2e/drills.sh "$(BIN_DIR)" $(DRILLS)
-
-up: ## Start three zones in containers (NODES=3: three nodes per zone; WAN=1: delays between zones)
-	@deploy/containers.sh fits
-	@$(MAKE) image
-	@KV="$(BIN_DIR)/kv" deploy/containers.sh up
-
-down: ## Stop the containers (WIPE=1: also delete their data)
-	@deploy/containers.sh down
+##@ Simulate faults
 
 swarm: ## Simulate a range of seeds (FROM=1 SEEDS=200 MODE=async ALTERS=by-seed SCENARIO=ordinary); use PROFILE=sim for thousands
 	@$(BUILD) --bin kv-chaos
@@ -174,18 +150,58 @@ experiments: binaries ## Run the built-in experiments: all on the simulator (SEE
 	@$(BUILD) --bin kv-chaos
 	@chaos/e2e/experiments.sh "$(BIN_DIR)"
 
-clippy: ## Lint the Rust code; warnings are errors
-	@$(SETUP) cargo clippy --workspace --all-targets $(FEATURES) -- -D warnings
+##@ Test clients and protocols
 
-lint: ## Lint Python and shell files (ruff, mypy, shellcheck)
-	@.ci/lint.sh
+conformance: binaries ## Run every feature on every mode, topology and fault condition (OPTIONS="--topology 3x3 --condition killed")
+	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
+	@chaos/e2e/conformance.sh "$(BIN_DIR)" "$(TARGET)/python-check" $(OPTIONS)
 
-audit: ## Check the dependencies' licenses and security advisories; needs internet access; run it before a release
-	@command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
-	@cargo deny check
+# The dev profile reuses most of the test build.
+python-check: binaries ## Test the Python package, its guide and its type hints against a temporary cluster
+	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
+	@chaos/e2e/python-check.sh "$(BIN_DIR)" "$(TARGET)/python-check"
 
-fmt: ## Format the Rust code
-	@cargo fmt --all
+analytics-check: ## Run python-check with Spark and Dask as well
+	@ENGINES=all $(MAKE) python-check
 
-fmt-check: ## Fail if any Rust code is not formatted
-	@cargo fmt --all --check
+grpc-check: binaries ## Run the examples of docs/guides/grpc.md against a temporary cluster
+	@chaos/e2e/grpc-check.sh "$(BIN_DIR)"
+
+redis-check: binaries ## Compare replies with Redis, and run Redis client libraries against a temporary cluster
+	@chaos/e2e/redis-check.sh "$(BIN_DIR)"
+
+console-check: binaries ## Test the web console in a browser against a temporary cluster
+	@chaos/e2e/console-check.sh "$(BIN_DIR)"
+
+##@ Test operations and deployments
+
+members-check: binaries ## Grow a zone from one node to six, move the nodes and shrink it again, under load
+	@$(BUILD) --bin kv-chaos
+	@chaos/e2e/members-check.sh "$(BIN_DIR)"
+
+repair-check: binaries ## Check that a zone replaces a dead node and rebuilds damaged ones by itself, under load
+	@$(BUILD) --bin kv-chaos
+	@chaos/e2e/repair-check.sh "$(BIN_DIR)"
+
+sites-check: binaries ## Destroy, retire and rebuild sites: one of three, and each of two that have a witness
+	@chaos/e2e/retire-check.sh "$(BIN_DIR)"
+	@chaos/e2e/witness-check.sh "$(BIN_DIR)"
+
+space-check: binaries ## Fill disks and outboxes during splits, drains and restores; needs root
+	@chaos/e2e/space-check.sh "$(BIN_DIR)"
+
+drills: image ## Rehearse disasters on containers: two zones lost, each of two sites lost, a restore by time (DRILLS=two-zones)
+	@chaos/e2e/drills.sh "$(BIN_DIR)" $(DRILLS)
+
+containers-check: binaries ## Test a temporary cluster in containers, with the tour and an experiment
+	@$(BUILD) --bin kv-chaos
+	@chaos/e2e/containers-check.sh "$(BIN_DIR)"
+
+chart-check: ## Lint the Helm chart and test its values schema; needs micromamba
+	@chaos/e2e/chart-check.sh
+
+# The memory limit is tested with the allocator that ships.
+kubernetes-check: PROFILE = release
+kubernetes-check: image ## Test the Helm chart on a real control plane, with pods as containers; needs root and micromamba (SCENARIOS=lifecycle)
+	@$(BUILD) --bin kv-bench
+	@chaos/e2e/kubernetes-check.sh "$(BIN_DIR)" $(SCENARIOS)
