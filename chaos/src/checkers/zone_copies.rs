@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_causal::{VersionVector, ZoneId};
+use meridian_causal::{Incarnation, VersionVector, ZoneId};
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::{Catalog, Keyspace, Mode};
 use meridian_core::ids::{KeyspaceId, ShardId};
@@ -112,7 +112,10 @@ impl ZoneCopyChecker {
             if obligation.is_fulfilled(new, disks) {
                 continue;
             }
-            if obligation.adjust_to_restarts(disks) && !self.is_recoverable(&obligation, disks) {
+            let writers: Vec<_> = new.groups.iter().map(|group| group.incarnation).collect();
+            if obligation.adjust_to_restarts(disks, &writers)
+                && !self.is_recoverable(&obligation, disks)
+            {
                 let message = format!(
                     "a planned change left zone {} without writes that it had in keyspace {}: keyspace {} is complete only in {:?}",
                     obligation.zone.0, obligation.old.0.0, new.id.0, obligation.copied_to
@@ -180,7 +183,10 @@ impl Obligation {
 
     /// Reads the writes again after a node of the zone has restarted, because it may have lost its
     /// disk or its last unsynced batches. Returns `false` while a node is down.
-    fn adjust_to_restarts(&mut self, disks: &[NodeDisk<'_>]) -> bool {
+    ///
+    /// The old replicas keep receiving the writes of the `new_writers` until the alter ends. Those were
+    /// acknowledged under the new policy, so the zone need not keep them.
+    fn adjust_to_restarts(&mut self, disks: &[NodeDisk<'_>], new_writers: &[Incarnation]) -> bool {
         let current = boots(disks, self.zone);
         if current.contains(&None) {
             return false;
@@ -188,6 +194,11 @@ impl Obligation {
         if current != self.boots {
             self.boots = current;
             self.writes = stored_writes(disks, self.zone, self.old);
+            for writes in &mut self.writes {
+                for writer in new_writers {
+                    writes.remove(*writer);
+                }
+            }
         }
         true
     }
@@ -258,4 +269,52 @@ fn mirrored_writes(
             .find(|stored| stored.generation == generation)?
             .received,
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_core::ids::GroupId;
+    use meridian_core::store::meta::ShardMeta;
+    use meridian_storage::{Batch, Durability, Engine as _, MemoryEngine};
+
+    use super::*;
+
+    #[test]
+    fn restart_keeps_the_old_writes_due_and_adds_none_of_the_new_keyspace() {
+        let (zone, keyspace) = (ZoneId(1), KeyspaceId::DEFAULT);
+        let (old, new) = (Incarnation::new(zone, 7), Incarnation::new(ZoneId(2), 8));
+        let mut meta = ShardMeta::new(old);
+        meta.received.advance(old, 300);
+        let old_writes = meta.received.clone();
+        meta.received.advance(new, 8);
+
+        let (store, mut batch) = (MemoryEngine::new(), Batch::new());
+        let group = GroupId {
+            keyspace,
+            ..GroupId::CONTROL
+        };
+        batch.put(
+            ShardMetaKey::encode(group),
+            ShardMetaKey::encode_record(&meta),
+        );
+        store.write(&batch, Durability::Synced).unwrap();
+
+        let mut obligation = Obligation {
+            lineage: keyspace,
+            old: (keyspace, 1),
+            zone,
+            writes: Vec::new(),
+            boots: vec![Some(1)],
+            copied_to: BTreeSet::new(),
+        };
+        let restarted = NodeDisk {
+            zone,
+            boot: Some(2),
+            store: &store,
+        };
+        assert!(obligation.adjust_to_restarts(&[restarted], &[new]));
+
+        assert!(obligation.is_within(&[old_writes]));
+        assert!(!obligation.is_within(&[VersionVector::new()]));
+    }
 }
