@@ -179,6 +179,11 @@ impl RunObserver {
         self.members.record_retry(op_id);
     }
 
+    /// Records that an update's op id is older than its shard retains, so that its result may be gone.
+    pub fn record_op_id_expiry(&mut self, op_id: OpId) {
+        self.results.record_expiry(op_id);
+    }
+
     /// Records that a counter or map update was acknowledged.
     pub fn record_update_ack(&mut self, now: u64, write: &Write, receipt: &Receipt) {
         let op_id = write.op_id;

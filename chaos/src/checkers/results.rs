@@ -3,12 +3,13 @@
 //!
 //! * A response has the result that the write had when it was executed, also if it answers a retry.
 //! * From feature level `STORED_RESULTS`, a retry has a result, also after an alter or a split. The
-//!   exceptions are a promotion, and a group within one zone that may have lost its disks.
+//!   exceptions are a promotion, a group within one zone that may have lost its disks, and an op id
+//!   that has expired. A split or an alter can recognize the latter again by its stored value.
 //! * In a `sync` keyspace, an increment that directly follows another one returns that one's value
 //!   plus its own amount. This rule uses only the clients' requests and responses, and the order of
 //!   the writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, MemberResult, OpId, ZoneId};
@@ -53,6 +54,7 @@ pub(super) struct ResultChecker {
     /// The writes of each `sync` group to each key without a TTL, by their sequence numbers.
     sync_writes: BTreeMap<(Incarnation, Bytes), BTreeMap<u64, Option<OpId>>>,
     has_lost_disk: bool,
+    expired: BTreeSet<OpId>,
 }
 
 impl ResultChecker {
@@ -101,6 +103,10 @@ impl ResultChecker {
         self.acks.insert(write.op_id, ack);
     }
 
+    pub(super) fn record_expiry(&mut self, op_id: OpId) {
+        self.expired.insert(op_id);
+    }
+
     /// Records that a node has lost its disk, or runs on an old copy of it.
     pub(super) const fn record_disk_loss(&mut self) {
         self.has_lost_disk = true;
@@ -130,7 +136,9 @@ impl ResultChecker {
             !execution.is_stored || is_promoted || (self.has_lost_disk && !execution.spans_zones)
         };
         let is_correct = if ack.result == WriteResult::default() {
-            executions.is_empty() || executions.iter().any(may_be_lost)
+            executions.is_empty()
+                || self.expired.contains(&op_id)
+                || executions.iter().any(may_be_lost)
         } else {
             let mut results = executions.iter().map(|execution| &execution.result);
             results.any(|result| *result == ack.result)
@@ -222,6 +230,16 @@ mod tests {
     fn missing_result_passes_only_after_a_promotion() {
         assert!(increments(&[(1, None)]).check(true).is_ok());
         assert!(increments(&[(1, None)]).check(false).is_err());
+    }
+
+    #[test]
+    fn expired_op_id_may_have_no_result_but_no_wrong_one() {
+        let passes = |returned| {
+            let mut checker = increments(&[(1, returned)]);
+            checker.record_expiry(OpId { stamp_ms: 1, id: 1 });
+            checker.check(false).is_ok()
+        };
+        assert!(passes(None) && !passes(Some(2)));
     }
 
     #[test]

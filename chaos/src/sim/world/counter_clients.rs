@@ -16,8 +16,10 @@ use meridian_causal::{Content, OpId};
 use meridian_core::api::request::{ConflictPolicyRequest, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::shard_of;
 use meridian_core::error::{EffectStatus, Error};
 use meridian_core::ids::KeyspaceId;
+use meridian_core::store::keys::{ShardMetaKey, ShardPrefix};
 use rand::Rng;
 use rand::rngs::SmallRng;
 
@@ -423,10 +425,30 @@ impl World {
         self.queue.after(TIMEOUT_NS + MS, Event::Timeout { id });
     }
 
+    /// Returns whether the shard of `write` has stopped retaining op ids as old as the write's.
+    fn is_op_id_expired(&self, write: &Write) -> bool {
+        let prefix = ShardPrefix {
+            keyspace: self.observer.lineage().serving(),
+            shard: shard_of(&write.key, self.shards()),
+        };
+        self.nodes.iter().any(|node| {
+            let meta = ShardMetaKey::load_latest(&**node.disk.engine(), prefix);
+            matches!(meta, Ok(Some(meta)) if write.op_id.stamp_ms < meta.op_floor_ms)
+        })
+    }
+
     /// Handles the result of a counter client's request; `None` means a timeout.
     pub(super) fn on_counter_result(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let now = self.queue.now();
         let index = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
+        if matches!(&result, Some(Ok(Response::Written(receipt))) if receipt.repeated)
+            && let Some(client) = self.counters.clients.get(index)
+            && let Some(Request::Write(write)) = client.pending.as_ref().map(|entry| &entry.request)
+            && self.is_op_id_expired(write)
+        {
+            self.observer.record_op_id_expiry(write.op_id);
+        }
+
         let client = self.counters.clients.get_mut(index);
         let Some(client) = client else { return };
         let Some(pending) = client
