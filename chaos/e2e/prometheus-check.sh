@@ -56,17 +56,31 @@ fires() { ask alerts | jq --exit-status --arg name "$1" 'any(.data.alerts[]; .la
 is_quiet() { [[ $(ask alerts | jq '.data.alerts | length') == 0 ]]; }
 
 waits_for "Prometheus answers" ask status/buildinfo >/dev/null
-for metric in $(grep -oE 'meridian_[a-z_]+|up\{' "$deploy/prometheus/alerts.yml" | sort -u); do
-    waits_for "${metric%\{} has data" has_data "${metric%\{}"
-done
-say "every metric of the rules has data"
+expect_metrics() {
+    local metric
+    for metric in "$@"; do waits_for "${metric%\{} has data" has_data "${metric%\{}"; done
+}
+mapfile -t metrics < <(grep -oE 'meridian_[a-z_]+|up\{' "$deploy/prometheus/alerts.yml" | sort -u)
+mapfile -t constant_metrics < <(printf '%s\n' "${metrics[@]}" | grep -v '^meridian_catch_up_')
+expect_metrics "${constant_metrics[@]}"
 waits_for "no alert while all is well" is_quiet
+
+# The metrics of a catch-up exist only while it lasts. This one takes over a minute.
+cap_links() { for zone in us-east eu-west; do kv zone bandwidth "$zone" ap-south "$1" >/dev/null; done; }
+cap_links 1mbit
+head -c 12000000 /dev/urandom | base64 --wrap 20000 | awk '{ printf "{\"key\":\"k%d\",\"value\":\"%s\"}\n", NR, $0 }' >"$work/keys.jsonl"
+kv --zone us-east import "$work/keys.jsonl" >/dev/null
+expect_metrics "${metrics[@]}"
+say "every metric of the rules has data"
 
 # One of everything that the dashboard shows: a read, a refusal, a mirror.
 kv put greeting hello >/dev/null
 kv get greeting >/dev/null
 ! kv put greeting hello --if-absent 2>/dev/null || fail "a second version was taken for the first"
 "$(dirname "${BASH_SOURCE[0]}")/grafana-check.sh" "$listen"
+cap_links none
+kv lag --wait 60s >/dev/null
+waits_for "no alert after the catch-up" is_quiet
 
 # From both, as each hands on what it has.
 for zone in eu-west ap-south; do kv fault block us-east "$zone"; done
