@@ -136,7 +136,7 @@ pub(super) fn request_size(request: &Request) -> usize {
         | Request::Groups
         | Request::Recovery(_)
         | Request::ReplicaHealth => OVERHEAD,
-        Request::Backup(backup) => backup_size(backup) + OVERHEAD,
+        Request::Backup(backup) => backup_size(backup),
         Request::ForwardToHome(inner) => request_size(inner),
         Request::Internal(inner) => internal_request_size(inner),
     }
@@ -144,7 +144,9 @@ pub(super) fn request_size(request: &Request) -> usize {
 
 fn backup_size(request: &BackupRequest) -> usize {
     match request {
-        BackupRequest::RestoreWrite(restored) => restored.effects.iter().map(effect_size).sum(),
+        BackupRequest::RestoreWrite(restored) => {
+            restored.effects.iter().map(effect_size).sum::<usize>() + OVERHEAD
+        }
         BackupRequest::Started { .. }
         | BackupRequest::Completed { .. }
         | BackupRequest::RestoreBegin(_)
