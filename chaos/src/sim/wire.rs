@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use meridian_causal::Content;
 use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
 use meridian_core::catalog::feature_level::FeatureLevel;
-use meridian_core::formats::VariantLevels;
+use meridian_core::format_samples::VariantLevels;
 use meridian_core::store::record::{self, RecordError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

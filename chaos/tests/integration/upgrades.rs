@@ -8,7 +8,7 @@ use meridian_chaos::sim::trace::TraceWriter;
 use meridian_core::catalog::Mode;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::config::{BugSwitch, InjectedBugs};
-use meridian_core::formats::RELEASED_LEVELS;
+use meridian_core::format_samples::RELEASED_LEVELS;
 
 /// Maximum number of seeds to try until a run reaches the situation that a test needs.
 const SEEDS_MAX: u64 = 20;

@@ -36,7 +36,7 @@ mod control;
 mod core;
 pub mod error;
 #[cfg(feature = "injected-bugs")]
-pub mod formats;
+pub mod format_samples;
 pub mod ids;
 mod leader;
 mod leases;

@@ -23,7 +23,7 @@ use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::config::{ConfigurableLimits, InjectedBugs};
-use meridian_core::formats::RELEASED_LEVELS;
+use meridian_core::format_samples::RELEASED_LEVELS;
 
 pub use node_deaths::NodeDeaths;
 pub use options::{RunOptions, ScenarioKind, ScenarioToggle};

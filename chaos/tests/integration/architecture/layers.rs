@@ -40,7 +40,7 @@ const LAYERS: &[&str] = &[
     "recovery_steps",
     "turn",
     "timers",
-    "formats",
+    "format_samples",
     "lib",
 ];
 

@@ -6,7 +6,7 @@ use super::generator::generate;
 use crate::api::message_relay::RelayedMessage;
 use crate::api::peer_message::PeerMessage;
 use crate::api::request::{Request, Write};
-use crate::formats::VariantLevels;
+use crate::format_samples::VariantLevels;
 use crate::log::command::Command;
 use meridian_causal::Content;
 

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::generator::{generate, generate_variants};
 use super::sample_file::{SampleFile, expect_equal, from_hex, to_hex};
-use crate::formats::samples::{Sample, TYPE_SAMPLES};
-use crate::formats::tokens::{Token, for_each_token};
+use crate::format_samples::samples::{Sample, TYPE_SAMPLES};
+use crate::format_samples::tokens::{Token, for_each_token};
 use crate::store::record;
 use crate::{api, catalog, consensus, control, error, log, scrub, store};
 

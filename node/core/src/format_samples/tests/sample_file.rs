@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
 use crate::catalog::feature_level::FeatureLevel;
-use crate::formats::RELEASED_LEVELS;
-use crate::formats::samples::Sample;
+use crate::format_samples::RELEASED_LEVELS;
+use crate::format_samples::samples::Sample;
 
 pub(super) struct SampleFile {
     path: String,
