@@ -35,6 +35,7 @@ mod consensus;
 mod control;
 mod core;
 pub mod error;
+mod format;
 #[cfg(feature = "injected-bugs")]
 pub mod format_samples;
 pub mod ids;

@@ -40,6 +40,7 @@ const LAYERS: &[&str] = &[
     "recovery_steps",
     "turn",
     "timers",
+    "format",
     "format_samples",
     "lib",
 ];

@@ -23,7 +23,7 @@ use crate::catalog::feature_level::FeatureLevel;
 /// * `received` and the floors never decrease, except for an incarnation that the group abandons
 ///   after a quarantine (see `quarantined`). The counters of an incarnation have no gaps up to
 ///   `received`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardMeta {
     /// The index of the last applied Raft log entry.
     pub applied: u64,
@@ -97,35 +97,27 @@ pub struct ShardMeta {
     /// zone.
     pub promotion_base: Option<PromotedMirrorState>,
     /// The feature level (the version number that enables new formats after an upgrade), according
-    /// to the group's log. It is encoded separately, and is absent from the oldest record format
-    /// (`store::keys::shard_meta`).
-    #[serde(skip)]
+    /// to the group's log.
     pub feature_level: FeatureLevel,
     /// The revision of the catalog (the cluster metadata) that last changed the Raft group's
     /// members. A leader never changes them based on an older revision. Stored from feature level 3
     /// on.
-    #[serde(skip)]
     pub members_revision: u64,
     /// The state of the log of deleted keys. Stored from feature level 7 on.
-    #[serde(skip)]
     pub deletion_log: DeletionLogState,
     /// The conflict policy that writes observe, according to the group's log. Stored from feature
     /// level 9 on.
-    #[serde(skip)]
     pub conflict_policy: ConflictPolicy,
     /// A counter increment whose op id (idempotency key) is unknown here and has a timestamp before
     /// this time may have taken effect in a former home zone, before a mirror was promoted in its
     /// place. Stored from feature level 9 on.
-    #[serde(skip)]
     pub increment_floor_ms: u64,
     /// The time at which last-writer-wins was enabled, in milliseconds since 1970. No version
     /// became an LWW loser before then. Stored from feature level 10 on.
-    #[serde(skip)]
     pub lww_since_ms: u64,
     /// An operation whose op id (idempotency key) is unknown here and has a timestamp before this
     /// time may still have taken effect: on a disk that was lost, or after the copy from which this
     /// store was restored had been made. Stored from feature level 10 on.
-    #[serde(skip)]
     pub ops_lost_before_ms: u64,
 }
 

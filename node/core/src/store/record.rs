@@ -55,6 +55,15 @@ impl RecordError {
     }
 }
 
+/// A value whose record format depends on its feature level. `crate::format` has the layouts.
+pub(crate) trait LeveledRecord: Sized {
+    /// Encodes the value in the format of its own feature level.
+    fn to_record(&self, header: RecordHeader) -> Bytes;
+
+    /// Decodes a record in any supported format. Fields that the format lacks get their defaults.
+    fn from_record(record: &[u8]) -> Result<(RecordHeader, Self), RecordError>;
+}
+
 /// The maximum size of the frame that precedes a record's body: format, log index and timestamp.
 const FRAME_BYTES_MAX: usize = 1 + 10 + 8;
 

@@ -23,6 +23,7 @@ use crate::catalog::{Catalog, key_hash};
 use crate::consensus::log_records::{self, RaftStateRecord};
 use crate::control::ControlCommand;
 use crate::error::Error;
+use crate::format::shard_meta::ShardMetaBase;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use crate::log::command::Command;
 use crate::mirror::codec;
@@ -195,7 +196,7 @@ fn catalog_at(level: FeatureLevel) -> Catalog {
 fn shard_meta_at(level: FeatureLevel) -> ShardMeta {
     let mut meta = ShardMeta {
         feature_level: level,
-        ..generate(0)
+        ..generate::<ShardMetaBase<'_>>(0).into()
     };
     if level >= FeatureLevel::MEMBERS {
         meta.members_revision = 100;

@@ -11,7 +11,7 @@ use super::sample_file::{SampleFile, expect_equal, from_hex, to_hex};
 use crate::format_samples::samples::{Sample, TYPE_SAMPLES};
 use crate::format_samples::tokens::{Token, for_each_token};
 use crate::store::record;
-use crate::{api, catalog, consensus, control, error, log, scrub, store};
+use crate::{api, catalog, consensus, control, error, format, log, scrub, store};
 
 macro_rules! check_each {
     ($check:ident, $file:expr, [$($type:ty,)*]) => {
@@ -123,6 +123,7 @@ fn check_structs(file: &mut SampleFile) {
         catalog::zones::ZoneStates,
         consensus::log_records::RaftStateRecord,
         control::ControlCommand,
+        format::shard_meta::ShardMetaBase<'static>,
         log::command::Command,
         scrub::comparison::PageHashes,
         scrub::comparison::PageRequest,
@@ -135,7 +136,6 @@ fn check_structs(file: &mut SampleFile) {
         store::keys::OpIdRecord,
         store::keys::TrimmedWrites,
         store::meta::DeletionLogState,
-        store::meta::ShardMeta,
         store::txn_records::CommitDecision,
         store::txn_records::TransactionIntent,
     ]}
@@ -148,7 +148,8 @@ fn check_enum<T: Serialize + DeserializeOwned>(file: &mut SampleFile) {
 }
 
 fn check_struct<T: Serialize + DeserializeOwned>(file: &mut SampleFile) {
-    let name = std::any::type_name::<T>().rsplit("::").next().unwrap();
+    let path = std::any::type_name::<T>().split('<').next().unwrap();
+    let name = path.rsplit("::").next().unwrap();
     check_value(file, name, &generate::<T>(0));
 }
 
