@@ -53,12 +53,7 @@ impl KeyspaceOptions {
 
     /// Returns whether `catalog` has these settings for `keyspace`.
     pub(crate) fn is_applied(self, catalog: &Catalog, keyspace: &Keyspace) -> bool {
-        let leases = catalog
-            .wan
-            .read_leases
-            .get(&keyspace.lineage)
-            .copied()
-            .unwrap_or_default();
+        let leases = catalog.settings(keyspace).read_leases.unwrap_or_default();
         self.leases.is_none_or(|requested| requested == leases)
             && self
                 .pops
@@ -84,7 +79,7 @@ impl KeyspaceOptions {
 
 /// Returns the read leases that are in effect for a keyspace, or an empty string if it has none.
 pub(crate) fn leases_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> String {
-    match catalog.wan.read_leases(keyspace.lineage, &keyspace.policy) {
+    match catalog.read_leases(keyspace) {
         ReadLeases::Off => String::new(),
         leases @ (ReadLeases::Leader | ReadLeases::All) => leases.name().to_owned(),
     }

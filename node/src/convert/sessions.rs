@@ -344,7 +344,9 @@ mod tests {
 
     fn split_catalog(shards: u16) -> Catalog {
         let mut catalog = catalog();
-        catalog.original_shards.insert(KeyspaceId(1), 2);
+        catalog
+            .lineages
+            .update(KeyspaceId(1), |record| record.original_shards = Some(2));
         catalog.keyspaces.get_mut(&KeyspaceId(1)).unwrap().shards = shards;
         catalog
     }

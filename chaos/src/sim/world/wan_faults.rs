@@ -154,7 +154,7 @@ impl World {
             return;
         };
         let leases = self.wan.read_leases.supported_by(&keyspace.policy);
-        if leases != catalog.wan.read_leases(keyspace.lineage, &keyspace.policy) {
+        if leases != catalog.read_leases(keyspace) {
             let name = KEYSPACE_NAME.to_owned();
             self.request_wan_change(WanChange::Keyspace {
                 name,

@@ -51,17 +51,16 @@ fn settings_survive_a_restart() {
     }
     .create(&mut cluster, "orders")
     .unwrap();
-    let before = cluster.catalog().wan.clone();
+    let before = cluster.catalog().clone();
+    let orders = before.keyspace_named("orders").unwrap();
     assert_eq!(
-        (
-            before.bandwidth_caps.len(),
-            before.regions.len(),
-            before.read_leases.len()
-        ),
-        (1, 2, 1)
+        (before.wan.bandwidth_caps.len(), before.wan.regions.len()),
+        (1, 2)
     );
+    assert_eq!(before.read_leases(orders), ReadLeases::Leader);
     cluster.restart(0);
-    assert_eq!(cluster.catalog().wan, before);
+    assert_eq!(cluster.catalog().wan, before.wan);
+    assert_eq!(cluster.catalog().lineages, before.lineages);
 }
 
 #[test]

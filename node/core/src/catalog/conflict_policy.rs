@@ -11,7 +11,6 @@ use meridian_causal::{SiblingDedup, SiblingSet};
 use serde::{Deserialize, Serialize};
 
 use super::feature_level::FeatureLevel;
-use super::{Catalog, Keyspace};
 use crate::error::Error;
 use crate::limits::KEEP_LOSERS_MS_MAX;
 
@@ -105,16 +104,6 @@ impl ConflictPolicy {
             }
             Self::Newest { .. } | Self::Siblings => Ok(()),
         }
-    }
-}
-
-impl Catalog {
-    /// Returns the conflict policy of a keyspace.
-    pub fn conflict_policy(&self, keyspace: &Keyspace) -> ConflictPolicy {
-        self.conflict_policies
-            .get(&keyspace.lineage)
-            .copied()
-            .unwrap_or_default()
     }
 }
 

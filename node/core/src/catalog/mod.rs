@@ -8,6 +8,7 @@ pub mod conflict_policy;
 pub mod feature_level;
 pub mod grant_policy;
 mod keyspace_alter;
+pub mod keyspace_settings;
 pub mod lease_grace_period;
 pub mod lease_transfer;
 pub mod membership;
@@ -30,8 +31,8 @@ use std::collections::BTreeMap;
 use meridian_causal::{Incarnation, ZoneId};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::keyspace_settings::Lineages;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
 use crate::catalog::node_failures::NodeFailures;
@@ -56,8 +57,9 @@ pub use crate::catalog::replication_policy::{
 /// Invariants:
 /// * a keyspace id is never reused;
 /// * the incarnations of all past and present groups are distinct;
-/// * `revision` increases with each change.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// * `revision` increases with each change;
+/// * a field keeps its default until the feature level is reached that stores it (`format::catalog`).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     /// Increases with each change. 0 before the cluster is bootstrapped.
     pub revision: u64,
@@ -78,56 +80,27 @@ pub struct Catalog {
     /// The voters that the catalog's own Raft group (the control group) should have. All other
     /// nodes are learners.
     pub control_voters: Vec<ReplicaId>,
-    /// The cluster's feature level, the version number that enables new formats. Not part of the
-    /// first stored format (see `store::keys::catalog`).
-    #[serde(skip)]
+    /// The cluster's feature level, the version number that enables new formats.
     pub level: FeatureLevel,
-    /// The state of membership changes and the placement of mirrors. Not part of the earliest
-    /// stored formats.
-    #[serde(skip)]
+    /// The state of membership changes and the placement of mirrors.
     pub members: MembershipChanges,
-    /// The conflict policy of each keyspace that does not use the default of returning all
-    /// siblings, keyed by its lineage (the id that it keeps across alters). Not part of the stored
-    /// formats below [`FeatureLevel::COUNTERS`].
-    #[serde(skip)]
-    pub conflict_policies: BTreeMap<KeyspaceId, ConflictPolicy>,
-    /// Tracks the groups that have lost their lease records. Not part of the stored formats below
-    /// [`FeatureLevel::AGREED_TIME`].
-    #[serde(skip)]
+    /// The settings of the keyspaces, by lineage (the id that a keyspace keeps across alters).
+    pub lineages: Lineages,
+    /// Tracks the groups that have lost their lease records.
     pub lease_grace: LeaseGraceState,
-    /// The witness zones and the zones that are being retired. Not part of the stored formats below
-    /// `FeatureLevel::AGREED_TIME`.
-    #[serde(skip)]
+    /// The witness zones and the zones that are being retired.
     pub zone_states: ZoneStates,
-    /// Read leases, regions and bandwidth caps. Not part of the stored formats below
-    /// [`FeatureLevel::WAN`].
-    #[serde(skip)]
+    /// Regions and bandwidth caps.
     pub wan: WanSettings,
-    /// The dead nodes and the maintenance holds. Not part of the stored formats below
-    /// [`FeatureLevel::NODE_REPLACEMENT`].
-    #[serde(skip)]
+    /// The dead nodes and the maintenance holds.
     pub failures: NodeFailures,
-    /// The rebuild in progress. Not part of the stored formats below [`FeatureLevel::REBUILDS`].
-    #[serde(skip)]
+    /// The rebuild in progress.
     pub rebuilds: Rebuilds,
-    /// The shard count at creation of each keyspace for which a split has been started, by lineage.
-    /// Not part of the stored formats below [`FeatureLevel::SPLITS`].
-    #[serde(skip)]
-    pub original_shards: BTreeMap<KeyspaceId, u16>,
-    /// The setting of each keyspace that allows pops from lists in `async` mode, keyed by its lineage.
-    #[serde(skip)]
-    pub pop_policies: BTreeMap<KeyspaceId, pop_policy::PopPolicy>,
-    /// The results of recoveries from the loss of a quorum. Not part of the stored formats below
-    /// [`FeatureLevel::QUORUM_RECOVERY`].
-    #[serde(skip)]
+    /// The results of recoveries from the loss of a quorum.
     pub recovery: RecoveryState,
-    /// The incomplete copies of keyspaces, and the old copies that are retained in their place. Not
-    /// part of the stored formats below [`FeatureLevel::RETAINED_COPIES`].
-    #[serde(skip)]
+    /// The incomplete copies of keyspaces, and the old copies that are retained in their place.
     pub copies: ZoneCopies,
     /// Whether every node denies a certificate that has no grant, whatever its own configuration.
-    /// Not part of the stored formats below [`FeatureLevel::CLUSTER_GRANTS`].
-    #[serde(skip)]
     pub grants_required: bool,
 }
 

@@ -143,7 +143,7 @@ pub struct Policy {
     /// Write receipts, tokens and watch revisions are compared by this number first.
     pub epoch: u64,
     /// The witness zone of a `sync` keyspace with two zones. A request names it among `zones`, and
-    /// the catalog stores it separately (`store::keys::catalog`).
+    /// the catalog stores it separately (`format::catalog`).
     #[serde(skip)]
     pub witness: Option<ZoneId>,
 }

@@ -68,8 +68,8 @@ impl Keyspace {
 impl Catalog {
     /// Returns the shard count with which `keyspace` was created, before any split.
     pub fn original_shard_count(&self, keyspace: &Keyspace) -> u16 {
-        let original = self.original_shards.get(&keyspace.lineage);
-        original.copied().unwrap_or(keyspace.shards)
+        let original = self.lineages.get(keyspace.lineage).original_shards;
+        original.unwrap_or(keyspace.shards)
     }
 
     /// Returns whether the shards of `children` result from a split of those of `parents`. Both must

@@ -9,7 +9,6 @@ use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
 use super::replication_policy::{Mode, Policy};
-use crate::ids::KeyspaceId;
 
 /// The number of zones that `ReadLeases::All` supports. A follower obtains its lease from the leader
 /// alone, and the two are a majority only of three voters.
@@ -52,12 +51,9 @@ impl ReadLeases {
     }
 }
 
-/// The read leases of keyspaces, the regions of zones, and the bandwidth caps between zones.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The regions of zones, and the bandwidth caps between zones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WanSettings {
-    /// The setting of each keyspace that uses read leases, keyed by its lineage (the id that it
-    /// keeps across alters).
-    pub read_leases: BTreeMap<KeyspaceId, ReadLeases>,
     /// The name of the region of each zone that has one.
     pub regions: BTreeMap<ZoneId, String>,
     /// The maximum bulk traffic between two zones, in bits per second in each direction. The lower
@@ -66,12 +62,6 @@ pub struct WanSettings {
 }
 
 impl WanSettings {
-    /// Returns the read leases that are in effect for a keyspace with this lineage and policy.
-    pub fn read_leases(&self, lineage: KeyspaceId, policy: &Policy) -> ReadLeases {
-        let requested = self.read_leases.get(&lineage).copied();
-        requested.unwrap_or_default().supported_by(policy)
-    }
-
     /// Returns whether both zones are assigned to the same region.
     pub fn is_same_region(&self, one: ZoneId, other: ZoneId) -> bool {
         let region = self.regions.get(&one);

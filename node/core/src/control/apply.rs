@@ -192,11 +192,10 @@ fn set_conflict_policy(
     };
     let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
     let (id, lineage) = (keyspace.id, keyspace.lineage);
-    if request.conflicts == ConflictPolicy::default() {
-        catalog.conflict_policies.remove(&lineage);
-    } else {
-        catalog.conflict_policies.insert(lineage, request.conflicts);
-    }
+    let conflicts = Some(request.conflicts).filter(|policy| *policy != ConflictPolicy::default());
+    catalog
+        .lineages
+        .update(lineage, |record| record.settings.conflicts = conflicts);
     Ok(response.unwrap_or(Response::KeyspaceAltered {
         keyspace: id,
         successor: None,
@@ -264,9 +263,6 @@ fn delete_keyspace(catalog: &mut Catalog, name: &str) -> Result<Response, Error>
     catalog
         .keyspaces
         .retain(|_, keyspace| keyspace.lineage != lineage);
-    catalog.wan.read_leases.remove(&lineage);
-    catalog.original_shards.remove(&lineage);
-    catalog.pop_policies.remove(&lineage);
-    catalog.conflict_policies.remove(&lineage);
+    catalog.lineages.remove(lineage);
     Ok(Response::KeyspaceDeleted(id))
 }

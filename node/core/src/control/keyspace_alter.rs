@@ -100,10 +100,9 @@ fn split(
         ..old.policy.clone()
     };
     let successor = create_successor(catalog, old, policy, shards, nonce)?;
-    catalog
-        .original_shards
-        .entry(old.lineage)
-        .or_insert(old.shards);
+    catalog.lineages.update(old.lineage, |record| {
+        record.original_shards.get_or_insert(old.shards);
+    });
     Ok(altered_response(old.id, Some(successor)))
 }
 

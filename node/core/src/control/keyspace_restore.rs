@@ -52,9 +52,7 @@ pub(super) fn begin(
 pub(super) fn drop_keyspace(catalog: &mut Catalog, id: KeyspaceId) {
     catalog.keyspaces.remove(&id);
     // A keyspace that is being restored has no predecessor, so its id is also its lineage.
-    catalog.conflict_policies.remove(&id);
-    catalog.wan.read_leases.remove(&id);
-    catalog.pop_policies.remove(&id);
+    catalog.lineages.remove(id);
 }
 
 fn end(catalog: &mut Catalog, id: KeyspaceId, abort: bool) -> Result<Response, Error> {

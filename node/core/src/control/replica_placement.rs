@@ -9,14 +9,6 @@ use super::ControlOp;
 use super::replica_balancing::replica_count;
 use crate::api::node_requests::NodeRequest;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::catalog::lease_grace_period::LeaseGraceState;
-use crate::catalog::membership::MembershipChanges;
-use crate::catalog::node_failures::NodeFailures;
-use crate::catalog::quorum_recovery::RecoveryState;
-use crate::catalog::rebuilds::Rebuilds;
-use crate::catalog::wan_settings::WanSettings;
-use crate::catalog::zone_copies::ZoneCopies;
-use crate::catalog::zones::ZoneStates;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode, NodeRecord, Policy};
 use crate::config::ClusterSeed;
 use crate::error::Error;
@@ -36,15 +28,6 @@ pub(crate) fn initial_catalog(
     nonce: u64,
 ) -> Result<Catalog, Error> {
     let mut catalog = Catalog {
-        wan: WanSettings::default(),
-        failures: NodeFailures::default(),
-        rebuilds: Rebuilds::default(),
-        original_shards: BTreeMap::new(),
-        pop_policies: BTreeMap::new(),
-        recovery: RecoveryState::default(),
-        copies: ZoneCopies::default(),
-        grants_required: false,
-        revision: 0,
         cluster_id,
         cluster: seed.cluster.clone(),
         token_key,
@@ -68,14 +51,9 @@ pub(crate) fn initial_catalog(
                 (node.id, record)
             })
             .collect(),
-        keyspaces: BTreeMap::new(),
         next_keyspace: KeyspaceId(KeyspaceId::DEFAULT.0.saturating_add(1)),
         control_voters: control_voters(seed),
-        level: FeatureLevel::FIRST,
-        members: MembershipChanges::default(),
-        conflict_policies: BTreeMap::new(),
-        lease_grace: LeaseGraceState::default(),
-        zone_states: ZoneStates::default(),
+        ..Catalog::default()
     };
     for zone in seed.zones.iter().filter(|zone| zone.is_witness) {
         catalog.zone_states.witnesses.insert(zone.id);

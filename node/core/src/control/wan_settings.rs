@@ -4,6 +4,7 @@ use meridian_causal::ZoneId;
 
 use super::validation::{check_name, invalid_argument};
 use crate::catalog::Catalog;
+use crate::catalog::keyspace_settings::KeyspaceSettings;
 use crate::catalog::pop_policy::PopPolicy;
 use crate::catalog::wan_settings::{ALL_LEASES_ZONES, ReadLeases};
 use crate::error::Error;
@@ -39,11 +40,11 @@ pub(super) fn set_read_leases(
             )));
         }
     }
-    if leases == ReadLeases::Off {
-        catalog.wan.read_leases.remove(&lineage);
-    } else {
-        catalog.wan.read_leases.insert(lineage, leases);
-    }
+    let change = KeyspaceSettings {
+        read_leases: Some(leases),
+        ..KeyspaceSettings::default()
+    };
+    catalog.change_settings(lineage, change);
     Ok(())
 }
 
@@ -59,15 +60,16 @@ pub(super) fn set_pop_policy(
         .as_ref()
         .and_then(|alter| catalog.keyspaces.get(&alter.successor));
     let (lineage, policy) = (keyspace.lineage, &successor.unwrap_or(keyspace).policy);
-    match pops {
-        PopPolicy::Reject => catalog.pop_policies.remove(&lineage),
-        PopPolicy::Zone(zone) if !policy.zones.contains(&zone) => {
-            return Err(invalid_argument(
-                "--pops names a zone that does not store the keyspace; choose one of its zones",
-            ));
-        }
-        PopPolicy::Zone(_) | PopPolicy::Anywhere => catalog.pop_policies.insert(lineage, pops),
+    if matches!(pops, PopPolicy::Zone(zone) if !policy.zones.contains(&zone)) {
+        return Err(invalid_argument(
+            "--pops names a zone that does not store the keyspace; choose one of its zones",
+        ));
+    }
+    let change = KeyspaceSettings {
+        pops: Some(pops),
+        ..KeyspaceSettings::default()
     };
+    catalog.change_settings(lineage, change);
     Ok(())
 }
 
@@ -121,13 +123,16 @@ pub(super) fn set_bandwidth_cap(
 pub(super) fn drop_removed_zones(catalog: &mut Catalog) {
     let exists = |zone: &ZoneId| catalog.zones.contains_key(zone);
     catalog.wan.regions.retain(|zone, _| exists(zone));
-    catalog
-        .pop_policies
-        .retain(|_, pops| !matches!(pops, PopPolicy::Zone(zone) if !exists(zone)));
-    catalog
-        .wan
-        .bandwidth_caps
-        .retain(|(one, other), _| exists(one) && exists(other));
+    let caps = &mut catalog.wan.bandwidth_caps;
+    caps.retain(|(one, other), _| exists(one) && exists(other));
+
+    for (lineage, pops) in catalog.lineages.column(|record| record.settings.pops) {
+        if matches!(pops, PopPolicy::Zone(zone) if !exists(&zone)) {
+            catalog
+                .lineages
+                .update(lineage, |record| record.settings.pops = None);
+        }
+    }
 }
 
 fn zone_named(catalog: &Catalog, name: &str) -> Result<ZoneId, Error> {

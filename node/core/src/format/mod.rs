@@ -9,4 +9,6 @@
 //! compares each one with the released bytes.
 
 mod body;
+pub(crate) mod catalog;
+mod catalog_sections;
 pub(crate) mod shard_meta;

@@ -99,7 +99,7 @@ impl Group {
         multi_zone.ack = policy.ack;
         multi_zone.on_zone_loss = policy.on_zone_loss;
         multi_zone.home = policy.home;
-        self.fast_path.read_leases = catalog.wan.read_leases(keyspace.lineage, policy);
+        self.fast_path.read_leases = catalog.read_leases(keyspace);
         multi_zone.commit_in_one_zone = bugs.commit_in_one_zone;
         self.is_recovered = catalog.recovery.groups.contains_key(&self.id);
         self.update_witness(catalog, keyspace, bugs.witness);

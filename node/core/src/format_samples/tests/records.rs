@@ -23,6 +23,7 @@ use crate::catalog::{Catalog, key_hash};
 use crate::consensus::log_records::{self, RaftStateRecord};
 use crate::control::ControlCommand;
 use crate::error::Error;
+use crate::format::catalog::{CatalogBase, WanTables};
 use crate::format::shard_meta::ShardMetaBase;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use crate::log::command::Command;
@@ -166,25 +167,27 @@ fn catalog_sections(records: &mut Records) {
 fn catalog_at(level: FeatureLevel) -> Catalog {
     let mut catalog = Catalog {
         level,
-        ..generate(0)
+        ..generate::<CatalogBase<'_>>(0).into()
     };
     if level >= FeatureLevel::MEMBERS {
         catalog.members = generate(100);
     }
     if level >= FeatureLevel::COUNTERS {
-        catalog.conflict_policies = generate(120);
+        let lineages = &mut catalog.lineages;
+        lineages.set_column(generate(120), |record| &mut record.settings.conflicts);
     }
     if level >= FeatureLevel::AGREED_TIME {
         catalog.lease_grace = generate(130);
         catalog.zone_states = generate(140);
     }
     if level >= FeatureLevel::WAN {
-        catalog.wan = generate(150);
+        generate::<WanTables>(150).read_into(&mut catalog);
         catalog.failures = generate(160);
         catalog.rebuilds = generate(170);
-        catalog.original_shards = generate(180);
         catalog.recovery = generate(190);
-        catalog.pop_policies = generate(220);
+        let lineages = &mut catalog.lineages;
+        lineages.set_column(generate(180), |record| &mut record.original_shards);
+        lineages.set_column(generate(220), |record| &mut record.settings.pops);
         let keyspace = catalog.keyspaces.values_mut().next().unwrap();
         keyspace.policy.witness = generate(230);
         catalog.keyspaces = BTreeMap::from([(keyspace.id, keyspace.clone())]);

@@ -14,7 +14,6 @@
 
 mod alter_handover;
 mod catalog;
-mod catalog_sections;
 mod collection_state;
 mod commit_decision;
 mod conflict;

@@ -17,6 +17,7 @@ use crate::api::write::Effect;
 use crate::catalog::Catalog;
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::keyspace_settings::Lineages;
 use crate::catalog::lease_grace_period::LeaseGraceState;
 use crate::catalog::membership::MembershipChanges;
 use crate::catalog::users::{User, Users};
@@ -490,6 +491,8 @@ fn formats_at(level: FeatureLevel) -> [u8; 2] {
     let has_members = level >= FeatureLevel::MEMBERS;
     let policy = ConflictPolicy::Newest { keep_ms: 7 };
     let policy = (level >= FeatureLevel::COUNTERS).then_some(policy);
+    let mut lineages = Lineages::default();
+    lineages.update(KeyspaceId(1), |record| record.settings.conflicts = policy);
     let catalog = Catalog {
         revision: 1,
         level,
@@ -497,10 +500,7 @@ fn formats_at(level: FeatureLevel) -> [u8; 2] {
             last_node: NodeId(if has_members { 7 } else { 0 }),
             ..MembershipChanges::default()
         },
-        conflict_policies: policy
-            .map(|policy| (KeyspaceId(1), policy))
-            .into_iter()
-            .collect(),
+        lineages,
         lease_grace: LeaseGraceState {
             in_grace: (level >= FeatureLevel::AGREED_TIME)
                 .then_some(GroupId::CONTROL)
