@@ -419,30 +419,7 @@ impl KeyValueClient {
                 self.remember_context(&read);
                 RetryDecision::Done(OperationOutcome::Read(read))
             }
-            Ok(
-                Response::KeyspaceCreated(_)
-                | Response::NodeChanged(_)
-                | Response::ZoneAdded(_)
-                | Response::UsersChanged(_)
-                | Response::KeyspaceDeleted(_)
-                | Response::KeyspaceAltered { .. }
-                | Response::Lag(_)
-                | Response::Groups(_)
-                | Response::Backup(_)
-                | Response::ReplicaHealth(_)
-                | Response::Transacted(_)
-                | Response::ViewOpened(_)
-                | Response::ViewClosed
-                | Response::Internal(_)
-                | Response::CounterWritten(..)
-                | Response::MembersWritten(..)
-                | Response::LeasesFreed(_)
-                | Response::Surveyed(_)
-                | Response::LeaseHeld(_)
-                | Response::LeaseEnded
-                | Response::Mirror(_)
-                | Response::MirrorGeneration(_),
-            ) => RetryDecision::Done(OperationOutcome::Info),
+            Ok(_) => RetryDecision::Done(OperationOutcome::Info),
             Err(error) => {
                 running.may_have_effect |= is_write && error.effect() != EffectStatus::None;
                 if should_retry(&error) && now < running.give_up_at {

@@ -235,30 +235,7 @@ impl CoreThread {
             Ok(Response::Written(_) | Response::Read(_) | Response::Transacted(_)) => view_node
                 .or_else(|| self.shared.leader_of(ticket.keyspace, ticket.shard))
                 .filter(|node| *node != self.shared.node),
-            Ok(
-                Response::KeyspaceCreated(_)
-                | Response::KeyspaceDeleted(_)
-                | Response::NodeChanged(_)
-                | Response::ZoneAdded(_)
-                | Response::UsersChanged(_)
-                | Response::KeyspaceAltered { .. }
-                | Response::Lag(_)
-                | Response::Groups(_)
-                | Response::Backup(_)
-                | Response::ReplicaHealth(_)
-                | Response::ViewOpened(_)
-                | Response::ViewClosed
-                | Response::Internal(_)
-                | Response::CounterWritten(..)
-                | Response::MembersWritten(..)
-                | Response::LeasesFreed(_)
-                | Response::Surveyed(_)
-                | Response::LeaseHeld(_)
-                | Response::LeaseEnded
-                | Response::Mirror(_)
-                | Response::MirrorGeneration(_),
-            )
-            | Err(_) => None,
+            Ok(_) | Err(_) => None,
         }
     }
 

@@ -330,6 +330,10 @@ impl TxnExecution {
         self.give_up()
     }
 
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "no step of a transaction gets another response"
+    )]
     fn on_success(&mut self, response: Response) -> NextTxnStep {
         self.request = None;
         match response {
@@ -361,26 +365,7 @@ impl TxnExecution {
                 }
                 NextTxnStep::Done(OperationStatus::Ok)
             }
-            Response::KeyspaceCreated(_)
-            | Response::NodeChanged(_)
-            | Response::ZoneAdded(_)
-            | Response::UsersChanged(_)
-            | Response::KeyspaceDeleted(_)
-            | Response::KeyspaceAltered { .. }
-            | Response::Lag(_)
-            | Response::Groups(_)
-            | Response::Backup(_)
-            | Response::ReplicaHealth(_)
-            | Response::ViewClosed
-            | Response::LeaseHeld(_)
-            | Response::LeaseEnded
-            | Response::Mirror(_)
-            | Response::MirrorGeneration(_)
-            | Response::CounterWritten(..)
-            | Response::MembersWritten(..)
-            | Response::LeasesFreed(_)
-            | Response::Surveyed(_)
-            | Response::Internal(_) => NextTxnStep::Done(OperationStatus::Info),
+            _ => NextTxnStep::Done(OperationStatus::Info),
         }
     }
 

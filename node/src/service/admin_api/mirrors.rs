@@ -39,32 +39,10 @@ impl AdminService {
             authorized,
         };
         let result = self.calls.call(call, timeout).await;
-        match result.map_err(ApiError::from_core)? {
-            Response::Mirror(status) => Ok(status_to_wire(&catalog, &status)),
-            Response::MirrorGeneration(_)
-            | Response::Written(_)
-            | Response::Read(_)
-            | Response::KeyspaceCreated(_)
-            | Response::KeyspaceDeleted(_)
-            | Response::NodeChanged(_)
-            | Response::ZoneAdded(_)
-            | Response::UsersChanged(_)
-            | Response::KeyspaceAltered { .. }
-            | Response::Lag(_)
-            | Response::Groups(_)
-            | Response::Backup(_)
-            | Response::ReplicaHealth(_)
-            | Response::Transacted(_)
-            | Response::ViewOpened(_)
-            | Response::ViewClosed
-            | Response::Internal(_)
-            | Response::CounterWritten(..)
-            | Response::MembersWritten(..)
-            | Response::LeasesFreed(_)
-            | Response::Surveyed(_)
-            | Response::LeaseHeld(_)
-            | Response::LeaseEnded => Err(ApiError::unexpected_response()),
-        }
+        let Response::Mirror(status) = result.map_err(ApiError::from_core)? else {
+            return Err(ApiError::unexpected_response());
+        };
+        Ok(status_to_wire(&catalog, &status))
     }
 }
 

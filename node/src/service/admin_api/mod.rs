@@ -130,37 +130,12 @@ impl AdminService {
             }
             (None, None) => CoreRequest::KeyspaceCreate(Box::new(create)),
         };
-        match self
-            .calls
-            .call(control_call(create, authorized), timeout)
-            .await
-            .map_err(ApiError::from_core)?
-        {
-            CoreResponse::KeyspaceCreated(id) => self.await_keyspace(id, timeout).await,
-            CoreResponse::KeyspaceDeleted(_)
-            | CoreResponse::KeyspaceAltered { .. }
-            | CoreResponse::Written(_)
-            | CoreResponse::Read(_)
-            | CoreResponse::Lag(_)
-            | CoreResponse::Groups(_)
-            | CoreResponse::Backup(_)
-            | CoreResponse::ReplicaHealth(_)
-            | CoreResponse::Transacted(_)
-            | CoreResponse::ViewOpened(_)
-            | CoreResponse::ViewClosed
-            | CoreResponse::Internal(_)
-            | CoreResponse::CounterWritten(..)
-            | CoreResponse::MembersWritten(..)
-            | CoreResponse::LeasesFreed(_)
-            | CoreResponse::Surveyed(_)
-            | CoreResponse::LeaseHeld(_)
-            | CoreResponse::LeaseEnded
-            | CoreResponse::Mirror(_)
-            | CoreResponse::NodeChanged(_)
-            | CoreResponse::ZoneAdded(_)
-            | CoreResponse::UsersChanged(_)
-            | CoreResponse::MirrorGeneration(_) => Err(ApiError::unexpected_response()),
-        }
+
+        let result = self.calls.call(control_call(create, authorized), timeout);
+        let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {
+            return Err(ApiError::unexpected_response());
+        };
+        self.await_keyspace(id, timeout).await
     }
 
     async fn alter_keyspace(
@@ -183,50 +158,28 @@ impl AdminService {
         Box::pin(self.check_space_for_alter(&catalog, &alter, timeout)).await?;
 
         let result = self.send_alter(&alter, conflicts, options, (authorized, timeout));
-        match result.await? {
-            CoreResponse::KeyspaceAltered {
-                keyspace,
-                successor,
-            } => {
-                let current_id = successor.unwrap_or(keyspace);
-                let altered = self.await_keyspace(current_id, timeout).await?;
-                let is_applied = |catalog: &Catalog| {
-                    let named = catalog.keyspace_named(&alter.name);
-                    let actual = named.map(|named| catalog.conflict_policy(named));
-                    conflicts
-                        .is_none_or(|requested| actual.is_none_or(|actual| actual == requested))
-                        && options
-                            .zip(named)
-                            .is_none_or(|(options, named)| options.is_applied(catalog, named))
-                };
-                let catalog = self.await_catalog(timeout, is_applied).await?;
-                let named = catalog.keyspace_named(&alter.name);
-                Ok(named.map_or(altered, |named| keyspace_to_wire(&catalog, named)))
-            }
-            CoreResponse::KeyspaceCreated(_)
-            | CoreResponse::KeyspaceDeleted(_)
-            | CoreResponse::Written(_)
-            | CoreResponse::Read(_)
-            | CoreResponse::Lag(_)
-            | CoreResponse::Groups(_)
-            | CoreResponse::Backup(_)
-            | CoreResponse::ReplicaHealth(_)
-            | CoreResponse::Transacted(_)
-            | CoreResponse::ViewOpened(_)
-            | CoreResponse::ViewClosed
-            | CoreResponse::Internal(_)
-            | CoreResponse::CounterWritten(..)
-            | CoreResponse::MembersWritten(..)
-            | CoreResponse::LeasesFreed(_)
-            | CoreResponse::Surveyed(_)
-            | CoreResponse::LeaseHeld(_)
-            | CoreResponse::LeaseEnded
-            | CoreResponse::Mirror(_)
-            | CoreResponse::NodeChanged(_)
-            | CoreResponse::ZoneAdded(_)
-            | CoreResponse::UsersChanged(_)
-            | CoreResponse::MirrorGeneration(_) => Err(ApiError::unexpected_response()),
-        }
+        let CoreResponse::KeyspaceAltered {
+            keyspace,
+            successor,
+        } = result.await?
+        else {
+            return Err(ApiError::unexpected_response());
+        };
+
+        let altered = self
+            .await_keyspace(successor.unwrap_or(keyspace), timeout)
+            .await?;
+        let is_applied = |catalog: &Catalog| {
+            let named = catalog.keyspace_named(&alter.name);
+            let actual = named.map(|named| catalog.conflict_policy(named));
+            conflicts.is_none_or(|requested| actual.is_none_or(|actual| actual == requested))
+                && options
+                    .zip(named)
+                    .is_none_or(|(options, named)| options.is_applied(catalog, named))
+        };
+        let catalog = self.await_catalog(timeout, is_applied).await?;
+        let named = catalog.keyspace_named(&alter.name);
+        Ok(named.map_or(altered, |named| keyspace_to_wire(&catalog, named)))
     }
 
     /// Sends a change of a keyspace's settings to the control group (the Raft group that stores the

@@ -237,6 +237,10 @@ impl KvService {
         metrics.record_read(set.siblings().len(), is_conflict);
     }
 
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "no operation of the stream gets another response"
+    )]
     fn encode_response(
         &self,
         scope: &RequestScope<'_>,
@@ -288,28 +292,7 @@ impl KvService {
                 let written = scope.write_response(key, &receipt, served);
                 Ok(WireResponse::Write(written))
             }
-            Response::Read(_)
-            | Response::ViewOpened(_)
-            | Response::ViewClosed
-            | Response::Internal(_)
-            | Response::CounterWritten(..)
-            | Response::MembersWritten(..)
-            | Response::LeasesFreed(_)
-            | Response::Surveyed(_)
-            | Response::LeaseHeld(_)
-            | Response::LeaseEnded
-            | Response::Mirror(_)
-            | Response::MirrorGeneration(_)
-            | Response::KeyspaceCreated(_)
-            | Response::KeyspaceDeleted(_)
-            | Response::NodeChanged(_)
-            | Response::ZoneAdded(_)
-            | Response::UsersChanged(_)
-            | Response::KeyspaceAltered { .. }
-            | Response::Lag(_)
-            | Response::Groups(_)
-            | Response::Backup(_)
-            | Response::ReplicaHealth(_) => Err(ApiError::unexpected_response()),
+            _ => Err(ApiError::unexpected_response()),
         }
     }
 }
