@@ -45,11 +45,7 @@ fn acknowledgements(own: NodeId, out: &Outputs) -> Vec<WriteAck> {
     let messages = out.messages.iter();
     let forwarded = messages.filter_map(|(_, message)| response_in(message, own));
     let written = replies.chain(forwarded).filter_map(|result| match result {
-        Ok(
-            Response::Written(receipt)
-            | Response::CounterWritten(receipt, _)
-            | Response::MembersWritten(receipt, _),
-        ) if !receipt.repeated => Some(receipt),
+        Ok(Response::Written(receipt)) if !receipt.repeated => Some(receipt),
         Ok(_) | Err(_) => None,
     });
     let multi_zone = written.filter(|receipt| receipt.dot.zone() == ZoneId::GLOBAL);

@@ -13,7 +13,7 @@ use crate::api::watch::WatchResult;
 use crate::api::write::Effect;
 use crate::limits::KEY_SIZE_BYTES_MAX;
 use bytes::Bytes;
-use meridian_causal::Content;
+use meridian_causal::{Content, MemberResult};
 
 /// Estimated size of a message, excluding its keys and values.
 const OVERHEAD: usize = 64;
@@ -186,16 +186,11 @@ fn response_size(response: &Response) -> usize {
         Response::Read(result) => read_result_size(result),
         Response::Mirror(status) => status.zones.len() * OVERHEAD,
         Response::Transacted(transacted) => transacted.results.iter().map(action_result_size).sum(),
-        Response::Written(crate::api::request::Receipt { results, .. })
-        | Response::MembersWritten(_, results) => {
-            results
-                .iter()
-                .map(meridian_causal::MemberResult::size_bytes)
-                .sum::<usize>()
-                + OVERHEAD
+        Response::Written(receipt) => {
+            let results = receipt.results.iter();
+            results.map(MemberResult::size_bytes).sum::<usize>() + OVERHEAD
         }
-        Response::CounterWritten(..)
-        | Response::LeasesFreed(_)
+        Response::LeasesFreed(_)
         | Response::KeyspaceCreated(_)
         | Response::KeyspaceDeleted(_)
         | Response::NodeChanged(_)

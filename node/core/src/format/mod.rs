@@ -11,4 +11,6 @@
 mod body;
 pub(crate) mod catalog;
 mod catalog_sections;
+mod layout;
+pub(crate) mod response;
 pub(crate) mod shard_meta;

@@ -146,10 +146,9 @@ impl RequestTracker {
         &mut self,
         node: &NodeContext,
         id: RequestId,
-        result: Result<Response, Error>,
+        mut result: Result<Response, Error>,
     ) -> Option<(Waiter, Result<Response, Error>)> {
         let mut waiter = self.waiters.take(id)?;
-        let mut result = result.map(Response::into_local_form);
         if waiter.fallback.is_some() {
             waiter = self.on_replica_response(node, waiter, &result)?;
         }

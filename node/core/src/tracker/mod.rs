@@ -139,7 +139,7 @@ impl RequestTracker {
             RequestOrigin::Core => {}
             RequestOrigin::Internal(ticket) => self.internal_responses.push((ticket, result)),
             RequestOrigin::Peer(node, id) => {
-                let result = Box::new(result.map(Response::into_wire_form));
+                let result = Box::new(result);
                 let message = PeerMessage::ForwardResponse { id, result };
                 self.out.messages.push((node, message));
             }

@@ -1,7 +1,6 @@
 //! The responses that a core returns for successful requests.
 
 use meridian_causal::{CausalContext, Dot, MemberResult, OpId, ZoneId};
-use serde::{Deserialize, Serialize};
 
 use super::{GroupStatus, ReadResult, ZoneLag};
 use crate::api::backup::RestoreProgress;
@@ -14,7 +13,7 @@ use crate::api::transaction::{TransactionResult, ViewHandle};
 use crate::ids::{KeyspaceId, NodeId};
 
 /// The response to a successful `Request`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Response {
     /// The write is committed.
     Written(Receipt),
@@ -65,52 +64,15 @@ pub enum Response {
     Backup(RestoreProgress),
     /// The requested change to users or roles is in effect from this revision on.
     UsersChanged(u64),
-    /// The receipt of a counter increment, with the counter's new value. Used only between nodes.
-    CounterWritten(Receipt, i64),
     /// The zones that now grant leases again. Empty if no zone was waiting for lost leases to
     /// expire. [`ZoneId::GLOBAL`] denotes the groups that span all zones.
     LeasesFreed(Vec<ZoneId>),
     /// The state of a core after a step of a recovery.
     Surveyed(Box<CoreSurvey>),
-    /// The receipt of a change of members, with its results. Used only between nodes.
-    MembersWritten(Receipt, Vec<MemberResult>),
-}
-
-impl Response {
-    /// Converts the response to the form that is sent to another node. `Receipt::number` and
-    /// `Receipt::results` are not serialized, so a receipt that has one becomes another variant.
-    pub(crate) fn into_wire_form(mut self) -> Self {
-        if let Self::Written(receipt) = &mut self
-            && !receipt.results.is_empty()
-        {
-            let results = std::mem::take(&mut receipt.results);
-            return Self::MembersWritten(receipt.clone(), results);
-        }
-        if let Self::Written(receipt) = &self
-            && let Some(number) = receipt.number
-        {
-            return Self::CounterWritten(receipt.clone(), number);
-        }
-        self
-    }
-
-    /// Restores a response that was received from another node. This reverses `into_wire_form`.
-    pub(crate) fn into_local_form(self) -> Self {
-        if let Self::MembersWritten(receipt, results) = self {
-            return Self::Written(Receipt { results, ..receipt });
-        }
-        if let Self::CounterWritten(receipt, number) = self {
-            return Self::Written(Receipt {
-                number: Some(number),
-                ..receipt
-            });
-        }
-        self
-    }
 }
 
 /// The acknowledgment of a write.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Receipt {
     /// The unique id that was assigned to the write.
     pub dot: Dot,
@@ -125,12 +87,8 @@ pub struct Receipt {
     /// Whether `ack = all` was relaxed to a majority for this response, because zones were
     /// unavailable.
     pub degraded: bool,
-    /// For a counter increment, the counter's new value in this zone. Between nodes it is sent next
-    /// to the receipt, in [`Response::CounterWritten`].
-    #[serde(skip)]
+    /// For a counter increment, the counter's new value in this zone.
     pub number: Option<i64>,
-    /// For a change of members, the result of each operation. Between nodes they are sent in
-    /// [`Response::MembersWritten`].
-    #[serde(skip)]
+    /// For a change of members, the result of each operation.
     pub results: Vec<MemberResult>,
 }

@@ -41,7 +41,6 @@ fn check_api_enums(file: &mut SampleFile) {
         api::request::ReadLevel,
         api::request::ReadResult,
         api::request::Request,
-        api::request::Response,
         api::request::ScanFilter,
         api::request::WanChange,
         api::store_validity::StoreRejection,
@@ -84,6 +83,7 @@ fn check_other_enums(file: &mut SampleFile) {
         control::RestoreOp,
         error::EffectStatus,
         error::Error,
+        format::response::WireResponse<'static>,
         log::command::BackupEvent,
         log::command::Op,
         log::command::ZoneFenceStage,
@@ -250,6 +250,36 @@ fn nested_enum_without_samples_is_found() {
     let text = "0 A::X 0000 A::X{b=B::Y c=[C::Z]}\n0 C::Z 00 C::Z\n";
 
     assert_eq!(unpinned_enums(text), BTreeSet::from(["B"]));
+}
+
+/// Returns the samples of the enum `name` that the working type `T` does not encode as it decoded them.
+fn lossy_samples<T: Serialize + DeserializeOwned>(name: &str) -> Vec<&'static str> {
+    let samples: Vec<_> = TYPE_SAMPLES
+        .lines()
+        .filter_map(Sample::parse)
+        .filter(|sample| {
+            sample
+                .name
+                .split_once("::")
+                .is_some_and(|(outer, _)| outer == name)
+        })
+        .collect();
+    assert!(!samples.is_empty(), "{name} has no samples");
+
+    let is_lossy = |sample: &Sample<'_>| {
+        let value: T = record::decode_body(&from_hex(sample.hex).unwrap()).unwrap();
+        to_hex(&record::append(Vec::new(), &value)) != sample.hex
+    };
+    samples
+        .into_iter()
+        .filter(is_lossy)
+        .map(|sample| sample.name)
+        .collect()
+}
+
+#[test]
+fn working_types_keep_everything_that_their_layouts_carry() {
+    assert_eq!(lossy_samples::<api::request::Response>("Response"), [""; 0]);
 }
 
 /// Returns the problems of an enum `Op` with these variants, compared with a released one.
