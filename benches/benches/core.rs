@@ -124,7 +124,7 @@ impl BenchNode {
     fn put_batch(&mut self, puts: u64) -> u64 {
         for _ in 0..puts {
             self.requests_sent += 1;
-            let request = Request::Write(Write {
+            let request = Request::from(Write {
                 keyspace: KeyspaceId::DEFAULT,
                 key: format!(
                     "key-{:010}",
@@ -142,7 +142,7 @@ impl BenchNode {
             let input = Input::Request {
                 id: RequestId(self.requests_sent),
                 deadline_ns: self.now.after_ms(5_000),
-                request,
+                request: request.into(),
             };
             self.core.step(self.now, input, &mut self.out);
         }

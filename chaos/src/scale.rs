@@ -67,7 +67,7 @@ pub fn measure(nodes_per_zone: u16, mode: Mode) -> Result<ScaleCost, String> {
                 &format!("key-{}", writes.len()),
                 vec![0; VALUE_BYTES],
             );
-            let request = Request::Write(write);
+            let request = Request::from(write);
             writes.push((cluster.submit(node, request.clone()), node, request));
         }
         cluster.run(1);

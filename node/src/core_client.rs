@@ -11,7 +11,9 @@ use bytes::Bytes;
 use meridian_core::Error;
 use meridian_core::api::mirror::{MirrorReadInfo, MirrorRequest, MirrorStatus};
 use meridian_core::api::replica_health::ReplicaHealth;
-use meridian_core::api::request::{GroupStatus, ReadLevel, Request, Response, ZoneLag};
+use meridian_core::api::request::{
+    DriverRequest, GroupStatus, LocalRequest, ReadLevel, Request, Response, ShardRequest, ZoneLag,
+};
 use meridian_core::catalog::{Keyspace, Mode};
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::{KeyspaceId, ShardId};
@@ -35,20 +37,16 @@ pub(crate) struct CoreCall {
     pub(crate) kind: RequestKind,
     pub(crate) keyspace: KeyspaceId,
     pub(crate) shard: ShardId,
-    pub(crate) request: Request,
+    pub(crate) request: DriverRequest,
     /// Proof that the caller is authorized to make the request.
     pub(crate) authorized: Authorized,
 }
 
 impl CoreCall {
     /// If `forward` is set, marks the request so that a mirror zone forwards it to the home zone.
-    pub(crate) fn with_forwarding(self, forward: bool) -> Self {
-        let request = if forward {
-            Request::ForwardToHome(Box::new(self.request))
-        } else {
-            self.request
-        };
-        Self { request, ..self }
+    pub(crate) const fn with_forwarding(mut self, forward: bool) -> Self {
+        self.request.forward_to_home = forward;
+        self
     }
 }
 
@@ -158,10 +156,11 @@ impl CoreClient {
             kind: RequestKind::Admin,
             keyspace: keyspace.id,
             shard: ShardId(0),
-            request: Request::Mirrors {
+            request: ShardRequest::Mirrors {
                 keyspace: keyspace.id,
                 request: MirrorRequest::CurrentGeneration,
-            },
+            }
+            .into(),
             authorized: Authorized::internal(),
         };
         if let Response::MirrorGeneration(generation) = self.call(call, timeout).await? {
@@ -182,10 +181,11 @@ impl CoreClient {
             kind: RequestKind::Admin,
             keyspace,
             shard: ShardId(0),
-            request: Request::Mirrors {
+            request: ShardRequest::Mirrors {
                 keyspace,
                 request: MirrorRequest::Status,
-            },
+            }
+            .into(),
             authorized: Authorized::internal(),
         };
         if let Ok(Response::Mirror(status)) = self.call(call, timeout).await {
@@ -304,7 +304,10 @@ impl CoreClient {
     /// thread does not respond.
     pub(crate) async fn group_statuses(&self, timeout: Duration) -> Option<Vec<GroupStatus>> {
         let mut groups = Vec::new();
-        for response in self.call_each_core(&Request::Groups, timeout).await {
+        for response in self
+            .call_each_core(&Request::Local(LocalRequest::Groups), timeout)
+            .await
+        {
             let Ok(Response::Groups(part)) = response else {
                 return None;
             };
@@ -316,7 +319,9 @@ impl CoreClient {
     /// Asks every core thread for the state of its replicas, and merges the reports. Returns `None`
     /// if a thread does not respond.
     pub(crate) async fn replica_health(&self, timeout: Duration) -> Option<ReplicaHealth> {
-        let responses = self.call_each_core(&Request::ReplicaHealth, timeout).await;
+        let responses = self
+            .call_each_core(&Request::Local(LocalRequest::ReplicaHealth), timeout)
+            .await;
         let reports = responses.into_iter().map(|response| match response {
             Ok(Response::ReplicaHealth(copies)) => Some(*copies),
             Ok(_) | Err(_) => None,
@@ -338,7 +343,7 @@ impl CoreClient {
                 kind: RequestKind::Admin,
                 keyspace: KeyspaceId::CONTROL,
                 shard: ShardId(0),
-                request: request.clone(),
+                request: request.clone().into(),
                 authorized: Authorized::internal(),
             };
             let slot = u64::try_from(index).unwrap_or(u64::MAX);
@@ -367,7 +372,7 @@ impl CoreClient {
             kind: RequestKind::Admin,
             keyspace,
             shard,
-            request: Request::Lag { keyspace, shard },
+            request: ShardRequest::Lag { keyspace, shard }.into(),
             authorized: Authorized::internal(),
         };
         let responses = self

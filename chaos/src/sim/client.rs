@@ -491,7 +491,7 @@ pub fn build_request(action: &ClientAction) -> Request {
             intent,
             op_id,
             ttl_ms,
-        } => Request::Write(Write {
+        } => Request::from(Write {
             keyspace,
             key: key.clone(),
             content: content.clone(),
@@ -499,7 +499,7 @@ pub fn build_request(action: &ClientAction) -> Request {
             op_id: *op_id,
             expires_at_ms: *ttl_ms,
         }),
-        ClientAction::Get { key, level } => Request::Read(Read {
+        ClientAction::Get { key, level } => Request::from(Read {
             keyspace,
             level: *level,
             query: Query::Get { key: key.clone() },
@@ -507,7 +507,7 @@ pub fn build_request(action: &ClientAction) -> Request {
         }),
         ClientAction::Visit {
             key, level, after, ..
-        } => Request::Read(Read {
+        } => Request::from(Read {
             keyspace,
             level: *level,
             query: Query::Get { key: key.clone() },
@@ -525,7 +525,7 @@ pub fn build_request(action: &ClientAction) -> Request {
                 filter: ScanFilter::Live,
                 keys_only: false,
             };
-            Request::Read(Read {
+            Request::from(Read {
                 keyspace,
                 level: *level,
                 query,

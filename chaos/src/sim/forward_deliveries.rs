@@ -40,7 +40,7 @@ impl ForwardDeliveries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::api::request::Request;
+    use meridian_core::api::request::{LocalRequest, Request};
 
     /// Delivers a request with each id at each boot number, and returns which were repeated.
     fn repeated(deliveries: [(u64, u64); 3]) -> [bool; 3] {
@@ -49,7 +49,7 @@ mod tests {
             let message = PeerMessage::Forward {
                 id: RequestId(id),
                 deadline_ms: 1_000,
-                request: Box::new(Request::Groups),
+                request: Box::new(Request::Local(LocalRequest::Groups)),
             };
             record.is_repeated_after_restart(NodeId(1), (NodeId(2), boot), &message)
         })

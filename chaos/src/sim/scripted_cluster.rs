@@ -276,7 +276,7 @@ impl ScriptedCluster {
             Input::Request {
                 id,
                 deadline_ns,
-                request,
+                request: request.into(),
             },
         );
         id

@@ -257,7 +257,7 @@ fn summarize_snapshot(body: &RaftSnapshotMessage) -> String {
 
 #[cfg(test)]
 mod tests {
-    use meridian_core::api::request::Request;
+    use meridian_core::api::request::{ControlRequest, Request};
     use meridian_core::ids::RequestId;
 
     use super::*;
@@ -265,7 +265,8 @@ mod tests {
     #[test]
     fn payload_hash_depends_on_the_bytes_and_not_on_the_type() {
         let trace = TraceWriter::default();
-        let delete = |name: &str| Request::KeyspaceDelete { name: name.into() };
+        let delete =
+            |name: &str| Request::Control(ControlRequest::KeyspaceDelete { name: name.into() });
         let forward = |request| PeerMessage::Forward {
             id: RequestId(1),
             deadline_ms: 2,

@@ -105,7 +105,7 @@ fn recode<T: Serialize + DeserializeOwned>(value: &mut T) -> Result<(), RecordEr
 #[cfg(test)]
 mod tests {
     use meridian_core::api::replica_health::ReplicaHealth;
-    use meridian_core::api::request::{Request, Response};
+    use meridian_core::api::request::{ControlRequest, Request, Response};
     use meridian_core::ids::{NodeId, RequestId};
 
     use super::*;
@@ -123,7 +123,7 @@ mod tests {
         let mut message = PeerMessage::Forward {
             id: RequestId(1),
             deadline_ms: 1,
-            request: Box::new(Request::UpgradeFinish),
+            request: Box::new(Request::Control(ControlRequest::UpgradeFinish)),
         };
 
         assert_eq!(link(0, 4).transmit(0, &mut message), Ok(()));

@@ -57,7 +57,7 @@ pub fn measure(mode: Mode, bugs: InjectedBugs) -> Result<BusyLinkResult, String>
         let mut value = vec![0; VALUE_BYTES];
         rng.fill_bytes(&mut value);
         let write = put(&mut cluster, bulk, &key, value);
-        cluster.submit(0, Request::Write(write));
+        cluster.submit(0, Request::from(write));
         missing.extend([1, 2].map(|node| (node, get(bulk, &key, ReadLevel::Eventual))));
     }
     let mut result = BusyLinkResult::default();
@@ -78,7 +78,7 @@ pub fn measure(mode: Mode, bugs: InjectedBugs) -> Result<BusyLinkResult, String>
         }
         let (write, sent_ms) = (put(&mut cluster, orders, "key", "value"), cluster.now_ms);
         result.puts += 1;
-        result.failed += u64::from(cluster.call(0, Request::Write(write)).is_err());
+        result.failed += u64::from(cluster.call(0, Request::from(write)).is_err());
         result.slowest_ms = result.slowest_ms.max(cluster.now_ms - sent_ms);
         cluster.run(10);
     }

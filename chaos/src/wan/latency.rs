@@ -36,7 +36,7 @@ pub fn measure(topology: Topology, leases: ReadLeases) -> Result<ZoneLatencies, 
     for _ in 0..WARM_UP_MS / PAUSE_MS {
         for node in 0..topology.nodes() {
             let write = put(&mut cluster, keyspace, "key", "value");
-            cluster.submit(node, Request::Write(write));
+            cluster.submit(node, Request::from(write));
         }
         cluster.run(PAUSE_MS);
     }
@@ -48,7 +48,7 @@ pub fn measure(topology: Topology, leases: ReadLeases) -> Result<ZoneLatencies, 
     for zone in 0..usize::from(topology.zones) {
         let (mut put_ms, mut get_ms) = (0, 0);
         for node in topology.nodes_of(zone) {
-            let write = Request::Write(put(&mut cluster, keyspace, "key", "value"));
+            let write = Request::from(put(&mut cluster, keyspace, "key", "value"));
             put_ms = put_ms.max(time_request(&mut cluster, node, write)?);
             get_ms = get_ms.max(time_request(&mut cluster, node, read.clone())?);
         }

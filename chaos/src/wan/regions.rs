@@ -1,6 +1,6 @@
 //! Measures `async` replication between seven zones in regions of three, two and two zones.
 
-use meridian_core::api::request::{Request, WanChange};
+use meridian_core::api::request::{ControlRequest, Request, WanChange};
 use meridian_core::config::InjectedBugs;
 use meridian_core::ids::KeyspaceId;
 
@@ -56,7 +56,7 @@ pub fn start(has_regions: bool) -> Result<ScriptedCluster, String> {
             region,
         };
         cluster
-            .call(0, Request::SetWan(Box::new(change)))
+            .call(0, Request::Control(ControlRequest::Wan(change)))
             .map_err(|error| error.to_string())?;
     }
     cluster.run(2_000);
@@ -75,7 +75,7 @@ pub fn measure(has_regions: bool) -> Result<RegionsResult, String> {
             vec![0; VALUE_BYTES],
         );
         cluster
-            .call(number % zones, Request::Write(write))
+            .call(number % zones, Request::from(write))
             .map_err(|error| error.to_string())?;
         cluster.run(WRITE_INTERVAL_MS);
     }

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 use meridian_core::api::request::{
-    KeyspaceCreate, KeyspaceRequest, Query, Read, ReadLevel, ReadResult, Request, Response,
-    WanChange, Write,
+    KeyspaceChange, KeyspaceCreate, Query, Read, ReadLevel, ReadResult, Request, Response, Write,
 };
 use meridian_core::api::write::WriteIntent;
+use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::KeyspaceId;
@@ -61,14 +61,16 @@ impl KeyspaceSpec {
             },
             local_zone: zone_id(0),
         };
-        let change = WanChange::Keyspace {
-            name: name.to_owned(),
-            leases: Some(self.leases),
-            pops: None,
-            combined_with: Some(KeyspaceRequest::Create(create)),
-            conflicts: None,
+        let settings = KeyspaceSettings {
+            read_leases: Some(self.leases),
+            ..KeyspaceSettings::default()
         };
-        let response = cluster.call(0, Request::SetWan(Box::new(change)));
+        let response = cluster.call(
+            0,
+            KeyspaceChange::create(create)
+                .with_settings(settings)
+                .into(),
+        );
         cluster.run(SETTLE_MS);
         match response {
             Ok(Response::KeyspaceCreated(id)) => Ok(id),
@@ -102,7 +104,7 @@ pub fn get(keyspace: KeyspaceId, key: &str, level: ReadLevel) -> Request {
     let query = Query::Get {
         key: key.to_owned().into(),
     };
-    Request::Read(Read {
+    Request::from(Read {
         keyspace,
         level,
         query,

@@ -254,7 +254,7 @@ fn is_acknowledged_with_a_learner(count_learners: BugSwitch) -> bool {
     cluster.intercept(cut_off(voter));
 
     let write = put(&mut cluster, keyspace, "k", "v");
-    let id = cluster.submit(leader, Request::Write(write));
+    let id = cluster.submit(leader, Request::from(write));
     matches!(cluster.await_response(id, 3_000), Some(Ok(_)))
 }
 

@@ -23,7 +23,7 @@ const REPAIR_MS: u64 = 2 * DEAD_AFTER_MS;
 const KEYS: usize = 12;
 
 fn change(cluster: &mut ScriptedCluster, request: NodeRequest) {
-    cluster.call(0, Request::Nodes(Box::new(request))).unwrap();
+    cluster.call(0, Request::from(request)).unwrap();
 }
 
 /// Starts a cluster with a keyspace of five shards that holds `KEYS` keys.
@@ -39,7 +39,7 @@ fn start(topology: Topology, mode: Mode, bugs: InjectedBugs) -> (ScriptedCluster
     change(&mut cluster, NodeRequest::DeadAfter { ms: DEAD_AFTER_MS });
     for key in 0..KEYS {
         let write = put(&mut cluster, keyspace, &format!("k{key}"), "value");
-        cluster.call(0, Request::Write(write)).unwrap();
+        cluster.call(0, Request::from(write)).unwrap();
     }
     (cluster, keyspace)
 }

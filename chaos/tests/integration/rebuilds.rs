@@ -8,7 +8,7 @@ use meridian_chaos::sim::trace::TraceWriter;
 use meridian_chaos::wan::requests::{benchmark_delay_ms, get, put, value_of};
 use meridian_core::Input;
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::api::request::{ReadLevel, Request, Response};
+use meridian_core::api::request::{ReadLevel, Request, Response, ShardRequest};
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, InjectedBugs};
@@ -94,20 +94,20 @@ fn write_survives_rebuild(waits_for_handover: bool) -> bool {
     );
     let group = sole_groups(&cluster.catalog(), node_id(0))[0];
     let is_done = |cluster: &mut ScriptedCluster| {
-        let lags = cluster.call(0, Request::Lag { keyspace, shard });
+        let lags = cluster.call(0, Request::Shard(ShardRequest::Lag { keyspace, shard }));
         matches!(lags, Ok(Response::Lag(lags)) if is_handed_over(&*cluster.nodes[0].engine, group, &lags).unwrap())
     };
     cluster.intercept(|sent| {
         sent.from == 0 && matches!(sent.message, PeerMessage::Replication { .. })
     });
     let write = put(&mut cluster, keyspace, "key", "value");
-    cluster.call(0, Request::Write(write)).unwrap();
+    cluster.call(0, Request::from(write)).unwrap();
     cluster.input(
         0,
         Input::StoreValidity(StoreValidity::Rejected(StoreRejection::Rebuilding)),
     );
     let late = put(&mut cluster, keyspace, "late", "value");
-    assert!(cluster.call(0, Request::Write(late)).is_err());
+    assert!(cluster.call(0, Request::from(late)).is_err());
     cluster.run(1_000);
     assert!(!is_done(&mut cluster));
     if waits_for_handover {

@@ -49,7 +49,7 @@ impl Fixture {
         let original = spec.create(&mut cluster, "data").unwrap();
         for key in 0..KEYS {
             let write = put(&mut cluster, original, &format!("k{key}"), vec![7; 8_000]);
-            cluster.call(0, Request::Write(write)).unwrap();
+            cluster.call(0, Request::from(write)).unwrap();
         }
 
         let mut fixture = Self {
@@ -108,8 +108,7 @@ impl Fixture {
             request,
             local_zone: zone_id(zone),
         };
-        self.cluster
-            .call(self.node_in(zone), Request::KeyspaceAlter(Box::new(alter)))
+        self.cluster.call(self.node_in(zone), Request::from(alter))
     }
 
     /// Runs an alter or a promotion until its switchover.

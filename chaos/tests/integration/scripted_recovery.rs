@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use meridian_chaos::sim::node::node_id;
 use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
-use meridian_core::api::request::Request;
+use meridian_core::api::request::{LocalRequest, Request};
 use meridian_core::quorum_recovery::{
     LostMembers, RecoveryAction, RecoveryCoordinator, RecoveryPlan,
 };
@@ -30,7 +30,10 @@ pub(crate) fn recover_without_first_two_zones(
             RecoveryAction::Wait => cluster.run(200),
             RecoveryAction::Send(requests) => {
                 for request in requests {
-                    let result = cluster.call(node, Request::Recovery(Box::new(request.clone())));
+                    let result = cluster.call(
+                        node,
+                        Request::Local(LocalRequest::Recovery(Box::new(request.clone()))),
+                    );
                     coordinator.record(&request, result).unwrap();
                 }
             }

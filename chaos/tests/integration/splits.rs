@@ -74,9 +74,7 @@ fn start_split(topology: Topology, bugs: InjectedBugs) -> (ScriptedCluster, Keys
         request: AlterAction::Split { shards: 2 },
         local_zone: zone_id(0),
     };
-    cluster
-        .call(0, Request::KeyspaceAlter(Box::new(split)))
-        .unwrap();
+    cluster.call(0, Request::from(split)).unwrap();
     (cluster, parent)
 }
 
@@ -95,7 +93,7 @@ fn write_until_sealing(cluster: &mut ScriptedCluster, parent: KeyspaceId) -> Str
     loop {
         let key = keys.next().unwrap();
         let write = put(cluster, parent, &key, "value");
-        cluster.call(0, Request::Write(write)).unwrap();
+        cluster.call(0, Request::from(write)).unwrap();
         cluster.run(10);
         if cluster.catalog().keyspaces[&parent]
             .alter
@@ -170,7 +168,7 @@ fn session_that_ignores_the_parent_misses_its_write_on_a_lagging_follower() {
     });
     let key = keys_of_second_child().next().unwrap();
     let write = put(&mut cluster, parent, &key, "value");
-    let Ok(Response::Written(receipt)) = cluster.call(0, Request::Write(write)) else {
+    let Ok(Response::Written(receipt)) = cluster.call(0, Request::from(write)) else {
         panic!("the parent has rejected the write");
     };
     let mut session = SessionVector::new();
@@ -190,7 +188,7 @@ fn session_that_ignores_the_parent_misses_its_write_on_a_lagging_follower() {
                 on_behind: OnReplicaBehind::Fail,
             })),
         };
-        cluster.call(follower, Request::Read(read))
+        cluster.call(follower, Request::from(read))
     };
     let Ok(Response::Read(ReadResult::Annotated(ignored))) = read_with(&session) else {
         panic!("the follower has not served the read");

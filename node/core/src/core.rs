@@ -276,7 +276,7 @@ impl Core {
                         origin,
                         deadline_ns: self.node.now.after_ms(deadline_ms),
                     },
-                    *request,
+                    (*request).into(),
                 );
             }
             PeerMessage::ForwardResponse { id, result } => {

@@ -136,7 +136,7 @@ impl Core {
                 self.read_at_leader(&routed, *read);
             } else {
                 self.tracker
-                    .forward(&self.node, &routed, Request::Read(*read));
+                    .forward(&self.node, &routed, Request::from(*read));
             }
         }
     }

@@ -4,7 +4,7 @@
 use rand::Rng;
 
 use crate::api::quorum_recovery::{CoreSurvey, NodeSurvey, RecoveryRequest, RecoveryStep};
-use crate::api::request::{Request, Response};
+use crate::api::request::{LocalRequest, Request, Response};
 use crate::api::request_origin::Requester;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::catalog::quorum_recovery::{RecoveryFence, first_term};
@@ -73,7 +73,7 @@ impl Core {
             &self.node,
             &routed,
             Some(request.node),
-            Request::Recovery(Box::new(request)),
+            Request::Local(LocalRequest::Recovery(Box::new(request))),
         );
     }
 

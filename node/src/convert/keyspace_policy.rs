@@ -293,8 +293,8 @@ pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Ke
         recovered: catalog.is_recovered(keyspace.id),
         policy: Some(with_conflicts(
             pb::Policy {
-                read_leases: super::keyspace_options::leases_to_wire(catalog, keyspace),
-                pops: super::keyspace_options::pops_to_wire(catalog, keyspace),
+                read_leases: super::keyspace_settings::leases_to_wire(catalog, keyspace),
+                pops: super::keyspace_settings::pops_to_wire(catalog, keyspace),
                 ..to_wire(catalog, &keyspace.policy)
             },
             catalog.conflict_policy(keyspace),

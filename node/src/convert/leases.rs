@@ -1,7 +1,7 @@
 //! Wire conversions for lease requests and responses.
 
 use meridian_core::api::lease::{LeaseAcquire, LeaseGrant, LeaseRecord, LeaseRef};
-use meridian_core::api::request::{Query, Read, ReadLevel, Request};
+use meridian_core::api::request::{Query, Read, ReadLevel, Request, ShardRequest, WriteKind};
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
 use meridian_core::limits::{LEASE_NAME_BYTES_MAX, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN};
@@ -59,15 +59,15 @@ impl RequestScope<'_> {
             query: Query::Leases { shard, names },
             session: None,
         };
-        Ok((shard, Request::Read(read)))
+        Ok((shard, Request::from(read)))
     }
 }
 
 impl PreparedRequest {
     /// Attaches the write to `lease`, so that the key is deleted when the lease ends.
     pub(crate) fn with_lease(mut self, lease: LeaseRef) -> Self {
-        if let Request::Write(write) = self.request {
-            self.request = Request::LeasedWrite { lease, write };
+        if let Request::Shard(ShardRequest::Write(_, kind)) = &mut self.request {
+            *kind = WriteKind::Leased(lease);
         }
         self
     }

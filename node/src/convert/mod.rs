@@ -14,8 +14,8 @@
 pub(crate) mod api_error;
 pub(crate) mod backups;
 pub(crate) mod clocks;
-pub(crate) mod keyspace_options;
 pub(crate) mod keyspace_policy;
+pub(crate) mod keyspace_settings;
 pub(crate) mod leases;
 pub(crate) mod maps;
 pub(crate) mod members;

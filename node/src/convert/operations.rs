@@ -4,7 +4,9 @@
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 use meridian_core::api::map_validation::check_unreserved;
-use meridian_core::api::request::{Query, Read, ReadLevel, Request, Write};
+use meridian_core::api::request::{
+    Query, Read, ReadLevel, Request, ShardRequest, Write, WriteKind,
+};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
@@ -57,7 +59,7 @@ impl RequestScope<'_> {
         };
         Ok(PreparedRequest {
             shard,
-            request: Request::Read(Read {
+            request: Request::from(Read {
                 keyspace: self.keyspace.id,
                 level,
                 query,
@@ -79,7 +81,7 @@ impl RequestScope<'_> {
     pub(crate) fn prepare_metadata(&self, get: kv::Get) -> Result<PreparedRequest, ApiError> {
         let key = get.key.clone();
         let mut prepared = self.prepare_get(get)?;
-        if let Request::Read(read) = &mut prepared.request {
+        if let Request::Shard(ShardRequest::Read(read)) = &mut prepared.request {
             read.query = Query::Metadata { key };
         }
         Ok(prepared)
@@ -286,10 +288,8 @@ impl RequestScope<'_> {
         };
         Ok(PreparedRequest {
             shard: self.keyspace.shard_of(&args.key),
-            request: match zones {
-                Some(zones) => Request::WriteAt { write, zones },
-                None => Request::Write(write),
-            },
+            request: ShardRequest::Write(write, zones.map_or(WriteKind::Plain, WriteKind::Zones))
+                .into(),
             key: args.key,
             session: args.session,
             level: ReadLevel::Linearizable,

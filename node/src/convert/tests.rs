@@ -401,7 +401,7 @@ fn forwarding() -> impl Strategy<Value = PeerMessage> {
                 PeerMessage::Forward {
                     id: RequestId(n.0),
                     deadline_ms: 9,
-                    request: Box::new(Request::Write(write)),
+                    request: Box::new(Request::from(write)),
                 }
             }
         ),

@@ -68,7 +68,7 @@ fn group_by_core(
 #[cfg(test)]
 mod tests {
     use meridian_core::Error;
-    use meridian_core::api::request::Request;
+    use meridian_core::api::request::{Request, ShardRequest};
     use meridian_core::ids::{KeyspaceId, RequestId, ShardId};
 
     use super::*;
@@ -77,10 +77,10 @@ mod tests {
         PeerMessage::Forward {
             id: RequestId(77),
             deadline_ms: 1,
-            request: Box::new(Request::Lag {
+            request: Box::new(Request::Shard(ShardRequest::Lag {
                 keyspace: KeyspaceId(1),
                 shard: ShardId(shard),
-            }),
+            })),
         }
     }
 

@@ -31,7 +31,7 @@ use meridian_core::api::message_relay::PeerRoutes;
 use meridian_core::api::message_size::transaction_size;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::api::request::Request;
+use meridian_core::api::request::{DriverRequest, Request, ShardRequest};
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
@@ -55,48 +55,23 @@ const PEER_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 /// response.
 #[derive(Debug)]
 pub(crate) struct CoreSubmission {
-    pub(crate) request: Request,
+    pub(crate) request: DriverRequest,
     pub(crate) ticket: ResponseTicket,
 }
 
 impl CoreSubmission {
     /// Returns the combined size of the key and the value, in bytes.
     fn bytes(&self) -> usize {
-        self.ticket.key.len() + value_bytes(&self.request)
+        self.ticket.key.len() + value_bytes(&self.request.body)
     }
 }
 
 /// Returns the size of the value that `request` carries, in bytes.
 fn value_bytes(request: &Request) -> usize {
     match request {
-        Request::Write(write)
-        | Request::LeasedWrite { write, .. }
-        | Request::WriteAt { write, .. } => write.content.size_bytes(),
-        Request::Transact(transaction) => transaction_size(transaction),
-        Request::Read(_)
-        | Request::KeyspaceCreate(_)
-        | Request::KeyspaceDelete { .. }
-        | Request::KeyspaceAlter(_)
-        | Request::GroupReport { .. }
-        | Request::Nodes(_)
-        | Request::Users(_)
-        | Request::SetConflictPolicy(_)
-        | Request::SetWan(_)
-        | Request::Recovery(_)
-        | Request::Reincarnate { .. }
-        | Request::Lag { .. }
-        | Request::ViewOpen { .. }
-        | Request::ViewClose { .. }
-        | Request::Internal(_)
-        | Request::LeaseAcquire(_)
-        | Request::LeaseRenew { .. }
-        | Request::LeaseEnd { .. }
-        | Request::Mirrors { .. }
-        | Request::UpgradeFinish
-        | Request::Groups
-        | Request::Backup(_)
-        | Request::ReplicaHealth => 0,
-        Request::ForwardToHome(inner) => value_bytes(inner),
+        Request::Shard(ShardRequest::Write(write, _)) => write.content.size_bytes(),
+        Request::Shard(ShardRequest::Transact(transaction)) => transaction_size(transaction),
+        Request::Shard(_) | Request::Control(_) | Request::Local(_) | Request::Internal(_) => 0,
     }
 }
 

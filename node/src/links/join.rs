@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
-use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse};
+use meridian_core::api::request::Response as CoreResponse;
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::ids::{KeyspaceId, ShardId};
@@ -113,7 +113,7 @@ impl PeerService {
             kind: RequestKind::Admin,
             keyspace: KeyspaceId::CONTROL,
             shard: ShardId(0),
-            request: CoreRequest::Nodes(Box::new(call)),
+            request: call.into(),
             authorized: crate::access::Authorized::internal(),
         };
         match calls.call(call, JOIN_TIMEOUT).await {

@@ -73,11 +73,11 @@ pub(crate) async fn request_grant(
     node: NodeId,
     checked: &Catalog,
 ) -> Result<(), String> {
-    let request = Request::Nodes(Box::new(NodeRequest::Rebuild {
+    let request = Request::from(NodeRequest::Rebuild {
         node,
         revision: checked.revision,
         at_ms: calls.shared.clock.now().wall_ms,
-    }));
+    });
     let granted = calls
         .call(control_call(request, Authorized::internal()), TIMEOUT)
         .await;

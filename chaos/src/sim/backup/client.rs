@@ -23,7 +23,9 @@ use meridian_core::Error;
 use meridian_core::api::backup::{
     BackupPage, BackupQuery, BackupRequest, BackupSelection, ChangedKey,
 };
-use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::api::request::{
+    LocalRequest, Query, Read, ReadLevel, ReadResult, Request, Response, ShardRequest,
+};
 use meridian_core::api::transaction::ViewHandle;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use rand::rngs::SmallRng;
@@ -152,28 +154,32 @@ impl BackupClient {
     pub fn next_request(&mut self, now: u64) -> Option<(Request, usize, usize)> {
         let keyspace = KeyspaceId::DEFAULT;
         let request = match self.steps.front()? {
-            BackupStep::Begin(shard) => Request::Backup(BackupRequest::Started {
-                keyspace,
-                shard: *shard,
-            }),
+            BackupStep::Begin(shard) => {
+                Request::Shard(ShardRequest::Backup(BackupRequest::Started {
+                    keyspace,
+                    shard: *shard,
+                }))
+            }
             BackupStep::Open => {
                 self.opened_ns.0 = now;
-                Request::ViewOpen { keyspace }
+                Request::Local(LocalRequest::ViewOpen { keyspace })
             }
             BackupStep::Read {
                 shard,
                 selection,
                 from,
             } => self.read_request(*shard, *selection, from.clone())?,
-            BackupStep::Close => Request::ViewClose {
+            BackupStep::Close => Request::Local(LocalRequest::ViewClose {
                 view: self.view.clone()?,
-            },
-            BackupStep::End(shard) => Request::Backup(BackupRequest::Completed {
-                keyspace,
-                shard: *shard,
-                position: self.view_shards.get(shard)?.position,
-                cut_ms: self.opened_ns.1 / MS,
             }),
+            BackupStep::End(shard) => {
+                Request::Shard(ShardRequest::Backup(BackupRequest::Completed {
+                    keyspace,
+                    shard: *shard,
+                    position: self.view_shards.get(shard)?.position,
+                    cut_ms: self.opened_ns.1 / MS,
+                }))
+            }
         };
         Some((request, self.zone, self.rng.index(usize::from(u16::MAX))))
     }
@@ -186,7 +192,7 @@ impl BackupClient {
     ) -> Option<Request> {
         let view = self.view.as_ref()?;
         let node = *view.pins.get(usize::from(shard.0))?;
-        Some(Request::Read(Read {
+        Some(Request::from(Read {
             keyspace: KeyspaceId::DEFAULT,
             level: ReadLevel::View { id: view.id, node },
             query: Query::BackupDelta(BackupQuery {
@@ -377,17 +383,17 @@ mod tests {
     /// Returns a fake cluster's response to `request`, for a snapshot at log index `index` in which
     /// no key has changed.
     fn respond(request: &Request, index: u64) -> Response {
-        if let Request::ViewOpen { keyspace } = request {
+        if let Request::Local(LocalRequest::ViewOpen { keyspace }) = request {
             return Response::ViewOpened(ViewHandle {
                 id: index,
                 keyspace: *keyspace,
                 pins: vec![NodeId(1); 2],
             });
         }
-        let Request::Read(Read {
+        let Request::Shard(ShardRequest::Read(Read {
             query: Query::BackupDelta(query),
             ..
-        }) = request
+        })) = request
         else {
             return Response::Backup(RestoreProgress::default());
         };

@@ -14,11 +14,12 @@ use meridian_causal::{
 };
 use meridian_core::api::backup::{BackupRequest, RestoreBatch};
 use meridian_core::api::request::{
-    ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadLevel, ReadResult,
-    Request, Response, ScanFilter,
+    ControlRequest, KeyspaceChange, KeyspaceCreate, Query, Read, ReadLevel, ReadResult, Request,
+    Response, ScanFilter, ShardRequest,
 };
 use meridian_core::api::write::Effect;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::SCAN_KEYS_MAX;
@@ -267,27 +268,27 @@ impl RestoreClient {
                     policy: self.policy.clone(),
                     local_zone: near,
                 };
-                if self.conflicts == ConflictPolicy::default() {
-                    let request = BackupRequest::RestoreBegin(Box::new(create));
-                    return Some((near, Request::Backup(request)));
-                }
-                let request = ConflictPolicyRequest {
-                    name: NAME.to_owned(),
-                    conflicts: self.conflicts,
-                    combined_with: Some(KeyspaceRequest::Restore(create)),
+                let settings = KeyspaceSettings {
+                    conflicts: Some(self.conflicts).filter(|conflicts| conflicts.is_lww()),
+                    ..KeyspaceSettings::default()
                 };
-                Some((near, Request::SetConflictPolicy(Box::new(request))))
+                Some((
+                    near,
+                    KeyspaceChange::restore(create)
+                        .with_settings(settings)
+                        .into(),
+                ))
             }
             RestoreStep::Load(zone, stream) => {
                 let request = BackupRequest::RestoreWrite(Box::new(self.next_batch(zone, stream)?));
-                Some((zone, Request::Backup(request)))
+                Some((zone, Request::Shard(ShardRequest::Backup(request))))
             }
             RestoreStep::End => {
-                let request = BackupRequest::RestoreEnd {
+                let request = ControlRequest::RestoreEnd {
                     keyspace: self.keyspace?,
                     abort: false,
                 };
-                Some((near, Request::Backup(request)))
+                Some((near, request.into()))
             }
             RestoreStep::Scan(zone, shard) => Some((zone, self.scan_request(zone, shard)?)),
         }
@@ -318,7 +319,7 @@ impl RestoreClient {
         let progress = self.scans.get(&(zone, shard));
         let last = progress.and_then(|scan| scan.keys.last());
         let from = last.map_or_else(Bytes::new, |(key, _)| [key.as_ref(), &[0]].concat().into());
-        Some(Request::Read(Read {
+        Some(Request::from(Read {
             keyspace: self.keyspace?,
             level: if is_mirror {
                 ReadLevel::Eventual
@@ -412,7 +413,7 @@ mod tests {
 
     fn next_range(restore: &RestoreClient, step: RestoreStep) -> (u64, usize) {
         match restore.request(step) {
-            Some((_, Request::Backup(BackupRequest::RestoreWrite(sent)))) => {
+            Some((_, Request::Shard(ShardRequest::Backup(BackupRequest::RestoreWrite(sent))))) => {
                 (sent.first, sent.effects.len())
             }
             other => panic!("{other:?} is asked"),

@@ -98,7 +98,7 @@ impl Writer {
         let key = format!("t{}", self.written);
         let mut write = put(cluster, self.keyspace, &key, self.value(0));
         write.expires_at_ms = Some(write.op_id.stamp_ms + TTL_MS);
-        cluster.submit(0, Request::Write(write));
+        cluster.submit(0, Request::from(write));
     }
 
     fn overwrite(&mut self, cluster: &mut ScriptedCluster) {
@@ -106,7 +106,7 @@ impl Writer {
         let (key, number) = (self.overwrites % self.plan.keys, self.overwrites);
         let write = put(cluster, self.keyspace, &key_name(key), self.value(number));
 
-        let (at_ms, id) = (cluster.now_ms, cluster.submit(0, Request::Write(write)));
+        let (at_ms, id) = (cluster.now_ms, cluster.submit(0, Request::from(write)));
         self.pending
             .push_back((id, Overwrite { at_ms, key, number }));
     }

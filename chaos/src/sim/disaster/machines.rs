@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meridian_core::api::core_routing;
 use meridian_core::api::inputs_outputs::OperatorNotice;
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::api::request::{Request, Response};
+use meridian_core::api::request::{DriverRequest, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::VersionAnnouncement;
 use meridian_core::ids::RequestId;
@@ -146,13 +146,14 @@ impl Machines {
     pub(super) fn submit(
         &mut self,
         node: usize,
-        request: Request,
+        request: impl Into<DriverRequest>,
     ) -> Result<RequestId, Box<Violation>> {
+        let request = request.into();
         self.requests += 1;
         let id = RequestId(self.requests);
         self.note(format_args!("request {id:?} to n{}: {request:?}", node + 1));
         if let Some((machine, catalog)) = self.nodes.get(node).zip(self.catalog(node)) {
-            let core = usize::from(request.shard(&catalog).0) % machine.core_count();
+            let core = usize::from(request.body.shard(&catalog).0) % machine.core_count();
             let deadline_ns = machine.clock.now(self.now()).mono_ns + REQUEST_TIMEOUT_NS;
             self.push(
                 node,

@@ -18,7 +18,9 @@ use std::sync::Arc;
 
 use meridian_causal::Incarnation;
 use meridian_core::Error;
-use meridian_core::api::request::{AlterAction, KeyspaceAlter, KeyspaceCreate, Request, Response};
+use meridian_core::api::request::{
+    AlterAction, DriverRequest, KeyspaceAlter, KeyspaceCreate, Request, Response,
+};
 use meridian_core::catalog::{AckRequirement, Catalog, Mode, Policy};
 use meridian_core::ids::RequestId;
 use meridian_core::store::keys::MirrorPointerKey;
@@ -222,12 +224,12 @@ impl<'a> Disaster<'a> {
     }
 
     fn create_request(name: &str, policy: &Policy) -> Request {
-        Request::KeyspaceCreate(Box::new(KeyspaceCreate {
+        Request::from(KeyspaceCreate {
             name: name.to_owned(),
             shards: Some(2),
             policy: policy.clone(),
             local_zone: zone_id(0),
-        }))
+        })
     }
 
     fn create_keyspace(&mut self, name: &str, policy: &Policy) -> CheckerResult {
@@ -333,11 +335,11 @@ impl<'a> Disaster<'a> {
 
     fn alter_request(&self, node: usize, name: &str, request: AlterAction) -> Request {
         let local_zone = zone_id(self.scenario.topology.zone_of(node));
-        Request::KeyspaceAlter(Box::new(KeyspaceAlter {
+        Request::from(KeyspaceAlter {
             name: name.to_owned(),
             request,
             local_zone,
-        }))
+        })
     }
 
     /// Returns the newest catalog of a running survivor.
@@ -387,7 +389,7 @@ impl<'a> Disaster<'a> {
     fn call_all(
         &mut self,
         node: usize,
-        requests: Vec<Request>,
+        requests: Vec<impl Into<DriverRequest>>,
     ) -> Result<Vec<Result<Response, Error>>, Box<Violation>> {
         let ids: Vec<RequestId> = requests
             .into_iter()
@@ -420,7 +422,7 @@ impl<'a> Disaster<'a> {
     fn call(
         &mut self,
         node: usize,
-        request: Request,
+        request: impl Into<DriverRequest>,
     ) -> Result<Result<Response, Error>, Box<Violation>> {
         Ok(self
             .call_all(node, vec![request])?

@@ -3,7 +3,7 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::api::quorum_recovery::{RecoveryRequest, RecoveryStep};
-use meridian_core::api::request::{AlterAction, Request, Response};
+use meridian_core::api::request::{AlterAction, ControlRequest, LocalRequest, Request, Response};
 use meridian_core::catalog::{Catalog, Keyspace, Mode, PolicyChange};
 use meridian_core::quorum_recovery::{
     KeyspaceState, LostMembers, RecoveryAction, RecoveryCoordinator, RecoveryError, RecoveryPlan,
@@ -119,7 +119,7 @@ impl Disaster<'_> {
             self.inject_fault(&requests, coordinator.has_started());
             let wrapped = requests
                 .iter()
-                .map(|request| Request::Recovery(Box::new(request.clone())));
+                .map(|request| Request::Local(LocalRequest::Recovery(Box::new(request.clone()))));
             let results = self.call_all(node, wrapped.collect())?;
             if self.machines.boot(node) != Some(boot) {
                 return Ok(Err("the node has crashed".to_owned()));
@@ -236,9 +236,9 @@ impl Disaster<'_> {
             .filter(|zone| !catalog.is_zone_lost(*zone))
             .collect();
         let Some(home) = self.rng.pick(&zones).copied() else {
-            return Some(Request::KeyspaceDelete {
+            return Some(Request::Control(ControlRequest::KeyspaceDelete {
                 name: keyspace.name.clone(),
-            });
+            }));
         };
         let is_deposed = |other: &Keyspace| other.lineage == keyspace.lineage && other.is_deposed();
         let action = match policy.mode {
@@ -249,9 +249,9 @@ impl Disaster<'_> {
                 // Just after an alter, the lost node may have had its zone's only copy of a shard.
                 let may_lack_copy = keyspace.name == ALTERED && self.lost_node.is_some();
                 if may_lack_copy && self.promotions > PROMOTIONS_MAX {
-                    return Some(Request::KeyspaceDelete {
+                    return Some(Request::Control(ControlRequest::KeyspaceDelete {
                         name: keyspace.name.clone(),
-                    });
+                    }));
                 }
                 AlterAction::Promote {
                     zone: home,

@@ -218,7 +218,7 @@ impl Disaster<'_> {
                     filter: ScanFilter::Live,
                     keys_only: true,
                 };
-                let read = Request::Read(Read {
+                let read = Request::from(Read {
                     keyspace: keyspace.id,
                     level: ReadLevel::Linearizable,
                     query,
@@ -251,7 +251,7 @@ impl Disaster<'_> {
             after,
             on_behind: OnReplicaBehind::Wait,
         }));
-        let read = Request::Read(Read {
+        let read = Request::from(Read {
             keyspace: keyspace.id,
             level: ReadLevel::Session,
             query: Query::Get { key: key.clone() },

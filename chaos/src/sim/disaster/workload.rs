@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_causal::{Content, Dot, OpId};
 use meridian_core::api::lease::LeaseAcquire;
-use meridian_core::api::request::{Request, Response, Write};
+use meridian_core::api::request::{DriverRequest, Request, Response, ShardRequest, Write};
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Keyspace, Mode};
@@ -59,12 +59,9 @@ pub(super) fn routed(
     node: usize,
     keyspace: &Keyspace,
     request: Request,
-) -> Request {
+) -> DriverRequest {
     let zone = machines.nodes.get(node).map(|machine| machine.zone);
-    if keyspace.policy.mode == Mode::Snapshot && keyspace.policy.home != zone {
-        return Request::ForwardToHome(Box::new(request));
-    }
-    request
+    request.with_forwarding(keyspace.policy.mode == Mode::Snapshot && keyspace.policy.home != zone)
 }
 
 impl Workload {
@@ -97,13 +94,13 @@ impl Workload {
         keyspace: KeyspaceId,
     ) -> Request {
         let op_id = self.next_op_id(machines, node);
-        Request::LeaseAcquire(LeaseAcquire {
+        Request::Shard(ShardRequest::LeaseAcquire(LeaseAcquire {
             keyspace,
             name: Bytes::from_static(b"lock"),
             ttl_ms: 200,
             op_id,
             wait: false,
-        })
+        }))
     }
 
     /// Submits a random request to a random node.
@@ -144,11 +141,11 @@ impl Workload {
                 then: keys.iter().map(put).collect(),
                 otherwise: Vec::new(),
             };
-            (keys, Request::Transact(Box::new(transaction)))
+            (keys, Request::from(transaction))
         } else {
             (
                 vec![key("")],
-                Request::Write(Write {
+                Request::from(Write {
                     keyspace: keyspace.id,
                     key: key(""),
                     content,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId, SiblingSet};
 use meridian_core::Error;
 use meridian_core::api::request::{
-    Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter, Write,
+    LocalRequest, Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter, Write,
 };
 use meridian_core::api::transaction::{
     ActionResult, KeyChangeIndex, Transaction, TransactionAction, TransactionComparison, ViewHandle,
@@ -177,9 +177,9 @@ impl TxnExecution {
 
     fn next_request(&mut self) -> Option<Request> {
         match self.phase {
-            TxnPhase::Opening => Some(Request::ViewOpen {
+            TxnPhase::Opening => Some(Request::Local(LocalRequest::ViewOpen {
                 keyspace: KeyspaceId::DEFAULT,
-            }),
+            })),
             TxnPhase::Reading => self.read_request(),
             TxnPhase::Validating => self.validations.front().map(|(shard, compare)| {
                 build_read(
@@ -506,17 +506,17 @@ impl TxnExecution {
             (_, _) => {}
         }
         let (compare, then, otherwise) = self.commit_branches()?;
-        Some(Request::Transact(Box::new(Transaction {
+        Some(Request::from(Transaction {
             keyspace: KeyspaceId::DEFAULT,
             op_id: self.op_id,
             compare,
             then,
             otherwise,
-        })))
+        }))
     }
 
     fn plain_write(&self, key: Bytes, value: u64) -> Request {
-        Request::Write(Write {
+        Request::from(Write {
             keyspace: KeyspaceId::DEFAULT,
             key,
             content: Content::Value(value_encoding::encode_number(value)),
@@ -592,7 +592,7 @@ pub fn write_action(key: &Bytes, value: Bytes) -> TransactionAction {
 }
 
 fn build_read(level: ReadLevel, query: Query) -> Request {
-    Request::Read(Read {
+    Request::from(Read {
         keyspace: KeyspaceId::DEFAULT,
         level,
         query,

@@ -9,7 +9,7 @@
 //! The `execution` module decides which stamps are compared.
 
 use meridian_causal::{Incarnation, ZoneId};
-use meridian_core::api::request::{Query, Request};
+use meridian_core::api::request::{Query, Request, ShardRequest};
 use meridian_core::api::transaction::{KeyChangeIndex, TransactionComparison};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{KeyspaceId, ShardId};
@@ -75,9 +75,9 @@ impl ShardLogIds {
     /// Restores the raw read stamps (tokens that validate a transaction's reads) in a client's
     /// request, by undoing their XOR with the Raft log ids.
     pub fn unmask(&self, request: &mut Request) {
-        if let Request::Transact(transaction) = request {
+        if let Request::Shard(ShardRequest::Transact(transaction)) = request {
             self.unmask_all(&mut transaction.compare);
-        } else if let Request::Read(read) = request
+        } else if let Request::Shard(ShardRequest::Read(read)) = request
             && let Query::Validate { compare, .. } = &mut read.query
         {
             self.unmask_all(compare);
@@ -144,7 +144,7 @@ mod tests {
             to: Bytes::new(),
             stamp: range,
         };
-        Request::Read(Read {
+        Request::from(Read {
             keyspace: KeyspaceId::DEFAULT,
             level: ReadLevel::Linearizable,
             query: Query::Validate {

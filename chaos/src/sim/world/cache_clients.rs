@@ -87,7 +87,7 @@ impl CacheClient {
                 after,
             })
         };
-        Request::Read(Read {
+        Request::from(Read {
             keyspace: KeyspaceId::DEFAULT,
             level: ReadLevel::Linearizable,
             query,

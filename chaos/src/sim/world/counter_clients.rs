@@ -13,9 +13,10 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
-use meridian_core::api::request::{ConflictPolicyRequest, Request, Response, Write};
+use meridian_core::api::request::{KeyspaceChange, Request, Response, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::shard_of;
 use meridian_core::error::{EffectStatus, Error};
 use meridian_core::ids::KeyspaceId;
@@ -212,7 +213,7 @@ impl CounterClient {
             return;
         };
         let is_increment =
-            matches!(&done.request, Request::Write(write) if write.content.delta().is_some());
+            matches!(done.request.as_write(), Some(write) if write.content.delta().is_some());
         *step = match result {
             Some(Ok(Response::Written(receipt))) if is_increment => match receipt.number {
                 Some(number) if number > 1 && !receipt.repeated => RateLimiterStep::Increment,
@@ -281,7 +282,7 @@ impl World {
             if let Some(client) = self.counters.clients.get_mut(index) {
                 client.pending = Some(PendingCounterWrite {
                     op_id: write.op_id,
-                    request: Request::Write(write),
+                    request: Request::from(write),
                     request_id: 0,
                     deadline_ns: now + RETRY_LIMIT_NS,
                     may_have_effect: false,
@@ -381,17 +382,16 @@ impl World {
         let clock_spread_ms = 2 * self.scenario.faults.skew_ms_max;
         self.observer
             .record_conflict_policy(self.queue.now(), counters.conflicts, clock_spread_ms);
-        let request = ConflictPolicyRequest {
-            name: KEYSPACE_NAME.to_owned(),
-            conflicts: counters.conflicts,
-            combined_with: None,
+        let settings = KeyspaceSettings {
+            conflicts: Some(counters.conflicts),
+            ..KeyspaceSettings::default()
         };
         let node = counters.rng.index(self.nodes.len());
         let event = Event::Request {
             node,
             id: COUNTERS << 32 | 0xffff_ffff,
             timeout_ns: TIMEOUT_NS,
-            request: Box::new(Request::SetConflictPolicy(Box::new(request))),
+            request: Box::new(KeyspaceChange::of_settings(KEYSPACE_NAME, settings).into()),
         };
         self.queue.after(MS, event);
         let client = self.counters.clients.len();
@@ -443,7 +443,10 @@ impl World {
         let index = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
         if matches!(&result, Some(Ok(Response::Written(receipt))) if receipt.repeated)
             && let Some(client) = self.counters.clients.get(index)
-            && let Some(Request::Write(write)) = client.pending.as_ref().map(|entry| &entry.request)
+            && let Some(write) = client
+                .pending
+                .as_ref()
+                .and_then(|entry| entry.request.as_write())
             && self.is_op_id_expired(write)
         {
             self.observer.record_op_id_expiry(write.op_id);
@@ -470,7 +473,7 @@ impl World {
             .retirement
             .is_some_and(|entry| entry.zone == client.zone);
         if let Some(Ok(Response::Written(receipt))) = &result
-            && let Request::Write(write) = &pending.request
+            && let Some(write) = pending.request.as_write()
             && !in_lost_zone
         {
             self.observer.record_update_ack(now, write, receipt);

@@ -237,7 +237,7 @@ impl World {
         let Some(request) = self.resolve_request(node, id, request) else {
             return Ok(());
         };
-        let core = self.core_for_request(node, &request);
+        let core = self.core_for_request(node, &request.body);
         let Some(machine) = self.nodes.get(node) else {
             return Ok(());
         };

@@ -29,7 +29,8 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 use meridian_core::Input;
 use meridian_core::api::request::{
-    GroupStatus, Query, Read, ReadLevel, ReadResult, Request, Response,
+    DriverRequest, GroupStatus, LocalRequest, Query, Read, ReadLevel, ReadResult, Request,
+    Response, ShardRequest,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Mode;
@@ -520,7 +521,7 @@ impl World {
                     ConvergenceProbe::Groups { node, core },
                     node,
                     core,
-                    Request::Groups,
+                    Request::Local(LocalRequest::Groups),
                 )?;
             }
         }
@@ -539,17 +540,17 @@ impl World {
         let node = self.first_node_in(zone);
         let core = self.core_for_shard(shard);
         let keyspace = KeyspaceId::DEFAULT;
-        let lag = Request::Lag {
+        let lag = Request::Shard(ShardRequest::Lag {
             keyspace,
             shard: ShardId(shard),
-        };
+        });
         if !self.is_mirror_zone(zone) {
             self.send_probe(ConvergenceProbe::Lag { zone, shard }, node, core, lag)?;
         }
         let query = Query::Digest {
             shard: ShardId(shard),
         };
-        let read = Request::Read(Read {
+        let read = Request::from(Read {
             keyspace,
             level: if self.is_mirror_zone(zone) {
                 ReadLevel::Eventual
@@ -648,7 +649,7 @@ impl World {
         id: u64,
         node: usize,
         core: usize,
-        request: Request,
+        request: DriverRequest,
     ) -> CheckerResult {
         let Some(machine) = self.nodes.get(node) else {
             return Ok(());

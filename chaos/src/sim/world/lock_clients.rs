@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use meridian_causal::OpId;
 use meridian_core::api::lease::{LeaseAcquire, LeaseGrant, LeaseRef};
-use meridian_core::api::request::{Request, Response};
+use meridian_core::api::request::{Request, Response, ShardRequest};
 use meridian_core::catalog::{Keyspace, Mode};
 use meridian_core::error::Error;
 use meridian_core::ids::KeyspaceId;
@@ -190,7 +190,7 @@ impl World {
                 self.idle_lock_client(index);
             }
             LockClientState::Acquiring { acquire, .. } => {
-                self.send_lock_request(index, Request::LeaseAcquire(acquire));
+                self.send_lock_request(index, Request::Shard(ShardRequest::LeaseAcquire(acquire)));
             }
             LockClientState::Holding {
                 valid_until, lock, ..
@@ -209,13 +209,19 @@ impl World {
                 if self.locks.rng.chance(0.7) {
                     self.observer.record_unlock(&lock, index);
                     let keyspace = KeyspaceId::DEFAULT;
-                    self.send_lock_request(index, Request::LeaseEnd { keyspace, lease });
+                    self.send_lock_request(
+                        index,
+                        Request::Shard(ShardRequest::LeaseEnd { keyspace, lease }),
+                    );
                 }
                 self.idle_lock_client(index);
             }
             LockClientState::Holding { lease, .. } => {
                 let keyspace = KeyspaceId::DEFAULT;
-                self.send_lock_request(index, Request::LeaseRenew { keyspace, lease });
+                self.send_lock_request(
+                    index,
+                    Request::Shard(ShardRequest::LeaseRenew { keyspace, lease }),
+                );
             }
         }
     }

@@ -170,7 +170,7 @@ impl World {
     }
 
     fn request_node_change(&mut self, change: NodeRequest) {
-        self.request_setting(Request::Nodes(Box::new(change)));
+        self.request_setting(Request::from(change));
     }
 
     /// Checks the change from the newest known catalog to `catalog`.

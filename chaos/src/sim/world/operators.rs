@@ -71,7 +71,7 @@ impl World {
         if action == OperatorAction::ChangeMembers {
             if let Some(change) = self.next_membership_request() {
                 self.record_operator_attempt(FaultKind::ChangeMembers, attempt);
-                self.send_operator_request(node, action, Request::Nodes(Box::new(change)));
+                self.send_operator_request(node, action, Request::from(change));
             }
             return;
         }
@@ -121,11 +121,11 @@ impl World {
         if kind == FaultKind::Alter && attempt == 0 {
             self.slow_down_a_zone();
         }
-        let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
+        let request = Request::from(KeyspaceAlter {
             name: KEYSPACE_NAME.to_owned(),
             request: change,
             local_zone: zone_id(zone),
-        }));
+        });
         self.send_operator_request(node, action, request);
     }
 

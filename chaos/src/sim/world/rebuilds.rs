@@ -241,7 +241,7 @@ impl World {
             node,
             id: (REBUILDS << 32) | boot << 16 | u64::try_from(node).unwrap_or(0),
             timeout_ns: 2 * SEC,
-            request: Box::new(Request::Nodes(Box::new(grant))),
+            request: Box::new(Request::from(grant)),
         };
         self.queue.after(MS, event);
     }

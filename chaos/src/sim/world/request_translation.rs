@@ -14,7 +14,9 @@ use std::sync::Arc;
 
 use meridian_causal::ZoneId;
 use meridian_core::api::backup::BackupRequest;
-use meridian_core::api::request::{Query, ReadLevel, Request};
+use meridian_core::api::request::{
+    DriverRequest, LocalRequest, Query, ReadLevel, Request, ShardRequest, WriteKind,
+};
 use meridian_core::catalog::{Catalog, Keyspace, Mode, Policy};
 use meridian_core::ids::KeyspaceId;
 
@@ -77,9 +79,9 @@ impl World {
         node: usize,
         id: u64,
         mut request: Request,
-    ) -> Option<Request> {
+    ) -> Option<DriverRequest> {
         let catalog = self.catalog_of(node)?;
-        if let Request::Write(write) = &mut request {
+        if let Request::Shard(ShardRequest::Write(write, WriteKind::Plain)) = &mut request {
             let expires_at_ms = self.expiry_time(node, write.expires_at_ms);
             if write.key == RATE_LIMIT_KEY
                 && write.expires_at_ms.is_some()
@@ -93,13 +95,13 @@ impl World {
         }
         let Some(keyspace) = catalog.keyspace_named(KEYSPACE_NAME) else {
             // The node has not been admitted yet, and will respond with that error.
-            return Some(request);
+            return Some(request.into());
         };
         let zone = self.scenario.topology.zone_of(node);
         let stale = stale_route(&catalog, id, zone_id(zone));
         let keyspace = stale.unwrap_or(keyspace);
         let logs = ShardLogIds::from_catalog(&catalog, keyspace.id, zone_id(zone));
-        let mut request = with_write_level(keyspace, request);
+        set_write_level(keyspace, &mut request);
         logs.unmask(&mut request);
         if !self.record_lock_target(id, keyspace, zone)
             && !self.record_target(id, keyspace.id, logs)
@@ -107,13 +109,11 @@ impl World {
             return None;
         }
         set_keyspace_id(&mut request, keyspace.id);
-        if keyspace.policy.mode == Mode::Snapshot
-            && keyspace.policy.home != Some(zone_id(zone))
-            && needs_home_zone(&request)
-        {
-            request = Request::ForwardToHome(Box::new(request));
-        }
-        Some(request)
+
+        let is_mirror =
+            keyspace.policy.mode == Mode::Snapshot && keyspace.policy.home != Some(zone_id(zone));
+        let forward_to_home = is_mirror && needs_home_zone(&request);
+        Some(request.with_forwarding(forward_to_home))
     }
 
     /// Converts a TTL into an expiry time, using the clock of `node`.
@@ -162,92 +162,56 @@ fn stale_route(catalog: &Catalog, id: u64, zone: ZoneId) -> Option<&Keyspace> {
 
 /// Makes some writes to an `async` keyspace wait until two zones have them. The choice depends only
 /// on the op id (idempotency key), so that retries make the same choice.
-fn with_write_level(keyspace: &Keyspace, request: Request) -> Request {
+fn set_write_level(keyspace: &Keyspace, request: &mut Request) {
     let policy = &keyspace.policy;
-    if let Request::Write(write) = request {
-        let is_multi_zone = policy.mode == Mode::Async && policy.zones.len() > 1;
-        if is_multi_zone && write.op_id.id.is_multiple_of(8) {
-            return Request::WriteAt { write, zones: 2 };
-        }
-        return Request::Write(write);
+    let is_multi_zone = policy.mode == Mode::Async && policy.zones.len() > 1;
+
+    if let Request::Shard(ShardRequest::Write(write, kind @ WriteKind::Plain)) = request
+        && is_multi_zone
+        && write.op_id.id.is_multiple_of(8)
+    {
+        *kind = WriteKind::Zones(2);
     }
-    request
 }
 
 /// Returns whether a mirror zone must forward `request` to the home zone. This applies to all data
 /// requests except reads of the mirror itself.
 fn needs_home_zone(request: &Request) -> bool {
     match request {
-        Request::Read(read) => {
+        Request::Shard(ShardRequest::Read(read)) => {
             read.level != ReadLevel::Eventual || matches!(read.query, Query::Changes(_))
         }
-        Request::ViewClose { .. }
-        | Request::Groups
-        | Request::Backup(_)
-        | Request::ReplicaHealth
-        | Request::KeyspaceAlter(_) => false,
-        Request::Write(_)
-        | Request::WriteAt { .. }
-        | Request::Transact(_)
-        | Request::ViewOpen { .. }
-        | Request::Lag { .. }
-        | Request::LeaseAcquire(_)
-        | Request::LeaseRenew { .. }
-        | Request::LeaseEnd { .. }
-        | Request::LeasedWrite { .. } => true,
-        Request::ForwardToHome(_)
-        | Request::KeyspaceCreate(_)
-        | Request::KeyspaceDelete { .. }
-        | Request::GroupReport { .. }
-        | Request::Reincarnate { .. }
-        | Request::UpgradeFinish
-        | Request::Nodes(_)
-        | Request::Users(_)
-        | Request::SetConflictPolicy(_)
-        | Request::SetWan(_)
-        | Request::Recovery(_)
-        | Request::Internal(_)
-        | Request::Mirrors { .. } => false,
+        Request::Shard(request) => !matches!(
+            request,
+            ShardRequest::Backup(_) | ShardRequest::Mirrors { .. }
+        ),
+        Request::Local(request) => matches!(request, LocalRequest::ViewOpen { .. }),
+        Request::Control(_) | Request::Internal(_) => false,
     }
 }
 
 /// Replaces the placeholder keyspace id in `request` with `id`.
 fn set_keyspace_id(request: &mut Request, id: KeyspaceId) {
+    if let Request::Local(LocalRequest::ViewOpen { keyspace }) = request {
+        *keyspace = id;
+    }
+    let Request::Shard(request) = request else {
+        return;
+    };
+
     match request {
-        Request::Write(write)
-        | Request::WriteAt { write, .. }
-        | Request::LeasedWrite { write, .. } => write.keyspace = id,
-        Request::Read(read) => read.keyspace = id,
-        Request::Transact(transaction) => transaction.keyspace = id,
-        Request::ForwardToHome(inner) => set_keyspace_id(inner, id),
-        Request::LeaseAcquire(acquire) => acquire.keyspace = id,
-        Request::Backup(
+        ShardRequest::Write(write, _) => write.keyspace = id,
+        ShardRequest::Read(read) => read.keyspace = id,
+        ShardRequest::Transact(transaction) => transaction.keyspace = id,
+        ShardRequest::LeaseAcquire(acquire) => acquire.keyspace = id,
+        ShardRequest::Backup(
             BackupRequest::Started { keyspace, .. } | BackupRequest::Completed { keyspace, .. },
         )
-        | Request::Lag { keyspace, .. }
-        | Request::ViewOpen { keyspace }
-        | Request::LeaseRenew { keyspace, .. }
-        | Request::LeaseEnd { keyspace, .. }
-        | Request::Mirrors { keyspace, .. } => *keyspace = id,
-        Request::KeyspaceCreate(_)
-        | Request::KeyspaceAlter(_)
-        | Request::KeyspaceDelete { .. }
-        | Request::GroupReport { .. }
-        | Request::Reincarnate { .. }
-        | Request::UpgradeFinish
-        | Request::Nodes(_)
-        | Request::Users(_)
-        | Request::SetConflictPolicy(_)
-        | Request::SetWan(_)
-        | Request::Recovery(_)
-        | Request::Groups
-        | Request::Backup(
-            BackupRequest::RestoreBegin(_)
-            | BackupRequest::RestoreWrite(_)
-            | BackupRequest::RestoreEnd { .. },
-        )
-        | Request::ReplicaHealth
-        | Request::ViewClose { .. }
-        | Request::Internal(_) => {}
+        | ShardRequest::Lag { keyspace, .. }
+        | ShardRequest::LeaseRenew { keyspace, .. }
+        | ShardRequest::LeaseEnd { keyspace, .. }
+        | ShardRequest::Mirrors { keyspace, .. } => *keyspace = id,
+        // A restore names the keyspace that it created.
+        ShardRequest::Backup(BackupRequest::RestoreWrite(_)) => {}
     }
 }

@@ -137,7 +137,7 @@ impl World {
                 state.pending.insert(id, (step, self.queue.now()));
                 let node = self.first_node_in(self.zone_index(zone));
                 let core = self.core_for_request(node, &request);
-                self.inject_request(id, node, core, request)?;
+                self.inject_request(id, node, core, request.into())?;
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Connects the transaction clients to the simulation: delivers their requests to a node of their
 //! zone and returns the responses.
 
-use meridian_core::api::request::{Request, Response};
+use meridian_core::api::request::{LocalRequest, Request, Response};
 use meridian_core::error::Error;
 use meridian_core::ids::KeyspaceId;
 
@@ -176,7 +176,7 @@ impl World {
             client.think_ns()
         };
         if let Some(view) = attempt.view.take() {
-            self.close_view(index, Request::ViewClose { view });
+            self.close_view(index, Request::Local(LocalRequest::ViewClose { view }));
         }
         self.queue.after(pause, Event::WakeTxn { client: index });
     }

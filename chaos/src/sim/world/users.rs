@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_core::api::request::{Request, Response};
+use meridian_core::api::request::{ControlRequest, Request, Response};
 use meridian_core::api::users::UsersRequest;
 use meridian_core::error::{EffectStatus, Error};
 use rand::rngs::SmallRng;
@@ -80,7 +80,7 @@ impl World {
             node,
             id,
             timeout_ns: TIMEOUT_NS,
-            request: Box::new(Request::Users(Box::new(request))),
+            request: Box::new(Request::Control(ControlRequest::Users(Box::new(request)))),
         };
         self.queue.after(MS, event);
         self.queue.after(TIMEOUT_NS + SEC, Event::Timeout { id });

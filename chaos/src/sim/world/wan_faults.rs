@@ -5,8 +5,9 @@
 use std::sync::Arc;
 
 use meridian_core::api::node_condition::NodeCondition;
-use meridian_core::api::request::{Request, WanChange};
+use meridian_core::api::request::{ControlRequest, KeyspaceChange, Request, WanChange};
 use meridian_core::catalog::Catalog;
+use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use rand::rngs::SmallRng;
 
@@ -155,19 +156,16 @@ impl World {
         };
         let leases = self.wan.read_leases.supported_by(&keyspace.policy);
         if leases != catalog.read_leases(keyspace) {
-            let name = KEYSPACE_NAME.to_owned();
-            self.request_wan_change(WanChange::Keyspace {
-                name,
-                leases: Some(leases),
-                pops: None,
-                combined_with: None,
-                conflicts: None,
-            });
+            let settings = KeyspaceSettings {
+                read_leases: Some(leases),
+                ..KeyspaceSettings::default()
+            };
+            self.request_setting(KeyspaceChange::of_settings(KEYSPACE_NAME, settings).into());
         }
     }
 
     fn request_wan_change(&mut self, change: WanChange) {
-        self.request_setting(Request::SetWan(Box::new(change)));
+        self.request_setting(Request::Control(ControlRequest::Wan(change)));
     }
 
     /// Sends a request whose result is read from the catalog instead of from its response.

@@ -160,7 +160,7 @@ impl World {
         let id = WATCHERS << 32 | u64::try_from(index).unwrap_or(0) << 24 | watcher.sent;
         let query = watcher.next_query(group);
         watcher.pending = Some((id, query.clone()));
-        let request = Box::new(Request::Read(Read {
+        let request = Box::new(Request::from(Read {
             keyspace: KeyspaceId::DEFAULT,
             level: ReadLevel::Eventual,
             query: Query::Changes(Box::new(query)),

@@ -117,11 +117,7 @@ impl World {
             name: name.unwrap_or_default(),
             force: true,
         };
-        self.send_operator_request(
-            node,
-            OperatorAction::Retire,
-            Request::Nodes(Box::new(request)),
-        );
+        self.send_operator_request(node, OperatorAction::Retire, Request::from(request));
         let pause = self.rng.between(SEC, 3 * SEC);
         self.queue
             .after(pause, Event::Retire(RetirementStep::Request));

@@ -13,7 +13,7 @@ use meridian_chaos::sim::scenario::Topology;
 use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::wan::requests::{KeyspaceSpec, check, get, put, value_of};
 use meridian_core::api::inputs_outputs::OperatorNotice;
-use meridian_core::api::request::{GroupStatus, ReadLevel, Request, Response};
+use meridian_core::api::request::{GroupStatus, LocalRequest, ReadLevel, Request, Response};
 use meridian_core::catalog::Mode;
 use meridian_core::config::{ConfigurableLimits, InjectedBugs};
 use meridian_core::ids::KeyspaceId;
@@ -83,7 +83,7 @@ impl Fixture {
                     value.clone(),
                 );
                 write.expires_at_ms = load.ttl_ms.map(|ttl_ms| write.op_id.stamp_ms + ttl_ms);
-                self.cluster.submit(0, Request::Write(write));
+                self.cluster.submit(0, Request::from(write));
                 self.writes += 1;
             }
             self.cluster.run(1);
@@ -137,7 +137,10 @@ impl Fixture {
     }
 
     fn status(&mut self, node: usize) -> GroupStatus {
-        let groups = match self.cluster.call(node, Request::Groups) {
+        let groups = match self
+            .cluster
+            .call(node, Request::Local(LocalRequest::Groups))
+        {
             Ok(Response::Groups(groups)) => groups,
             _ => Vec::new(),
         };

@@ -43,7 +43,10 @@ fn member_with_a_round_trip_of_entries_in_flight_has_caught_up_but_a_slow_one_ha
     let mut fixture = Fixture::new(3, Mode::Sync, ScriptedCluster::default_bounds());
     let missing_replicas = |fixture: &mut Fixture| {
         fixture.run(load, 3);
-        match fixture.cluster.call(0, Request::ReplicaHealth) {
+        match fixture
+            .cluster
+            .call(0, Request::Local(LocalRequest::ReplicaHealth))
+        {
             Ok(Response::ReplicaHealth(health)) => health.missing.len(),
             other => panic!("{other:?}"),
         }

@@ -2,7 +2,7 @@
 
 use meridian_chaos::sim::injected_bugs::InjectedBug;
 use meridian_chaos::wan::requests::get;
-use meridian_core::api::request::{ReadLevel, Request, Response};
+use meridian_core::api::request::{LocalRequest, ReadLevel, Request, Response};
 use meridian_core::catalog::shard_of;
 use meridian_core::catalog::wan_settings::ReadLeases::Off;
 use meridian_core::config::InjectedBugs;
@@ -80,7 +80,9 @@ fn view_includes_a_write_that_only_a_follower_has_acknowledged() {
         let mut run = Schedule::new(Off, bugs);
         assert!(run.is_put_acked(1, 60));
         let keyspace = run.keyspace;
-        let Ok(Response::ViewOpened(view)) = run.cluster.call(0, Request::ViewOpen { keyspace })
+        let Ok(Response::ViewOpened(view)) = run
+            .cluster
+            .call(0, Request::Local(LocalRequest::ViewOpen { keyspace }))
         else {
             panic!("no view")
         };
@@ -104,9 +106,9 @@ fn with_unconfirmed_view(bugs: InjectedBugs) -> Schedule {
     let mut run = Schedule::new(Off, bugs);
     run.cluster.submit(
         2,
-        Request::ViewOpen {
+        Request::Local(LocalRequest::ViewOpen {
             keyspace: run.keyspace,
-        },
+        }),
     );
     run.cluster.run(80);
     run.cluster

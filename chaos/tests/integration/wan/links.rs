@@ -113,7 +113,7 @@ fn zone_fetches_directly_if_its_gateway_fails_or_receives_nothing() {
         cluster.intercept(filter);
         for node in 0..5 {
             let write = put(&mut cluster, KeyspaceId::DEFAULT, "key", "value");
-            cluster.call(node, Request::Write(write)).unwrap();
+            cluster.call(node, Request::from(write)).unwrap();
         }
         cluster.run(500);
         assert!(

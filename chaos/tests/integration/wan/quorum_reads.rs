@@ -70,9 +70,7 @@ fn sealed_shard_serves_no_read_at_a_follower() {
             request,
             local_zone: zone_id(0),
         };
-        run.cluster
-            .call(0, Request::KeyspaceAlter(Box::new(alter)))
-            .unwrap();
+        run.cluster.call(0, Request::from(alter)).unwrap();
         let is_sealed = (0..10_000).any(|_| {
             let id = run.start_get(0);
             run.cluster.await_response(id, 1) == Some(Err(Error::KeyspaceMoving))
@@ -88,7 +86,7 @@ fn key_does_not_expire_earlier_at_a_follower_whose_clock_is_ahead() {
         let mut run = Schedule::new(Off, bugs);
         let mut write = put(&mut run.cluster, run.keyspace, KEY, "new");
         write.expires_at_ms = Some(run.cluster.clock(0).wall_ms + 800);
-        run.cluster.call(0, Request::Write(write)).unwrap();
+        run.cluster.call(0, Request::from(write)).unwrap();
         run.cluster.nodes[1].wall_ahead_ms = 1_000;
         run.reads(1, "new", 300)
     });

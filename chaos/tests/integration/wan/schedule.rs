@@ -12,7 +12,7 @@ use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms, get, put, 
 use meridian_core::api::fast_path::FastPathBody;
 use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::api::request::{ReadLevel, Request, Response};
+use meridian_core::api::request::{LocalRequest, ReadLevel, Request, Response};
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::catalog::shard_of;
 use meridian_core::catalog::wan_settings::ReadLeases;
@@ -104,7 +104,7 @@ impl Schedule {
         };
         let keyspace = spec.create(&mut cluster, "orders").unwrap();
         let write = put(&mut cluster, keyspace, KEY, "old");
-        cluster.call(0, Request::Write(write)).unwrap();
+        cluster.call(0, Request::from(write)).unwrap();
         cluster.run(3_000);
         Self { cluster, keyspace }
     }
@@ -112,7 +112,7 @@ impl Schedule {
     /// Starts to write the value `new`.
     pub(super) fn start_put(&mut self, node: usize) -> RequestId {
         let write = put(&mut self.cluster, self.keyspace, KEY, "new");
-        self.cluster.submit(node, Request::Write(write))
+        self.cluster.submit(node, Request::from(write))
     }
 
     pub(super) fn is_put_acked(&mut self, node: usize, within_ms: u64) -> bool {
@@ -138,8 +138,7 @@ impl Schedule {
             then: then.into(),
             otherwise: Vec::new(),
         };
-        self.cluster
-            .submit(0, Request::Transact(Box::new(transaction)))
+        self.cluster.submit(0, Request::from(transaction))
     }
 
     pub(super) fn start_get(&mut self, node: usize) -> RequestId {
@@ -179,7 +178,10 @@ impl Schedule {
 
     /// Returns the commit index of `KEY`'s shard on `node`, if it has a replica.
     pub(super) fn commit_index(&mut self, node: usize) -> Option<u64> {
-        let Ok(Response::Groups(groups)) = self.cluster.call(node, Request::Groups) else {
+        let Ok(Response::Groups(groups)) = self
+            .cluster
+            .call(node, Request::Local(LocalRequest::Groups))
+        else {
             panic!("no status")
         };
         let mut groups = groups
@@ -221,7 +223,7 @@ impl Schedule {
         });
         let name = self.cluster.catalog().nodes[&node_id(node)].name.clone();
         self.cluster
-            .submit(0, Request::Nodes(Box::new(NodeRequest::Drain { name })));
+            .submit(0, Request::from(NodeRequest::Drain { name }));
         let deadline_ms = self.cluster.now_ms + 9_000;
         while changes.borrow().len() < steps {
             assert!(

@@ -4,7 +4,7 @@ use meridian_chaos::sim::scenario::Topology;
 use meridian_chaos::sim::scripted_cluster::ScriptedCluster;
 use meridian_chaos::wan::requests::{KeyspaceSpec, benchmark_delay_ms};
 use meridian_core::Error;
-use meridian_core::api::request::{Request, WanChange};
+use meridian_core::api::request::{ControlRequest, Request, WanChange};
 use meridian_core::catalog::Mode;
 use meridian_core::catalog::wan_settings::ReadLeases;
 use meridian_core::config::InjectedBugs;
@@ -23,14 +23,14 @@ fn five_zones() -> (ScriptedCluster, Vec<String>) {
 }
 
 fn cap(one: &str, other: &str, bits_per_s: u64) -> Request {
-    Request::SetWan(Box::new(WanChange::BandwidthCap {
+    Request::Control(ControlRequest::Wan(WanChange::BandwidthCap {
         zones: [one, other].map(str::to_owned),
         bits_per_s: Some(bits_per_s),
     }))
 }
 
 fn region(name: &str, zones: &[&str]) -> Request {
-    Request::SetWan(Box::new(WanChange::Region {
+    Request::Control(ControlRequest::Wan(WanChange::Region {
         zones: zones.iter().map(ToString::to_string).collect(),
         region: Some(name.to_owned()),
     }))

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use meridian_causal::{CollectionKind, Incarnation, SiblingSet, Subkey, SubkeyKind};
 use serde::{Deserialize, Serialize};
 
-use crate::api::request::KeyspaceCreate;
 use crate::api::write::Effect;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{KeyspaceId, ShardId};
@@ -88,7 +87,7 @@ impl ChangedKey {
 }
 
 /// A request that a backup or a restore sends to a group's leader.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum BackupRequest {
     /// Reports that a backup has started, so that the shard records from now on which keys it
     /// removes.
@@ -109,19 +108,8 @@ pub enum BackupRequest {
         /// The time of the snapshot from which the backup was made, in milliseconds since 1970.
         cut_ms: u64,
     },
-    /// Creates the keyspace that a restore will fill, and deletes any remains of an earlier restore
-    /// under the same name. Handled by the control group.
-    RestoreBegin(Box<KeyspaceCreate>),
     /// Writes versions to a keyspace that is being restored.
     RestoreWrite(Box<RestoreBatch>),
-    /// Finishes a restore, which gives the keyspace its name, or aborts the restore. Handled by the
-    /// control group.
-    RestoreEnd {
-        /// The keyspace.
-        keyspace: KeyspaceId,
-        /// Whether to abort the restore and delete the keyspace.
-        abort: bool,
-    },
 }
 
 /// A batch of versions for a shard that is being restored.
@@ -165,23 +153,20 @@ impl BackupRequest {
                 FeatureLevel::LARGE_COLLECTIONS
             }
             Self::RestoreWrite(batch) if batch.effects.iter().any(is_subkey) => FeatureLevel::MAPS,
-            Self::Started { .. }
-            | Self::Completed { .. }
-            | Self::RestoreBegin(_)
-            | Self::RestoreWrite(_)
-            | Self::RestoreEnd { .. } => FeatureLevel::BACKUPS,
+            Self::Started { .. } | Self::Completed { .. } | Self::RestoreWrite(_) => {
+                FeatureLevel::BACKUPS
+            }
         }
     }
 
-    /// Returns the keyspace and shard that handle this request, or `None` for the control group.
-    pub const fn target_shard(&self) -> Option<(KeyspaceId, ShardId)> {
+    /// Returns the keyspace and shard that handle this request.
+    pub const fn target_shard(&self) -> (KeyspaceId, ShardId) {
         match self {
             Self::Started { keyspace, shard }
             | Self::Completed {
                 keyspace, shard, ..
-            } => Some((*keyspace, *shard)),
-            Self::RestoreWrite(batch) => Some((batch.keyspace, batch.shard)),
-            Self::RestoreBegin(_) | Self::RestoreEnd { .. } => None,
+            } => (*keyspace, *shard),
+            Self::RestoreWrite(batch) => (batch.keyspace, batch.shard),
         }
     }
 }

@@ -88,7 +88,7 @@ fn core_for_shard(shard: ShardId, cores: usize) -> usize {
 mod tests {
     use super::*;
     use crate::Error;
-    use crate::api::request::Request;
+    use crate::api::request::{LocalRequest, Request};
     use crate::ids::GroupId;
 
     #[test]
@@ -96,7 +96,7 @@ mod tests {
         let forward = PeerMessage::Forward {
             id: RequestId(77),
             deadline_ms: 1,
-            request: Box::new(Request::Groups),
+            request: Box::new(Request::Local(LocalRequest::Groups)),
         };
         let PeerMessage::Forward { id, .. } = outgoing(forward, 3) else {
             panic!("another message")

@@ -13,7 +13,7 @@ use crate::api::mirror::MirrorReadInfo;
 use crate::api::node_condition::NodeCondition;
 use crate::api::peer_message::PeerMessage;
 use crate::api::read_levels::{ReadMetadata, ShardSession};
-use crate::api::request::{Query, ReadLevel, ReadResult, Request, Response};
+use crate::api::request::{DriverRequest, Query, ReadLevel, ReadResult, Request, Response};
 use crate::api::store_validity::StoreValidity;
 use crate::api::transaction::TransactionId;
 use crate::catalog::Catalog;
@@ -42,7 +42,7 @@ pub enum Input {
         /// The monotonic time after which the caller no longer needs the response.
         deadline_ns: u64,
         /// The request.
-        request: Request,
+        request: DriverRequest,
     },
     /// The server or simulator failed to serve a read that the core had cleared for it. The core
     /// responds to the read, with another replica's result if possible.

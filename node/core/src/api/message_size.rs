@@ -5,7 +5,7 @@ use crate::api::backup::{BackupQuery, BackupRequest};
 use crate::api::fast_path::FastPathBody;
 use crate::api::internal_requests::{InternalRequest, InternalResponse};
 use crate::api::peer_message::{PeerMessage, RaftSnapshotMessage, ReplicationMessage};
-use crate::api::request::{Query, ReadResult, Request, Response};
+use crate::api::request::{Query, ReadResult, Request, Response, ShardRequest};
 use crate::api::transaction::{
     ActionResult, Transaction, TransactionAction, TransactionComparison,
 };
@@ -93,64 +93,46 @@ fn effect_size(effect: &Effect) -> usize {
 
 pub(super) fn request_size(request: &Request) -> usize {
     match request {
-        Request::Write(write)
-        | Request::LeasedWrite { write, .. }
-        | Request::WriteAt { write, .. } => {
-            write.key.len() + content_size(&write.content) + OVERHEAD
-        }
-        Request::Transact(transaction) => transaction_size(transaction) + OVERHEAD,
-        Request::Read(read) => match &read.query {
-            Query::Validate { compare, .. } => compare_bytes(compare) + OVERHEAD,
-            Query::Fields { selection, .. } => selection.size_bytes() + OVERHEAD,
-            Query::Get { .. }
-            | Query::Scan { .. }
-            | Query::Digest { .. }
-            | Query::Count { .. }
-            | Query::StampedGet { .. }
-            | Query::Metadata { .. }
-            | Query::Range { .. } => OVERHEAD,
-            Query::RecoveredWrites { from, .. } | Query::BackupDelta(BackupQuery { from, .. }) => {
-                from.len() + OVERHEAD
-            }
-            Query::Changes(_) => KEY_SIZE_BYTES_MAX + OVERHEAD,
-            Query::Invalidation(query) => query.prefix.len() + OVERHEAD,
-            Query::Leases { names, .. } => names.iter().map(Bytes::len).sum::<usize>() + OVERHEAD,
-        },
-        Request::KeyspaceCreate(_)
-        | Request::KeyspaceDelete { .. }
-        | Request::KeyspaceAlter(_)
-        | Request::GroupReport { .. }
-        | Request::Nodes(_)
-        | Request::Users(_)
-        | Request::SetConflictPolicy(_)
-        | Request::SetWan(_)
-        | Request::Reincarnate { .. }
-        | Request::Lag { .. }
-        | Request::ViewOpen { .. }
-        | Request::ViewClose { .. }
-        | Request::LeaseAcquire(_)
-        | Request::LeaseRenew { .. }
-        | Request::LeaseEnd { .. }
-        | Request::Mirrors { .. }
-        | Request::UpgradeFinish
-        | Request::Groups
-        | Request::Recovery(_)
-        | Request::ReplicaHealth => OVERHEAD,
-        Request::Backup(backup) => backup_size(backup),
-        Request::ForwardToHome(inner) => request_size(inner),
+        Request::Shard(request) => shard_request_size(request),
         Request::Internal(inner) => internal_request_size(inner),
+        Request::Control(_) | Request::Local(_) => OVERHEAD,
     }
 }
 
-fn backup_size(request: &BackupRequest) -> usize {
+fn shard_request_size(request: &ShardRequest) -> usize {
     match request {
-        BackupRequest::RestoreWrite(restored) => {
+        ShardRequest::Write(write, _) => write.key.len() + content_size(&write.content) + OVERHEAD,
+        ShardRequest::Transact(transaction) => transaction_size(transaction) + OVERHEAD,
+        ShardRequest::Read(read) => query_size(&read.query),
+        ShardRequest::Backup(BackupRequest::RestoreWrite(restored)) => {
             restored.effects.iter().map(effect_size).sum::<usize>() + OVERHEAD
         }
-        BackupRequest::Started { .. }
-        | BackupRequest::Completed { .. }
-        | BackupRequest::RestoreBegin(_)
-        | BackupRequest::RestoreEnd { .. } => OVERHEAD,
+        ShardRequest::Backup(_)
+        | ShardRequest::Lag { .. }
+        | ShardRequest::LeaseAcquire(_)
+        | ShardRequest::LeaseRenew { .. }
+        | ShardRequest::LeaseEnd { .. }
+        | ShardRequest::Mirrors { .. } => OVERHEAD,
+    }
+}
+
+fn query_size(query: &Query) -> usize {
+    match query {
+        Query::Validate { compare, .. } => compare_bytes(compare) + OVERHEAD,
+        Query::Fields { selection, .. } => selection.size_bytes() + OVERHEAD,
+        Query::Get { .. }
+        | Query::Scan { .. }
+        | Query::Digest { .. }
+        | Query::Count { .. }
+        | Query::StampedGet { .. }
+        | Query::Metadata { .. }
+        | Query::Range { .. } => OVERHEAD,
+        Query::RecoveredWrites { from, .. } | Query::BackupDelta(BackupQuery { from, .. }) => {
+            from.len() + OVERHEAD
+        }
+        Query::Changes(_) => KEY_SIZE_BYTES_MAX + OVERHEAD,
+        Query::Invalidation(query) => query.prefix.len() + OVERHEAD,
+        Query::Leases { names, .. } => names.iter().map(Bytes::len).sum::<usize>() + OVERHEAD,
     }
 }
 

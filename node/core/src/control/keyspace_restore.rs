@@ -1,35 +1,11 @@
 //! Catalog changes for restoring a keyspace from a backup. The keyspace gets its name and starts
 //! serving only when all data has been loaded (protocol rule 38).
 
-use serde::{Deserialize, Serialize};
-
-use super::apply;
+use super::keyspace_create::create_keyspace_as;
 use crate::api::request::{KeyspaceCreate, Response};
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::ids::KeyspaceId;
-
-/// A catalog change that starts or ends the restore of a keyspace from a backup.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum RestoreOp {
-    /// Creates the keyspace under a temporary name.
-    Begin {
-        create: Box<KeyspaceCreate>,
-        /// Random seed for the incarnations (ids under which groups number their writes) of the
-        /// keyspace's groups.
-        nonce: u64,
-    },
-    /// Gives the fully loaded keyspace its final name so that clients can use it, or deletes it if
-    /// the restore is aborted.
-    End { keyspace: KeyspaceId, abort: bool },
-}
-
-pub(super) fn apply_op(catalog: &mut Catalog, op: RestoreOp) -> Result<Response, Error> {
-    match op {
-        RestoreOp::Begin { create, nonce } => begin(catalog, *create, nonce),
-        RestoreOp::End { keyspace, abort } => end(catalog, keyspace, abort),
-    }
-}
 
 /// Creates the keyspace to restore into. The keyspace of an earlier, unfinished restore to the same
 /// name is deleted.
@@ -44,7 +20,7 @@ pub(super) fn begin(
     if let Some(earlier) = earlier.find(|keyspace| keyspace.name == temp_name) {
         drop_keyspace(&mut updated, earlier.id);
     }
-    let response = apply::create_keyspace_as(&mut updated, create, &temp_name, nonce)?;
+    let response = create_keyspace_as(&mut updated, create, &temp_name, nonce)?;
     *catalog = updated;
     Ok(response)
 }
@@ -55,7 +31,8 @@ pub(super) fn drop_keyspace(catalog: &mut Catalog, id: KeyspaceId) {
     catalog.lineages.remove(id);
 }
 
-fn end(catalog: &mut Catalog, id: KeyspaceId, abort: bool) -> Result<Response, Error> {
+/// Gives the fully loaded keyspace its final name, so that clients can use it, or deletes it.
+pub(super) fn end(catalog: &mut Catalog, id: KeyspaceId, abort: bool) -> Result<Response, Error> {
     let record = catalog.keyspaces.get(&id);
     let Some(name) = record
         .and_then(|record| record.restore_target())

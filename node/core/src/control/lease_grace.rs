@@ -70,6 +70,7 @@ pub(super) fn end_grace_period(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::request::KeyspaceChange;
     use crate::api::request::{AlterAction, KeyspaceAlter, KeyspaceCreate};
     use crate::catalog::feature_level::FeatureLevel;
     use crate::catalog::{GroupRecord, Mode, Policy, PolicyChange};
@@ -118,13 +119,13 @@ mod tests {
     }
 
     fn create(catalog: &mut Catalog, name: &str) -> KeyspaceId {
-        let create = Box::new(KeyspaceCreate {
+        let change = Box::new(KeyspaceChange::create(KeyspaceCreate {
             name: name.to_owned(),
             shards: Some(1),
             policy: Policy::default(),
             local_zone: ZoneId(1),
-        });
-        match apply(catalog, ControlOp::KeyspaceCreate { create, nonce: 5 }) {
+        }));
+        match apply(catalog, ControlOp::Keyspace { change, nonce: 5 }) {
             Ok(Response::KeyspaceCreated(id)) => id,
             other => panic!("not created: {other:?}"),
         }
@@ -227,15 +228,15 @@ mod tests {
     /// Alters the keyspace `default` to `mode`, and gives its name to the replacement keyspace as
     /// if the alter had finished. Returns the id of that keyspace.
     fn complete_alter(catalog: &mut Catalog, mode: Mode) -> KeyspaceId {
-        let alter = Box::new(KeyspaceAlter {
+        let change = Box::new(KeyspaceChange::alter(KeyspaceAlter {
             name: "default".to_owned(),
             request: AlterAction::Change(PolicyChange {
                 mode: Some(mode),
                 ..PolicyChange::default()
             }),
             local_zone: ZoneId(2),
-        });
-        let response = apply(catalog, ControlOp::KeyspaceAlter { alter, nonce: 6 });
+        }));
+        let response = apply(catalog, ControlOp::Keyspace { change, nonce: 6 });
         let Ok(Response::KeyspaceAltered {
             successor: Some(successor),
             ..

@@ -13,6 +13,8 @@ mod apply;
 pub mod copy_forecast;
 mod fallback;
 mod keyspace_alter;
+mod keyspace_change;
+mod keyspace_create;
 mod keyspace_restore;
 mod lease_grace;
 mod lost_stores;
@@ -41,9 +43,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::node_requests::NodeRequest;
 use crate::api::quorum_recovery::RecoveryDecision;
-use crate::api::request::{
-    ConflictPolicyRequest, KeyspaceAlter, KeyspaceCreate, Response, WanChange,
-};
+use crate::api::request::{KeyspaceChange, Response, WanChange};
 use crate::api::users::UsersRequest;
 use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
@@ -56,7 +56,6 @@ use crate::store::keys::{CatalogKey, UsersKey};
 use crate::store::record::RecordHeader;
 use crate::store::write_workspace::WriteWorkspace;
 
-pub(crate) use keyspace_restore::RestoreOp;
 pub(crate) use mirror_moves::{MirrorMovePlan, next_mirrors};
 pub(crate) use node_failures::FailureVerdict;
 pub use replica_balancing::remaining_moves;
@@ -76,21 +75,16 @@ pub(crate) struct ControlCommand {
     pub(crate) op: ControlOp,
 }
 
-/// A change to the catalog (the cluster metadata), or to users and roles.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// A change to the catalog (the cluster metadata), or to users and roles. `format::control_op` has
+/// its layout in the log.
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ControlOp {
     /// Installs the initial catalog. Has no effect if the cluster already has a catalog.
     Bootstrap(Box<Catalog>),
-    KeyspaceCreate {
-        create: Box<KeyspaceCreate>,
-        /// Random seed for the incarnations (ids under which groups number their writes) of the new
-        /// keyspace's groups.
-        nonce: u64,
-    },
-    KeyspaceAlter {
-        alter: Box<KeyspaceAlter>,
-        /// Random seed for the incarnations (ids under which groups number their writes) of the
-        /// replacement keyspace, if the alter creates one.
+    Keyspace {
+        change: Box<KeyspaceChange>,
+        /// Random seed for the incarnations (ids under which groups number their writes) of any
+        /// groups that the change creates.
         nonce: u64,
     },
     /// Records a data group's progress report, for example on a keyspace alter or a replica move.
@@ -153,17 +147,13 @@ pub(crate) enum ControlOp {
         /// writes).
         nonce: u64,
     },
-    /// Starts or ends the restore of a keyspace from a backup.
-    Restore(RestoreOp),
+    /// Gives a fully restored keyspace its name, or deletes it if the restore is aborted.
+    RestoreEnd {
+        keyspace: KeyspaceId,
+        abort: bool,
+    },
     /// Applies an operator's change to users or roles.
     Users(Box<UsersRequest>),
-    /// Sets the conflict policy of a keyspace.
-    SetConflictPolicy {
-        request: Box<ConflictPolicyRequest>,
-        /// Random seed for the incarnations (ids under which groups number their writes) of any
-        /// groups that the request creates.
-        nonce: u64,
-    },
     /// Records that all groups in the zone `reporter` have completed the current stage of retiring
     /// another zone.
     RetireStageDone {
@@ -172,9 +162,10 @@ pub(crate) enum ControlOp {
         lost: (ZoneId, u64),
         reporter: ZoneId,
     },
-    /// Changes read leases, regions or a bandwidth cap.
-    SetWan {
-        change: Box<WanChange>,
+    /// Changes regions or a bandwidth cap.
+    Wan {
+        change: WanChange,
+        /// Unused. The layout of the entry has it.
         nonce: u64,
     },
     /// Marks a node as dead or alive, or ends its maintenance hold.

@@ -1,88 +1,34 @@
-//! Validates and applies changes to read leases, pop policies, regions and bandwidth caps.
+//! Validates and applies changes to regions and bandwidth caps.
 
 use meridian_causal::ZoneId;
 
 use super::validation::{check_name, invalid_argument};
+use crate::api::request::WanChange;
 use crate::catalog::Catalog;
-use crate::catalog::keyspace_settings::KeyspaceSettings;
 use crate::catalog::pop_policy::PopPolicy;
-use crate::catalog::wan_settings::{ALL_LEASES_ZONES, ReadLeases};
 use crate::error::Error;
-use crate::ids::KeyspaceId;
 use crate::limits::BANDWIDTH_BITS_PER_S_MIN;
 
-/// Sets the read leases of a keyspace. During an alter, they must suit the policy that the keyspace
-/// is changing to.
-pub(super) fn set_read_leases(
-    catalog: &mut Catalog,
-    id: KeyspaceId,
-    leases: ReadLeases,
-) -> Result<(), Error> {
-    let keyspace = catalog.keyspaces.get(&id).ok_or(Error::KeyspaceNotFound)?;
-    let successor = keyspace
-        .alter
-        .as_ref()
-        .and_then(|alter| catalog.keyspaces.get(&alter.successor));
-    let (lineage, policy) = (keyspace.lineage, &successor.unwrap_or(keyspace).policy);
-    match leases.supported_by(policy) {
-        supported if supported == leases => {}
-        ReadLeases::Off => {
-            let mode = policy.mode.name();
-            return Err(invalid_argument(format!(
-                "--read-leases applies only to sync keyspaces, but the mode is {mode}"
-            )));
-        }
-        ReadLeases::Leader | ReadLeases::All => {
-            let zones = policy.zones.len();
-            return Err(invalid_argument(format!(
-                "--read-leases all needs exactly {ALL_LEASES_ZONES} zones, including any witness, but the keyspace has {zones}; use \
-                 --read-leases leader"
-            )));
+pub(super) fn apply(catalog: &mut Catalog, change: &WanChange) -> Result<(), Error> {
+    match change {
+        WanChange::Region { zones, region } => set_region(catalog, zones, region.as_deref())?,
+        WanChange::BandwidthCap { zones, bits_per_s } => {
+            set_bandwidth_cap(catalog, zones, *bits_per_s)?;
         }
     }
-    let change = KeyspaceSettings {
-        read_leases: Some(leases),
-        ..KeyspaceSettings::default()
-    };
-    catalog.change_settings(lineage, change);
-    Ok(())
-}
-
-/// Sets where the lists of a keyspace may be popped while its mode is `async`.
-pub(super) fn set_pop_policy(
-    catalog: &mut Catalog,
-    id: KeyspaceId,
-    pops: PopPolicy,
-) -> Result<(), Error> {
-    let keyspace = catalog.keyspaces.get(&id).ok_or(Error::KeyspaceNotFound)?;
-    let successor = keyspace
-        .alter
-        .as_ref()
-        .and_then(|alter| catalog.keyspaces.get(&alter.successor));
-    let (lineage, policy) = (keyspace.lineage, &successor.unwrap_or(keyspace).policy);
-    if matches!(pops, PopPolicy::Zone(zone) if !policy.zones.contains(&zone)) {
-        return Err(invalid_argument(
-            "--pops names a zone that does not store the keyspace; choose one of its zones",
-        ));
-    }
-    let change = KeyspaceSettings {
-        pops: Some(pops),
-        ..KeyspaceSettings::default()
-    };
-    catalog.change_settings(lineage, change);
+    drop_removed_zones(catalog);
     Ok(())
 }
 
 /// Assigns zones to a region, or removes them from their regions.
-pub(super) fn set_region(
-    catalog: &mut Catalog,
-    zones: &[String],
-    region: Option<&str>,
-) -> Result<(), Error> {
+fn set_region(catalog: &mut Catalog, zones: &[String], region: Option<&str>) -> Result<(), Error> {
     if zones.is_empty() {
         return Err(invalid_argument("name at least one zone"));
     }
-    region.map_or(Ok(()), |region| check_name("region", region))?;
+    if let Some(region) = region {
+        check_name("region", region)?;
+    }
+
     let ids: Result<Vec<ZoneId>, Error> =
         zones.iter().map(|name| zone_named(catalog, name)).collect();
     for zone in ids? {
@@ -95,7 +41,7 @@ pub(super) fn set_region(
 }
 
 /// Sets or removes the cap on bulk traffic between two zones.
-pub(super) fn set_bandwidth_cap(
+fn set_bandwidth_cap(
     catalog: &mut Catalog,
     [one, other]: &[String; 2],
     bits_per_s: Option<u64>,

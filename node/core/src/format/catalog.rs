@@ -1,7 +1,6 @@
 //! The record formats of the catalog. A new feature adds a section (`catalog_sections`), and not a
 //! format.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -66,7 +65,7 @@ impl LeveledRecord for Catalog {
     fn from_record(record: &[u8]) -> Result<(RecordHeader, Self), RecordError> {
         let (header, mut body) = BodyReader::new(record, OLDEST..=WITH_SECTIONS)?;
 
-        let mut catalog = Self::from(body.take::<CatalogBase<'_>>()?);
+        let mut catalog = Self::from(body.take::<CatalogBase>()?);
         catalog.level = body.take_since(WITH_LEVEL)?;
         catalog.members = body.take_since(WITH_MEMBERS)?;
         let conflicts: BTreeMap<KeyspaceId, ConflictPolicy> = body.take_since(WITH_CONFLICTS)?;
@@ -86,60 +85,48 @@ impl LeveledRecord for Catalog {
 
 /// The fields of [`Catalog`] with which every format begins.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct CatalogBase<'a> {
+pub(crate) struct CatalogBase {
     revision: u64,
     cluster_id: u128,
-    cluster: Cow<'a, str>,
+    cluster: String,
     token_key: [u8; 32],
-    zones: Cow<'a, BTreeMap<ZoneId, String>>,
-    nodes: Cow<'a, BTreeMap<NodeId, NodeRecord>>,
-    keyspaces: Cow<'a, BTreeMap<KeyspaceId, Keyspace>>,
+    zones: BTreeMap<ZoneId, String>,
+    nodes: BTreeMap<NodeId, NodeRecord>,
+    keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     next_keyspace: KeyspaceId,
-    control_voters: Cow<'a, [ReplicaId]>,
+    control_voters: Vec<ReplicaId>,
 }
 
-impl<'a> From<&'a Catalog> for CatalogBase<'a> {
-    fn from(catalog: &'a Catalog) -> Self {
+impl From<&Catalog> for CatalogBase {
+    fn from(catalog: &Catalog) -> Self {
         Self {
             revision: catalog.revision,
             cluster_id: catalog.cluster_id,
-            cluster: Cow::Borrowed(&catalog.cluster),
+            cluster: catalog.cluster.clone(),
             token_key: catalog.token_key,
-            zones: Cow::Borrowed(&catalog.zones),
-            nodes: Cow::Borrowed(&catalog.nodes),
-            keyspaces: Cow::Borrowed(&catalog.keyspaces),
+            zones: catalog.zones.clone(),
+            nodes: catalog.nodes.clone(),
+            keyspaces: catalog.keyspaces.clone(),
             next_keyspace: catalog.next_keyspace,
-            control_voters: Cow::Borrowed(&catalog.control_voters),
+            control_voters: catalog.control_voters.clone(),
         }
     }
 }
 
-impl From<CatalogBase<'_>> for Catalog {
-    fn from(base: CatalogBase<'_>) -> Self {
+impl From<CatalogBase> for Catalog {
+    fn from(base: CatalogBase) -> Self {
         Self {
             revision: base.revision,
             cluster_id: base.cluster_id,
-            cluster: base.cluster.into_owned(),
+            cluster: base.cluster,
             token_key: base.token_key,
-            zones: base.zones.into_owned(),
-            nodes: base.nodes.into_owned(),
-            keyspaces: base.keyspaces.into_owned(),
+            zones: base.zones,
+            nodes: base.nodes,
+            keyspaces: base.keyspaces,
             next_keyspace: base.next_keyspace,
-            control_voters: base.control_voters.into_owned(),
+            control_voters: base.control_voters,
             ..Self::default()
         }
-    }
-}
-
-impl Serialize for Catalog {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        CatalogBase::from(self).serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Catalog {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        CatalogBase::deserialize(deserializer).map(Self::from)
     }
 }
 

@@ -11,6 +11,9 @@
 mod body;
 pub(crate) mod catalog;
 mod catalog_sections;
+pub(crate) mod control_op;
+pub(crate) mod keyspace_change;
 mod layout;
+pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod shard_meta;

@@ -103,7 +103,7 @@ impl LagThrottle {
         routed: RoutedRequest,
         request: Request,
     ) -> Option<(RoutedRequest, Request)> {
-        if self.breach_ms.is_none() || !is_new_write(&request) {
+        if self.breach_ms.is_none() || !request.is_write() {
             return Some((routed, request));
         }
         let is_full = self.queue.len() >= THROTTLED_WRITES_MAX;
@@ -196,40 +196,6 @@ impl LagThrottle {
             acked: progress.min_acked(),
         };
         self.record_sample(node.now, &sample);
-    }
-}
-
-/// Returns whether a request counts as a client write for the lag bound and for leader placement.
-pub(crate) const fn is_new_write(request: &Request) -> bool {
-    match request {
-        Request::Write(_)
-        | Request::WriteAt { .. }
-        | Request::LeasedWrite { .. }
-        | Request::Transact(_) => true,
-        Request::Read(_)
-        | Request::KeyspaceCreate(_)
-        | Request::KeyspaceAlter(_)
-        | Request::GroupReport { .. }
-        | Request::Nodes(_)
-        | Request::Users(_)
-        | Request::SetConflictPolicy(_)
-        | Request::SetWan(_)
-        | Request::KeyspaceDelete { .. }
-        | Request::Lag { .. }
-        | Request::Groups
-        | Request::Backup(_)
-        | Request::ReplicaHealth
-        | Request::Recovery(_)
-        | Request::UpgradeFinish
-        | Request::Reincarnate { .. }
-        | Request::ViewOpen { .. }
-        | Request::ViewClose { .. }
-        | Request::ForwardToHome(_)
-        | Request::Mirrors { .. }
-        | Request::Internal(_)
-        | Request::LeaseAcquire(_)
-        | Request::LeaseRenew { .. }
-        | Request::LeaseEnd { .. } => false,
     }
 }
 

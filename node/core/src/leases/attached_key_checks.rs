@@ -51,7 +51,7 @@ impl Core {
             session: None,
         };
         self.tracker
-            .forward_to_leader(&self.node, &routed, reason, Request::Read(read));
+            .forward_to_leader(&self.node, &routed, reason, Request::from(read));
     }
 }
 

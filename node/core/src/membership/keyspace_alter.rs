@@ -14,7 +14,7 @@
 
 use meridian_causal::ZoneId;
 
-use crate::api::request::Request;
+use crate::api::request::{ControlRequest, Request};
 use crate::catalog::GroupReport;
 use crate::catalog::zone_copies::Fill;
 use crate::consensus::Group;
@@ -71,11 +71,11 @@ impl Core {
         report: GroupReport,
         attempt: usize,
     ) {
-        let request = Request::GroupReport {
+        let request = Request::Control(ControlRequest::GroupReport {
             group,
             report,
             forwarded: false,
-        };
+        });
         self.send_to_control_group(attempt, request);
     }
 }

@@ -11,7 +11,7 @@ use rand::Rng;
 
 use crate::api::node_condition::NodeCondition;
 use crate::api::node_requests::NodeRequest;
-use crate::api::request::{Request, Response};
+use crate::api::request::{ControlRequest, Request, Response};
 use crate::catalog::{Catalog, GroupReport};
 use crate::consensus::conf_change::TargetMembers;
 use crate::consensus::{Group, Proposer};
@@ -83,7 +83,7 @@ impl Core {
             return;
         }
         for request in self.members.admit_requests_due(&self.node) {
-            self.send_to_control_group(0, Request::Nodes(Box::new(request)));
+            self.send_to_control_group(0, Request::from(request));
         }
     }
 }
@@ -96,7 +96,7 @@ impl Membership {
         node: &NodeContext,
         request: &Request,
     ) -> Result<(), Error> {
-        if matches!(request, Request::UpgradeFinish) {
+        if matches!(request, Request::Control(ControlRequest::UpgradeFinish)) {
             // Check here, because a node of an older release would not understand the request.
             let rejection = self.level_raise_error(node, node.config.announcement.level);
             return rejection.map_or(Ok(()), Err);

@@ -24,7 +24,7 @@
 use std::collections::BTreeSet;
 
 use crate::api::peer_message::AdmissionMessage;
-use crate::api::request::Request;
+use crate::api::request::{LocalRequest, Request, ShardRequest};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::store_validity::{StoreRejection, StoreValidity};
 use crate::catalog::Catalog;
@@ -268,7 +268,10 @@ impl Membership {
             RequestOrigin::Peer(from, _) => from == node.config.node,
             RequestOrigin::Core | RequestOrigin::Internal(_) => true,
         };
-        let is_status = matches!(request, Request::Groups | Request::Lag { .. });
+        let is_status = matches!(
+            request,
+            Request::Local(LocalRequest::Groups) | Request::Shard(ShardRequest::Lag { .. })
+        );
         is_internal || is_status || self.store_validity == StoreValidity::Valid
     }
 }

@@ -19,7 +19,7 @@ use super::Mirrors;
 use super::cut_propagation::{ServedCutTracker, nodes_in_zones};
 use crate::api::internal_requests::InternalResponse;
 use crate::api::mirror::{Cut, MirrorRequest, MirrorStatus, MirrorZoneReport, ZoneMirrorStatus};
-use crate::api::request::{Request, Response};
+use crate::api::request::{LocalRequest, Request, Response};
 use crate::api::transaction::ViewHandle;
 use crate::catalog::mirror_placement::mirror_zones;
 use crate::error::Error;
@@ -206,7 +206,11 @@ impl Mirrors {
                 node.now.after_ms(OPEN_TIMEOUT_MS),
             );
             let to = CallTarget::Node(node.config.node);
-            calls.push(InternalCall::new(to, Request::ViewOpen { keyspace }, wait));
+            calls.push(InternalCall::new(
+                to,
+                Request::Local(LocalRequest::ViewOpen { keyspace }),
+                wait,
+            ));
         }
         calls.extend(self.poll_mirror_nodes(node, keyspace, &zones));
         calls

@@ -16,7 +16,8 @@ use super::Mirrors;
 use crate::api::inputs_outputs::{PinnedSnapshot, ReleasedRead};
 use crate::api::mirror::{MirrorReadInfo, MirrorRequest};
 use crate::api::request::{
-    Query, Read as ReadRequest, ReadLevel, ReadResult, Request, Response, ScanFilter,
+    LocalRequest, Query, Read as ReadRequest, ReadLevel, ReadResult, Request, Response, ScanFilter,
+    ShardRequest, WriteKind,
 };
 use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::catalog::mirror_placement::{mirror_replicas, mirror_zones};
@@ -187,44 +188,21 @@ impl Mirrors {
         request: Request,
     ) -> Option<Request> {
         let keyspace = match &request {
-            Request::Write(write)
-            | Request::WriteAt { write, .. }
-            | Request::LeasedWrite { write, .. } => write.keyspace,
-            Request::Read(read) => read.keyspace,
-            Request::Transact(transaction) => transaction.keyspace,
-            Request::ViewOpen { keyspace }
-            | Request::LeaseRenew { keyspace, .. }
-            | Request::LeaseEnd { keyspace, .. } => *keyspace,
-            Request::LeaseAcquire(acquire) => acquire.keyspace,
-            Request::Mirrors {
+            Request::Shard(ShardRequest::Mirrors {
                 keyspace,
                 request: MirrorRequest::CurrentGeneration,
-            } => {
-                let served = self
-                    .current_stamp(node, *keyspace)
-                    .map(Response::MirrorGeneration);
-                tracker.respond(origin, served);
+            }) => {
+                let served = self.current_stamp(node, *keyspace);
+                tracker.respond(origin, served.map(Response::MirrorGeneration));
                 return None;
             }
-            Request::KeyspaceCreate(_)
-            | Request::KeyspaceDelete { .. }
-            | Request::KeyspaceAlter(_)
-            | Request::GroupReport { .. }
-            | Request::Nodes(_)
-            | Request::Users(_)
-            | Request::SetConflictPolicy(_)
-            | Request::SetWan(_)
-            | Request::Lag { .. }
-            | Request::Groups
-            | Request::Backup(_)
-            | Request::ReplicaHealth
-            | Request::Recovery(_)
-            | Request::UpgradeFinish
-            | Request::Reincarnate { .. }
-            | Request::ViewClose { .. }
-            | Request::Internal(_)
-            | Request::ForwardToHome(_)
-            | Request::Mirrors { .. } => return Some(request),
+            // These concern the home zone's groups, whichever zone receives them.
+            Request::Shard(
+                ShardRequest::Lag { .. } | ShardRequest::Backup(_) | ShardRequest::Mirrors { .. },
+            ) => return Some(request),
+            Request::Shard(request) => request.keyspace(),
+            Request::Local(LocalRequest::ViewOpen { keyspace }) => *keyspace,
+            Request::Local(_) | Request::Control(_) | Request::Internal(_) => return Some(request),
         };
         if !node.has_mirror_of(keyspace) || is_multi_zone_read(&request) {
             return Some(request);
@@ -240,7 +218,7 @@ impl Mirrors {
             deadline_ns,
             group: node.home_group(keyspace, shard),
         };
-        let outcome = if let Request::Read(read) = request
+        let outcome = if let Request::Shard(ShardRequest::Read(read)) = request
             && served
             && is_supported_by_mirror(&read.query)
             && is_mirror_level(read.level)
@@ -410,9 +388,9 @@ impl NodeContext {
 
 /// Supports the injected bug `deposed_home_serves` by redirecting a read or write to `keyspace`.
 fn redirect_to(mut request: Request, keyspace: KeyspaceId) -> Request {
-    if let Request::Write(write) = &mut request {
+    if let Request::Shard(ShardRequest::Write(write, WriteKind::Plain)) = &mut request {
         write.keyspace = keyspace;
-    } else if let Request::Read(read) = &mut request {
+    } else if let Request::Shard(ShardRequest::Read(read)) = &mut request {
         read.keyspace = keyspace;
     }
     request
@@ -421,7 +399,13 @@ fn redirect_to(mut request: Request, keyspace: KeyspaceId) -> Request {
 /// Returns whether `request` is a read at level `zones(n)`, which queries several zones regardless
 /// of which zone receives it.
 fn is_multi_zone_read(request: &Request) -> bool {
-    matches!(request, Request::Read(read) if matches!(read.level, ReadLevel::Zones { .. }))
+    matches!(
+        request.as_read(),
+        Some(ReadRequest {
+            level: ReadLevel::Zones { .. },
+            ..
+        })
+    )
 }
 
 const fn is_mirror_level(level: ReadLevel) -> bool {

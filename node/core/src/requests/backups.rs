@@ -12,7 +12,6 @@ use crate::api::backup::{BackupRequest, RestoreBatch, RestoreProgress};
 use crate::api::request::Response;
 use crate::consensus::Proposer;
 use crate::consensus::access_preconditions::AccessKind;
-use crate::control::{ControlOp, RestoreOp};
 use crate::core::Core;
 use crate::error::Error;
 use crate::log::command::{BackupEvent, Op};
@@ -23,40 +22,19 @@ use crate::tracker::RoutedRequest;
 impl Core {
     /// Serves a backup or restore request at the leader.
     pub(super) fn handle_backup_request(&mut self, routed: &RoutedRequest, request: BackupRequest) {
-        let op = match request {
-            BackupRequest::Started { .. }
-            | BackupRequest::Completed { .. }
-            | BackupRequest::RestoreWrite(_) => {
-                let is_restore = matches!(request, BackupRequest::RestoreWrite(_));
-                let succeeded = self.with_group(routed.group, |replica, node, tracker| {
-                    let proposer = &mut replica.group.proposer();
-                    let result =
-                        handle_shard_request(proposer, &mut replica.replication, node, request);
-                    let succeeded = result.is_ok();
-                    tracker.respond(routed.origin, result.map(Response::Backup));
-                    succeeded
-                });
-                if is_restore && succeeded {
-                    // Activate the group so that followers soon learn the last commit, even if this
-                    // request added nothing.
-                    self.groups.active.insert(routed.group);
-                }
-                return;
-            }
-            BackupRequest::RestoreBegin(mut create) => {
-                create.shards.get_or_insert(self.node.config.default_shards);
-                let nonce = rand::Rng::random(&mut self.rng);
-                RestoreOp::Begin { create, nonce }
-            }
-            BackupRequest::RestoreEnd {
-                keyspace,
-                abort: give_up,
-            } => RestoreOp::End {
-                keyspace,
-                abort: give_up,
-            },
-        };
-        self.propose_control_op(routed, ControlOp::Restore(op));
+        let is_restore = matches!(request, BackupRequest::RestoreWrite(_));
+        let succeeded = self.with_group(routed.group, |replica, node, tracker| {
+            let proposer = &mut replica.group.proposer();
+            let result = handle_shard_request(proposer, &mut replica.replication, node, request);
+            let succeeded = result.is_ok();
+            tracker.respond(routed.origin, result.map(Response::Backup));
+            succeeded
+        });
+
+        // Followers must soon learn the last commit, even if this request added nothing.
+        if is_restore && succeeded {
+            self.groups.active.insert(routed.group);
+        }
     }
 }
 
@@ -80,10 +58,6 @@ fn handle_shard_request(
         }
         BackupRequest::RestoreWrite(restored) => {
             propose_restored_versions(proposer, replication, node, *restored)
-        }
-        // These change the catalog, and are proposed to the control group.
-        BackupRequest::RestoreBegin(_) | BackupRequest::RestoreEnd { .. } => {
-            Ok(RestoreProgress::default())
         }
     }
 }

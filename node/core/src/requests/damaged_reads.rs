@@ -10,7 +10,7 @@ use meridian_storage::Read as _;
 
 use crate::api::inputs_outputs::ReleasedRead;
 use crate::api::internal_requests::InternalRequest;
-use crate::api::request::{ReadLevel, Request};
+use crate::api::request::{ReadLevel, Request, ShardRequest};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::transaction::{TransactionAction, TransactionComparison};
 use crate::api::write::WriteIntent;
@@ -74,13 +74,11 @@ impl<'a> NeededValues<'a> {
     }
 
     fn for_request(request: &'a Request) -> Vec<Self> {
-        if let Request::Write(write)
-        | Request::WriteAt { write, .. }
-        | Request::LeasedWrite { write, .. } = request
+        if let Some(write) = request.as_write()
             && needs_value(&write.intent, &write.content)
         {
             vec![Self::for_write(&write.key, &write.intent)]
-        } else if let Request::Transact(transaction) = request {
+        } else if let Request::Shard(ShardRequest::Transact(transaction)) = request {
             // Redis' DEL has this shape. The key is read only if it has no value, so damage must
             // not prevent the delete.
             let otherwise = match (&*transaction.compare, &*transaction.otherwise) {
@@ -209,7 +207,7 @@ impl Core {
             };
             let reason = WaitReason::Forwarded(Error::NoQuorum);
             self.tracker
-                .forward_to_leader(&self.node, &routed, reason, Request::Read(read));
+                .forward_to_leader(&self.node, &routed, reason, Request::from(read));
         }
     }
 }

@@ -9,7 +9,7 @@ use meridian_causal::OpId;
 
 use crate::api::internal_requests::{InternalRequest, MirrorFetch, PrepareRequest};
 use crate::api::node_condition::needs_disk_space;
-use crate::api::request::{Request, Response};
+use crate::api::request::{ControlRequest, Request, Response};
 use crate::api::request_origin::{RequestOrigin, Requester};
 use crate::api::transaction::{TransactionId, TxnDecision};
 use crate::consensus::Proposer;
@@ -68,7 +68,7 @@ impl Core {
                     origin: RequestOrigin::Internal(ticket),
                     deadline_ns,
                 },
-                request,
+                request.into(),
             );
         }
     }
@@ -79,7 +79,7 @@ impl Core {
                 origin: RequestOrigin::Core,
                 deadline_ns: self.node.now.after_ms(PREPARE_MS_MAX),
             };
-            self.handle_request(sender, request);
+            self.handle_request(sender, request.into());
         } else {
             self.tracker
                 .push_request(node, RequestId(0), PREPARE_MS_MAX, request);
@@ -134,11 +134,11 @@ impl Core {
         else {
             return;
         };
-        let request = Request::Reincarnate {
+        let request = Request::Control(ControlRequest::Reincarnate {
             group: id,
             incarnation,
             forwarded: false,
-        };
+        });
         self.send_to_control_group(attempt, request);
     }
 
@@ -148,11 +148,8 @@ impl Core {
     pub(super) fn handle_internal_on_node(
         &mut self,
         from: Requester,
-        request: Request,
-    ) -> Option<Request> {
-        let Request::Internal(inner) = request else {
-            return Some(request);
-        };
+        inner: Box<InternalRequest>,
+    ) -> Option<Box<InternalRequest>> {
         let result = match *inner {
             InternalRequest::MirrorFetch(
                 fetch @ MirrorFetch {
@@ -196,7 +193,7 @@ impl Core {
             | InternalRequest::MeasureStaleness { .. }
             | InternalRequest::Read { .. }
             | InternalRequest::Handover(_)
-            | InternalRequest::MirrorCut { .. } => return Some(Request::Internal(inner)),
+            | InternalRequest::MirrorCut { .. } => return Some(inner),
         };
         self.tracker.respond(from.origin, result.map(Into::into));
         None

@@ -5,6 +5,7 @@
 
 mod alter_handover;
 mod backups;
+mod control;
 mod damaged_reads;
 mod internal;
 mod put_fast_path;

@@ -6,7 +6,7 @@
 
 use meridian_causal::Content;
 
-use crate::api::request::Request;
+use crate::api::request::{Request, ShardRequest, WriteKind};
 use crate::api::request_origin::RequestOrigin;
 use crate::consensus::RequestPath;
 use crate::core::Core;
@@ -25,7 +25,7 @@ impl Core {
         deadline_ns: u64,
         request: Request,
     ) -> Option<Request> {
-        let Request::Write(write) = request else {
+        let Request::Shard(ShardRequest::Write(write, WriteKind::Plain)) = request else {
             return Some(request);
         };
         let node = &self.node;
@@ -34,7 +34,7 @@ impl Core {
         let is_plain = matches!(write.content, Content::Value(_))
             && !needs_value(&write.intent, &write.content);
         if !is_plain || node.has_mirror_of(write.keyspace) {
-            return Some(Request::Write(write));
+            return Some(write.into());
         }
         let id = node.group_for_key(write.keyspace, &write.key).ok();
         let replica = id.and_then(|id| self.groups.all.get_mut(&id));
@@ -45,7 +45,7 @@ impl Core {
                 && replica.leader_state.backpressure.breach_ms.is_none()
         };
         let Some(Replica { group, .. }) = replica.filter(accepts_writes) else {
-            return Some(Request::Write(write));
+            return Some(write.into());
         };
 
         let (deadline_ns, deadline_capped) =

@@ -2,24 +2,19 @@
 //! once, to the leader's node. A request that cannot be routed gets an error. A request that is
 //! certain to be rejected is never proposed.
 
-use meridian_causal::Incarnation;
-use rand::Rng;
-
 use crate::api::inputs_outputs::SyncReadStep;
 use crate::api::lease::LeaseRef;
 use crate::api::request::{
-    ConflictPolicyRequest, GroupStatus, KeyspaceAlter, KeyspaceCreate, KeyspaceRequest, Query,
-    Read, ReadLevel, Request, Response, WanChange,
+    DriverRequest, GroupStatus, LocalRequest, Query, Read, ReadLevel, Request, Response,
+    ShardRequest, WriteKind,
 };
 use crate::api::request_origin::Requester;
 use crate::catalog::shard_of;
 use crate::consensus::access_preconditions::AccessKind;
 use crate::consensus::{Group, Proposer, RequestPath};
-use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
 use crate::error::Error;
-use crate::ids::{GroupId, ShardId};
-use crate::leader::lag_throttle::is_new_write;
+use crate::ids::GroupId;
 use crate::node_context::NodeContext;
 use crate::replica::Replica;
 use crate::requests::{validate_write, zone_acks};
@@ -28,35 +23,30 @@ use crate::tracker::{RequestTracker, RoutedRequest};
 
 impl Core {
     /// Handles a request from a client, from another node, or from the core itself.
-    pub(crate) fn handle_request(
-        &mut self,
-        Requester {
+    pub(crate) fn handle_request(&mut self, from: Requester, request: DriverRequest) {
+        let Requester {
             origin,
             deadline_ns,
-        }: Requester,
-        request: Request,
-    ) {
-        if !self.members.can_accept(&self.node, origin, &request) {
-            self.tracker.respond(origin, Err(Error::NotAdmitted));
-            return;
+        } = from;
+        if !self.members.can_accept(&self.node, origin, &request.body) {
+            return self.tracker.respond(origin, Err(Error::NotAdmitted));
         }
-        let Some(request) = self.try_local_put(origin, deadline_ns, request) else {
+
+        let Some(body) = self.try_local_put(origin, deadline_ns, request.body) else {
             return;
         };
-        let Some(request) = self.handle_node_local(
-            Requester {
-                origin,
-                deadline_ns,
-            },
-            request,
-        ) else {
+        let Some(request) = self.handle_on_node(from, body, request.forward_to_home) else {
             return;
         };
-        let checked = self.members.check_feature_level(&self.node, &request);
-        let group = match checked.and_then(|()| self.node.group_for_request(&request)) {
+
+        if let Err(error) = self.members.check_feature_level(&self.node, &request) {
+            return self.tracker.respond(origin, Err(error));
+        }
+        let group = match self.node.group_for_request(&request) {
             Ok(group) => group,
             Err(error) => return self.tracker.respond(origin, Err(error)),
         };
+
         let (deadline_ns, deadline_capped) =
             NodeContext::request_deadline(self.node.now, group, &request, deadline_ns);
         let routed = RoutedRequest {
@@ -68,38 +58,52 @@ impl Core {
         self.dispatch(routed, request);
     }
 
-    /// Serves a request that is addressed to this node or to one of its mirrors (read-only copies
-    /// of `snapshot` keyspaces). Returns any other request for routing to its group. An `ForwardToHome`
-    /// request, which bypasses the mirrors, is returned unwrapped.
-    fn handle_node_local(&mut self, from: Requester, request: Request) -> Option<Request> {
-        let request = if let Request::ForwardToHome(inner) = request {
-            *inner
-        } else if let Request::Recovery(request) = request {
-            self.recovery.requests.push((from, *request));
-            return None;
-        } else {
-            let request = self.handle_internal_on_node(from, request)?;
-            self.mirrors
-                .intercept_request(&self.node, &mut self.tracker, from, request)?
-        };
-        let response = if let Request::ViewOpen { keyspace } = request {
-            let calls =
-                self.views
-                    .open(&self.node, &mut self.tracker, &mut self.rng, from, keyspace);
-            self.send_all_internal(calls);
-            return None;
-        } else if let Request::ViewClose { view } = request {
-            self.send_all_internal(view.drop_calls().collect());
-            Response::ViewClosed
-        } else if matches!(request, Request::Groups) {
-            Response::Groups(self.group_statuses())
-        } else if matches!(request, Request::ReplicaHealth) {
-            Response::ReplicaHealth(Box::new(self.replica_health()))
-        } else {
-            return Some(request);
+    /// Serves a request that is addressed to this node or, unless `forward_to_home` is set, to one
+    /// of its mirrors (read-only copies of `snapshot` keyspaces). Returns any other request for
+    /// routing to its group.
+    fn handle_on_node(
+        &mut self,
+        from: Requester,
+        mut request: Request,
+        forward_to_home: bool,
+    ) -> Option<Request> {
+        if !forward_to_home {
+            request =
+                self.mirrors
+                    .intercept_request(&self.node, &mut self.tracker, from, request)?;
+        }
+
+        match request {
+            Request::Local(local) => {
+                self.handle_local_request(from, local);
+                None
+            }
+            Request::Internal(inner) => self
+                .handle_internal_on_node(from, inner)
+                .map(Request::Internal),
+            Request::Shard(_) | Request::Control(_) => Some(request),
+        }
+    }
+
+    fn handle_local_request(&mut self, from: Requester, request: LocalRequest) {
+        let response = match request {
+            LocalRequest::Groups => Response::Groups(self.group_statuses()),
+            LocalRequest::ReplicaHealth => Response::ReplicaHealth(Box::new(self.replica_health())),
+            LocalRequest::ViewOpen { keyspace } => {
+                let calls =
+                    self.views
+                        .open(&self.node, &mut self.tracker, &mut self.rng, from, keyspace);
+                return self.send_all_internal(calls);
+            }
+            LocalRequest::ViewClose { view } => {
+                self.send_all_internal(view.drop_calls().collect());
+                Response::ViewClosed
+            }
+            LocalRequest::Recovery(request) => {
+                return self.recovery.requests.push((from, *request));
+            }
         };
         self.tracker.respond(from.origin, Ok(response));
-        None
     }
 
     fn group_statuses(&self) -> Vec<GroupStatus> {
@@ -145,7 +149,7 @@ impl Core {
         {
             local = None;
         }
-        if let Request::Read(read) = &request {
+        if let Some(read) = request.as_read() {
             if let ReadLevel::View { id, node } = read.level {
                 if node == self.node.config.node {
                     self.read_view(&routed, read.clone(), id);
@@ -185,7 +189,7 @@ impl Core {
             return;
         }
         let admitted = self.with_group(routed.group, |replica, node, tracker| {
-            if is_new_write(&request) {
+            if request.is_write() {
                 replica
                     .group
                     .count_write(node, routed.origin, RequestPath::FollowerCommit);
@@ -223,67 +227,51 @@ impl Core {
         if let Err(error) = self.check_needed_values(id, &request) {
             return self.tracker.respond(routed.origin, Err(error));
         }
+
         match request {
-            Request::Write(write) => {
-                self.with_proposer(id, |proposer, node, tracker| {
-                    validate_write::propose_write(proposer, node, tracker, &routed, write, 1);
-                });
-            }
-            Request::WriteAt { write, zones } => {
-                self.with_proposer(id, |proposer, node, tracker| {
-                    zone_acks::propose_write_with_level(
-                        proposer, node, tracker, &routed, write, zones,
-                    );
-                });
-            }
-            Request::LeasedWrite { lease, write } => {
-                self.with_proposer(id, |proposer, node, tracker| {
-                    validate_write::propose_leased_write(
-                        proposer, node, tracker, &routed, lease, write,
-                    );
-                });
-            }
-            Request::Read(read) => self.read_at_leader(&routed, read),
-            Request::Lag { .. } => {
-                self.with_group(id, |replica, node, tracker| {
-                    let lag = replica.zone_progress(node).lag();
-                    tracker.respond(routed.origin, lag.map(Response::Lag));
-                });
-            }
-            Request::Transact(transaction) => self.handle_transaction(routed, *transaction),
+            Request::Shard(request) => self.handle_shard_request(routed, request),
+            Request::Control(request) => self.handle_control_request(&routed, request),
             Request::Internal(inner) => self.handle_internal_at_leader(&routed, *inner),
-            Request::LeaseAcquire(acquire) => self.handle_lease_acquire(&routed, acquire),
-            Request::LeaseRenew { lease, .. } => {
+            Request::Local(_) => self.tracker.respond(routed.origin, Err(no_group_error())),
+        }
+    }
+
+    fn handle_shard_request(&mut self, routed: RoutedRequest, request: ShardRequest) {
+        let id = routed.group;
+        match request {
+            ShardRequest::Write(write, kind) => {
+                self.with_proposer(id, |proposer, node, tracker| match kind {
+                    WriteKind::Plain => {
+                        validate_write::propose_write(proposer, node, tracker, &routed, write, 1);
+                    }
+                    WriteKind::Zones(zones) => {
+                        zone_acks::propose_write_with_level(
+                            proposer, node, tracker, &routed, write, zones,
+                        );
+                    }
+                    WriteKind::Leased(lease) => {
+                        validate_write::propose_leased_write(
+                            proposer, node, tracker, &routed, lease, write,
+                        );
+                    }
+                })
+            }
+            ShardRequest::Read(read) => self.read_at_leader(&routed, read),
+            ShardRequest::Transact(transaction) => self.handle_transaction(routed, *transaction),
+            ShardRequest::Lag { .. } => self.with_group(id, |replica, node, tracker| {
+                let lag = replica.zone_progress(node).lag();
+                tracker.respond(routed.origin, lag.map(Response::Lag));
+            }),
+            ShardRequest::LeaseAcquire(acquire) => self.handle_lease_acquire(&routed, acquire),
+            ShardRequest::LeaseRenew { lease, .. } => {
                 self.await_read_index(&routed, WaitReason::LeaseRenew(id, lease));
             }
-            Request::LeaseEnd { lease, .. } => self.end_lease(&routed, lease),
-            Request::Mirrors { request: want, .. } => {
+            ShardRequest::LeaseEnd { lease, .. } => self.end_lease(&routed, lease),
+            ShardRequest::Mirrors { request, .. } => {
                 self.mirrors
-                    .handle_mirror_request(&self.node, &mut self.tracker, &routed, want);
+                    .handle_mirror_request(&self.node, &mut self.tracker, &routed, request);
             }
-            Request::Backup(change) => self.handle_backup_request(&routed, change),
-            Request::KeyspaceCreate(create) => self.create_keyspace(&routed, create),
-            Request::KeyspaceAlter(alter) => self.alter_keyspace(&routed, alter),
-            Request::KeyspaceDelete { name } => {
-                self.propose_control_op(&routed, ControlOp::KeyspaceDelete { name });
-            }
-            Request::UpgradeFinish => self.finish_upgrade(&routed),
-            Request::Nodes(change) => self.handle_node_request(&routed, change),
-            Request::Users(change) => self.propose_control_op(&routed, ControlOp::Users(change)),
-            Request::SetConflictPolicy(change) => self.change_conflict_policy(&routed, change),
-            Request::SetWan(change) => self.change_wan_settings(&routed, change),
-            Request::GroupReport { group, report, .. } => {
-                self.handle_group_report(&routed, group, report);
-            }
-            Request::Reincarnate {
-                group, incarnation, ..
-            } => self.propose_incarnation(&routed, group, incarnation),
-            Request::Groups
-            | Request::ReplicaHealth
-            | Request::Recovery(_)
-            | Request::ViewOpen { .. }
-            | Request::ViewClose { .. }
-            | Request::ForwardToHome(_) => {}
+            ShardRequest::Backup(request) => self.handle_backup_request(&routed, request),
         }
     }
 
@@ -351,96 +339,17 @@ impl Core {
             leases.propose_release(proposer, node, tracker, routed, lease);
         });
     }
-
-    fn propose_incarnation(&mut self, routed: &RoutedRequest, group: GroupId, old: Incarnation) {
-        let nonce = self.rng.random();
-        self.propose_control_op(routed, ControlOp::Reincarnate { group, old, nonce });
-    }
-
-    fn create_keyspace(&mut self, routed: &RoutedRequest, mut create: Box<KeyspaceCreate>) {
-        create.shards.get_or_insert(self.node.config.default_shards);
-        let nonce = self.rng.random();
-        self.propose_control_op(routed, ControlOp::KeyspaceCreate { create, nonce });
-    }
-
-    /// Validates and completes a keyspace request that accompanies another change.
-    fn prepare_combined(&self, request: Option<&mut KeyspaceRequest>) -> Result<(), Error> {
-        match request {
-            Some(KeyspaceRequest::Alter(alter)) => self.members.check_alter(&self.node, alter)?,
-            Some(KeyspaceRequest::Create(create) | KeyspaceRequest::Restore(create)) => {
-                create.shards.get_or_insert(self.node.config.default_shards);
-            }
-            None => {}
-        }
-        Ok(())
-    }
-
-    fn change_wan_settings(&mut self, routed: &RoutedRequest, mut change: Box<WanChange>) {
-        if let WanChange::Keyspace { combined_with, .. } = &mut *change
-            && let Err(error) = self.prepare_combined(combined_with.as_mut())
-        {
-            return self.tracker.respond(routed.origin, Err(error));
-        }
-        let nonce = self.rng.random();
-        self.propose_control_op(routed, ControlOp::SetWan { change, nonce });
-    }
-
-    fn alter_keyspace(&mut self, routed: &RoutedRequest, alter: Box<KeyspaceAlter>) {
-        if let Err(error) = self.members.check_alter(&self.node, &alter) {
-            return self.tracker.respond(routed.origin, Err(error));
-        }
-        let nonce = self.rng.random();
-        self.propose_control_op(routed, ControlOp::KeyspaceAlter { alter, nonce });
-    }
-
-    fn change_conflict_policy(
-        &mut self,
-        routed: &RoutedRequest,
-        mut change: Box<ConflictPolicyRequest>,
-    ) {
-        if let Err(error) = self.prepare_combined(change.combined_with.as_mut()) {
-            return self.tracker.respond(routed.origin, Err(error));
-        }
-        let nonce = self.rng.random();
-        self.propose_control_op(
-            routed,
-            ControlOp::SetConflictPolicy {
-                request: change,
-                nonce,
-            },
-        );
-    }
-
-    /// Proposes a change to the cluster metadata (the catalog) at the leader of the control group,
-    /// which stores it.
-    pub(crate) fn propose_control_op(&mut self, routed: &RoutedRequest, op: ControlOp) {
-        self.with_proposer(GroupId::CONTROL, |proposer, node, tracker| {
-            if let Some(ticket) = tracker.register_request(routed, WaitReason::Control) {
-                let waiter = node.proposal_waiter(ticket);
-                proposer.enqueue_control(ControlCommand { waiter, op });
-            }
-        });
-    }
 }
 
 impl NodeContext {
     /// Returns the group that must serve `request`.
     fn group_for_request(&self, request: &Request) -> Result<GroupId, Error> {
         match request {
-            Request::Write(write)
-            | Request::WriteAt { write, .. }
-            | Request::LeasedWrite { write, .. } => self.group_for_key(write.keyspace, &write.key),
-            Request::Read(read) => self.group_for_read(read),
-            Request::Lag { keyspace, shard } => self.group_for_shard(*keyspace, *shard),
-            Request::Mirrors { keyspace, .. } => self.group_for_shard(*keyspace, ShardId(0)),
-            Request::LeaseAcquire(acquire) => self.group_for_key(acquire.keyspace, &acquire.name),
-            Request::LeaseRenew { keyspace, lease } | Request::LeaseEnd { keyspace, lease } => {
-                self.group_for_key(*keyspace, &lease.name)
-            }
-            Request::Transact(transaction) => {
-                let shards = self.shard_count(transaction.keyspace);
-                let anchor = transaction.anchor(|key| shard_of(key, shards));
-                self.group_for_shard(transaction.keyspace, anchor)
+            Request::Shard(ShardRequest::Read(read)) => self.group_for_read(read),
+            Request::Shard(request) => {
+                let keyspace = request.keyspace();
+                let shards = self.shard_count(keyspace);
+                self.group_for_shard(keyspace, request.shard(|key| shard_of(key, shards)))
             }
             Request::Internal(inner) => {
                 let (keyspace, shard) = inner.target_shard();
@@ -450,30 +359,14 @@ impl NodeContext {
                     self.group_for_shard(keyspace, shard)
                 }
             }
-            Request::Backup(change) => match change.target_shard() {
-                Some((keyspace, shard)) => self.group_for_shard(keyspace, shard),
-                None => Ok(GroupId::CONTROL),
-            },
-            Request::KeyspaceCreate(_)
-            | Request::KeyspaceAlter(_)
-            | Request::GroupReport { .. }
-            | Request::KeyspaceDelete { .. }
-            | Request::UpgradeFinish
-            | Request::Nodes(_)
-            | Request::Users(_)
-            | Request::SetConflictPolicy(_)
-            | Request::SetWan(_)
-            | Request::Reincarnate { .. } => Ok(GroupId::CONTROL),
-            // A node serves these itself, and no request is forwarded more than once.
-            Request::ForwardToHome(_)
-            | Request::Groups
-            | Request::ReplicaHealth
-            | Request::Recovery(_)
-            | Request::ViewOpen { .. }
-            | Request::ViewClose { .. } => {
-                let message = "internal error: received a forwarded request that would have to be forwarded again".to_owned();
-                Err(Error::InvalidArgument { message })
-            }
+            Request::Control(_) => Ok(GroupId::CONTROL),
+            Request::Local(_) => Err(no_group_error()),
         }
     }
+}
+
+/// Returns the error for a [`LocalRequest`] that reached the routing. `handle_on_node` serves them all.
+fn no_group_error() -> Error {
+    let message = "internal error: a request for a node was routed to a Raft group".to_owned();
+    Error::InvalidArgument { message }
 }

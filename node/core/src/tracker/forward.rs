@@ -17,7 +17,9 @@ use std::sync::Arc;
 
 use crate::api::message_relay::PeerRoutes;
 use crate::api::peer_message::PeerMessage;
-use crate::api::request::{Query, ReadLevel, Request, Response};
+use crate::api::request::{
+    ControlRequest, LocalRequest, Query, Read, ReadLevel, Request, Response, ShardRequest,
+};
 use crate::api::request_origin::RequestOrigin;
 use crate::error::{EffectStatus, Error};
 use crate::ids::{GroupId, NodeId, RequestId};
@@ -44,7 +46,7 @@ impl RequestTracker {
     /// Forwards a request to the leader of its group. An eventual read goes to the nearest replica
     /// that responds instead.
     pub(crate) fn forward(&mut self, node: &NodeContext, routed: &RoutedRequest, request: Request) {
-        if let Request::Read(read) = &request
+        if let Some(read) = request.as_read()
             && read.level == ReadLevel::Eventual
         {
             let replicas = self.replicas_by_preference(node, routed.group);
@@ -217,9 +219,14 @@ impl NodeContext {
         request: &Request,
         deadline_ns: u64,
     ) -> (u64, bool) {
-        let is_watch =
-            matches!(request, Request::Read(read) if matches!(read.query, Query::Changes(_)));
-        if is_watch || matches!(request, Request::LeaseAcquire(_)) {
+        let is_watch = matches!(
+            request.as_read(),
+            Some(Read {
+                query: Query::Changes(_),
+                ..
+            })
+        );
+        if is_watch || matches!(request, Request::Shard(ShardRequest::LeaseAcquire(_))) {
             return (deadline_ns, false);
         }
         Self::cap_deadline(now, group, deadline_ns)
@@ -266,22 +273,18 @@ impl NodeContext {
 }
 
 /// Returns whether a request may be forwarded. Only the node that first received it may do so. The
-/// `Reincarnate` and `AlterReport` requests, which may be sent to any node, get one more hop, which
+/// `Reincarnate` and `GroupReport` requests, which may be sent to any node, get one more hop, which
 /// this function records in `request`.
 fn claim_forward_hop(origin: RequestOrigin, request: &mut Request) -> bool {
     match (origin, request) {
         (RequestOrigin::Driver(_) | RequestOrigin::Core, _) => true,
         (
             RequestOrigin::Peer(..),
-            Request::Reincarnate {
-                forwarded: was_forwarded,
-                ..
-            }
-            | Request::GroupReport {
-                forwarded: was_forwarded,
-                ..
-            },
-        ) => !std::mem::replace(was_forwarded, true),
+            Request::Control(
+                ControlRequest::Reincarnate { forwarded, .. }
+                | ControlRequest::GroupReport { forwarded, .. },
+            ),
+        ) => !std::mem::replace(forwarded, true),
         (RequestOrigin::Peer(..) | RequestOrigin::Internal(_), _) => false,
     }
 }
@@ -302,43 +305,26 @@ pub(super) const fn cannot_forward_error(routed: &RoutedRequest, leader: Option<
 
 /// Returns the error to report if a forwarded request gets no response.
 fn no_response_error(request: &Request) -> Error {
-    let write_op_id = match request {
-        Request::Write(write)
-        | Request::LeasedWrite { write, .. }
-        | Request::WriteAt { write, .. } => Some(write.op_id),
-        Request::Transact(transaction) => Some(transaction.op_id),
-        Request::LeaseAcquire(acquire) => Some(acquire.op_id),
-        Request::KeyspaceCreate(_)
-        | Request::KeyspaceAlter(_)
-        | Request::GroupReport { .. }
-        | Request::KeyspaceDelete { .. }
-        | Request::UpgradeFinish
-        | Request::Nodes(_)
-        | Request::Users(_)
-        | Request::SetConflictPolicy(_)
-        | Request::SetWan(_)
-        | Request::Reincarnate { .. }
-        | Request::LeaseEnd { .. }
-        | Request::Backup(_)
-        | Request::Recovery(_)
-        | Request::Mirrors { .. } => {
-            let effect = EffectStatus::Unknown;
-            return Error::DeadlineExceeded { effect };
+    let timeout = |effect| Error::DeadlineExceeded { effect };
+    let unknown = |op_id| Error::OutcomeUnknown { op_id };
+
+    match request {
+        Request::Shard(request) => match request {
+            ShardRequest::Write(write, _) => unknown(write.op_id),
+            ShardRequest::Transact(transaction) => unknown(transaction.op_id),
+            ShardRequest::LeaseAcquire(acquire) => unknown(acquire.op_id),
+            ShardRequest::LeaseEnd { .. }
+            | ShardRequest::Backup(_)
+            | ShardRequest::Mirrors { .. } => timeout(EffectStatus::Unknown),
+            ShardRequest::LeaseRenew { .. } | ShardRequest::Read(_) | ShardRequest::Lag { .. } => {
+                timeout(EffectStatus::None)
+            }
+        },
+        Request::Control(_) | Request::Local(LocalRequest::Recovery(_)) => {
+            timeout(EffectStatus::Unknown)
         }
-        Request::LeaseRenew { .. }
-        | Request::Read(_)
-        | Request::Lag { .. }
-        | Request::Groups
-        | Request::ReplicaHealth
-        | Request::ViewOpen { .. }
-        | Request::ViewClose { .. }
-        | Request::ForwardToHome(_)
-        | Request::Internal(_) => None,
-    };
-    let effect = EffectStatus::None;
-    write_op_id.map_or(Error::DeadlineExceeded { effect }, |op_id| {
-        Error::OutcomeUnknown { op_id }
-    })
+        Request::Local(_) | Request::Internal(_) => timeout(EffectStatus::None),
+    }
 }
 
 /// Converts a timeout of a request that did not take effect into `NO_QUORUM`, if the core had

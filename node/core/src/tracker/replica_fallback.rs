@@ -94,7 +94,7 @@ impl RequestTracker {
             let latest_ns = now.after_ms(REPLICA_ATTEMPT_MS_MAX);
             waiter.deadline_ns = latest_ns.min(now.mono_ns.saturating_add(half_ns));
         }
-        let request = Request::Read(fallback.read.clone());
+        let request = Request::from(fallback.read.clone());
         waiter.fallback = Some(fallback);
         self.send_request(node, target, request, waiter);
     }

@@ -5,7 +5,7 @@
 //! circulate.
 
 use crate::api::node_condition::NodeCondition;
-use crate::api::request::Request;
+use crate::api::request::{Read, Request, ShardRequest, WriteKind};
 use crate::api::request_origin::RequestOrigin;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::ids::{GroupId, NodeId};
@@ -23,8 +23,11 @@ impl NodeContext {
             && self.catalog.level >= FeatureLevel::WAN
             && (matches!(
                 request,
-                Request::Write(_) | Request::WriteAt { zones: ..=2, .. } | Request::Transact(_)
-            ) || matches!(request, Request::Read(read) if read.has_fast_path()))
+                Request::Shard(
+                    ShardRequest::Write(_, WriteKind::Plain | WriteKind::Zones(..=2))
+                        | ShardRequest::Transact(_)
+                )
+            ) || request.as_read().is_some_and(Read::has_fast_path))
     }
 
     /// Returns whether a request comes from a client of this zone, directly or through another node.

@@ -4,7 +4,7 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::request::{AlterAction, KeyspaceAlter, Request, Response};
+use meridian_core::api::request::{AlterAction, KeyspaceAlter, LocalRequest, Request, Response};
 use meridian_core::catalog::{Mode, PolicyChange};
 use meridian_core::ids::KeyspaceId;
 use meridian_core::limits::{ANTI_ENTROPY_QUEUE_RECORDS, ANTI_ENTROPY_WINDOW_RECORDS};
@@ -39,11 +39,11 @@ impl AckedWrites {
 }
 
 fn request_alter(world: &mut SimulatedZones, action: AlterAction) -> Result<Response, Error> {
-    let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
+    let request = Request::from(KeyspaceAlter {
         name: "default".to_owned(),
         request: action,
         local_zone: ZoneId(1),
-    }));
+    });
     world.request(0, request).unwrap()
 }
 
@@ -179,7 +179,9 @@ fn sealed_group_rejects_writes_and_views_until_the_round_is_abandoned() {
     acked.write_in_each_zone(&mut world);
     request_alter(&mut world, change_to(Mode::Sync)).unwrap();
     let keyspace = isolate_zone_while_sealing(&mut world);
-    let open_view = |world: &mut SimulatedZones| world.request(0, Request::ViewOpen { keyspace });
+    let open_view = |world: &mut SimulatedZones| {
+        world.request(0, Request::Local(LocalRequest::ViewOpen { keyspace }))
+    };
     assert_eq!(open_view(&mut world), Some(Err(Error::KeyspaceMoving)));
     let rejected = world.write(0, "k", "v");
     assert_eq!(rejected, Err(Error::KeyspaceMoving));

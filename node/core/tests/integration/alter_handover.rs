@@ -7,7 +7,8 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::request::{
-    AlterAction, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
+    AlterAction, ControlRequest, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
+    ShardRequest, WriteKind,
 };
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
@@ -81,7 +82,7 @@ impl SimulatedZones {
         node: usize,
         request: Request,
     ) -> Result<Response, Error> {
-        self.request_within(node, Request::ForwardToHome(Box::new(request)), 2_000)
+        self.request_within(node, request.with_forwarding(true), 2_000)
     }
 
     pub(crate) fn start_alter(&mut self, action: AlterAction) {
@@ -90,7 +91,7 @@ impl SimulatedZones {
             request: action,
             local_zone: ZoneId(1),
         };
-        let request = Request::KeyspaceAlter(Box::new(alter));
+        let request = Request::from(alter);
         self.request_within(1, request, 2_000).unwrap();
     }
 
@@ -144,7 +145,8 @@ impl SimulatedZones {
             op_id: self.op_id(owner),
             wait: false,
         };
-        let response = self.request_at_home(node, Request::LeaseAcquire(acquire))?;
+        let response =
+            self.request_at_home(node, Request::Shard(ShardRequest::LeaseAcquire(acquire)))?;
         let Response::LeaseHeld(grant) = response else {
             panic!("unexpected response: {response:?}")
         };
@@ -153,23 +155,34 @@ impl SimulatedZones {
 
     fn renew(&mut self, node: usize, lease: &LeaseRef) -> Result<(), Error> {
         let (keyspace, lease) = (self.keyspace(node), lease.clone());
-        self.request_at_home(node, Request::LeaseRenew { keyspace, lease })
-            .map(drop)
+        self.request_at_home(
+            node,
+            Request::Shard(ShardRequest::LeaseRenew { keyspace, lease }),
+        )
+        .map(drop)
     }
 
     fn release(&mut self, node: usize, lease: &LeaseRef) -> Result<(), Error> {
         let (keyspace, lease) = (self.keyspace(node), lease.clone());
-        self.request_at_home(node, Request::LeaseEnd { keyspace, lease })
-            .map(drop)
+        self.request_at_home(
+            node,
+            Request::Shard(ShardRequest::LeaseEnd { keyspace, lease }),
+        )
+        .map(drop)
     }
 
     fn attach(&mut self, node: usize, lease: &LeaseRef, key: &str) {
-        let Request::Write(write) = self.write_request(node, key, "attached") else {
+        let Request::Shard(ShardRequest::Write(write, _)) =
+            self.write_request(node, key, "attached")
+        else {
             panic!("not a write")
         };
         let lease = lease.clone();
-        self.request_at_home(node, Request::LeasedWrite { lease, write })
-            .unwrap();
+        self.request_at_home(
+            node,
+            Request::Shard(ShardRequest::Write(write, WriteKind::Leased(lease))),
+        )
+        .unwrap();
     }
 
     /// Writes `value` to `keys` in one transaction. Returns whether an earlier attempt had already
@@ -194,7 +207,7 @@ impl SimulatedZones {
             then: keys.iter().map(write).collect(),
             otherwise: Vec::new(),
         };
-        let response = self.request_at_home(node, Request::Transact(Box::new(transaction)))?;
+        let response = self.request_at_home(node, Request::from(transaction))?;
         let Response::Transacted(done) = response else {
             panic!("unexpected response: {response:?}")
         };
@@ -406,7 +419,7 @@ fn sealing_round_started_before_the_upgrade_finished_restarts_with_the_handover(
     let (old, round) = (world.keyspace(0), world.alter_state().unwrap().sealing);
     world.announce_release();
     world
-        .request_within(0, Request::UpgradeFinish, 1_000)
+        .request_within(0, Request::Control(ControlRequest::UpgradeFinish), 1_000)
         .unwrap();
     assert_ne!(world.alter_state().unwrap().sealing, round);
     world.run_until(|world| world.keyspace(1) != old);
@@ -457,7 +470,7 @@ fn new_leader_rejects_a_read_if_it_applies_a_seal_after_the_read_arrived() {
         query: Query::Get { key: to_bytes("k") },
         session: None,
     };
-    let id = world.submit(elected, Request::Read(read));
+    let id = world.submit(elected, Request::from(read));
     assert_eq!(world.take_response(id), Some(Err(Error::KeyspaceMoving)));
 }
 
@@ -482,7 +495,11 @@ fn successor_grants_no_lease_until_its_own_catalog_has_opened_it() {
             op_id: world.op_id(2),
             wait: false,
         };
-        let result = world.request_within(1, Request::LeaseAcquire(acquire), TICK_MS);
+        let result = world.request_within(
+            1,
+            Request::Shard(ShardRequest::LeaseAcquire(acquire)),
+            TICK_MS,
+        );
         rejections.push(result.unwrap_err());
         world.run(TICK_MS);
     }

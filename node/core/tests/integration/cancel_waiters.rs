@@ -5,7 +5,9 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::read_levels::ShardSession;
-use meridian_core::api::request::{KeyspaceCreate, Query, Read, ReadLevel, Request};
+use meridian_core::api::request::{
+    ControlRequest, KeyspaceCreate, Query, Read, ReadLevel, Request,
+};
 use meridian_core::catalog::Policy;
 use meridian_core::catalog::replication_policy::OnLagExceeded;
 
@@ -27,7 +29,7 @@ fn read_request(
     level: ReadLevel,
     session: Option<ShardSession>,
 ) -> Request {
-    Request::Read(Read {
+    Request::from(Read {
         keyspace: world.keyspace(0),
         level,
         query: Query::Get {
@@ -62,7 +64,7 @@ fn result_after_deletion(
     world.run(SHORT_WAIT_MS);
     assert!(world.take_response(waiting).is_none(), "it waits");
     let name = "default".to_owned();
-    let deleted = world.submit(0, Request::KeyspaceDelete { name });
+    let deleted = world.submit(0, Request::Control(ControlRequest::KeyspaceDelete { name }));
     world.run(SHORT_WAIT_MS);
     world.take_response(deleted).unwrap().unwrap();
     world
@@ -109,7 +111,7 @@ fn shard_with_bounded_reads_among_many_idle_shards_knows_its_staleness_when_isol
             policy: Policy::default(),
             local_zone: ZoneId(1),
         };
-        let created = world.submit(0, Request::KeyspaceCreate(Box::new(create)));
+        let created = world.submit(0, Request::from(create));
         world.run(SHORT_WAIT_MS);
         world.take_response(created).unwrap().unwrap();
     }

@@ -58,7 +58,7 @@ fn submit(world: &mut SimulatedZones, request: Request) {
 
 fn start_alter(world: &mut SimulatedZones, action: AlterAction) -> KeyspaceId {
     let successor = catalog(world).next_keyspace;
-    submit(world, Request::KeyspaceAlter(Box::new(alter(action))));
+    submit(world, Request::from(alter(action)));
     successor
 }
 
@@ -118,10 +118,7 @@ fn cancel_commits_on_full_disks_and_deletes_the_copy() {
 
     (0..3).for_each(|node| set_condition(&mut world, node, NodeCondition::DiskFull));
     world.run(1_000);
-    submit(
-        &mut world,
-        Request::KeyspaceAlter(Box::new(alter(AlterAction::Cancel))),
-    );
+    submit(&mut world, Request::from(alter(AlterAction::Cancel)));
     world.run(1_000);
 
     assert_eq!(
@@ -140,7 +137,7 @@ fn replica_move_pauses_while_its_target_is_short_of_space() {
         NodeRequest::Drain { name: name() },
         NodeRequest::Resume { name: name() },
     ] {
-        submit(&mut world, Request::Nodes(Box::new(request)));
+        submit(&mut world, Request::from(request));
         world.run(10_000);
     }
 
@@ -152,10 +149,7 @@ fn replica_move_pauses_while_its_target_is_short_of_space() {
     set_condition(&mut world, 1, NodeCondition::DiskTight);
 
     let name = "n0".to_owned();
-    submit(
-        &mut world,
-        Request::Nodes(Box::new(NodeRequest::Drain { name })),
-    );
+    submit(&mut world, Request::from(NodeRequest::Drain { name }));
     world.run(20_000);
     assert_eq!(stored_bytes(&world, 1, keyspace), 0);
     world.write(1, "during", "v").unwrap();

@@ -42,7 +42,7 @@ fn resolve(world: &mut SimulatedZones, key: &str, value: &str) -> Result<Respons
         },
         expires_at_ms: None,
     };
-    world.request(FULL, Request::Write(write)).unwrap()
+    world.request(FULL, Request::from(write)).unwrap()
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn put_if_absent(world: &mut SimulatedZones, node: usize, key: &str) -> Result<R
         expires_at_ms: None,
     };
     world
-        .request(node, Request::Write(write))
+        .request(node, Request::from(write))
         .unwrap_or(Err(Error::NoQuorum))
 }
 
@@ -84,11 +84,11 @@ fn divergence(world: &SimulatedZones) -> Option<PromotionDivergence> {
 }
 
 fn request_alter(world: &mut SimulatedZones, action: AlterAction) -> Result<Response, Error> {
-    let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
+    let request = Request::from(KeyspaceAlter {
         name: "default".to_owned(),
         request: action,
         local_zone: ZoneId(2),
-    }));
+    });
     world.request(OTHER, request).unwrap()
 }
 
@@ -208,7 +208,7 @@ fn permanently_lost_node_of_a_two_node_zone_can_be_drained() {
         world.finish_upgrade();
         world.write(0, "own", "before").unwrap();
         let change = |world: &mut SimulatedZones, action| {
-            let changed = world.request(2, Request::Nodes(Box::new(action)));
+            let changed = world.request(2, Request::from(action));
             assert!(matches!(changed, Some(Ok(_))), "{changed:?}");
         };
         let name = format!("n{lost}");
@@ -317,7 +317,7 @@ fn rebuild_does_not_wait_for_a_retired_zone() {
     world.isolated[THIRD] = true;
     world.run(10_000);
     let name = world.nodes[OTHER].core.as_ref().unwrap().catalog().zones[&ZoneId(3)].clone();
-    let retire = Request::Nodes(Box::new(NodeRequest::ZoneRetire { name, force: true }));
+    let retire = Request::from(NodeRequest::ZoneRetire { name, force: true });
     world.request_within(OTHER, retire, 2_000).unwrap();
     world.run(10_000);
     let read = world.get(LOST, "k1", ReadLevel::Linearizable);

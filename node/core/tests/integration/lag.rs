@@ -3,7 +3,7 @@
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::request::{Request, Response, ZoneLag};
+use meridian_core::api::request::{Request, Response, ShardRequest, ZoneLag};
 use meridian_core::catalog::replication_policy::OnLagExceeded;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::ShardId;
@@ -48,7 +48,7 @@ fn write_for(world: &mut SimulatedZones, node: usize, ms: u64) {
 
 fn lags(world: &mut SimulatedZones, node: usize) -> Vec<ZoneLag> {
     let (keyspace, shard) = (world.keyspace(node), ShardId(0));
-    match world.request(node, Request::Lag { keyspace, shard }) {
+    match world.request(node, Request::Shard(ShardRequest::Lag { keyspace, shard })) {
         Some(Ok(Response::Lag(lags))) => lags,
         other => panic!("no lag: {other:?}"),
     }

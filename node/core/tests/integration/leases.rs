@@ -10,7 +10,9 @@ use meridian_causal::{Content, Hlc, OpId};
 use meridian_core::api::inputs_outputs::OperatorNotice;
 use meridian_core::api::lease::{LeaseAcquire, LeaseRecord, LeaseRef};
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::api::request::{Query, ReadResult, Request, Response, Write};
+use meridian_core::api::request::{
+    Query, ReadResult, Request, Response, ShardRequest, Write, WriteKind,
+};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
@@ -158,7 +160,7 @@ impl LeaseCluster {
         let input = Input::Request {
             id: RequestId(self.requests),
             deadline_ns: self.now().after_ms(timeout_ms),
-            request,
+            request: request.into(),
         };
         self.input(node, input);
         self.deliver_all();
@@ -167,14 +169,18 @@ impl LeaseCluster {
 
     fn acquire(&mut self, node: usize, name: &str, owner: u128, wait_ms: u64) -> u64 {
         let acquire = attempt(name, owner, 1, wait_ms > 0);
-        self.send(node, Request::LeaseAcquire(acquire), wait_ms.max(1_000))
+        self.send(
+            node,
+            Request::Shard(ShardRequest::LeaseAcquire(acquire)),
+            wait_ms.max(1_000),
+        )
     }
 
     fn release(&mut self, lease: &LeaseRef) {
-        let request = Request::LeaseEnd {
+        let request = Request::Shard(ShardRequest::LeaseEnd {
             keyspace: KeyspaceId::DEFAULT,
             lease: lease.clone(),
-        };
+        });
         let node = self.leader("a");
         let ended = self.send(node, request, 1_000);
         assert_eq!(self.take_response(ended), Some(Ok(Response::LeaseEnded)));
@@ -183,16 +189,16 @@ impl LeaseCluster {
     /// Withdraws an acquire attempt, as the node that received it does when its client stops
     /// waiting.
     fn withdraw(&mut self, node: usize, attempt: LeaseAcquire) -> RequestResult {
-        let request = Request::LeaseAcquire(attempt.into_cancellation());
+        let request = Request::Shard(ShardRequest::LeaseAcquire(attempt.into_cancellation()));
         let id = self.send(node, request, 1_000);
         self.take_response(id).unwrap()
     }
 
     fn renew(&mut self, node: usize, lease: &LeaseRef) -> u64 {
-        let request = Request::LeaseRenew {
+        let request = Request::Shard(ShardRequest::LeaseRenew {
             keyspace: KeyspaceId::DEFAULT,
             lease: lease.clone(),
-        };
+        });
         self.send(node, request, 1_000)
     }
 
@@ -227,7 +233,11 @@ impl LeaseCluster {
             expires_at_ms: None,
         };
         let lease = lease.clone();
-        let id = self.send(node, Request::LeasedWrite { lease, write }, 1_000);
+        let id = self.send(
+            node,
+            Request::Shard(ShardRequest::Write(write, WriteKind::Leased(lease))),
+            1_000,
+        );
         self.take_response(id).unwrap()
     }
 
@@ -351,7 +361,7 @@ fn withdrawal_keeps_a_lease_that_a_later_attempt_has_received() {
     let node = world.leader("a");
     let undelivered = world.acquire(node, "a", 2, 0);
     let lease = world.expect_granted(undelivered);
-    let retry = Request::LeaseAcquire(attempt("a", 2, 2, true));
+    let retry = Request::Shard(ShardRequest::LeaseAcquire(attempt("a", 2, 2, true)));
     let retried = world.send((node + 1) % NODES, retry, 1_000);
     assert_eq!(world.expect_granted(retried), lease);
     for number in [1, 2] {
@@ -369,7 +379,7 @@ fn retry_of_a_waiting_request_takes_over_its_queue_position() {
     let node = world.leader("a");
     let first = world.acquire(node, "a", 2, 20_000);
     let other = world.acquire(node, "a", 3, 20_000);
-    let retry = Request::LeaseAcquire(attempt("a", 2, 2, true));
+    let retry = Request::Shard(ShardRequest::LeaseAcquire(attempt("a", 2, 2, true)));
     let second = world.send(node, retry, 20_000);
     assert_eq!(world.take_response(first), Some(Err(Error::LeaseHeld)));
     world.release(&holder);
@@ -456,7 +466,7 @@ fn version_with_a_ttl_expires_on_every_node() {
         },
         expires_at_ms: Some(world.now().wall_ms + 2_000),
     };
-    let written = world.send(node, Request::Write(write), 1_000);
+    let written = world.send(node, Request::from(write), 1_000);
     assert!(matches!(
         world.take_response(written),
         Some(Ok(Response::Written(_)))
@@ -477,13 +487,13 @@ fn acquire_with_an_invalid_name_or_ttl_is_rejected_immediately() {
         ("a".repeat(2_000), 1_000),
     ] {
         let node = world.leader(&name);
-        let request = Request::LeaseAcquire(LeaseAcquire {
+        let request = Request::Shard(ShardRequest::LeaseAcquire(LeaseAcquire {
             keyspace: KeyspaceId::DEFAULT,
             name: to_bytes(&name),
             ttl_ms,
             op_id: OpId { stamp_ms: 1, id: 1 },
             wait: false,
-        });
+        }));
         let id = world.send(node, request, 1_000);
         let response = world.take_response(id);
         assert!(

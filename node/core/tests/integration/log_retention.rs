@@ -1,7 +1,7 @@
 //! Tests that the Raft log, which is kept in memory, stays within its byte limit when it consists of
 //! few and large entries.
 
-use meridian_core::api::request::{Request, Response};
+use meridian_core::api::request::{LocalRequest, Request, Response};
 use meridian_core::catalog::Policy;
 use meridian_core::config::ConfigurableLimits;
 
@@ -18,7 +18,9 @@ fn write_large_values(world: &mut SimulatedZones, count: usize) {
 }
 
 fn largest_log_bytes(world: &mut SimulatedZones, node: usize) -> u64 {
-    let Some(Ok(Response::Groups(groups))) = world.request(node, Request::Groups) else {
+    let Some(Ok(Response::Groups(groups))) =
+        world.request(node, Request::Local(LocalRequest::Groups))
+    else {
         panic!("node {node} did not report its groups");
     };
     groups.iter().map(|group| group.log_bytes).max().unwrap()

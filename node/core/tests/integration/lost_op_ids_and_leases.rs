@@ -9,7 +9,7 @@ use meridian_causal::{Content, CounterState, OpId, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::request::{
-    AlterAction, KeyspaceAlter, KeyspaceCreate, ReadLevel, Request, Response, Write,
+    AlterAction, KeyspaceAlter, KeyspaceCreate, ReadLevel, Request, Response, ShardRequest, Write,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Mode, Policy, PolicyChange};
@@ -50,7 +50,7 @@ fn build_increment(world: &SimulatedZones, id: u128) -> Write {
 }
 
 fn send_write(world: &mut SimulatedZones, write: &Write) -> RequestResult {
-    let response = world.request(LOST, Request::Write(write.clone()));
+    let response = world.request(LOST, Request::from(write.clone()));
     response.unwrap_or(Err(Error::NoQuorum))
 }
 
@@ -81,7 +81,7 @@ fn acquire_request(
     owner: u128,
     wait: bool,
 ) -> Request {
-    Request::LeaseAcquire(LeaseAcquire {
+    Request::Shard(ShardRequest::LeaseAcquire(LeaseAcquire {
         keyspace,
         name: Bytes::from_static(b"job"),
         ttl_ms: 60_000,
@@ -90,7 +90,7 @@ fn acquire_request(
             id: owner,
         },
         wait,
-    })
+    }))
 }
 
 fn lock(world: &mut SimulatedZones, owner: u128) -> Result<LeaseRef, Error> {
@@ -115,11 +115,11 @@ fn expect_grace_period(rejected: Result<LeaseRef, Error>) -> u64 {
 }
 
 fn free_leases(world: &mut SimulatedZones, zone: Option<ZoneId>) -> RequestResult {
-    let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
+    let request = Request::from(KeyspaceAlter {
         name: "default".to_owned(),
         request: AlterAction::FreeLeases { zone },
         local_zone: ZoneId(2),
-    }));
+    });
     world.request_within(OTHER, request, 2_000)
 }
 
@@ -328,7 +328,7 @@ fn home_zone_on_an_old_store_copy_rejects_reads_and_leaves_its_mirrors_unchanged
         });
         let copy = world.nodes[LOST].engine.durable_copy();
         if !is_snapshot_in_copy {
-            let alter = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
+            let alter = Request::from(KeyspaceAlter {
                 name: "default".to_owned(),
                 request: AlterAction::Change(PolicyChange {
                     mode: Some(Mode::Snapshot),
@@ -337,7 +337,7 @@ fn home_zone_on_an_old_store_copy_rejects_reads_and_leaves_its_mirrors_unchanged
                     ..PolicyChange::default()
                 }),
                 local_zone: ZoneId(1),
-            }));
+            });
             world.request_within(LOST, alter, 2_000).unwrap();
             world.run(20_000);
         }
@@ -359,7 +359,7 @@ fn create_keyspace(world: &mut SimulatedZones, name: &str) -> KeyspaceId {
         policy: Policy::default(),
         local_zone: ZoneId(2),
     };
-    match world.request_within(OTHER, Request::KeyspaceCreate(Box::new(create)), 2_000) {
+    match world.request_within(OTHER, Request::from(create), 2_000) {
         Ok(Response::KeyspaceCreated(id)) => id,
         other => panic!("not created: {other:?}"),
     }
@@ -419,14 +419,14 @@ fn promote(world: &mut SimulatedZones) {
     world.run(3_000);
     world.isolated[LOST] = true;
     world.run(10_000);
-    let promote = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
+    let promote = Request::from(KeyspaceAlter {
         name: "default".to_owned(),
         request: AlterAction::Promote {
             zone: ZoneId(2),
             force: true,
         },
         local_zone: ZoneId(2),
-    }));
+    });
     world.request_within(OTHER, promote, 2_000).unwrap();
     world.run(20_000);
 }
@@ -451,7 +451,7 @@ fn retried_put_from_before_a_promotion_does_not_overwrite_a_later_put() {
     let retry = |world: &mut SimulatedZones, write: Write| {
         let keyspace = world.keyspace(OTHER);
         let write = Write { keyspace, ..write };
-        world.request_within(OTHER, Request::Write(write), 2_000)
+        world.request_within(OTHER, Request::from(write), 2_000)
     };
     let op_id = first.op_id;
     assert_eq!(

@@ -3,8 +3,9 @@
 //!
 //! A loser is kept for the configured period, counted from the time at which it lost the conflict.
 
-use meridian_core::api::request::{ConflictPolicyRequest, Request};
+use meridian_core::api::request::KeyspaceChange;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::config::{BugSwitch, InjectedBugs};
 
 use crate::three_zones::{SimulatedZones, ZONES};
@@ -15,12 +16,11 @@ const KEEP_MS: u64 = 20_000;
 const CONVERGE_MS: u64 = 8_000;
 
 fn enable_lww(world: &mut SimulatedZones) {
-    let change = ConflictPolicyRequest {
-        name: "default".to_owned(),
-        conflicts: ConflictPolicy::Newest { keep_ms: KEEP_MS },
-        combined_with: None,
+    let settings = KeyspaceSettings {
+        conflicts: Some(ConflictPolicy::Newest { keep_ms: KEEP_MS }),
+        ..KeyspaceSettings::default()
     };
-    let response = world.request(0, Request::SetConflictPolicy(Box::new(change)));
+    let response = world.request(0, KeyspaceChange::of_settings("default", settings).into());
     assert!(matches!(response, Some(Ok(_))), "{response:?}");
 }
 

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use meridian_causal::{Content, FieldChange, MapChange, SiblingSet};
 use meridian_core::Error;
-use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::api::request::{
+    Query, Read, ReadLevel, ReadResult, Request, Response, ShardRequest,
+};
 
 use crate::three_zones::SimulatedZones;
 
@@ -16,13 +18,14 @@ fn write(
     content: Content,
     ttl_ms: Option<u64>,
 ) -> Option<u64> {
-    let Request::Write(mut write) = world.write_request(node, "k", "") else {
+    let Request::Shard(ShardRequest::Write(mut write, _)) = world.write_request(node, "k", "")
+    else {
         panic!("not a write")
     };
     let expires_at_ms = ttl_ms.map(|ms| write.op_id.stamp_ms + ms);
     (write.content, write.expires_at_ms) = (content, expires_at_ms);
     world
-        .request_within(node, Request::Write(write), 1_000)
+        .request_within(node, Request::from(write), 1_000)
         .unwrap();
     expires_at_ms
 }
@@ -60,7 +63,7 @@ fn read(world: &mut SimulatedZones) -> Result<SiblingSet, Error> {
         query: Query::Get { key: "k".into() },
         session: None,
     };
-    let response = world.request_within(2, Request::Read(read), 5_000)?;
+    let response = world.request_within(2, Request::from(read), 5_000)?;
     let Response::Read(ReadResult::Annotated(annotated)) = response else {
         panic!("another response: {response:?}")
     };

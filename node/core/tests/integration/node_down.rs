@@ -7,7 +7,7 @@ use meridian_causal::ZoneId;
 use meridian_core::api::mirror::MirrorRequest;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{
-    AlterAction, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
+    AlterAction, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response, ShardRequest,
 };
 use meridian_core::api::watch::{ChangesQuery, ChangesRequest, WatchResult};
 use meridian_core::catalog::{AckRequirement, Mode, Policy, shard_of};
@@ -64,7 +64,7 @@ fn write_all(world: &mut SimulatedZones, node: usize, text: &str) {
 }
 
 fn read(keyspace: KeyspaceId, level: ReadLevel, query: Query) -> Request {
-    Request::Read(Read {
+    Request::from(Read {
         keyspace,
         level,
         query,
@@ -240,7 +240,7 @@ fn mirror_is_promoted_while_its_first_node_is_down() {
         local_zone: ZoneId(2),
     };
     world
-        .request_within(4, Request::KeyspaceAlter(Box::new(alter)), 3_000)
+        .request_within(4, Request::from(alter), 3_000)
         .unwrap();
     world.run(30_000);
     let catalog = world.nodes[4].core.as_ref().unwrap().catalog();
@@ -257,7 +257,11 @@ fn cut_on_demand_skips_a_node_that_is_down_but_not_a_zone() {
     let cut_now = |world: &mut SimulatedZones| {
         world.run(SETTLE_MS);
         let (keyspace, request) = (world.keyspace(0), MirrorRequest::CutNow);
-        world.request_within(0, Request::Mirrors { keyspace, request }, 5_000)
+        world.request_within(
+            0,
+            Request::Shard(ShardRequest::Mirrors { keyspace, request }),
+            5_000,
+        )
     };
     stop(&mut world, 3);
     cut_now(&mut world).unwrap();
@@ -388,7 +392,7 @@ fn write_receivers(world: &mut SimulatedZones, node: usize) -> Vec<usize> {
     let input = Input::Request {
         id: RequestId(u64::from(u32::MAX)),
         deadline_ns: world.now().after_ms(1_000),
-        request: world.write_request(node, &key(0), "w"),
+        request: world.write_request(node, &key(0), "w").into(),
     };
     world.deliver_all();
     world.input(node, input);
@@ -495,7 +499,7 @@ fn mirror_zone_rejects_a_watch_and_names_the_home_zone() {
         matches!(rejected, Some(Err(Error::NotHomeZone { .. }))),
         "{rejected:?}"
     );
-    position(world.request_within(3, Request::ForwardToHome(Box::new(request)), 3_000));
+    position(world.request_within(3, request.with_forwarding(true), 3_000));
 }
 
 #[test]

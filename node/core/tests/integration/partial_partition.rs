@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use meridian_causal::ZoneId;
-use meridian_core::api::request::{ReadLevel, Request, Response};
+use meridian_core::api::request::{LocalRequest, ReadLevel, Request, Response};
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId};
 use meridian_storage::MemoryEngine;
@@ -61,7 +61,9 @@ fn reversed(links: &DirectedLinks) -> DirectedLinks {
 fn leaders(world: &mut SimulatedZones) -> BTreeSet<(GroupId, usize)> {
     let mut found = BTreeSet::new();
     for node in 0..ZONES * PER_ZONE {
-        let Some(Ok(Response::Groups(groups))) = world.request(node, Request::Groups) else {
+        let Some(Ok(Response::Groups(groups))) =
+            world.request(node, Request::Local(LocalRequest::Groups))
+        else {
             panic!("no answer of node {node}")
         };
         let led = groups.into_iter().filter(|group| group.is_leader);

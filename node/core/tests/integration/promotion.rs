@@ -40,11 +40,11 @@ fn request_alter(
     node: usize,
     action: AlterAction,
 ) -> Result<Response, Error> {
-    let request = Request::KeyspaceAlter(Box::new(KeyspaceAlter {
+    let request = Request::from(KeyspaceAlter {
         name: "default".to_owned(),
         request: action,
         local_zone: ZoneId(1),
-    }));
+    });
     world.request(node, request).unwrap()
 }
 
@@ -106,7 +106,7 @@ fn values(world: &SimulatedZones, node: usize, key: &str) -> Vec<String> {
 /// Returns the values of `key` that a client reads from a mirror. The mirror must already have
 /// received a snapshot.
 fn mirrored_values(world: &mut SimulatedZones, node: usize, key: &str) -> Vec<String> {
-    let read = Request::Read(Read {
+    let read = Request::from(Read {
         keyspace: world.keyspace(node),
         level: ReadLevel::Eventual,
         query: Query::Get {

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
 use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
-use meridian_core::api::request::{Request, Write};
+use meridian_core::api::request::{Request, ShardRequest, Write, WriteKind};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::limits::REPLICATION_INTERVAL_MS;
 
@@ -72,7 +72,10 @@ fn write_that_waits_for_other_zones_is_sent_immediately() {
         },
         expires_at_ms: None,
     };
-    world.request(0, Request::WriteAt { write, zones: 2 });
+    world.request(
+        0,
+        Request::Shard(ShardRequest::Write(write, WriteKind::Zones(2))),
+    );
     // The write has arrived in the other zones, where it waits for the next round of merges.
     world.ms += REPLICATION_INTERVAL_MS;
     (1..3).for_each(|node| world.run_turns(node, None));

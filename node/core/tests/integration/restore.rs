@@ -9,10 +9,12 @@ use meridian_core::Error;
 use meridian_core::api::backup::{BackupRequest, RestoreBatch, RestoreProgress};
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::request::{
-    ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, ReadLevel, Request, Response, Write,
+    ControlRequest, KeyspaceChange, KeyspaceCreate, ReadLevel, Request, Response, ShardRequest,
+    Write,
 };
 use meridian_core::api::write::{Effect, WriteIntent};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::{Mode, Policy};
 use meridian_core::ids::{KeyspaceId, ShardId};
 
@@ -32,8 +34,8 @@ fn keyspace_spec(name: &str, mode: Mode) -> KeyspaceCreate {
 }
 
 fn begin_restore(world: &mut SimulatedZones, name: &str, mode: Mode) -> Result<KeyspaceId, Error> {
-    let request = BackupRequest::RestoreBegin(Box::new(keyspace_spec(name, mode)));
-    let response = world.request(0, Request::Backup(request)).unwrap()?;
+    let request = KeyspaceChange::restore(keyspace_spec(name, mode));
+    let response = world.request(0, request.into()).unwrap()?;
     let Response::KeyspaceCreated(id) = response else {
         panic!("another answer: {response:?}")
     };
@@ -46,11 +48,11 @@ fn end_restore(
     keyspace: KeyspaceId,
     abandon: bool,
 ) -> Result<Response, Error> {
-    let request = BackupRequest::RestoreEnd {
+    let request = ControlRequest::RestoreEnd {
         keyspace,
         abort: abandon,
     };
-    let response = world.request(0, Request::Backup(request)).unwrap();
+    let response = world.request(0, request.into()).unwrap();
     world.run(500);
     response
 }
@@ -86,7 +88,9 @@ fn send_batch(
         op_floor_ms,
     };
     let request = BackupRequest::RestoreWrite(Box::new(batch));
-    let response = world.request(node, Request::Backup(request)).unwrap()?;
+    let response = world
+        .request(node, Request::Shard(ShardRequest::Backup(request)))
+        .unwrap()?;
     let Response::Backup(received) = response else {
         panic!("another answer: {response:?}")
     };
@@ -183,17 +187,13 @@ fn restored_lww_keyspace_has_its_policy_from_the_start_and_keeps_its_losers() {
     let mut world = SimulatedZones::new(1);
     world.finish_upgrade();
     let conflicts = ConflictPolicy::Newest { keep_ms: 10_000 };
-    let request = ConflictPolicyRequest {
-        name: "monday".to_owned(),
-        conflicts,
-        combined_with: Some(KeyspaceRequest::Restore(keyspace_spec(
-            "monday",
-            Mode::Async,
-        ))),
+    let settings = KeyspaceSettings {
+        conflicts: Some(conflicts),
+        ..KeyspaceSettings::default()
     };
-    let response = world
-        .request(0, Request::SetConflictPolicy(Box::new(request)))
-        .unwrap();
+    let change =
+        KeyspaceChange::restore(keyspace_spec("monday", Mode::Async)).with_settings(settings);
+    let response = world.request(0, change.into()).unwrap();
     let Ok(Response::KeyspaceCreated(id)) = response else {
         panic!("another answer: {response:?}")
     };
@@ -244,7 +244,7 @@ fn retry_from_before_the_restore_gets_outcome_unknown() {
         stamp_ms: floor - 1,
         id: 5,
     };
-    let late = Request::Write(Write {
+    let late = Request::from(Write {
         keyspace: id,
         key: Bytes::from_static(b"k"),
         content: Content::Value(Bytes::from_static(b"late")),

@@ -7,7 +7,7 @@ use meridian_core::Error;
 use meridian_core::api::node_requests::NodeRequest;
 use meridian_core::api::read_levels::{OnReplicaBehind, ShardSession};
 use meridian_core::api::request::{
-    AlterAction, KeyspaceAlter, Query, Read, ReadLevel, ReadResult, Request, Response,
+    AlterAction, KeyspaceAlter, LocalRequest, Query, Read, ReadLevel, ReadResult, Request, Response,
 };
 use meridian_core::catalog::PolicyChange;
 use meridian_core::ids::GroupId;
@@ -27,7 +27,8 @@ fn healthy_cluster() -> SimulatedZones {
 /// Returns the leader of the control group (the Raft group for cluster metadata), followed by the
 /// two other nodes. Each node is a zone of its own.
 fn nodes_leader_first(world: &mut SimulatedZones) -> [usize; ZONES] {
-    let Some(Ok(Response::Groups(groups))) = world.request(0, Request::Groups) else {
+    let Some(Ok(Response::Groups(groups))) = world.request(0, Request::Local(LocalRequest::Groups))
+    else {
         panic!("a node reports its groups")
     };
     let control = groups
@@ -44,7 +45,7 @@ fn retire(
     force: bool,
 ) -> Result<Response, Error> {
     let name = format!("z{}", zone + 1);
-    let request = Request::Nodes(Box::new(NodeRequest::ZoneRetire { name, force }));
+    let request = Request::from(NodeRequest::ZoneRetire { name, force });
     world.request_within(via, request, 3_000)
 }
 
@@ -137,7 +138,7 @@ fn session_read(
             on_behind: behind,
         })),
     };
-    let response = world.request_within(node, Request::Read(read), 1_000)?;
+    let response = world.request_within(node, Request::from(read), 1_000)?;
     let Response::Read(ReadResult::Annotated(annotated)) = response else {
         panic!("unexpected response: {response:?}")
     };
@@ -183,7 +184,7 @@ fn sessions_continue_when_the_keyspace_is_altered_after_a_retirement() {
         local_zone: near,
     };
     let before = world.keyspace(0);
-    let request = Request::KeyspaceAlter(Box::new(alter));
+    let request = Request::from(alter);
     world.request_within(0, request, 3_000).unwrap();
     world.run(20_000);
     assert_ne!(world.keyspace(0), before);

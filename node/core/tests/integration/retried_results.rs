@@ -98,7 +98,7 @@ impl SimulatedZones {
     ) -> Result<(bool, Returned), Error> {
         let keyspace = self.keyspace(node);
         let request = match operation.clone() {
-            Operation::Write(key, content) => Request::Write(Write {
+            Operation::Write(key, content) => Request::from(Write {
                 keyspace,
                 key: key.into(),
                 content,
@@ -106,13 +106,13 @@ impl SimulatedZones {
                 op_id,
                 expires_at_ms: None,
             }),
-            Operation::Transaction(then) => Request::Transact(Box::new(Transaction {
+            Operation::Transaction(then) => Request::from(Transaction {
                 keyspace,
                 op_id,
                 compare: Vec::new(),
                 then,
                 otherwise: Vec::new(),
-            })),
+            }),
         };
         let response = self.request_at_home(node, request)?;
         if let Response::Written(receipt) = response {

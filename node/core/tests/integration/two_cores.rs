@@ -9,7 +9,9 @@ use meridian_causal::{Content, OpId};
 use meridian_core::api::core_routing;
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::api::request::{Query, ReadResult, Request, Response, Write};
+use meridian_core::api::request::{
+    Query, ReadResult, Request, Response, ShardRequest, Write, WriteKind,
+};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::config::CoreConfig;
@@ -100,7 +102,7 @@ impl TwoCoreNode {
         let input = Input::Request {
             id: RequestId(1),
             deadline_ns: cores::now(self.ms).after_ms(1_000),
-            request,
+            request: request.into(),
         };
         self.input(index, input);
         self.deliver_all();
@@ -115,7 +117,9 @@ impl TwoCoreNode {
             op_id: OpId { stamp_ms: 1, id: 1 },
             wait: false,
         };
-        let Response::LeaseHeld(grant) = self.request(name, Request::LeaseAcquire(acquire)) else {
+        let Response::LeaseHeld(grant) =
+            self.request(name, Request::Shard(ShardRequest::LeaseAcquire(acquire)))
+        else {
             panic!("{name} is not granted")
         };
         grant.lease
@@ -134,7 +138,10 @@ impl TwoCoreNode {
             expires_at_ms: None,
         };
         let lease = lease.clone();
-        let response = self.request(key, Request::LeasedWrite { lease, write });
+        let response = self.request(
+            key,
+            Request::Shard(ShardRequest::Write(write, WriteKind::Leased(lease))),
+        );
         assert!(matches!(response, Response::Written(_)), "{response:?}");
     }
 

@@ -70,7 +70,7 @@ impl RequestScope<'_> {
             shard: transaction.anchor(|key| self.keyspace.shard_of(key)),
             action_keys: Some(Box::new(action_keys(&transaction))),
             member_ops: Vec::new(),
-            request: Request::Transact(Box::new(transaction)),
+            request: Request::from(transaction),
             key: Bytes::new(),
             session: Bytes::new(),
             level: ReadLevel::Linearizable,
@@ -165,7 +165,7 @@ impl RequestScope<'_> {
         Ok(PreparedRequest {
             authorized,
             shard,
-            request: Request::Read(Read {
+            request: Request::from(Read {
                 keyspace: self.keyspace.id,
                 level: ReadLevel::Linearizable,
                 query: Query::Validate { shard, compare },

@@ -1,6 +1,7 @@
 use meridian_causal::{
     CausalContext, Content, Dot, Incarnation, OpId, SiblingSet, ZoneId, context_token,
 };
+use meridian_core::api::request::ShardRequest;
 use meridian_core::api::transaction::{
     ActionResult, KeyChangeIndex, TransactionComparison, TransactionResult,
 };
@@ -92,7 +93,7 @@ fn then(actions: Vec<kv::Action>) -> kv::Transact {
 
 fn transaction(wire: kv::Transact) -> Result<Transaction, ApiError> {
     let prepared = with_scope(|scope| scope.prepare_transaction(wire, || 6))?;
-    let Request::Transact(transaction) = prepared.request else {
+    let Request::Shard(ShardRequest::Transact(transaction)) = prepared.request else {
         panic!("another request")
     };
     Ok(*transaction)

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use meridian_core::api::backup::{BackupQuery, BackupRequest, RestoreProgress};
 use meridian_core::api::request::{
-    ConflictPolicyRequest, KeyspaceCreate, KeyspaceRequest, Query, Read, ReadLevel, ReadResult,
-    Request as CoreRequest, Response as CoreResponse,
+    ControlRequest, KeyspaceChange, KeyspaceCreate, Query, Read, ReadLevel, ReadResult,
+    Response as CoreResponse, ShardRequest,
 };
 use meridian_core::api::transaction::ViewHandle;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
@@ -24,14 +24,15 @@ use super::{AdminCtx, authorize_operator, control_call};
 use crate::access::Authorized;
 use crate::convert::ApiError;
 use crate::convert::backups as convert;
-use crate::convert::keyspace_options::KeyspaceOptions;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire};
+use crate::convert::keyspace_settings::settings_from_wire;
 use crate::convert::maps::require_whole;
 use crate::convert::request_scope::RequestScope;
 use crate::convert::view_tokens;
 use crate::core_client::CoreCall;
 use crate::cores::RequestKind;
 use crate::service::AdminService;
+use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::error::EffectStatus;
 
 /// Builds one backup request for each shard of a keyspace. Shards for which `build` returns `None`
@@ -50,7 +51,7 @@ fn shard_requests(
             kind: RequestKind::Admin,
             keyspace,
             shard,
-            request: CoreRequest::Backup(build),
+            request: ShardRequest::Backup(build).into(),
             authorized,
         })
         .collect()
@@ -73,7 +74,7 @@ pub(super) fn view_read(
         kind: RequestKind::View,
         keyspace,
         shard,
-        request: CoreRequest::Read(read),
+        request: read.into(),
         authorized,
     })
 }
@@ -100,7 +101,7 @@ fn stale_read(
         kind: RequestKind::View,
         keyspace: keyspace.id,
         shard,
-        request: CoreRequest::Read(read),
+        request: read.into(),
         authorized,
     })
 }
@@ -114,16 +115,17 @@ fn stale_read(
 fn restore_begin_request(
     level: FeatureLevel,
     create: KeyspaceCreate,
-    conflicts: ConflictPolicy,
-) -> CoreRequest {
-    if conflicts == ConflictPolicy::default() || level < FeatureLevel::AGREED_TIME {
-        return CoreRequest::Backup(BackupRequest::RestoreBegin(Box::new(create)));
+    mut settings: KeyspaceSettings,
+) -> KeyspaceChange {
+    let only_conflicts = KeyspaceSettings {
+        conflicts: settings.conflicts,
+        ..KeyspaceSettings::default()
+    };
+    let is_default = settings.conflicts == Some(ConflictPolicy::default());
+    if settings == only_conflicts && (is_default || level < FeatureLevel::AGREED_TIME) {
+        settings.conflicts = None;
     }
-    CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
-        name: create.name.clone(),
-        conflicts,
-        combined_with: Some(KeyspaceRequest::Restore(create)),
-    }))
+    KeyspaceChange::restore(create).with_settings(settings)
 }
 
 impl AdminService {
@@ -205,11 +207,8 @@ impl AdminService {
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::RestoreBeginResponse, ApiError> {
         let catalog = self.calls.shared.catalog();
-        let conflicts = keyspace_policy::conflicts_from_wire(
-            ConflictPolicy::default(),
-            request.policy.as_ref(),
-        )?;
-        let options = KeyspaceOptions::from_wire(&catalog, request.policy.as_ref())?;
+        let settings =
+            settings_from_wire(&catalog, ConflictPolicy::default(), request.policy.as_ref())?;
         let shards = Some(request.shards).filter(|shards| *shards > 0);
         let create = KeyspaceCreate {
             name: request.name,
@@ -217,14 +216,8 @@ impl AdminService {
             policy: keyspace_policy::from_wire(&catalog, "", request.policy)?,
             local_zone: self.calls.shared.zone,
         };
-        let begin = match options {
-            Some(options) => options.into_request(
-                create.name.clone(),
-                conflicts,
-                Some(KeyspaceRequest::Restore(create)),
-            ),
-            None => restore_begin_request(catalog.level, create, conflicts.unwrap_or_default()),
-        };
+
+        let begin = restore_begin_request(catalog.level, create, settings);
         let result = self.calls.call(control_call(begin, authorized), timeout);
         let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {
             return Err(ApiError::unexpected_response());
@@ -253,7 +246,7 @@ impl AdminService {
             kind: RequestKind::Admin,
             keyspace: restored.keyspace,
             shard: restored.shard,
-            request: CoreRequest::Backup(BackupRequest::RestoreWrite(Box::new(restored))),
+            request: ShardRequest::Backup(BackupRequest::RestoreWrite(Box::new(restored))).into(),
             authorized,
         };
         match self.calls.call(call, timeout).await {
@@ -274,13 +267,13 @@ impl AdminService {
             convert::keyspace_id_from_wire(request.keyspace)?,
             request.give_up,
         );
-        let end = BackupRequest::RestoreEnd {
+        let end = ControlRequest::RestoreEnd {
             keyspace: id,
             abort: give_up,
         };
         let result = self
             .calls
-            .call(control_call(CoreRequest::Backup(end), authorized), timeout)
+            .call(control_call(end, authorized), timeout)
             .await;
         match result {
             // This is a retry: an earlier attempt removed the keyspace, but its response was lost.

@@ -25,12 +25,12 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-pub(crate) fn control_call(request: Request, authorized: Authorized) -> CoreCall {
+pub(crate) fn control_call(request: impl Into<Request>, authorized: Authorized) -> CoreCall {
     CoreCall {
         kind: RequestKind::Admin,
         keyspace: KeyspaceId::CONTROL,
         shard: ShardId(0),
-        request,
+        request: request.into().with_forwarding(false),
         authorized,
     }
 }

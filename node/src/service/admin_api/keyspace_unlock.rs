@@ -26,7 +26,7 @@ impl AdminService {
             request: AlterAction::FreeLeases { zone },
             local_zone: self.calls.shared.zone,
         };
-        let call = control_call(Request::KeyspaceAlter(Box::new(alter)), authorized);
+        let call = control_call(Request::from(alter), authorized);
         let result = self.calls.call(call, timeout).await;
         let Response::LeasesFreed(freed) = result.map_err(ApiError::from_core)? else {
             return Err(ApiError::unexpected_response());

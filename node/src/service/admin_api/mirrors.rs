@@ -2,7 +2,7 @@
 //! home zone knows it. It can also make the home zone take a new snapshot (a cut) immediately.
 
 use meridian_core::api::mirror::{MirrorRequest, MirrorStatus, ZoneMirrorStatus};
-use meridian_core::api::request::{Request, Response};
+use meridian_core::api::request::{Response, ShardRequest};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::ShardId;
 use meridian_proto::admin::v1 as pb;
@@ -28,14 +28,15 @@ impl AdminService {
             kind: RequestKind::Admin,
             keyspace,
             shard: ShardId(0),
-            request: Request::Mirrors {
+            request: ShardRequest::Mirrors {
                 keyspace,
                 request: if request.now {
                     MirrorRequest::CutNow
                 } else {
                     MirrorRequest::Status
                 },
-            },
+            }
+            .into(),
             authorized,
         };
         let result = self.calls.call(call, timeout).await;

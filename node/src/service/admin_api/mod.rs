@@ -29,10 +29,11 @@ use std::time::Duration;
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::request::{
-    AlterAction, ConflictPolicyRequest, KeyspaceAlter, KeyspaceCreate, KeyspaceRequest,
+    AlterAction, ControlRequest, KeyspaceAlter, KeyspaceChange, KeyspaceCreate,
     Request as CoreRequest, Response as CoreResponse,
 };
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::catalog::keyspace_settings::KeyspaceSettings;
 use meridian_core::catalog::users::Permission;
 use meridian_core::catalog::{Catalog, PolicyChange};
 use meridian_core::ids::{KeyspaceId, NodeId};
@@ -47,8 +48,8 @@ use super::{AdminService, deadline, permissions_of};
 use crate::access::{Authorized, Principal, ProtectedResource};
 use crate::connections::RemoteInfo;
 use crate::convert::ApiError;
-use crate::convert::keyspace_options::KeyspaceOptions;
 use crate::convert::keyspace_policy::{self, keyspace_to_wire, keyspaces_to_wire};
+use crate::convert::keyspace_settings::settings_from_wire;
 use crate::limits::PAGE_BYTES_MAX;
 pub(crate) use catalog_change::control_call;
 use catalog_change::{FailedChange, Resend};
@@ -92,46 +93,28 @@ impl AdminService {
         request: pb::KeyspaceCreateRequest,
         (authorized, timeout): AdminCtx,
     ) -> Result<pb::Keyspace, ApiError> {
-        let conflicts = keyspace_policy::conflicts_from_wire(
-            ConflictPolicy::default(),
-            request.policy.as_ref(),
-        )?;
-        let options =
-            KeyspaceOptions::from_wire(&self.calls.shared.catalog(), request.policy.as_ref())?;
-        let policy = keyspace_policy::from_wire(
-            &self.calls.shared.catalog(),
-            &request.mode,
-            request.policy,
-        )?;
+        let catalog = self.calls.shared.catalog();
+        let mut settings =
+            settings_from_wire(&catalog, ConflictPolicy::default(), request.policy.as_ref())?;
+        // Nodes of earlier releases do not understand a request that names a conflict policy.
+        settings
+            .conflicts
+            .take_if(|conflicts| *conflicts == ConflictPolicy::default());
+
+        let policy = keyspace_policy::from_wire(&catalog, &request.mode, request.policy)?;
         let shards = match request.shards {
             0 => None,
             shards => Some(u16::try_from(shards).unwrap_or(u16::MAX)),
         };
-        let name = request.name.clone();
         let create = KeyspaceCreate {
             name: request.name,
             shards,
             policy,
             local_zone: self.calls.shared.zone,
         };
-        // Use `KeyspaceCreate` whenever possible, because nodes of earlier releases do not support
-        // `Conflicts` requests.
-        let conflicts = conflicts.filter(|conflicts| *conflicts != ConflictPolicy::default());
-        let create = match (options, conflicts) {
-            (Some(options), _) => {
-                options.into_request(name, conflicts, Some(KeyspaceRequest::Create(create)))
-            }
-            (None, Some(conflicts)) => {
-                CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
-                    name,
-                    conflicts,
-                    combined_with: Some(KeyspaceRequest::Create(create)),
-                }))
-            }
-            (None, None) => CoreRequest::KeyspaceCreate(Box::new(create)),
-        };
+        let change = KeyspaceChange::create(create).with_settings(settings);
 
-        let result = self.calls.call(control_call(create, authorized), timeout);
+        let result = self.calls.call(control_call(change, authorized), timeout);
         let CoreResponse::KeyspaceCreated(id) = result.await.map_err(ApiError::from_core)? else {
             return Err(ApiError::unexpected_response());
         };
@@ -153,11 +136,10 @@ impl AdminService {
         let keyspace = catalog.keyspace_named(&alter.name);
         let current = keyspace.map(|keyspace| catalog.conflict_policy(keyspace));
         let current = current.unwrap_or_default();
-        let conflicts = keyspace_policy::conflicts_from_wire(current, policy.as_ref())?;
-        let options = KeyspaceOptions::from_wire(&catalog, policy.as_ref())?;
+        let settings = settings_from_wire(&catalog, current, policy.as_ref())?;
         Box::pin(self.check_space_for_alter(&catalog, &alter, timeout)).await?;
 
-        let result = self.send_alter(&alter, conflicts, options, (authorized, timeout));
+        let result = self.send_alter(&alter, settings, (authorized, timeout));
         let CoreResponse::KeyspaceAltered {
             keyspace,
             successor,
@@ -171,11 +153,8 @@ impl AdminService {
             .await?;
         let is_applied = |catalog: &Catalog| {
             let named = catalog.keyspace_named(&alter.name);
-            let actual = named.map(|named| catalog.conflict_policy(named));
-            conflicts.is_none_or(|requested| actual.is_none_or(|actual| actual == requested))
-                && options
-                    .zip(named)
-                    .is_none_or(|(options, named)| options.is_applied(catalog, named))
+            let actual = named.map(|named| catalog.settings(named));
+            actual.is_none_or(|actual| actual.changed_by(settings) == actual)
         };
         let catalog = self.await_catalog(timeout, is_applied).await?;
         let named = catalog.keyspace_named(&alter.name);
@@ -190,25 +169,17 @@ impl AdminService {
     async fn send_alter(
         &self,
         alter: &KeyspaceAlter,
-        conflicts: Option<ConflictPolicy>,
-        options: Option<KeyspaceOptions>,
+        settings: KeyspaceSettings,
         ctx: AdminCtx,
     ) -> Result<CoreResponse, ApiError> {
         let has_changes = alter.request != AlterAction::Change(PolicyChange::default());
-        let combined_with = has_changes.then(|| KeyspaceRequest::Alter(alter.clone()));
-        let request = match (options, conflicts) {
-            (Some(options), _) => {
-                options.into_request(alter.name.clone(), conflicts, combined_with)
-            }
-            (None, Some(conflicts)) => {
-                CoreRequest::SetConflictPolicy(Box::new(ConflictPolicyRequest {
-                    name: alter.name.clone(),
-                    conflicts,
-                    combined_with,
-                }))
-            }
-            (None, None) => CoreRequest::KeyspaceAlter(Box::new(alter.clone())),
+        let change = if has_changes || settings.is_empty() {
+            KeyspaceChange::alter(alter.clone()).with_settings(settings)
+        } else {
+            KeyspaceChange::of_settings(&alter.name, settings)
         };
+
+        let request = CoreRequest::from(change);
         let result = catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await;
         result.map_err(FailedChange::into_error)
     }
@@ -247,7 +218,10 @@ impl AdminService {
     /// Completes an upgrade by raising the cluster's feature level (the cluster-wide version that
     /// enables new formats). Returns the new level once this node has learned of it.
     async fn finish_upgrade(&self, (authorized, timeout): AdminCtx) -> Result<u32, ApiError> {
-        let call = control_call(CoreRequest::UpgradeFinish, authorized);
+        let call = control_call(
+            CoreRequest::Control(ControlRequest::UpgradeFinish),
+            authorized,
+        );
         let result = self.calls.call(call, timeout).await;
         result.map_err(ApiError::from_core)?;
         let supported = self.calls.shared.announcement.level;
@@ -468,9 +442,9 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::KeyspaceDeleteResponse>, Status> {
         let (authorized, timeout) =
             self.authorize_keyspace(&request, Permission::Admin, &request.get_ref().name)?;
-        let delete = CoreRequest::KeyspaceDelete {
+        let delete = CoreRequest::Control(ControlRequest::KeyspaceDelete {
             name: request.into_inner().name,
-        };
+        });
         let result = self
             .calls
             .call(control_call(delete, authorized), timeout)

@@ -4,7 +4,9 @@
 use meridian_causal::ZoneId;
 use meridian_core::Error;
 use meridian_core::api::node_requests::{NodeAdd, NodeRequest};
-use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse, WanChange};
+use meridian_core::api::request::{
+    ControlRequest, Request as CoreRequest, Response as CoreResponse, WanChange,
+};
 use meridian_core::api::store_validity::{StoreRejection, StoreValidity};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::NodeId;
@@ -88,7 +90,7 @@ impl AdminService {
         change: &NodeRequest,
         ctx: AdminCtx,
     ) -> Result<CoreResponse, ApiError> {
-        let request = CoreRequest::Nodes(Box::new(change.clone()));
+        let request = CoreRequest::from(change.clone());
         let mut validity = self.calls.shared.watch_store_validity();
         let result = tokio::select! {
             result = catalog_change::send(&self.calls, &request, Resend::AfterTimeout, ctx) => result,
@@ -168,7 +170,10 @@ async fn change_zone_setting(
     change: WanChange,
     (authorized, timeout): AdminCtx,
 ) -> Result<Response<pb::ZoneSettingResponse>, Status> {
-    let call = control_call(CoreRequest::SetWan(Box::new(change.clone())), authorized);
+    let call = control_call(
+        CoreRequest::Control(ControlRequest::Wan(change.clone())),
+        authorized,
+    );
     let result = service.calls.call(call, timeout).await;
     result
         .map_err(ApiError::from_core)

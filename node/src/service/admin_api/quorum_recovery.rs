@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use meridian_core::Error;
 use meridian_core::api::quorum_recovery::RecoveryRequest;
-use meridian_core::api::request::Request;
+use meridian_core::api::request::{LocalRequest, Request};
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::ShardId;
 use meridian_core::quorum_recovery::{
@@ -88,7 +88,10 @@ impl AdminService {
     ) -> Result<(), RecoveryError> {
         let calls = steps.iter().map(|step| CoreCall {
             shard: ShardId(step.core),
-            ..control_call(Request::Recovery(Box::new(step.clone())), authorized)
+            ..control_call(
+                Request::Local(LocalRequest::Recovery(Box::new(step.clone()))),
+                authorized,
+            )
         });
         let results = self.calls.call_all(calls.collect(), timeout).await;
         let mut outcome = Ok(());

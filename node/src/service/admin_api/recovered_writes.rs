@@ -37,7 +37,7 @@ impl AdminService {
             );
             return Err(ApiError::invalid("BAD_SHARD", message));
         };
-        let read = Request::Read(Read {
+        let read = Request::from(Read {
             keyspace: keyspace.id,
             level: ReadLevel::Linearizable,
             query: Query::RecoveredWrites {
@@ -50,7 +50,7 @@ impl AdminService {
             kind: RequestKind::Admin,
             keyspace: keyspace.id,
             shard,
-            request: Request::ForwardToHome(Box::new(read)),
+            request: read.with_forwarding(true),
             authorized,
         };
         let result = self.calls.call(call, timeout).await;

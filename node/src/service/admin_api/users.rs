@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_core::Error;
-use meridian_core::api::request::{Request as CoreRequest, Response as CoreResponse};
+use meridian_core::api::request::{
+    ControlRequest, Request as CoreRequest, Response as CoreResponse,
+};
 use meridian_core::api::users::UsersRequest;
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::users::Users;
@@ -186,7 +188,7 @@ impl AdminService {
     ) -> Result<u64, ApiError> {
         let deadline = tokio::time::Instant::now() + timeout;
         let (catalog, before) = (self.calls.shared.catalog(), self.users());
-        let request = CoreRequest::Users(Box::new(change.clone()));
+        let request = CoreRequest::Control(ControlRequest::Users(Box::new(change.clone())));
         let ctx = (authorized, timeout);
         let failed =
             match catalog_change::send(&self.calls, &request, Resend::UntilDecided, ctx).await {

@@ -37,6 +37,5 @@ pub(super) fn is_applied(catalog: &Catalog, change: &WanChange) -> bool {
         } => id(one)
             .zip(id(other))
             .is_none_or(|(one, other)| catalog.wan.bandwidth_cap(one, other) == *bits_per_s),
-        WanChange::Keyspace { .. } => true,
     }
 }

@@ -10,7 +10,7 @@ use meridian_causal::SiblingSet;
 use meridian_core::Error;
 use meridian_core::api::mirror::MirrorReadInfo;
 use meridian_core::api::read_levels::AnnotatedRead;
-use meridian_core::api::request::{ReadResult, Receipt, Request, Response};
+use meridian_core::api::request::{ReadResult, Receipt, Response};
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::KeyspaceId;
 use meridian_core::ids::NodeId;
@@ -165,11 +165,7 @@ impl KvService {
             memory: Vec::new(),
             authorized,
         };
-        let request = if slot.forward {
-            Request::ForwardToHome(Box::new(request))
-        } else {
-            request
-        };
+        let request = request.with_forwarding(slot.forward);
         Ok(CoreSubmission { request, ticket })
     }
 

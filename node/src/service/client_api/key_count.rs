@@ -66,7 +66,7 @@ impl KvService {
                 shard,
                 kind: counted,
             };
-            let request = Request::Read(Read {
+            let request = Request::from(Read {
                 keyspace,
                 level,
                 query,
@@ -76,7 +76,7 @@ impl KvService {
                 kind: RequestKind::Admin,
                 keyspace,
                 shard,
-                request,
+                request: request.into(),
                 authorized,
             }
         };

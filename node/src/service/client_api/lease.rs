@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_core::api::lease::LeaseRef;
-use meridian_core::api::request::{ReadResult, Request, Response};
+use meridian_core::api::request::{DriverRequest, ReadResult, Request, Response, ShardRequest};
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_proto::kv::v1 as kv;
@@ -74,7 +74,8 @@ impl KvService {
         };
         let (keyspace, shard) = (found.id, found.shard_of(&lease.name));
         let target = (keyspace, shard, Authorized::internal());
-        let request = Request::ForwardToHome(Box::new(Request::LeaseEnd { keyspace, lease }));
+        let request =
+            Request::from(ShardRequest::LeaseEnd { keyspace, lease }).with_forwarding(true);
         // Errors are ignored: the lease expires anyway, because no client renews it.
         drop(self.send_lease_request(target, request, timeout).await);
     }
@@ -97,7 +98,8 @@ impl KvService {
         let keyspace = target.0;
         // A failover can move the home zone away from the holder's zone, so forward the request to
         // the home zone.
-        let request = Request::ForwardToHome(Box::new(Request::LeaseRenew { keyspace, lease }));
+        let request =
+            Request::from(ShardRequest::LeaseRenew { keyspace, lease }).with_forwarding(true);
         let result = self.send_lease_request(target, request, timeout);
         self.lease_response(result.await?)
     }
@@ -118,7 +120,8 @@ impl KvService {
             &lease.name,
         )?;
         let keyspace = target.0;
-        let request = Request::ForwardToHome(Box::new(Request::LeaseEnd { keyspace, lease }));
+        let request =
+            Request::from(ShardRequest::LeaseEnd { keyspace, lease }).with_forwarding(true);
         let result = self.send_lease_request(target, request, timeout);
         let Response::LeaseEnded = result.await? else {
             return Err(ApiError::unexpected_response());
@@ -143,11 +146,7 @@ impl KvService {
             let (shard, request) = scope.prepare_lease_get(message)?;
             Ok(((scope.keyspace.id, shard, authorized), request))
         })?;
-        let request = if forward {
-            Request::ForwardToHome(Box::new(request))
-        } else {
-            request
-        };
+        let request = request.with_forwarding(forward);
         let result = self.send_lease_request(target, request, timeout);
         let Response::Read(ReadResult::Leases(mut leases)) = result.await? else {
             return Err(ApiError::unexpected_response());
@@ -218,7 +217,7 @@ impl KvService {
     async fn send_lease_request(
         &self,
         (keyspace, shard, authorized): LeaseLocation,
-        request: Request,
+        request: DriverRequest,
         timeout: Duration,
     ) -> Result<Response, ApiError> {
         let call = CoreCall {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use meridian_causal::OpId;
 use meridian_core::Error;
 use meridian_core::api::lease::LeaseAcquire;
-use meridian_core::api::request::{Request, Response};
+use meridian_core::api::request::{Response, ShardRequest};
 use meridian_core::error::EffectStatus;
 use meridian_core::ids::ShardId;
 use tokio::runtime::Handle;
@@ -121,7 +121,7 @@ impl AcquireCall {
             kind: RequestKind::Lease,
             keyspace: acquire.keyspace,
             shard: self.shard,
-            request: Request::LeaseAcquire(acquire),
+            request: ShardRequest::LeaseAcquire(acquire).into(),
             authorized: self.authorized,
         };
         self.calls

@@ -12,9 +12,7 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, SiblingDedup, SiblingSet, VersionVector};
 use meridian_core::Error;
 use meridian_core::api::mirror::MirrorReadInfo;
-use meridian_core::api::request::{
-    Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter,
-};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response, ScanFilter};
 use meridian_core::api::transaction::ViewHandle;
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::users::Permission;
@@ -189,12 +187,13 @@ impl ScanPlan {
                 kind: RequestKind::Scan,
                 keyspace,
                 shard,
-                request: Request::Read(Read {
+                request: Read {
                     keyspace,
                     level,
                     query: self.query(shard),
                     session: scope.session_for_read(&self.session, requested, level, shard)?,
-                }),
+                }
+                .into(),
                 authorized: self.authorized,
             })
         };
@@ -662,7 +661,7 @@ mod tests {
             .shard_requests(&scope)
             .unwrap();
         for (call, node) in requests.iter().zip(nodes) {
-            let Request::Read(read) = &call.request else {
+            let Some(read) = call.request.body.as_read() else {
                 panic!("{call:?}")
             };
             assert_eq!(read.level, ReadLevel::View { id: 3, node });

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use meridian_core::api::request::{ReadResult, Request, Response};
+use meridian_core::api::request::{LocalRequest, ReadResult, Request, Response};
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::VIEW_MS_MAX;
@@ -34,7 +34,7 @@ pub(super) fn validation_call(
         kind: RequestKind::Validate,
         keyspace: scope.keyspace.id,
         shard: prepared.shard,
-        request: prepared.request,
+        request: prepared.request.into(),
         authorized: prepared.authorized,
     })
 }
@@ -104,8 +104,12 @@ impl KvService {
         let authorized =
             permissions.authorize(Permission::Read, ProtectedResource::AnyKey(scope.keyspace))?;
         let keyspace = scope.keyspace.id;
-        let call = view_call(keyspace, Request::ViewOpen { keyspace }, authorized)
-            .with_forwarding(forward);
+        let call = view_call(
+            keyspace,
+            Request::Local(LocalRequest::ViewOpen { keyspace }),
+            authorized,
+        )
+        .with_forwarding(forward);
         let core = self.calls.next_core();
         let result = self.calls.call_core(core, call, timeout).await;
         let Response::ViewOpened(view) = result.map_err(ApiError::from_core)? else {
@@ -138,7 +142,11 @@ impl KvService {
             // request.
             None => return Ok(()),
         };
-        let call = view_call(view.keyspace, Request::ViewClose { view }, authorized);
+        let call = view_call(
+            view.keyspace,
+            Request::Local(LocalRequest::ViewClose { view }),
+            authorized,
+        );
         let result = self.calls.call_core(CLOSING_CORE, call, timeout).await;
         let Response::ViewClosed = result.map_err(ApiError::from_core)? else {
             return Err(ApiError::unexpected_response());
@@ -152,7 +160,7 @@ fn view_call(keyspace: KeyspaceId, request: Request, authorized: Authorized) -> 
         kind: RequestKind::View,
         keyspace,
         shard: ShardId(0),
-        request,
+        request: request.into(),
         authorized,
     }
 }

@@ -7,9 +7,7 @@
 use meridian_causal::VersionVector;
 use meridian_core::Error;
 use meridian_core::api::read_levels::{AnnotatedRead, OnReplicaBehind, ShardSession};
-use meridian_core::api::request::{
-    Query, Read, ReadLevel, ReadResult, Request, Response, ShardDigest,
-};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response, ShardDigest};
 use meridian_core::catalog::Mode;
 use meridian_core::ids::ShardId;
 use meridian_proto::admin::v1 as pb;
@@ -110,7 +108,7 @@ impl AdminService {
             kind: RequestKind::Digest,
             keyspace: target.id,
             shard,
-            request: Request::Read(read),
+            request: read.into(),
             authorized: target.authorized,
         });
         let results = self

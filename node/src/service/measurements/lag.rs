@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::request::{Request, Response, ZoneLag};
+use meridian_core::api::request::{Response, ShardRequest, ZoneLag};
 use meridian_core::catalog::{Mode, Policy};
 use meridian_proto::admin::v1 as pb;
 
@@ -38,7 +38,7 @@ impl AdminService {
             kind: RequestKind::Admin,
             keyspace,
             shard,
-            request: Request::Lag { keyspace, shard },
+            request: ShardRequest::Lag { keyspace, shard }.into(),
             authorized: target.authorized,
         });
         let results = self

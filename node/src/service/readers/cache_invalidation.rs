@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_core::api::cache_invalidation::{ChangePosition, InvalidatedKeys, InvalidationQuery};
-use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use meridian_core::catalog::feature_level::FeatureLevel;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
@@ -172,7 +172,7 @@ fn shard_requests(
             kind: RequestKind::Invalidation,
             keyspace,
             shard,
-            request: Request::Read(read),
+            request: read.into(),
             authorized,
         }
     };

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use meridian_core::api::backup::{BackupQuery, BackupSelection};
-use meridian_core::api::request::{Query, Read, ReadLevel, Request};
+use meridian_core::api::request::{Query, Read, ReadLevel};
 use meridian_core::catalog::Mode;
 use meridian_core::catalog::mirror_placement::mirror_replicas;
 use meridian_core::catalog::users::Permission;
@@ -148,7 +148,7 @@ pub(super) async fn renew(
             kind: RequestKind::View,
             keyspace,
             shard,
-            request: Request::Read(read),
+            request: read.into(),
             authorized,
         })
     };

@@ -5,9 +5,7 @@
 use bytes::Bytes;
 use meridian_causal::{GroupedVersion, SiblingDedup, SiblingSet};
 use meridian_core::Error;
-use meridian_core::api::request::{
-    Query, Read, ReadLevel, ReadResult, Request, Response, ScanFilter,
-};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response, ScanFilter};
 use meridian_core::catalog::conflict_policy::ConflictPolicy;
 use meridian_core::catalog::users::Permission;
 use meridian_core::ids::ShardId;
@@ -102,7 +100,7 @@ fn shard_request(
         kind: RequestKind::Scan,
         keyspace,
         shard,
-        request: Request::Read(read),
+        request: read.into(),
         authorized,
     };
     Ok(Some((call, level)))

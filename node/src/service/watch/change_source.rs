@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
-use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response};
+use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Response};
 use meridian_core::api::watch::{ChangesQuery, ChangesRequest};
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::feature_level::FeatureLevel;
@@ -183,12 +183,13 @@ pub(super) fn changes_call(
         kind: RequestKind::Watch,
         keyspace: group.keyspace,
         shard: group.shard,
-        request: Request::Read(Read {
+        request: Read {
             keyspace: group.keyspace,
             level: ReadLevel::Eventual,
             query: Query::Changes(Box::new(ChangesQuery { group, request })),
             session: None,
-        }),
+        }
+        .into(),
         authorized,
     }
 }

@@ -1,11 +1,86 @@
-//! Requests that create or alter a keyspace.
+//! Requests that create or alter a keyspace, or change its settings.
 
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
+use crate::catalog::keyspace_settings::KeyspaceSettings;
 use crate::catalog::{Policy, PolicyChange};
+
+/// A change to one keyspace. The settings take effect only together with the action.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyspaceChange {
+    /// The keyspace's name.
+    pub name: String,
+    /// The step that precedes the settings, if any.
+    pub action: Option<KeyspaceAction>,
+    /// The settings to change.
+    pub settings: KeyspaceSettings,
+}
+
+/// The part of a [`KeyspaceChange`] that determines the keyspace's Raft groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyspaceAction {
+    /// Creates the keyspace.
+    Create(KeyspaceCreate),
+    /// Alters the keyspace.
+    Alter(KeyspaceAlter),
+    /// Creates the keyspace that a restore will fill, and deletes any remains of an earlier restore
+    /// under the same name.
+    Restore(KeyspaceCreate),
+}
+
+impl KeyspaceChange {
+    /// Returns a change that creates a keyspace with the default settings.
+    pub fn create(create: KeyspaceCreate) -> Self {
+        Self::of_action(create.name.clone(), KeyspaceAction::Create(create))
+    }
+
+    /// Returns a change that alters a keyspace and keeps its settings.
+    pub fn alter(alter: KeyspaceAlter) -> Self {
+        Self::of_action(alter.name.clone(), KeyspaceAction::Alter(alter))
+    }
+
+    /// Returns a change that begins the restore of a keyspace with the default settings.
+    pub fn restore(create: KeyspaceCreate) -> Self {
+        Self::of_action(create.name.clone(), KeyspaceAction::Restore(create))
+    }
+
+    /// Returns a change of only the settings.
+    pub fn of_settings(name: &str, settings: KeyspaceSettings) -> Self {
+        Self {
+            name: name.to_owned(),
+            action: None,
+            settings,
+        }
+    }
+
+    /// Returns this change with `settings`.
+    #[must_use]
+    pub fn with_settings(self, settings: KeyspaceSettings) -> Self {
+        Self { settings, ..self }
+    }
+
+    fn of_action(name: String, action: KeyspaceAction) -> Self {
+        Self {
+            name,
+            action: Some(action),
+            settings: KeyspaceSettings::default(),
+        }
+    }
+
+    pub(super) fn required_level(&self) -> FeatureLevel {
+        let action_level = match (&self.action, self.settings.is_empty()) {
+            (Some(KeyspaceAction::Create(_)), _) | (None, false) => FeatureLevel::FIRST,
+            (Some(KeyspaceAction::Alter(alter)), _) => alter.required_level(),
+            (Some(KeyspaceAction::Restore(_)), true) => FeatureLevel::BACKUPS,
+            (Some(KeyspaceAction::Restore(_)), false) => FeatureLevel::AGREED_TIME,
+            // No earlier layout can carry a change of nothing.
+            (None, true) => FeatureLevel::WAN,
+        };
+        action_level.max(self.settings.required_level())
+    }
+}
 
 /// A request to create a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,40 +104,6 @@ pub struct KeyspaceAlter {
     pub request: AlterAction,
     /// The zone of the node that received the request.
     pub local_zone: ZoneId,
-}
-
-/// A request to set the conflict policy of a keyspace, optionally combined with another request for
-/// the keyspace. Either both take effect or neither does.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConflictPolicyRequest {
-    /// The keyspace's name.
-    pub name: String,
-    /// The new conflict policy.
-    pub conflicts: ConflictPolicy,
-    /// A request to apply before the conflict policy is set.
-    pub combined_with: Option<KeyspaceRequest>,
-}
-
-/// A request that can be combined with setting a keyspace's conflict policy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum KeyspaceRequest {
-    /// Creates the keyspace.
-    Create(KeyspaceCreate),
-    /// Alters the keyspace.
-    Alter(KeyspaceAlter),
-    /// Creates the keyspace for a restore, like `BackupRequest::RestoreBegin`.
-    Restore(KeyspaceCreate),
-}
-
-impl ConflictPolicyRequest {
-    pub(super) fn required_level(&self) -> FeatureLevel {
-        match self.combined_with {
-            Some(KeyspaceRequest::Restore(_)) => FeatureLevel::AGREED_TIME,
-            Some(KeyspaceRequest::Create(_) | KeyspaceRequest::Alter(_)) | None => {
-                FeatureLevel::COUNTERS
-            }
-        }
-    }
 }
 
 /// The change that a `KeyspaceAlter` requests.
@@ -99,7 +140,7 @@ pub enum AlterAction {
 }
 
 impl KeyspaceAlter {
-    pub(super) const fn required_level(&self) -> FeatureLevel {
+    const fn required_level(&self) -> FeatureLevel {
         match self.request {
             AlterAction::Split { .. } => FeatureLevel::SPLITS,
             AlterAction::FreeLeases { .. } => FeatureLevel::AGREED_TIME,
@@ -108,5 +149,35 @@ impl KeyspaceAlter {
             | AlterAction::Promote { .. }
             | AlterAction::AbandonRecovery => FeatureLevel::FIRST,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::conflict_policy::ConflictPolicy;
+
+    #[test]
+    fn change_requires_the_higher_level_of_its_action_and_its_settings() {
+        let settings = KeyspaceSettings {
+            conflicts: Some(ConflictPolicy::Siblings),
+            ..KeyspaceSettings::default()
+        };
+        let level_of = |request| {
+            let alter = KeyspaceAlter {
+                name: "orders".to_owned(),
+                request,
+                local_zone: ZoneId(1),
+            };
+            KeyspaceChange::alter(alter)
+                .with_settings(settings)
+                .required_level()
+        };
+
+        assert_eq!(level_of(AlterAction::Cancel), FeatureLevel::COUNTERS);
+        assert_eq!(
+            level_of(AlterAction::Split { shards: 8 }),
+            FeatureLevel::SPLITS
+        );
     }
 }

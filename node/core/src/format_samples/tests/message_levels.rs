@@ -16,14 +16,14 @@ fn level_of(message: &PeerMessage) -> (u32, (&'static str, &'static str)) {
 }
 
 fn forwarded_write(content: Content) -> PeerMessage {
-    let write = Request::Write(Write {
+    let write = Request::from(Write {
         content,
         ..generate(0)
     });
     PeerMessage::Forward {
         id: generate(0),
         deadline_ms: 1,
-        request: Box::new(Request::ForwardToHome(Box::new(write))),
+        request: Box::new(write),
     }
 }
 

@@ -167,7 +167,7 @@ fn catalog_sections(records: &mut Records) {
 fn catalog_at(level: FeatureLevel) -> Catalog {
     let mut catalog = Catalog {
         level,
-        ..generate::<CatalogBase<'_>>(0).into()
+        ..generate::<CatalogBase>(0).into()
     };
     if level >= FeatureLevel::MEMBERS {
         catalog.members = generate(100);

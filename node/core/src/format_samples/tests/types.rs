@@ -22,7 +22,6 @@ macro_rules! check_each {
 fn check_api_enums(file: &mut SampleFile) {
     check_each! { check_enum, file, [
         api::alter_handover::LeaseRecordCursor,
-        api::backup::BackupRequest,
         api::backup::BackupSelection,
         api::fast_path::FastPathBody,
         api::field_selection::FieldSelection,
@@ -36,13 +35,11 @@ fn check_api_enums(file: &mut SampleFile) {
         api::read_levels::OnReplicaBehind,
         api::recovered_writes::RecoveredWriteOutcome,
         api::request::AlterAction,
-        api::request::KeyspaceRequest,
+        api::request::KeyspaceAction,
         api::request::Query,
         api::request::ReadLevel,
         api::request::ReadResult,
-        api::request::Request,
         api::request::ScanFilter,
-        api::request::WanChange,
         api::store_validity::StoreRejection,
         api::transaction::ActionResult,
         api::transaction::TransactionAction,
@@ -78,11 +75,14 @@ fn check_other_enums(file: &mut SampleFile) {
         catalog::zone_copies::Fill,
         catalog::zones::RetirementStage,
         consensus::conf_change::MemberChange,
-        control::ControlOp,
         control::FailureVerdict,
-        control::RestoreOp,
         error::EffectStatus,
         error::Error,
+        format::control_op::RestoreOp,
+        format::control_op::WireOp,
+        format::keyspace_change::WireWanChange,
+        format::request::WireBackupRequest<'static>,
+        format::request::WireRequest<'static>,
         format::response::WireResponse<'static>,
         log::command::BackupEvent,
         log::command::Op,
@@ -121,7 +121,7 @@ fn check_structs(file: &mut SampleFile) {
         catalog::zones::ZoneStates,
         consensus::log_records::RaftStateRecord,
         control::ControlCommand,
-        format::catalog::CatalogBase<'static>,
+        format::catalog::CatalogBase,
         format::catalog::WanTables,
         format::shard_meta::ShardMetaBase<'static>,
         log::command::Command,
@@ -280,6 +280,11 @@ fn lossy_samples<T: Serialize + DeserializeOwned>(name: &str) -> Vec<&'static st
 #[test]
 fn working_types_keep_everything_that_their_layouts_carry() {
     assert_eq!(lossy_samples::<api::request::Response>("Response"), [""; 0]);
+    assert_eq!(lossy_samples::<control::ControlOp>("ControlOp"), [""; 0]);
+    assert_eq!(
+        lossy_samples::<api::request::Request>("Request"),
+        ["Request::ForwardToHome"]
+    );
 }
 
 /// Returns the problems of an enum `Op` with these variants, compared with a released one.

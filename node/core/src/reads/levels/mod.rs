@@ -76,7 +76,7 @@ impl Core {
                 // This node has no complete replica. The leader applies the same check, and its
                 // response is passed on to the client.
                 self.tracker
-                    .forward(&self.node, &routed, Request::Read(read));
+                    .forward(&self.node, &routed, Request::from(read));
             }
             ReadLevel::Session => self.read_local_replica(&routed, read),
             ReadLevel::Bounded { .. } => self.read_bounded(&routed, read),
@@ -157,7 +157,7 @@ impl Core {
             self.execute_read((waiter.origin, read, (None, 0)));
             return;
         }
-        self.dispatch(waiter.routed_to(group), Request::Read(read));
+        self.dispatch(waiter.routed_to(group), Request::from(read));
     }
 
     /// Runs the periodic work of the read levels: measures the replicas' staleness, times out

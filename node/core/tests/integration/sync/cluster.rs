@@ -13,7 +13,8 @@ use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::peer_message::PeerMessage;
 use meridian_core::api::read_levels::AnnotatedRead;
 use meridian_core::api::request::{
-    GroupStatus, Query, Read, ReadLevel, ReadResult, Receipt, Request, Response, Write,
+    GroupStatus, LocalRequest, Query, Read, ReadLevel, ReadResult, Receipt, Request, Response,
+    ShardRequest, Write, WriteKind,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Mode, Policy, shard_of};
@@ -156,7 +157,7 @@ impl SyncCluster {
         let put = Input::Request {
             id: RequestId(self.requests),
             deadline_ns: now.after_ms(60_000),
-            request: Request::Write(self.build_write(value)),
+            request: self.build_write(value).into(),
         };
         self.cores[node].step(now, put, &mut out);
         let durability = self.run_turn(node, &mut out).unwrap();
@@ -190,7 +191,7 @@ impl SyncCluster {
 
     /// Returns a node's status for each data group of which it has a replica.
     pub(crate) fn groups(&mut self, node: usize) -> Vec<GroupStatus> {
-        let id = self.send(node, Request::Groups);
+        let id = self.send(node, Request::Local(LocalRequest::Groups));
         let Some(Ok(Response::Groups(groups))) = self.take_response(id) else {
             panic!("groups are told at once");
         };
@@ -232,7 +233,7 @@ impl SyncCluster {
         let input = Input::Request {
             id: RequestId(self.requests),
             deadline_ns: now(self.ms).after_ms(60_000),
-            request,
+            request: request.into(),
         };
         self.input(node, input);
         self.requests
@@ -256,19 +257,22 @@ impl SyncCluster {
 
     pub(crate) fn put(&mut self, node: usize, value: &str) -> u64 {
         let write = self.build_write(value);
-        self.send(node, Request::Write(write))
+        self.send(node, Request::from(write))
     }
 
     /// Submits a put without delivering any messages, and returns the request id.
     pub(crate) fn submit_put(&mut self, node: usize, value: &str) -> u64 {
         let write = self.build_write(value);
-        self.submit(node, Request::Write(write))
+        self.submit(node, Request::from(write))
     }
 
     /// Sends a put that must reach the given number of zones, and returns the request id.
     pub(crate) fn put_to_zones(&mut self, node: usize, value: &str, zones: u16) -> u64 {
         let write = self.build_write(value);
-        self.send(node, Request::WriteAt { write, zones })
+        self.send(
+            node,
+            Request::Shard(ShardRequest::Write(write, WriteKind::Zones(zones))),
+        )
     }
 
     /// Reads the test key `k` from the given number of zones, and returns the result, which must
@@ -297,7 +301,7 @@ impl SyncCluster {
             },
             session: None,
         };
-        self.send(node, Request::Read(read))
+        self.send(node, Request::from(read))
     }
 
     /// Sends a put and returns its acknowledgment. Panics unless the put is acknowledged without

@@ -10,7 +10,9 @@ use meridian_core::Error;
 use meridian_core::api::lease::LeaseAcquire;
 use meridian_core::api::node_condition::NodeCondition;
 use meridian_core::api::read_levels::AnnotatedRead;
-use meridian_core::api::request::{ReadLevel, ReadResult, Request, Response, ZoneLag};
+use meridian_core::api::request::{
+    LocalRequest, ReadLevel, ReadResult, Request, Response, ShardRequest, ZoneLag,
+};
 use meridian_core::api::transaction::{Transaction, TransactionAction};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{AckRequirement, OnZoneLoss, Policy, shard_of};
@@ -288,10 +290,10 @@ fn home_zone_with_a_full_disk_regains_leadership_once_space_is_free() {
 
 /// Returns the replication lag of `zone`, as reported by the leader.
 fn zone_lag(world: &mut SyncCluster, leader: usize, zone: ZoneId) -> ZoneLag {
-    let lag = Request::Lag {
+    let lag = Request::Shard(ShardRequest::Lag {
         keyspace: KeyspaceId::DEFAULT,
         shard: ShardId(SyncCluster::shard()),
-    };
+    });
     let id = world.send(leader, lag);
     let Some(Ok(Response::Lag(lags))) = world.take_response(id) else {
         panic!("a leader tells the lag of the other zones");
@@ -359,7 +361,7 @@ fn lease_acquired_in_one_zone_excludes_all_zones_until_it_expires() {
             },
             wait: false,
         };
-        let id = world.send(node, Request::LeaseAcquire(acquire));
+        let id = world.send(node, Request::Shard(ShardRequest::LeaseAcquire(acquire)));
         world.take_response(id).unwrap()
     };
     let first = acquire(&mut world, 0).unwrap();
@@ -370,10 +372,10 @@ fn lease_acquired_in_one_zone_excludes_all_zones_until_it_expires() {
         assert_eq!(acquire(&mut world, node), Err(Error::LeaseHeld));
     }
     world.run(900);
-    let renew = Request::LeaseRenew {
+    let renew = Request::Shard(ShardRequest::LeaseRenew {
         keyspace: KeyspaceId::DEFAULT,
         lease: grant.lease.clone(),
-    };
+    });
     let id = world.send(5, renew);
     assert!(matches!(
         world.take_response(id),
@@ -392,7 +394,7 @@ fn view_opened_in_any_zone_includes_earlier_writes_and_no_later_ones() {
     for node in 0..6 {
         world.put_ok(0, "before");
         let keyspace = KeyspaceId::DEFAULT;
-        let id = world.send(node, Request::ViewOpen { keyspace });
+        let id = world.send(node, Request::Local(LocalRequest::ViewOpen { keyspace }));
         let Some(Ok(Response::ViewOpened(view))) = world.take_response(id) else {
             panic!("a view is opened at node {node}");
         };
@@ -403,7 +405,7 @@ fn view_opened_in_any_zone_includes_earlier_writes_and_no_later_ones() {
         };
         assert_eq!(world.get_ok(node, level), ["before"]);
         assert_eq!(world.get_ok(node, ReadLevel::Linearizable), ["after"]);
-        world.send(node, Request::ViewClose { view });
+        world.send(node, Request::Local(LocalRequest::ViewClose { view }));
     }
 }
 
@@ -574,7 +576,7 @@ fn cross_shard_ack_all_transaction_waits_for_all_zones_whenever_a_partition_star
     for delivered in 0..120 {
         let mut world = SyncCluster::with_shards(1, ack_all_policy(OnZoneLoss::Refuse), 2);
         let leader = world.leader().unwrap();
-        let id = world.submit(leader, Request::Transact(Box::new(two_shard_transaction())));
+        let id = world.submit(leader, Request::from(two_shard_transaction()));
         world.deliver(delivered);
         let response = world.take_response(id);
         if response.is_none() {

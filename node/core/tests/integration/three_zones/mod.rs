@@ -11,7 +11,7 @@ use meridian_core::api::inputs_outputs::OperatorNotice;
 use meridian_core::api::internal_requests::InternalResponse;
 use meridian_core::api::peer_message::{PeerMessage, ReplicationMessage};
 use meridian_core::api::request::{
-    Query, Read, ReadLevel, ReadResult, Receipt, Request, Response, Write,
+    ControlRequest, Query, Read, ReadLevel, ReadResult, Receipt, Request, Response, Write,
 };
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::Policy;
@@ -149,7 +149,7 @@ impl SimulatedZones {
     /// level, which enables the release's new formats and behavior.
     pub(crate) fn finish_upgrade(&mut self) {
         self.announce_release();
-        let response = self.request(0, Request::UpgradeFinish);
+        let response = self.request(0, Request::Control(ControlRequest::UpgradeFinish));
         assert!(matches!(response, Some(Ok(_))), "{response:?}");
         self.run(2_000);
     }
@@ -344,7 +344,7 @@ impl SimulatedZones {
     }
 
     fn send_write(&mut self, node: usize, write: Write) -> Result<Receipt, Error> {
-        match self.request(node, Request::Write(write)) {
+        match self.request(node, Request::from(write)) {
             Some(Ok(Response::Written(receipt))) => Ok(receipt),
             Some(Err(error)) => Err(error),
             other => panic!("answered at once, with everything delivered: {other:?}"),
@@ -379,15 +379,15 @@ impl SimulatedZones {
         local: (usize, &str),
     ) -> Vec<(bool, bool)> {
         let content = || Content::Value(Bytes::from_static(b"v"));
-        let request = Request::Write(self.build_write(remote.0, remote.1, content()));
+        let request = Request::from(self.build_write(remote.0, remote.1, content()));
         let input = |id, request| Input::Request {
             id: RequestId(id),
             deadline_ns: u64::MAX,
-            request,
+            request: request.into(),
         };
         self.input(remote.0, input(u64::MAX, request));
         let now = self.now();
-        let request = Request::Write(self.build_write(local.0, local.1, content()));
+        let request = Request::from(self.build_write(local.0, local.1, content()));
         let keyspace = self.keyspace(local.0);
         let mut core = self.nodes[local.0].core.take().unwrap();
         let mut out = Outputs::default();
@@ -416,13 +416,13 @@ impl SimulatedZones {
     /// for it. The turn's write batch is not written to the engine.
     pub(crate) fn begin_write(&mut self, node: usize, key: &str, text: &str) -> TurnBatch {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
-        let request = Request::Write(self.build_write(node, key, content));
+        let request = Request::from(self.build_write(node, key, content));
         let (now, mut out) = (self.now(), Outputs::default());
         let core = self.nodes[node].core.as_mut().unwrap();
         let input = Input::Request {
             id: RequestId(u64::MAX),
             deadline_ns: u64::MAX,
-            request,
+            request: request.into(),
         };
         core.step(now, input, &mut out);
         let turn = core.turn(now, &mut out).unwrap();
@@ -455,7 +455,7 @@ impl SimulatedZones {
             Input::Request {
                 id,
                 deadline_ns,
-                request,
+                request: request.into(),
             },
         );
         self.deliver_all();
@@ -474,7 +474,7 @@ impl SimulatedZones {
         let input = Input::Request {
             id,
             deadline_ns,
-            request,
+            request: request.into(),
         };
         self.input(node, input);
         self.deliver_all();
@@ -492,7 +492,7 @@ impl SimulatedZones {
 
     pub(crate) fn write_request(&mut self, node: usize, key: &str, text: &str) -> Request {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
-        Request::Write(self.build_write(node, key, content))
+        Request::from(self.build_write(node, key, content))
     }
 
     /// Sends a request to a node, and advances time until the node responds. Panics if it does not
@@ -510,7 +510,7 @@ impl SimulatedZones {
         let input = Input::Request {
             id,
             deadline_ns,
-            request,
+            request: request.into(),
         };
         self.input(node, input);
         self.deliver_all();
@@ -534,7 +534,7 @@ impl SimulatedZones {
         key: &str,
         level: ReadLevel,
     ) -> Result<Vec<Bytes>, Error> {
-        let read = Request::Read(Read {
+        let read = Request::from(Read {
             keyspace: self.keyspace(node),
             level,
             query: Query::Get {

@@ -17,7 +17,7 @@ fn two_node_zone() -> (TransactionCluster, [u16; 2]) {
         addr: "n1:7400".to_owned(),
         peer_addr: "n1:7401".to_owned(),
     });
-    let added = world.send(0, Request::Nodes(Box::new(add)));
+    let added = world.send(0, Request::from(add));
     assert!(matches!(
         world.take_response(added),
         Some(Ok(Response::NodeChanged(_)))

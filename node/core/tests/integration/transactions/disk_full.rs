@@ -42,7 +42,7 @@ impl TransactionCluster {
             expires_at_ms: None,
         };
         let request = if let [shard] = shards {
-            Request::Write(Write {
+            Request::from(Write {
                 keyspace: KeyspaceId::DEFAULT,
                 key: to_bytes(&shard_key(*shard)),
                 content: Content::Tombstone,
@@ -51,13 +51,13 @@ impl TransactionCluster {
                 expires_at_ms: None,
             })
         } else {
-            Request::Transact(Box::new(Transaction {
+            Request::from(Transaction {
                 keyspace: KeyspaceId::DEFAULT,
                 op_id: self.op_id(),
                 compare: Vec::new(),
                 then: shards.iter().map(delete).collect(),
                 otherwise: Vec::new(),
-            }))
+            })
         };
         let id = self.send(node, request);
         self.take_response(id).unwrap()

@@ -17,7 +17,9 @@ use meridian_causal::{Content, OpId, SiblingSet};
 use meridian_core::api::inputs_outputs::{CrashPoint, Observation, OperatorNotice};
 use meridian_core::api::internal_requests::InternalRequest;
 use meridian_core::api::peer_message::PeerMessage;
-use meridian_core::api::request::{Query, Read, ReadLevel, ReadResult, Request, Response, Write};
+use meridian_core::api::request::{
+    LocalRequest, Query, Read, ReadLevel, ReadResult, Request, Response, Write,
+};
 use meridian_core::api::transaction::{
     Transaction, TransactionAction, TransactionComparison, ViewHandle,
 };
@@ -329,7 +331,7 @@ impl TransactionCluster {
         let input = Input::Request {
             id: RequestId(self.requests),
             deadline_ns: self.now().after_ms(3_000),
-            request,
+            request: request.into(),
         };
         self.input(node, input);
         self.deliver_all();
@@ -357,7 +359,7 @@ impl TransactionCluster {
             op_id: self.op_id(),
             expires_at_ms: None,
         };
-        self.send(node, Request::Write(write))
+        self.send(node, Request::from(write))
     }
 
     /// Sends a transaction that writes `value` to one key in each of `shards`. The first shard
@@ -376,7 +378,7 @@ impl TransactionCluster {
                 .collect(),
             otherwise: Vec::new(),
         };
-        self.send(node, Request::Transact(Box::new(transaction)))
+        self.send(node, Request::from(transaction))
     }
 
     fn read(&mut self, node: usize, shard: u16, level: ReadLevel) -> u64 {
@@ -388,7 +390,7 @@ impl TransactionCluster {
             },
             session: None,
         };
-        self.send(node, Request::Read(read))
+        self.send(node, Request::from(read))
     }
 
     fn read_view(&mut self, view: &ViewHandle, shard: u16) -> u64 {
@@ -407,9 +409,9 @@ impl TransactionCluster {
     fn open_view(&mut self, node: usize) -> u64 {
         self.send(
             node,
-            Request::ViewOpen {
+            Request::Local(LocalRequest::ViewOpen {
                 keyspace: KeyspaceId::DEFAULT,
-            },
+            }),
         )
     }
 

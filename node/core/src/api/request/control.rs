@@ -1,0 +1,78 @@
+//! The requests that the control group, which stores the cluster's metadata, serves.
+
+use meridian_causal::Incarnation;
+
+use super::keyspace::KeyspaceChange;
+use super::wan_change::WanChange;
+use crate::api::node_requests::NodeRequest;
+use crate::api::users::UsersRequest;
+use crate::catalog::GroupReport;
+use crate::catalog::feature_level::FeatureLevel;
+use crate::ids::{GroupId, KeyspaceId};
+
+/// A request to change the cluster's metadata.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ControlRequest {
+    /// Creates or alters a keyspace, changes its settings, or both.
+    Keyspace(Box<KeyspaceChange>),
+    /// Deletes a keyspace and all its data.
+    KeyspaceDelete {
+        /// The keyspace's name.
+        name: String,
+    },
+    /// Finishes a restore, which gives the keyspace its name, or aborts the restore.
+    RestoreEnd {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// Whether to abort the restore and delete the keyspace.
+        abort: bool,
+    },
+    /// Adds, changes, drains or removes a node or a zone.
+    Nodes(Box<NodeRequest>),
+    /// Changes users or roles.
+    Users(Box<UsersRequest>),
+    /// Changes regions or a bandwidth cap.
+    Wan(WanChange),
+    /// Raises the cluster's feature level to that of the new release, which every node must run
+    /// from now on.
+    UpgradeFinish,
+    /// A Raft group's progress report, for example while a keyspace is altered. Sent only between
+    /// cores.
+    GroupReport {
+        /// The reporting group.
+        group: GroupId,
+        /// The report.
+        report: GroupReport,
+        /// Whether a node that does not lead the control group has already forwarded the request.
+        forwarded: bool,
+    },
+    /// Requests a new incarnation (the id under which writes are numbered) for a group that has
+    /// quarantined itself because its store was rolled back. Sent only between cores.
+    Reincarnate {
+        /// The group.
+        group: GroupId,
+        /// The group's current writer id, which is to be replaced. The request has no effect if the
+        /// catalog already has a different one.
+        incarnation: Incarnation,
+        /// Whether a node that does not lead the control group has already forwarded the request.
+        forwarded: bool,
+    },
+}
+
+impl ControlRequest {
+    pub(super) fn required_level(&self) -> FeatureLevel {
+        match self {
+            Self::Keyspace(change) => change.required_level(),
+            Self::RestoreEnd { .. } => FeatureLevel::BACKUPS,
+            Self::Nodes(request) => request.required_level(),
+            Self::Users(_) => FeatureLevel::USERS,
+            Self::Wan(_) => FeatureLevel::WAN,
+            // An upgrade is checked against the nodes' releases instead, and the sender of a report
+            // checks the level of that report.
+            Self::UpgradeFinish
+            | Self::GroupReport { .. }
+            | Self::KeyspaceDelete { .. }
+            | Self::Reincarnate { .. } => FeatureLevel::FIRST,
+        }
+    }
+}

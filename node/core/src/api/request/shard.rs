@@ -1,0 +1,144 @@
+//! The requests that the group of one shard serves.
+
+use meridian_causal::Content;
+
+use super::read::{Query, Read};
+use super::write::{Write, WriteKind};
+use crate::api::backup::BackupRequest;
+use crate::api::lease::{LeaseAcquire, LeaseRef};
+use crate::api::mirror::MirrorRequest;
+use crate::api::put_then_add::has_put_then_add;
+use crate::api::transaction::{Transaction, TransactionAction, TransactionComparison};
+use crate::catalog::feature_level::FeatureLevel;
+use crate::ids::{KeyspaceId, ShardId};
+
+/// A request to the group of one shard.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ShardRequest {
+    /// A put or delete.
+    Write(Write, WriteKind),
+    /// A read.
+    Read(Read),
+    /// A transaction. It is routed to the shard that decides it ([`Transaction::anchor`]).
+    Transact(Box<Transaction>),
+    /// Returns the replication lag of the other zones behind this zone.
+    Lag {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The shard.
+        shard: ShardId,
+    },
+    /// Acquires a lease, optionally waiting for it until shortly before the deadline.
+    LeaseAcquire(LeaseAcquire),
+    /// Renews a lease for its full TTL, starting now. This writes nothing to the log.
+    LeaseRenew {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The lease.
+        lease: LeaseRef,
+    },
+    /// Releases a lease.
+    LeaseEnd {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The lease.
+        lease: LeaseRef,
+    },
+    /// A request about the mirrors of a keyspace, which is routed to its first shard.
+    Mirrors {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The operation to perform.
+        request: MirrorRequest,
+    },
+    /// A request from a backup or a restore.
+    Backup(BackupRequest),
+}
+
+impl ShardRequest {
+    /// Returns the keyspace that the request addresses.
+    pub const fn keyspace(&self) -> KeyspaceId {
+        match self {
+            Self::Write(write, _) => write.keyspace,
+            Self::Read(read) => read.keyspace,
+            Self::Transact(transaction) => transaction.keyspace,
+            Self::LeaseAcquire(acquire) => acquire.keyspace,
+            Self::Backup(request) => request.target_shard().0,
+            Self::Lag { keyspace, .. }
+            | Self::LeaseRenew { keyspace, .. }
+            | Self::LeaseEnd { keyspace, .. }
+            | Self::Mirrors { keyspace, .. } => *keyspace,
+        }
+    }
+
+    /// Returns the shard that serves the request, given the shard of each key.
+    pub(crate) fn shard(&self, shard_of_key: impl Fn(&[u8]) -> ShardId) -> ShardId {
+        match self {
+            Self::Write(write, _) => shard_of_key(&write.key),
+            Self::Read(read) => read.query.shard(shard_of_key),
+            Self::Transact(transaction) => transaction.anchor(shard_of_key),
+            Self::Lag { shard, .. } => *shard,
+            Self::LeaseAcquire(acquire) => shard_of_key(&acquire.name),
+            Self::LeaseRenew { lease, .. } | Self::LeaseEnd { lease, .. } => {
+                shard_of_key(&lease.name)
+            }
+            Self::Mirrors { .. } => ShardId(0),
+            Self::Backup(request) => request.target_shard().1,
+        }
+    }
+
+    pub(super) fn required_level(&self) -> FeatureLevel {
+        match self {
+            Self::Write(write, _) => content_level(&write.content),
+            Self::Read(Read {
+                query: Query::Validate { compare, .. },
+                ..
+            }) if compares_members(compare) => FeatureLevel::LARGE_COLLECTIONS,
+            Self::Read(read) => read.query.required_level(),
+            Self::Transact(transaction) => transaction_level(transaction),
+            Self::Backup(request) => request.required_level(),
+            Self::Lag { .. }
+            | Self::LeaseAcquire(_)
+            | Self::LeaseRenew { .. }
+            | Self::LeaseEnd { .. }
+            | Self::Mirrors { .. } => FeatureLevel::FIRST,
+        }
+    }
+}
+
+fn content_level(content: &Content) -> FeatureLevel {
+    if matches!(content, Content::Value(_) | Content::Tombstone) {
+        FeatureLevel::FIRST
+    } else if content.members().is_some() {
+        FeatureLevel::LARGE_COLLECTIONS
+    } else if content.fields().is_some() {
+        FeatureLevel::MAPS
+    } else {
+        FeatureLevel::COUNTERS
+    }
+}
+
+fn transaction_level(transaction: &Transaction) -> FeatureLevel {
+    let mut level = FeatureLevel::FIRST;
+    if compares_members(&transaction.compare) {
+        level = FeatureLevel::LARGE_COLLECTIONS;
+    }
+
+    for branch in [&transaction.then, &transaction.otherwise] {
+        if has_put_then_add(branch) {
+            level = level.max(FeatureLevel::PUT_THEN_ADD);
+        }
+        for action in branch {
+            if let TransactionAction::Write { content, .. } = action {
+                level = level.max(content_level(content));
+            }
+        }
+    }
+    level
+}
+
+fn compares_members(compare: &[TransactionComparison]) -> bool {
+    compare
+        .iter()
+        .any(|one| matches!(one, TransactionComparison::Members { .. }))
+}

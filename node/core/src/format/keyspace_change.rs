@@ -1,0 +1,146 @@
+//! The layouts of a change to a keyspace, which requests and the control group's log share.
+//!
+//! Each release that added a setting also added a layout. A change takes the oldest layout that can
+//! carry it, so that nodes of earlier releases understand as many changes as possible.
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::request::{
+    KeyspaceAction, KeyspaceAlter, KeyspaceChange, KeyspaceCreate, WanChange,
+};
+use crate::catalog::conflict_policy::ConflictPolicy;
+use crate::catalog::keyspace_settings::KeyspaceSettings;
+use crate::catalog::pop_policy::PopPolicy;
+use crate::catalog::wan_settings::ReadLeases;
+
+/// The layout that a [`KeyspaceChange`] takes.
+pub(super) enum ChangeLayout {
+    Create(Box<KeyspaceCreate>),
+    Alter(Box<KeyspaceAlter>),
+    Restore(Box<KeyspaceCreate>),
+    Conflicts(Box<ConflictPolicyRequest>),
+    Wan(Box<WireWanChange>),
+}
+
+impl From<KeyspaceChange> for ChangeLayout {
+    fn from(
+        KeyspaceChange {
+            name,
+            action,
+            settings,
+        }: KeyspaceChange,
+    ) -> Self {
+        let KeyspaceSettings {
+            conflicts,
+            read_leases,
+            pops,
+        } = settings;
+        let needs_wan_layout = read_leases.is_some() || pops.is_some();
+
+        match (action, conflicts) {
+            (Some(action), None) if !needs_wan_layout => match action {
+                KeyspaceAction::Create(create) => Self::Create(Box::new(create)),
+                KeyspaceAction::Alter(alter) => Self::Alter(Box::new(alter)),
+                KeyspaceAction::Restore(create) => Self::Restore(Box::new(create)),
+            },
+            (combined_with, Some(conflicts)) if !needs_wan_layout => {
+                Self::Conflicts(Box::new(ConflictPolicyRequest {
+                    name,
+                    conflicts,
+                    combined_with,
+                }))
+            }
+            (combined_with, conflicts) => Self::Wan(Box::new(WireWanChange::Keyspace {
+                name,
+                leases: read_leases,
+                pops,
+                combined_with,
+                conflicts,
+            })),
+        }
+    }
+}
+
+/// The layout of a change whose only setting is the conflict policy.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ConflictPolicyRequest {
+    name: String,
+    conflicts: ConflictPolicy,
+    combined_with: Option<KeyspaceAction>,
+}
+
+impl From<ConflictPolicyRequest> for KeyspaceChange {
+    fn from(request: ConflictPolicyRequest) -> Self {
+        Self {
+            name: request.name,
+            action: request.combined_with,
+            settings: KeyspaceSettings {
+                conflicts: Some(request.conflicts),
+                ..KeyspaceSettings::default()
+            },
+        }
+    }
+}
+
+/// The layout of a [`WanChange`], and of a change that sets read leases or a pop policy.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "WanChange")]
+pub(crate) enum WireWanChange {
+    Keyspace {
+        name: String,
+        leases: Option<ReadLeases>,
+        pops: Option<PopPolicy>,
+        combined_with: Option<KeyspaceAction>,
+        conflicts: Option<ConflictPolicy>,
+    },
+    Region {
+        zones: Vec<String>,
+        region: Option<String>,
+    },
+    BandwidthCap {
+        zones: [String; 2],
+        bits_per_s: Option<u64>,
+    },
+}
+
+impl WireWanChange {
+    /// Decodes the change, and passes it to the function for its kind.
+    pub(super) fn decode<T>(
+        self,
+        on_keyspace: impl FnOnce(KeyspaceChange) -> T,
+        on_wan: impl FnOnce(WanChange) -> T,
+    ) -> T {
+        match self {
+            Self::Keyspace {
+                name,
+                leases,
+                pops,
+                combined_with,
+                conflicts,
+            } => on_keyspace(KeyspaceChange {
+                name,
+                action: combined_with,
+                settings: KeyspaceSettings {
+                    conflicts,
+                    read_leases: leases,
+                    pops,
+                },
+            }),
+            Self::Region { zones, region } => on_wan(WanChange::Region { zones, region }),
+            Self::BandwidthCap { zones, bits_per_s } => {
+                on_wan(WanChange::BandwidthCap { zones, bits_per_s })
+            }
+        }
+    }
+}
+
+impl From<WanChange> for WireWanChange {
+    fn from(change: WanChange) -> Self {
+        match change {
+            WanChange::Region { zones, region } => Self::Region { zones, region },
+            WanChange::BandwidthCap { zones, bits_per_s } => {
+                Self::BandwidthCap { zones, bits_per_s }
+            }
+        }
+    }
+}
