@@ -352,7 +352,7 @@ impl Core {
                 || self
                     .groups
                     .group(group)
-                    .is_some_and(Group::is_blocked_by_witness_log);
+                    .is_some_and(|group| group.witness.blocks_writes(group.view()));
             // A paused group acts as if it were partitioned from its peers.
             let is_dropped = self.node.is_filling_paused(group)
                 || (is_full && is_logged_by_leader(&incoming.body));

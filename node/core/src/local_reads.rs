@@ -26,7 +26,9 @@ impl Core {
         let Some(group) = self.groups.group_mut(id) else {
             return Vec::new();
         };
-        let mut reads = group.advance_local_reads(&self.node, &mut self.tracker);
+
+        let (fast_path, view) = group.split_fast_path();
+        let mut reads = fast_path.advance_local_reads(view, &self.node, &mut self.tracker);
         let is_leader = group.has_applied_in_term();
         let mut at_leader = Vec::new();
         for ticket in reads.ready {
@@ -55,7 +57,7 @@ impl Core {
         let group = self
             .groups
             .group(id)
-            .filter(|group| group.may_expose_state());
+            .filter(|group| group.fast_path.may_expose_state(group.view()));
         let shard = group.and_then(|group| group.shard());
         if shard.is_none_or(|shard| !blocking_transactions(shard.locks(), &read.query).is_empty()) {
             return false;

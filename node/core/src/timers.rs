@@ -134,7 +134,7 @@ impl Core {
         if group.is_witness() {
             return self.after_raft(id);
         }
-        group.drop_completed_forwards(&self.tracker);
+        group.fast_path.drop_completed_forwards(&self.tracker);
         if !target.voters.is_empty() {
             group.reconcile_members(&target);
             group.confirm_members(&target);

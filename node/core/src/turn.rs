@@ -226,7 +226,8 @@ impl Core {
             } else {
                 replica.leader_state.view_barrier.fence()
             };
-            replica.group.report_stored(fence, &mut self.tracker);
+            let (fast_path, view) = replica.group.split_fast_path();
+            fast_path.report_stored(view, fence, &mut self.tracker);
         }
     }
 

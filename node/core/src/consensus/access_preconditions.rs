@@ -11,6 +11,7 @@
 //! Invariant: a reason that rejects linearizable reads also rejects new writes.
 
 use super::Group;
+use crate::consensus::witness::lagging_data_zones;
 use crate::error::Error;
 use crate::ids::ReplicaId;
 use crate::node_context::NodeContext;
@@ -133,7 +134,7 @@ impl Group {
             RejectReason::DiskLost => self.disk_lost,
             RejectReason::LossMarkerPending => self.is_loss_marker_pending(),
             RejectReason::QuorumLost => self.is_recovered,
-            RejectReason::WitnessLogFull => self.is_blocked_by_witness_log(),
+            RejectReason::WitnessLogFull => self.witness.blocks_writes(self.view()),
             RejectReason::Sealed => self.is_sealed(),
             RejectReason::Quarantined => self.is_quarantined(),
             RejectReason::LeaderTransfer => self.transfer_target().is_some(),
@@ -176,7 +177,7 @@ impl NodeContext {
     fn zones_short_error(&self, group: &Group) -> Error {
         let missing = group
             .zones_blocking_writes()
-            .unwrap_or_else(|| group.lagging_data_zones());
+            .unwrap_or_else(|| lagging_data_zones(group.view()));
         let keyspace = self.catalog.keyspaces.get(&group.id.keyspace);
         let zones = keyspace.map_or(&[][..], |keyspace| &keyspace.policy.zones);
         let reachable = zones.iter().filter(|zone| !missing.contains(zone));

@@ -161,7 +161,7 @@ impl Group {
             self.raft.raft.become_follower(term, raft::INVALID_ID);
         }
         self.assign_commit_groups();
-        self.reset_fast_reads();
+        self.fast_path.reset_reads();
         self.machine.skip_to(index);
         if let StateMachine::Data(shard) = &mut self.machine {
             shard.record_membership_change(revision);

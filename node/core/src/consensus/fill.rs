@@ -29,7 +29,7 @@ impl Group {
             Some(Fill::Through(index)) => index,
             Some(Fill::AwaitingFallback) => return false,
         };
-        self.is_witness_replica(replica) || self.matched_index(replica) >= index
+        self.view().is_witness_replica(replica) || self.matched_index(replica) >= index
     }
 
     /// Returns whether a voter in `zone` has stored the log through `index`, and knows that it is

@@ -20,6 +20,7 @@ use crate::api::inputs_outputs::Outputs;
 use crate::api::write::ProposalWaiter;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::config::ConfigurableLimits;
+use crate::consensus::witness::is_parked;
 use crate::error::Error;
 use crate::ids::{ReplicaId, RequestId};
 use crate::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX, MERGE_BYTES_PER_WRITE_BYTE};
@@ -116,7 +117,7 @@ impl Group {
             let announced = if self.fast_path.bugs.read_index_at_commit.is_on() {
                 0
             } else {
-                self.announced_index()
+                self.fast_path.announced_index(self.view())
             };
             self.reads
                 .request_read_index(&mut self.raft, is_only_voter, announced);
@@ -152,7 +153,7 @@ impl Group {
     pub(crate) fn can_respond_without_sync(&self) -> bool {
         let log = &self.raft.raft.raft_log;
         let next = self.machine.applied().saturating_add(1);
-        (self.is_leader() || self.has_waiting_clients())
+        (self.is_leader() || self.fast_path.has_waiting_clients())
             && !self.is_only_voter()
             && self.can_apply()
             && log.unstable_entries().is_empty()
@@ -245,7 +246,8 @@ impl Group {
         let bytes = entry.len();
         match self.raft.propose(Vec::new(), entry) {
             Ok(()) => {
-                self.record_proposed_writes(&command.ops);
+                let (fast_path, view) = self.split_fast_path();
+                fast_path.record_proposed_writes(view, &command.ops);
                 self.proposal_cache.add(
                     self.raft.raft.raft_log.last_index(),
                     self.term(),
@@ -263,9 +265,9 @@ impl Group {
         let mut ready = self.raft.ready();
         // A replica that has just become leader may still have acknowledgments to send.
         let mut messages = ready.take_messages();
-        self.attach_discard_index(&mut messages);
+        self.witness.attach_discard_index(&mut messages);
         self.attach_retained_position(&mut messages);
-        self.attach_lease_holders(&mut messages);
+        self.fast_path.attach_lease_holders(&mut messages);
         self.notified_commits
             .send_messages(self.id, messages, context.out);
         self.reads.record_read_states(ready.take_read_states());
@@ -346,7 +348,7 @@ impl Group {
                 .raft
                 .prs()
                 .iter()
-                .filter(|(id, _)| !self.is_parked(ReplicaId(**id)))
+                .filter(|(id, _)| !is_parked(self.view(), ReplicaId(**id)))
                 .map(|(_, progress)| progress.matched);
             matched.min().unwrap_or(applied).min(applied)
         } else if self.is_only_voter() {
@@ -387,7 +389,7 @@ impl Group {
     pub(crate) fn finish_turn(&mut self, out: &mut Outputs) -> FinishedTurn {
         if let Some(mut ready) = self.ready.take() {
             let mut messages = ready.take_persisted_messages();
-            self.attach_lease_holders(&mut messages);
+            self.fast_path.attach_lease_holders(&mut messages);
             self.notified_commits.send_messages(self.id, messages, out);
             self.commit_as_follower(self.log().last_entry_index());
             let mut light = self.raft.advance_append(ready);

@@ -21,6 +21,7 @@
 //!
 //! The main path:
 //! * `log`: the Raft log and hard state, as Raft's `Storage`, with `log_records` and `spilled_entries`.
+//! * `raft_view`: the read-only view that the group passes to its components.
 //! * `access_preconditions`: the checks that reject a request.
 //! * `proposals`: the operations that wait to be proposed.
 //! * `group_turn`: the group's part of a turn.
@@ -59,6 +60,7 @@ mod multi_zone;
 mod proposals;
 mod quiescence;
 pub(crate) mod raft_snapshot;
+mod raft_view;
 mod read_index;
 mod recovery;
 mod single_replica;
@@ -85,6 +87,7 @@ use proposals::merge_queue::MergeQueue;
 use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{Config, RawNode, Ready, StateRole};
 use raft_snapshot::download::SnapshotDownload;
+use raft_view::RaftView;
 use rand::Rng;
 use rand::rngs::StdRng;
 use read_index::ReadIndexQueue;
@@ -135,6 +138,13 @@ impl StateMachine {
             Self::Data(shard) => shard.meta().applied,
             Self::Control(control) => control.applied(),
             Self::Witness { applied } => *applied,
+        }
+    }
+
+    fn shard(&self) -> Option<&Shard> {
+        match self {
+            Self::Data(shard) => Some(shard),
+            Self::Control(_) | Self::Witness { .. } => None,
         }
     }
 
@@ -207,10 +217,9 @@ pub(crate) struct Group {
     resolved: Vec<ResolvedTxnPart>,
     /// The state of a group that spans zones. `None` in a zone-local group.
     multi_zone: Option<MultiZoneState>,
-    /// `None` unless the group has a witness.
-    witness: Option<WitnessState>,
+    pub(crate) witness: WitnessState,
     retention: LogRetention,
-    fast_path: FastPathState,
+    pub(crate) fast_path: FastPathState,
     /// The ticks since the last message from each replica. Meaningful only while this replica
     /// leads.
     activity: PeerActivity,
@@ -261,6 +270,22 @@ fn raft_config(id: GroupId, replica: ReplicaId, applied: u64, config: &CoreConfi
         skip_bcast_commit: id != GroupId::CONTROL,
         ..Config::default()
     }
+}
+
+/// Builds the [`RaftView`] of a group. Unlike a method, it borrows only the fields that it names.
+macro_rules! view_of {
+    ($group:ident) => {
+        RaftView {
+            id: $group.id,
+            replica: $group.replica,
+            raft: &$group.raft.raft,
+            machine: &$group.machine,
+            multi_zone: $group.multi_zone.as_ref(),
+            witness_zone: $group.witness.zone(),
+            uses_witness: $group.witness.log_usage().is_some(),
+            can_apply: $group.can_apply(),
+        }
+    };
 }
 
 impl Group {
@@ -320,7 +345,7 @@ impl Group {
             download: SnapshotDownload::default(),
             resolved: Vec::new(),
             multi_zone: None,
-            witness: None,
+            witness: WitnessState::default(),
             retention,
             fast_path: FastPathState::new(config.injected_bugs.fast_path, may_have_granted),
             activity: PeerActivity::default(),
@@ -363,10 +388,28 @@ impl Group {
 
     /// Returns the shard, if this is a data group.
     pub(crate) fn shard(&self) -> Option<&Shard> {
-        match &self.machine {
-            StateMachine::Data(shard) => Some(shard),
-            StateMachine::Control(_) | StateMachine::Witness { .. } => None,
-        }
+        self.machine.shard()
+    }
+
+    /// Whether this replica is a witness.
+    pub(crate) const fn is_witness(&self) -> bool {
+        matches!(self.machine, StateMachine::Witness { .. })
+    }
+
+    /// Returns the view that the methods of `fast_path` and `witness` take.
+    pub(crate) fn view(&self) -> RaftView<'_> {
+        view_of!(self)
+    }
+
+    /// Returns the state of the fast paths together with the view that its methods take.
+    pub(crate) fn split_fast_path(&mut self) -> (&mut FastPathState, RaftView<'_>) {
+        let view = view_of!(self);
+        (&mut self.fast_path, view)
+    }
+
+    fn split_witness(&mut self) -> (&mut WitnessState, RaftView<'_>) {
+        let view = view_of!(self);
+        (&mut self.witness, view)
     }
 
     /// Returns whether this replica has a complete state, which may be stale.
@@ -415,7 +458,7 @@ impl Group {
     /// Whether this replica is the leader and has committed an entry of its own term, so that its
     /// commit index is current.
     pub(crate) fn has_committed_in_term(&self) -> bool {
-        self.is_leader() && self.raft.raft.commit_to_current_term()
+        self.view().has_committed_in_term()
     }
 
     /// Whether this replica is the leader and has applied an entry of its own term. Its state then
@@ -466,9 +509,12 @@ impl Group {
             self.fast_path.lost_through = self.fast_path.lost_through.max(message.commit);
             message.commit = 0;
         }
-        self.limit_ack(&mut message);
-        self.record_discard_index(&message);
+
+        let (fast_path, view) = self.split_fast_path();
+        fast_path.limit_ack(view, &mut message);
+        self.witness.record_discard_index(&message);
         self.record_retained_position(&message);
+
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
         self.step_within_window(message);
         if is_snapshot {
@@ -601,7 +647,7 @@ impl Group {
             rejections: RejectReasons::default(),
             lease_grace_until_ms: None,
             is_witness: self.is_witness(),
-            witness_log: self.witness_log(),
+            witness_log: self.witness.log_usage(),
             backlogs: GroupBacklogs {
                 has_erased_copy: self.download.has_erased_early,
                 tombstones: meta.map_or(0, |meta| meta.tombstones),

@@ -51,8 +51,8 @@ impl<'a> ZoneReplicationProgress<'a> {
             return None;
         }
         if zones.len() == 1 && self.group.id.spans_zones() {
-            self.group
-                .add_second_holder(wait.index, &wait.dots(), &mut zones);
+            let witness = &self.group.witness;
+            witness.add_second_holder(self.group.view(), wait.index, &wait.dots(), &mut zones);
         }
         Some((zones, !self.group.degraded_zones().is_empty()))
     }

@@ -176,7 +176,7 @@ impl Core {
                 return;
             }
             let can_serve = |group: &Group| {
-                group.can_read_locally()
+                group.fast_path.can_read_locally(group.view())
                     && (group.is_leader() || self.node.is_from_own_zone(routed.origin))
             };
             if local.is_some_and(can_serve) && read.has_fast_path() {
@@ -254,7 +254,7 @@ impl Core {
                             proposer, node, tracker, &routed, lease, write,
                         );
                     }
-                })
+                });
             }
             ShardRequest::Read(read) => self.read_at_leader(&routed, read),
             ShardRequest::Transact(transaction) => self.handle_transaction(routed, *transaction),

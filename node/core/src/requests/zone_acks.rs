@@ -113,8 +113,8 @@ impl Core {
         result: Result<Response, Error>,
     ) {
         if id.spans_zones()
-            && let Some(group) = self.groups.group_mut(id)
-            && let Some((ticket, zones)) = group.take_forwarded_write(proposal)
+            && let Some((fast_path, view)) = self.groups.group_mut(id).map(Group::split_fast_path)
+            && let Some((ticket, zones)) = fast_path.take_forwarded_write(view, proposal)
             && let Some(waiter) = self.tracker.waiters.take(ticket)
         {
             self.complete_waiter(

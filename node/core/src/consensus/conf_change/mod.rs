@@ -33,6 +33,7 @@ use raft::eraftpb::{
 use super::log::is_member;
 use super::{Group, StateMachine, ignore_raft_error};
 use crate::catalog::feature_level::FeatureLevel;
+use crate::consensus::witness::is_parked;
 use crate::ids::{NodeId, ReplicaId};
 
 /// One membership change, as it is stored in the log.
@@ -219,7 +220,10 @@ impl Group {
         }
         if !conf.voters_outgoing.is_empty() {
             let stays = conf.voters.contains(&self.replica.0);
-            let is_due = stays && self.may_drop_outgoing_voters(&target.voters);
+            let is_due = stays
+                && self
+                    .witness
+                    .may_drop_outgoing_voters(self.view(), &target.voters);
             return is_due.then_some(MemberChange::LeaveJoint);
         }
         let mut all = target.voters.iter().chain(&target.learners);
@@ -308,7 +312,8 @@ impl Group {
     }
 
     fn is_caught_up(&self, replica: ReplicaId) -> bool {
-        self.is_parked(replica) || self.matched_index(replica) >= self.caught_up_index().max(1)
+        is_parked(self.view(), replica)
+            || self.matched_index(replica) >= self.caught_up_index().max(1)
     }
 
     /// Whether the leader knows `replica` to be a voter that is responsive and has caught up.

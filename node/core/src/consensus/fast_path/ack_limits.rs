@@ -7,19 +7,19 @@
 
 use raft::eraftpb::{Message, MessageType};
 
-use super::state::DurableCopy;
-use crate::consensus::{Group, ignore_raft_error};
+use super::state::{DurableCopy, FastPathState};
+use crate::consensus::raft_view::RaftView;
 use crate::ids::ReplicaId;
 
 fn is_ack(message: &Message) -> bool {
     message.get_msg_type() == MessageType::MsgAppendResponse && !message.reject && message.index > 0
 }
 
-impl Group {
+impl FastPathState {
     /// Adds this replica's lease holders to its outgoing acknowledgments. While they are unknown, it
     /// drops the acknowledgments instead.
     pub(in crate::consensus) fn attach_lease_holders(&self, messages: &mut Vec<Message>) {
-        let promises = &self.fast_path.promises;
+        let promises = &self.promises;
         if promises.has_unknown_holders() {
             messages.retain(|message| !is_ack(message));
         }
@@ -33,14 +33,15 @@ impl Group {
 
     /// If `message` is an acknowledgment for this leader, records it and lowers its index to the
     /// part that may count toward a commit.
-    pub(in crate::consensus) fn limit_ack(&mut self, message: &mut Message) {
-        if !self.id.spans_zones()
-            || !self.is_leader()
-            || message.term != self.term()
+    pub(in crate::consensus) fn limit_ack(&mut self, view: RaftView<'_>, message: &mut Message) {
+        if !view.id.spans_zones()
+            || !view.is_leader()
+            || message.term != view.term()
             || !is_ack(message)
         {
             return;
         }
+
         let holders = message.context.as_chunks().0.iter();
         let copy = DurableCopy {
             index: message.index,
@@ -49,52 +50,53 @@ impl Group {
                 .collect(),
         };
         let from = ReplicaId(message.from);
-        self.fast_path
-            .enter_term(message.term)
-            .record_copy(from, copy);
-        message.index = message.index.min(self.countable_index(from));
+        self.enter_term(message.term).record_copy(from, copy);
+        message.index = message.index.min(self.countable_index(view, from));
     }
 
-    /// Passes to Raft the acknowledgments that no longer wait for a lease holder.
-    pub(in crate::consensus) fn release_limited_acks(&mut self) {
-        let term = self.term();
-        if !self.is_leader() || self.fast_path.in_term.term != term {
-            return;
+    /// Returns the acknowledgments that no longer wait for a lease holder, for Raft.
+    pub(super) fn released_acks(&self, view: RaftView<'_>) -> Vec<Message> {
+        let term = view.term();
+        if !view.is_leader() || self.in_term.term != term {
+            return Vec::new();
         }
-        let released = self.raft.raft.prs().iter().filter_map(|(id, progress)| {
-            let index = self.countable_index(ReplicaId(*id));
+
+        let released = view.raft.prs().iter().filter_map(|(id, progress)| {
+            let index = self.countable_index(view, ReplicaId(*id));
             (index > progress.matched).then_some((*id, index))
         });
         let mut released: Vec<(u64, u64)> = released.collect();
         released.sort_unstable();
-        for (from, index) in released {
+
+        let to_ack = |(from, index)| {
             let mut ack = Message {
                 from,
-                to: self.replica.0,
+                to: view.replica.0,
                 term,
                 index,
                 ..Message::default()
             };
             ack.set_msg_type(MessageType::MsgAppendResponse);
-            ignore_raft_error(&self.raft.step(ack));
-        }
+            ack
+        };
+        released.into_iter().map(to_ack).collect()
     }
 
     /// Returns the index up to which the log of `follower` may count toward a commit.
-    fn countable_index(&self, follower: ReplicaId) -> u64 {
-        let (state, promises) = (&self.fast_path.in_term, &self.fast_path.promises);
+    fn countable_index(&self, view: RaftView<'_>, follower: ReplicaId) -> u64 {
+        let (state, promises) = (&self.in_term, &self.promises);
         let Some(copy) = state.copies.get(&follower) else {
             return 0;
         };
         let holders = copy.lease_holders.iter().copied().chain(promises.holders());
         let stored = holders
-            .filter(|holder| *holder != self.replica)
+            .filter(|holder| *holder != view.replica)
             .map(|holder| state.durable_index(holder));
         let limit = if promises.has_unknown_holders() {
             0
         } else {
             stored.min().unwrap_or(u64::MAX)
         };
-        copy.index.min(limit.max(self.raft.raft.raft_log.committed))
+        copy.index.min(limit.max(view.raft.raft_log.committed))
     }
 }

@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 
 use meridian_causal::ZoneId;
 
-use super::state::DurableCopy;
+use super::state::{DurableCopy, FastPathState};
+use super::{has_fast_paths, send};
 use crate::api::core_routing::without_core_index;
 use crate::api::fast_path::{FastPathBody, StoredReport};
 use crate::api::request_origin::RequestOrigin;
 use crate::api::write::ProposalWaiter;
 use crate::catalog::wan_settings::ReadLeases;
-use crate::consensus::Group;
+use crate::consensus::raft_view::RaftView;
 use crate::ids::{NodeId, ReplicaId, RequestId};
 use crate::log::command::Op;
 use crate::tracker::RequestTracker;
@@ -25,13 +26,13 @@ use crate::tracker::wait_reason::WaitReason;
 /// The number of zones that a follower lists in a receipt: its own and the leader's.
 const RECEIPT_ZONES: u16 = 2;
 
-impl Group {
+impl FastPathState {
     /// Records the writes in a new entry whose outcome a follower may return.
-    pub(in crate::consensus) fn record_proposed_writes(&mut self, ops: &[Op]) {
-        if !self.has_fast_paths() || self.is_ack_all() {
+    pub(in crate::consensus) fn record_proposed_writes(&mut self, view: RaftView<'_>, ops: &[Op]) {
+        if !has_fast_paths(view) || view.is_ack_all() {
             return;
         }
-        let proposed = &mut self.fast_path.enter_term(self.raft.raft.term).proposed;
+        let proposed = &mut self.enter_term(view.raft.term).proposed;
         for op in ops {
             if let Op::Write(write) = op {
                 proposed.push(write.waiter);
@@ -43,55 +44,65 @@ impl Group {
 
     /// Reports this replica's log to the followers. Must be called only while the entire log is
     /// durable. A leader announces no entry beyond `fence`.
-    pub(crate) fn report_stored(&mut self, fence: u64, tracker: &mut RequestTracker) {
-        let is_leader = self.is_leader();
-        let proposed = std::mem::take(&mut self.fast_path.enter_term(self.raft.raft.term).proposed);
-        let is_needed =
-            is_leader || self.majority() > 2 || self.fast_path.read_leases == ReadLeases::All;
-        if !is_needed || !self.has_fast_paths() || self.fast_path.promises.has_unknown_holders() {
+    pub(crate) fn report_stored(
+        &mut self,
+        view: RaftView<'_>,
+        fence: u64,
+        tracker: &mut RequestTracker,
+    ) {
+        let is_leader = view.is_leader();
+        let proposed = std::mem::take(&mut self.enter_term(view.raft.term).proposed);
+        let is_needed = is_leader || view.majority() > 2 || self.read_leases == ReadLeases::All;
+        if !is_needed || !has_fast_paths(view) || self.promises.has_unknown_holders() {
             return;
         }
-        let mut index = self.raft.raft.raft_log.last_index();
-        if is_leader && !self.fast_path.bugs.view_without_fence.is_on() {
+
+        let mut index = view.raft.raft_log.last_index();
+        if is_leader && !self.bugs.view_without_fence.is_on() {
             index = index.min(fence);
         }
-        let position = self.position_at(index);
-        let Some(position) =
-            position.filter(|at| at.term == self.term() && *at > self.fast_path.reported)
+        let position = view.position_at(index);
+        let Some(position) = position.filter(|at| at.term == view.term() && *at > self.reported)
         else {
             return;
         };
-        self.fast_path.reported = position;
+        self.reported = position;
         if is_leader {
-            self.fast_path.announced = self.fast_path.announced.max(position);
+            self.announced = self.announced.max(position);
         }
+
         let mut proposals = by_forwarding_node(proposed, tracker);
-        for follower in self.voters() {
-            if follower != self.replica
-                && follower.0 != self.raft.raft.leader_id
-                && !self.is_witness_replica(follower)
+        for follower in view.voters() {
+            if follower != view.replica
+                && follower.0 != view.raft.leader_id
+                && !view.is_witness_replica(follower)
             {
                 let report = StoredReport {
                     position,
                     is_leader,
-                    lease_holders: self.fast_path.promises.holders().collect(),
+                    lease_holders: self.promises.holders().collect(),
                     proposals: proposals.remove(&follower.node()).unwrap_or_default(),
                 };
-                self.send_fast_path(follower, FastPathBody::Stored(report), &mut tracker.out);
+                send(
+                    view,
+                    follower,
+                    FastPathBody::Stored(report),
+                    &mut tracker.out,
+                );
             }
         }
     }
 
     /// Whether this replica is the leader, and a view or a restart has delayed its report.
-    pub(super) fn has_unannounced_entries(&self) -> bool {
-        self.is_leader() && self.has_fast_paths() && self.fast_path.reported < self.last_position()
+    pub(super) fn has_unannounced_entries(&self, view: RaftView<'_>) -> bool {
+        view.is_leader() && has_fast_paths(view) && self.reported < view.last_position()
     }
 
     /// Returns the last index that this leader has announced, or 0 on a follower. A client may have
     /// seen that entry before the leader knows that it is committed.
-    pub(crate) fn announced_index(&self) -> u64 {
-        let reported = self.fast_path.reported;
-        if self.is_leader() && reported.term == self.term() {
+    pub(crate) fn announced_index(&self, view: RaftView<'_>) -> u64 {
+        let reported = self.reported;
+        if view.is_leader() && reported.term == view.term() {
             reported.index
         } else {
             0
@@ -99,22 +110,29 @@ impl Group {
     }
 
     /// Whether a follower may have exposed an entry that this leader has not applied yet.
-    pub(crate) fn may_trail_followers(&self) -> bool {
-        self.machine.applied() < self.announced_index()
+    pub(crate) fn may_trail_followers(&self, view: RaftView<'_>) -> bool {
+        view.machine.applied() < self.announced_index(view)
     }
 
-    pub(super) fn receive_stored_report(&mut self, from: ReplicaId, mut report: StoredReport) {
-        let term = self.term();
-        if self.fast_path.bugs.report_of_old_term.is_on() {
+    /// Records the durable log of another replica. Returns whether this follower may now commit more.
+    pub(super) fn receive_stored_report(
+        &mut self,
+        view: RaftView<'_>,
+        from: ReplicaId,
+        mut report: StoredReport,
+    ) -> bool {
+        let term = view.term();
+        if self.bugs.report_of_old_term.is_on() {
             report.position.term = term;
         }
         if report.is_leader {
-            self.fast_path.announced = self.fast_path.announced.max(report.position);
+            self.announced = self.announced.max(report.position);
         }
-        if report.position.term != term || self.is_leader() {
-            return;
+        if report.position.term != term || view.is_leader() {
+            return false;
         }
-        let state = self.fast_path.enter_term(term);
+
+        let state = self.enter_term(term);
         for (id, waiter) in report.proposals {
             state.forwarded.insert(waiter, without_core_index(id));
         }
@@ -126,94 +144,84 @@ impl Group {
                 lease_holders,
             },
         );
-        self.commit_as_follower(self.raft.raft.raft_log.persisted);
+        true
     }
 
-    /// Commits the announced entries that a majority has stored. This replica's log must be durable
-    /// up to `persisted`.
-    pub(in crate::consensus) fn commit_as_follower(&mut self, persisted: u64) {
-        let (term, announced) = (self.term(), self.fast_path.announced);
+    /// Returns the announced index that a majority has stored, if this follower may commit it. Its
+    /// own log must be durable up to `persisted`.
+    pub(super) fn follower_commit_index(&self, view: RaftView<'_>, persisted: u64) -> Option<u64> {
+        let (term, announced) = (view.term(), self.announced);
         let limit = announced.index.min(persisted);
         let may_commit = announced.term == term
-            && limit > self.raft.raft.raft_log.committed
-            && self.fast_path.in_term.term == term
-            && self.own_and_leader_zones().is_some()
-            && !self.fast_path.promises.has_unknown_holders()
-            && (self.is_stable() || self.fast_path.bugs.commit_across_conf_change.is_on());
-        if may_commit {
-            let index = self.majority_index(persisted).min(limit);
-            self.raft.raft.raft_log.maybe_commit(index, term);
-        }
+            && limit > view.raft.raft_log.committed
+            && self.in_term.term == term
+            && view.own_and_leader_zones().is_some()
+            && !self.promises.has_unknown_holders()
+            && (self.is_stable(view) || self.bugs.commit_across_conf_change.is_on());
+        may_commit.then(|| self.majority_index(view, persisted).min(limit))
     }
 
     /// Returns the highest index that a majority has stored, counting each voter only as far as its
     /// lease holders have stored the log too.
-    fn majority_index(&self, persisted: u64) -> u64 {
-        let state = &self.fast_path;
+    fn majority_index(&self, view: RaftView<'_>, persisted: u64) -> u64 {
         let own = DurableCopy {
             index: persisted,
-            lease_holders: state.promises.holders().collect(),
+            lease_holders: self.promises.holders().collect(),
         };
         let copy_of = |replica: ReplicaId| {
-            if replica == self.replica {
+            if replica == view.replica {
                 Some(&own)
             } else {
-                state.in_term.copies.get(&replica)
+                self.in_term.copies.get(&replica)
             }
         };
         let counted = |copy: &DurableCopy| {
             let holders = copy
                 .lease_holders
                 .iter()
-                .filter(|_| !state.bugs.follower_ignores_holders.is_on());
+                .filter(|_| !self.bugs.follower_ignores_holders.is_on());
             holders
                 .map(|holder| copy_of(*holder).map_or(0, |held| held.index))
                 .fold(copy.index, u64::min)
         };
-        let mut indexes: Vec<u64> = self.voters().filter_map(copy_of).map(counted).collect();
+
+        let mut indexes: Vec<u64> = view.voters().filter_map(copy_of).map(counted).collect();
         indexes.sort_unstable();
         indexes
             .into_iter()
-            .nth_back(self.majority() - 1)
+            .nth_back(view.majority() - 1)
             .unwrap_or(0)
-    }
-
-    /// Returns the zones of this replica and of its leader in ascending order, if they differ.
-    fn own_and_leader_zones(&self) -> Option<[ZoneId; 2]> {
-        let own = self.zone_of(self.replica)?;
-        let leader = self.zone_of(ReplicaId(self.raft.raft.leader_id))?;
-        (own != leader).then_some([own.min(leader), own.max(leader)])
     }
 
     /// Whether a leader has announced all entries that this replica has applied. Otherwise the
     /// leader may be delaying their outcomes for a view.
-    pub(crate) fn may_expose_state(&self) -> bool {
-        self.applied_log_position()
-            .is_some_and(|applied| applied <= self.fast_path.announced)
-            || self.fast_path.bugs.fence_leaks_commit.is_on()
+    pub(crate) fn may_expose_state(&self, view: RaftView<'_>) -> bool {
+        view.applied_log_position()
+            .is_some_and(|applied| applied <= self.announced)
+            || self.bugs.fence_leaks_commit.is_on()
     }
 
     /// Returns the forwarded request that this follower may complete with the outcome of the applied
     /// write `waiter`, and the zones that are known to store the write.
     pub(crate) fn take_forwarded_write(
         &mut self,
+        view: RaftView<'_>,
         waiter: ProposalWaiter,
     ) -> Option<(RequestId, [ZoneId; 2])> {
-        let term = self.term();
-        let ticket = self.fast_path.enter_term(term).forwarded.remove(&waiter)?;
-        let may_respond = self.fast_path.announced.term == term && self.may_expose_state();
-        Some((ticket, self.own_and_leader_zones().filter(|_| may_respond)?))
+        let term = view.term();
+        let ticket = self.enter_term(term).forwarded.remove(&waiter)?;
+        let may_respond = self.announced.term == term && self.may_expose_state(view);
+        Some((ticket, view.own_and_leader_zones().filter(|_| may_respond)?))
     }
 
     /// Whether a client waits for this follower to apply entries.
     pub(in crate::consensus) fn has_waiting_clients(&self) -> bool {
-        !self.fast_path.in_term.forwarded.is_empty() || self.fast_path.reads.awaits_entries()
+        !self.in_term.forwarded.is_empty() || self.reads.awaits_entries()
     }
 
     /// Forgets the forwarded writes that have completed by the leader's response or a timeout.
     pub(crate) fn drop_completed_forwards(&mut self, tracker: &RequestTracker) {
-        self.fast_path
-            .in_term
+        self.in_term
             .forwarded
             .retain(|_, ticket| tracker.waiters.get(*ticket).is_some());
     }

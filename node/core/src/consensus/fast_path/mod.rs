@@ -29,17 +29,19 @@ mod read_leases;
 mod round_trips;
 pub(super) mod state;
 
-use raft::eraftpb::EntryType;
+use bytes::Bytes;
 
-use super::Group;
-use crate::api::fast_path::{FastPathBody, FastPathMessage, LogPosition};
+use super::raft_view::RaftView;
+use super::{Group, ignore_raft_error};
+use crate::api::fast_path::{FastPathBody, FastPathMessage};
 use crate::api::inputs_outputs::Outputs;
 use crate::api::peer_message::PeerMessage;
 use crate::catalog::feature_level::FeatureLevel;
-use crate::ids::ReplicaId;
+use crate::ids::{ReplicaId, RequestId};
 use crate::node_context::NodeContext;
 use crate::time::Now;
 
+/// The steps that change more than the fast paths' own state.
 impl Group {
     /// Handles a message from another replica. Returns whether the group needs a turn.
     pub(crate) fn receive_fast_path(
@@ -51,11 +53,22 @@ impl Group {
         if message.to != self.replica || !self.id.spans_zones() {
             return false;
         }
+
+        let (state, view) = self.split_fast_path();
         match message.body {
-            FastPathBody::Stored(report) => self.receive_stored_report(message.from, report),
-            FastPathBody::Poll(poll) => self.respond_to_poll(node.now, message.from, poll, out),
+            FastPathBody::Stored(report) => {
+                if state.receive_stored_report(view, message.from, report) {
+                    self.commit_as_follower(self.raft.raft.raft_log.persisted);
+                }
+            }
+            FastPathBody::Poll(poll) => {
+                if state.respond_to_poll(view, node.now, message.from, poll, out) && poll.reads > 0
+                {
+                    self.count_reads(message.from, poll.reads);
+                }
+            }
             FastPathBody::PollResponse(response) => {
-                return self.receive_poll_response(node, message.from, response);
+                return state.receive_poll_response(view, node, message.from, response);
             }
         }
         self.has_work()
@@ -66,99 +79,58 @@ impl Group {
         if !self.id.spans_zones() {
             return false;
         }
-        let (last, term) = (self.last_position(), self.term());
-        let state = &mut self.fast_path;
-        state.promises.tick(now, self.opened_ns, last.index);
-        if state.bugs.promise_ends_with_term.is_on() {
-            state.promises.inject_loss_in_new_term(term);
-        }
-        state.round_trips.record_log_end(now, last.index);
+
+        let opened_ns = self.opened_ns;
+        let (state, view) = self.split_fast_path();
+        state.tick(view, now, opened_ns);
         self.release_limited_acks();
-        let has_timed_out = self.fast_path.reads.expire(now);
-        has_timed_out || self.is_poll_due(now) || self.has_unannounced_entries()
+
+        let (state, view) = self.split_fast_path();
+        let has_timed_out = state.reads.expire(now);
+        has_timed_out || state.is_poll_due(view, now) || state.has_unannounced_entries(view)
     }
 
-    /// Discards the polls and read leases, whose majorities may no longer be majorities after a
-    /// membership change or a Raft snapshot.
-    pub(in crate::consensus) fn reset_fast_reads(&mut self) {
-        if !self.fast_path.bugs.poll_survives_conf_change.is_on() {
-            self.fast_path.reads.cancel();
-            self.fast_path.lease.drop_grants();
+    /// Queues a linearizable read for the end of the next turn. `key` is the only key that it
+    /// depends on, if there is one.
+    pub(crate) fn queue_local_read(&mut self, now: Now, ticket: RequestId, key: Option<Bytes>) {
+        self.fast_path.queue_read(now, ticket, key);
+        self.count_reads(self.replica, 1);
+    }
+
+    /// Commits the announced entries that a majority has stored. This replica's log must be durable
+    /// up to `persisted`.
+    pub(in crate::consensus) fn commit_as_follower(&mut self, persisted: u64) {
+        if let Some(index) = self.fast_path.follower_commit_index(self.view(), persisted) {
+            let term = self.term();
+            self.raft.raft.raft_log.maybe_commit(index, term);
         }
     }
 
-    /// Whether the group spans zones, and all of its replicas support the fast paths.
-    fn has_fast_paths(&self) -> bool {
-        self.id.spans_zones()
-            && self
-                .shard()
-                .is_some_and(|shard| shard.meta().feature_level >= FeatureLevel::WAN)
+    /// Passes to Raft the acknowledgments that no longer wait for a lease holder.
+    pub(in crate::consensus) fn release_limited_acks(&mut self) {
+        for ack in self.fast_path.released_acks(self.view()) {
+            ignore_raft_error(&self.raft.step(ack));
+        }
     }
+}
 
-    /// Whether this replica is a voter with a complete state, and knows of no membership change in
-    /// progress.
-    fn is_stable(&self) -> bool {
-        let (log, raft_log) = (self.log(), &self.raft.raft.raft_log);
-        let unapplied = (self.machine.applied()..=log.last_entry_index()).skip(1);
-        let mut unapplied = unapplied
-            .filter_map(|index| log.entry(index))
-            .chain(raft_log.unstable_entries());
-        self.is_voter(self.replica)
-            && log.conf().voters_outgoing.is_empty()
-            && self.can_apply()
-            && raft_log.unstable_snapshot().is_none()
-            && self.applied_log_position().is_some()
-            && !self.has_lost_entries()
-            && unapplied.all(|entry| entry.get_entry_type() == EntryType::EntryNormal)
-    }
+/// Whether the group spans zones, and all of its replicas support the fast paths.
+fn has_fast_paths(view: RaftView<'_>) -> bool {
+    view.id.spans_zones()
+        && view
+            .shard()
+            .is_some_and(|shard| shard.meta().feature_level >= FeatureLevel::WAN)
+}
 
-    /// Whether the store is an old copy that is missing entries which this replica has acknowledged.
-    fn has_lost_entries(&self) -> bool {
-        self.raft.raft.raft_log.last_index() < self.fast_path.lost_through
-    }
-
-    fn is_voter(&self, replica: ReplicaId) -> bool {
-        self.log().conf().voters.contains(&replica.0)
-    }
-
-    /// Returns the size of a majority of the voters.
-    pub(in crate::consensus) fn majority(&self) -> usize {
-        self.log().conf().voters.len() / 2 + 1
-    }
-
-    fn position_at(&self, index: u64) -> Option<LogPosition> {
-        // raft-rs returns term 0 for an index outside of its log.
-        let term = self
-            .raft
-            .raft
-            .raft_log
-            .term(index)
-            .ok()
-            .filter(|term| *term > 0)?;
-        Some(LogPosition { term, index })
-    }
-
-    fn last_position(&self) -> LogPosition {
-        self.position_at(self.raft.raft.raft_log.last_index())
-            .unwrap_or_default()
-    }
-
-    fn applied_log_position(&self) -> Option<LogPosition> {
-        self.position_at(self.machine.applied())
-    }
-
-    fn send_fast_path(&self, to: ReplicaId, body: FastPathBody, out: &mut Outputs) {
-        let message = Box::new(FastPathMessage {
-            from: self.replica,
-            to,
-            body,
-        });
-        out.messages.push((
-            to.node(),
-            PeerMessage::FastPath {
-                group: self.id,
-                message,
-            },
-        ));
-    }
+fn send(view: RaftView<'_>, to: ReplicaId, body: FastPathBody, out: &mut Outputs) {
+    let message = Box::new(FastPathMessage {
+        from: view.replica,
+        to,
+        body,
+    });
+    let message = PeerMessage::FastPath {
+        group: view.id,
+        message,
+    };
+    out.messages.push((to.node(), message));
 }

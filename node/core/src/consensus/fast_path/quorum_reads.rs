@@ -9,121 +9,129 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::pending_reads::{FinishedReads, LocalRead};
+use super::state::FastPathState;
+use super::{has_fast_paths, send};
 use crate::api::fast_path::{FastPathBody, LogPosition, Poll, PollId, PollResponse};
 use crate::api::inputs_outputs::{Outputs, SyncReadStep};
 use crate::catalog::wan_settings::ReadLeases;
-use crate::consensus::Group;
+use crate::consensus::raft_view::RaftView;
 use crate::ids::{ReplicaId, RequestId};
 use crate::limits::{LOCAL_READ_WAIT_MS_MAX, READ_LEASE_MS, READ_LEASE_PROMISE_MS};
 use crate::node_context::NodeContext;
 use crate::time::Now;
 use crate::tracker::RequestTracker;
 
-impl Group {
+impl FastPathState {
     /// Whether this replica may be able to serve a linearizable read without a read index.
-    pub(crate) fn can_read_locally(&self) -> bool {
-        self.has_fast_paths()
-            && self.leader().is_some()
-            && (!self.is_leader() || self.may_hold_lease())
+    pub(crate) fn can_read_locally(&self, view: RaftView<'_>) -> bool {
+        has_fast_paths(view)
+            && view.knows_leader()
+            && (!view.is_leader() || self.may_hold_lease(view))
     }
 
-    /// Queues a linearizable read for the end of the next turn. `key` is the only key that it
-    /// depends on, if there is one.
-    pub(crate) fn queue_local_read(&mut self, now: Now, ticket: RequestId, key: Option<Bytes>) {
-        let round_trip_ms = self.fast_path.round_trips.shortest_us() / 1_000;
+    pub(super) fn queue_read(&mut self, now: Now, ticket: RequestId, key: Option<Bytes>) {
+        let round_trip_ms = self.round_trips.shortest_us() / 1_000;
         let deadline_ns =
             now.after_ms(LOCAL_READ_WAIT_MS_MAX + round_trip_ms.min(LOCAL_READ_WAIT_MS_MAX));
-        self.fast_path.reads.arrived.push(LocalRead {
+        self.reads.arrived.push(LocalRead {
             ticket,
             key,
             deadline_ns,
         });
-        self.fast_path.lease.record_read(now);
-        self.count_reads(self.replica, 1);
+        self.lease.record_read(now);
     }
 
     /// Sends a poll if one is needed, and returns the reads that have stopped waiting. Called once
     /// the turn's batch is written.
     pub(crate) fn advance_local_reads(
         &mut self,
+        view: RaftView<'_>,
         node: &NodeContext,
         tracker: &mut RequestTracker,
     ) -> FinishedReads {
-        let mut reads = std::mem::take(&mut self.fast_path.reads.arrived);
-        let Some(applied) = self.applied_log_position().filter(|_| self.can_apply()) else {
-            self.fast_path.reads.fall_back(reads);
-            self.fast_path.reads.cancel();
-            return self.fast_path.reads.take_finished(LogPosition::default());
+        let mut reads = std::mem::take(&mut self.reads.arrived);
+        let Some(applied) = view.applied_log_position().filter(|_| view.can_apply) else {
+            self.reads.fall_back(reads);
+            self.reads.cancel();
+            return self.reads.take_finished(LogPosition::default());
         };
-        let needs_poll = self.is_poll_due(node.now);
+
+        let needs_poll = self.is_poll_due(view, node.now);
         if reads.is_empty() && !needs_poll {
-            return self.fast_path.reads.take_finished(applied);
+            return self.reads.take_finished(applied);
         }
-        if !self.is_stable() {
-            self.fast_path.reads.fall_back(reads);
-            return self.fast_path.reads.take_finished(applied);
+        if !self.is_stable(view) {
+            self.reads.fall_back(reads);
+            return self.reads.take_finished(applied);
         }
-        if self.fast_path.lease.count_grantors(node.now, applied) + 1 >= self.majority() {
-            let last_index = self.last_position().index;
-            tracker.observe_sync_read(node, self.id, || SyncReadStep::LeaseHeld { last_index });
-            self.queue_lease_reads(std::mem::take(&mut reads));
-        } else if self.is_leader() {
-            self.fast_path.reads.fall_back(reads.drain(..));
-        } else if self.fast_path.bugs.read_joins_running_poll.is_on() {
-            self.fast_path.reads.inject_late_join(&mut reads);
+
+        if self.lease.count_grantors(node.now, applied) + 1 >= view.majority() {
+            let last_index = view.last_position().index;
+            tracker.observe_sync_read(node, view.id, || SyncReadStep::LeaseHeld { last_index });
+            self.queue_lease_reads(view, std::mem::take(&mut reads));
+        } else if view.is_leader() {
+            self.reads.fall_back(reads.drain(..));
+        } else if self.bugs.read_joins_running_poll.is_on() {
+            self.reads.inject_late_join(&mut reads);
         }
+
         if needs_poll || !reads.is_empty() {
-            self.send_poll(node, reads, &mut tracker.out);
+            self.send_poll(view, node, reads, &mut tracker.out);
         }
-        self.fast_path.reads.take_finished(applied)
+        self.reads.take_finished(applied)
     }
 
     /// Makes each read wait for the unapplied entries that may be committed and affect its key.
-    fn queue_lease_reads(&mut self, reads: Vec<LocalRead>) {
-        let raft_log = &self.raft.raft.raft_log;
-        let applied = self.machine.applied();
-        let through = if self.fast_path.bugs.lease_ignores_pending.is_on() {
+    fn queue_lease_reads(&mut self, view: RaftView<'_>, reads: Vec<LocalRead>) {
+        let raft_log = &view.raft.raft_log;
+        let applied = view.machine.applied();
+        let through = if self.bugs.lease_ignores_pending.is_on() {
             applied
-        } else if self.has_committed_in_term() {
-            raft_log.committed.max(self.announced_index())
+        } else if view.has_committed_in_term() {
+            raft_log.committed.max(self.announced_index(view))
         } else {
             raft_log.last_index()
         };
-        let state = &mut self.fast_path;
+
         let unapplied = (applied..=through)
             .skip(1)
             .filter_map(|index| raft_log.store.entry(index));
-        state.pending_writes.refresh(unapplied, state.bugs);
+        self.pending_writes.refresh(unapplied, self.bugs);
         for read in reads {
-            let position = state.pending_writes.last_affecting(read.key.as_ref());
-            state.reads.await_entry(position, read);
+            let position = self.pending_writes.last_affecting(read.key.as_ref());
+            self.reads.await_entry(position, read);
         }
     }
 
-    fn may_hold_lease(&self) -> bool {
-        match self.fast_path.read_leases {
+    fn may_hold_lease(&self, view: RaftView<'_>) -> bool {
+        match self.read_leases {
             ReadLeases::Off => false,
-            ReadLeases::Leader => self.is_leader(),
+            ReadLeases::Leader => view.is_leader(),
             ReadLeases::All => true,
         }
     }
 
     /// Whether a poll is needed to renew the read lease or to measure round trips.
-    pub(super) fn is_poll_due(&self, now: Now) -> bool {
-        let needs_renewal = self.may_hold_lease() && self.fast_path.lease.is_renewal_due(now);
-        (needs_renewal || self.fast_path.round_trips.is_measurement_due(now))
-            && self.has_fast_paths()
+    pub(super) fn is_poll_due(&self, view: RaftView<'_>, now: Now) -> bool {
+        let needs_renewal = self.may_hold_lease(view) && self.lease.is_renewal_due(now);
+        (needs_renewal || self.round_trips.is_measurement_due(now)) && has_fast_paths(view)
     }
 
-    fn send_poll(&mut self, node: &NodeContext, reads: Vec<LocalRead>, out: &mut Outputs) {
-        let mut last = self.last_position();
-        if self.fast_path.bugs.poll_ignores_own_log.is_on() {
+    fn send_poll(
+        &mut self,
+        view: RaftView<'_>,
+        node: &NodeContext,
+        reads: Vec<LocalRead>,
+        out: &mut Outputs,
+    ) {
+        let mut last = view.last_position();
+        if self.bugs.poll_ignores_own_log.is_on() {
             last = LogPosition::default();
         }
-        let wants_lease = self.may_hold_lease() && self.fast_path.lease.begin_renewal(node.now);
-        self.fast_path.round_trips.record_poll(node.now);
+        let wants_lease = self.may_hold_lease(view) && self.lease.begin_renewal(node.now);
+        self.round_trips.record_poll(node.now);
         let count = u64::try_from(reads.len()).unwrap_or(u64::MAX);
-        let number = self.fast_path.reads.open_poll(node.now, last, reads);
+        let number = self.reads.open_poll(node.now, last, reads);
         let poll = Poll {
             id: PollId {
                 boot: node.boot_id,
@@ -132,97 +140,96 @@ impl Group {
             wants_lease,
             reads: count,
         };
+
         // A witness is polled only by a leader that needs it for a majority.
-        let is_polled =
-            |voter: &ReplicaId| !self.is_witness_replica(*voter) || self.witness_log().is_some();
-        for voter in self
+        let is_polled = |voter: &ReplicaId| !view.is_witness_replica(*voter) || view.uses_witness;
+        for voter in view
             .voters()
-            .filter(|voter| *voter != self.replica && is_polled(voter))
+            .filter(|voter| *voter != view.replica && is_polled(voter))
         {
-            self.send_fast_path(voter, FastPathBody::Poll(poll), out);
+            send(view, voter, FastPathBody::Poll(poll), out);
         }
     }
 
+    /// Returns whether this replica has responded.
     pub(super) fn respond_to_poll(
         &mut self,
+        view: RaftView<'_>,
         now: Now,
         from: ReplicaId,
         poll: Poll,
         out: &mut Outputs,
-    ) {
+    ) -> bool {
         // Only a leader's heartbeat reveals that the store is an old copy.
-        if self.leader().is_none() || self.has_lost_entries() {
-            return;
+        if !view.knows_leader() || self.has_lost_entries(view) {
+            return false;
         }
-        let is_from_leader = from.0 == self.raft.raft.leader_id;
+
+        let is_from_leader = from.0 == view.raft.leader_id;
         // After a restart, the stored term shows whether the replica may have granted leases.
         let grants_lease = poll.wants_lease
-            && self.log().hard_state().term == self.term()
-            && (is_from_leader || self.may_grant_to_follower(now, from));
+            && view.log().hard_state().term == view.term()
+            && (is_from_leader || self.may_grant_to_follower(view, now, from));
         if grants_lease {
-            self.fast_path.promises.grant(now, from);
+            self.promises.grant(now, from);
         }
-        if poll.reads > 0 && self.fast_path.read_leases == ReadLeases::Leader {
-            self.fast_path.round_trips.record_activity(now);
-            self.count_reads(from, poll.reads);
+        if poll.reads > 0 && self.read_leases == ReadLeases::Leader {
+            self.round_trips.record_activity(now);
         }
+
         let round_trips_us = if is_from_leader {
-            self.fast_path.round_trips.own_us()
+            self.round_trips.own_us()
         } else {
             BTreeMap::new()
         };
         let response = PollResponse {
             id: poll.id,
-            last: self.last_position(),
-            announced: self.fast_path.announced,
+            last: view.last_position(),
+            announced: self.announced,
             grants_lease,
             round_trips_us,
         };
-        self.send_fast_path(from, FastPathBody::PollResponse(response), out);
+        send(view, from, FastPathBody::PollResponse(response), out);
+        true
     }
 
     /// Whether this replica is the leader, and `follower` acknowledges entries promptly. Any grant
     /// would be safe, but a slow holder delays all writes.
-    fn may_grant_to_follower(&mut self, now: Now, follower: ReplicaId) -> bool {
-        let stored = self
-            .fast_path
-            .enter_term(self.raft.raft.term)
-            .durable_index(follower);
-        self.is_leader()
-            && self.is_voter(follower)
+    fn may_grant_to_follower(&mut self, view: RaftView<'_>, now: Now, follower: ReplicaId) -> bool {
+        let stored = self.enter_term(view.raft.term).durable_index(follower);
+        view.is_leader()
+            && view.is_voter(follower)
             && stored > 0
-            && self
-                .fast_path
-                .promises
-                .check_progress(now, follower, stored)
+            && self.promises.check_progress(now, follower, stored)
     }
 
     /// Handles a response to this replica's poll. Returns whether a read may be ready.
     pub(super) fn receive_poll_response(
         &mut self,
+        view: RaftView<'_>,
         node: &NodeContext,
         from: ReplicaId,
         response: PollResponse,
     ) -> bool {
-        let (bugs, majority) = (self.fast_path.bugs, self.majority());
+        let (bugs, majority) = (self.bugs, view.majority());
         let is_own = response.id.boot == node.boot_id || bugs.poll_id_reused.is_on();
-        if !is_own || !self.is_voter(from) {
+        if !is_own || !view.is_voter(from) {
             return false;
         }
-        let state = &mut self.fast_path;
-        state.announced = state.announced.max(response.announced);
+
+        self.announced = self.announced.max(response.announced);
         let Some(sent) =
-            state
-                .reads
+            self.reads
                 .record_response(response.id.number, from, response.last, majority)
         else {
             return false;
         };
+
         let elapsed_us = node.now.mono_ns.saturating_sub(sent.mono_ns) / 1_000;
-        state
-            .round_trips
+        self.round_trips
             .record_sample(from, elapsed_us, response.round_trips_us);
-        state.round_trips.retain(&self.raft.store().conf().voters);
+        self.round_trips.retain(&view.log().conf().voters);
+
         if response.grants_lease {
             let start = if bugs.lease_timed_from_reply.is_on() {
                 node.now
@@ -239,8 +246,8 @@ impl Group {
             } else {
                 response.last
             };
-            state.lease.add_grant(from, floor, start.after_ms(lease_ms));
+            self.lease.add_grant(from, floor, start.after_ms(lease_ms));
         }
-        state.reads.awaits_entries()
+        self.reads.awaits_entries()
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use raft::eraftpb::EntryType;
+
 use super::pending_reads::PendingReads;
 use super::pending_writes::PendingWrites;
 use super::read_leases::{HeldLease, LeasePromises};
@@ -10,11 +12,13 @@ use crate::api::fast_path::LogPosition;
 use crate::api::write::ProposalWaiter;
 use crate::catalog::wan_settings::ReadLeases;
 use crate::config::FastPathBugs;
+use crate::consensus::raft_view::RaftView;
 use crate::ids::{ReplicaId, RequestId};
+use crate::time::Now;
 
 /// A replica's state for follower commit, quorum reads and read leases.
 #[derive(Default)]
-pub(in crate::consensus) struct FastPathState {
+pub(crate) struct FastPathState {
     /// The keyspace's setting.
     pub(in crate::consensus) read_leases: ReadLeases,
     pub(in crate::consensus) bugs: FastPathBugs,
@@ -72,6 +76,48 @@ impl FastPathState {
             };
         }
         &mut self.in_term
+    }
+
+    /// Discards the polls and read leases, whose majorities may no longer be majorities after a
+    /// membership change or a Raft snapshot.
+    pub(in crate::consensus) fn reset_reads(&mut self) {
+        if !self.bugs.poll_survives_conf_change.is_on() {
+            self.reads.cancel();
+            self.lease.drop_grants();
+        }
+    }
+
+    /// Ends expired promises, and samples the log for the round trips. `opened_ns` is the time of the
+    /// replica's start.
+    pub(super) fn tick(&mut self, view: RaftView<'_>, now: Now, opened_ns: u64) {
+        let last_index = view.last_position().index;
+        self.promises.tick(now, opened_ns, last_index);
+        if self.bugs.promise_ends_with_term.is_on() {
+            self.promises.inject_loss_in_new_term(view.term());
+        }
+        self.round_trips.record_log_end(now, last_index);
+    }
+
+    /// Whether this replica is a voter with a complete state, and knows of no membership change in
+    /// progress.
+    pub(super) fn is_stable(&self, view: RaftView<'_>) -> bool {
+        let (log, raft_log) = (view.log(), &view.raft.raft_log);
+        let unapplied = (view.machine.applied()..=log.last_entry_index()).skip(1);
+        let mut unapplied = unapplied
+            .filter_map(|index| log.entry(index))
+            .chain(raft_log.unstable_entries());
+        view.is_voter(view.replica)
+            && log.conf().voters_outgoing.is_empty()
+            && view.can_apply
+            && raft_log.unstable_snapshot().is_none()
+            && view.applied_log_position().is_some()
+            && !self.has_lost_entries(view)
+            && unapplied.all(|entry| entry.get_entry_type() == EntryType::EntryNormal)
+    }
+
+    /// Whether the store is an old copy that is missing entries which this replica has acknowledged.
+    pub(super) fn has_lost_entries(&self, view: RaftView<'_>) -> bool {
+        view.raft.raft_log.last_index() < self.lost_through
     }
 }
 

@@ -41,7 +41,7 @@ impl Group {
         let others = self.voters().filter(|voter| *voter != leader);
         let rank = |voter: ReplicaId| {
             (
-                self.is_witness_replica(voter),
+                self.view().is_witness_replica(voter),
                 !self.is_eligible(voter.node()),
                 voter,
             )

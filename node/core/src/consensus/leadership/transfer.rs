@@ -150,7 +150,7 @@ impl Group {
         let matched = self.matched_index(voter);
         let matched_term = self.raft.raft.raft_log.term(matched);
         voter != self.replica
-            && !self.is_witness_replica(voter)
+            && !self.view().is_witness_replica(voter)
             && self.is_responsive(voter)
             && matched >= self.caught_up_index()
             && matched_term.is_ok_and(|term| term == self.term())

@@ -35,7 +35,10 @@ impl Group {
         for replica in members.into_iter().map(ReplicaId) {
             let matched = self.matched_index(replica);
             let mut appends = APPENDS_IN_FLIGHT_MAX;
-            if may_limit && matched < self.caught_up_index() && !self.is_witness_replica(replica) {
+            if may_limit
+                && matched < self.caught_up_index()
+                && !self.view().is_witness_replica(replica)
+            {
                 let idle = earlier
                     .get(&replica)
                     .filter(|member| member.matched == matched);

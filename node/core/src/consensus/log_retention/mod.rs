@@ -9,6 +9,7 @@
 //! Retention only delays compaction, so safety never depends on it.
 
 mod append_window;
+mod compaction;
 mod state;
 
 use raft::ProgressState;
@@ -54,7 +55,7 @@ impl Group {
         let members = self.raft.raft.prs().iter();
         let members = members.map(|(id, progress)| (ReplicaId(*id), progress));
         let followers =
-            members.filter(|(id, _)| *id != self.replica && !self.is_witness_replica(*id));
+            members.filter(|(id, _)| *id != self.replica && !self.view().is_witness_replica(*id));
         let positions = followers.map(|(id, progress)| {
             let position = if progress.state == ProgressState::Snapshot {
                 progress.pending_snapshot
@@ -101,7 +102,7 @@ impl Group {
         let members = self.raft.raft.prs().iter().filter(|(id, _)| {
             let replica = ReplicaId(**id);
             let is_follower = self.is_leader() && replica != self.replica;
-            is_follower && self.is_responsive(replica) && !self.is_witness_replica(replica)
+            is_follower && self.is_responsive(replica) && !self.view().is_witness_replica(replica)
         });
 
         let lagging = members.filter_map(|(id, progress)| {

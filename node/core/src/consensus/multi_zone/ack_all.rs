@@ -11,6 +11,7 @@ use meridian_causal::ZoneId;
 
 use crate::catalog::{AckRequirement, OnZoneLoss};
 use crate::consensus::Group;
+use crate::consensus::witness::lagging_data_zones;
 use crate::log::command::Op;
 
 impl Group {
@@ -71,8 +72,8 @@ impl Group {
         if !self.is_ack_all() {
             zones.retain(|zone| degraded.contains(zone));
         }
-        if self.is_witness_log_full() {
-            zones.extend(self.lagging_data_zones());
+        if self.witness.is_log_full() {
+            zones.extend(lagging_data_zones(self.view()));
         }
         zones.extend(
             degraded
@@ -92,9 +93,7 @@ impl Group {
 
     /// Whether the keyspace's policy is `ack = all`.
     pub(in crate::consensus) fn is_ack_all(&self) -> bool {
-        self.multi_zone
-            .as_ref()
-            .is_some_and(|multi_zone| multi_zone.ack == AckRequirement::All)
+        self.view().is_ack_all()
     }
 
     /// Whether every zone of the keyspace has durably stored the log up to `index`. Valid only at

@@ -151,8 +151,9 @@ impl Group {
     /// Returns the round trips between the responsive voters, if all of them are known.
     fn latency_model(&self) -> Option<LatencyModel> {
         let voters = || {
-            self.voters()
-                .filter(|voter| self.is_responsive(*voter) && !self.is_witness_replica(*voter))
+            self.voters().filter(|voter| {
+                self.is_responsive(*voter) && !self.view().is_witness_replica(*voter)
+            })
         };
         let mut round_trips_us = BTreeMap::new();
         for (one, other) in voters().flat_map(|one| voters().map(move |other| (one, other))) {
@@ -166,7 +167,7 @@ impl Group {
         Some(LatencyModel {
             zones,
             round_trips_us,
-            majority: self.majority(),
+            majority: self.view().majority(),
         })
     }
 

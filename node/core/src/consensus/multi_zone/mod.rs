@@ -138,7 +138,7 @@ impl Group {
 
     /// Returns the voters of the last applied configuration.
     pub(crate) fn voters(&self) -> impl Iterator<Item = ReplicaId> {
-        self.log().conf().voters.iter().map(|id| ReplicaId(*id))
+        self.view().voters()
     }
 
     /// Whether `replica` sent a message within the last election timeout. Always true for this
@@ -149,13 +149,12 @@ impl Group {
 
     /// Returns the last log index that `replica` is known to have stored durably.
     pub(super) fn matched_index(&self, replica: ReplicaId) -> u64 {
-        let progress = self.raft.raft.prs().get(replica.0);
-        progress.map_or(0, |progress| progress.matched)
+        self.view().matched_index(replica)
     }
 
     /// Returns the zone of `replica`, or `None` in a zone-local group.
     pub(super) fn zone_of(&self, replica: ReplicaId) -> Option<ZoneId> {
-        self.multi_zone.as_ref()?.zone_of(replica)
+        self.view().zone_of(replica)
     }
 
     /// Returns the data zones in which a voter has durably stored the log up to `index`, in
@@ -163,7 +162,7 @@ impl Group {
     pub(crate) fn zones_with_entry(&self, index: u64) -> Vec<ZoneId> {
         let voters = self
             .voters()
-            .filter(|id| self.matched_index(*id) >= index && !self.is_witness_replica(*id));
+            .filter(|id| self.matched_index(*id) >= index && !self.view().is_witness_replica(*id));
         let zones: BTreeSet<ZoneId> = voters.filter_map(|id| self.zone_of(id)).collect();
         zones.into_iter().collect()
     }

@@ -18,13 +18,14 @@
 use bytes::Bytes;
 use raft::ProgressState;
 use raft::SnapshotStatus;
-use raft::eraftpb::{Message, Snapshot, SnapshotMetadata};
+use raft::eraftpb::Message;
 
 use super::download::IncomingSnapshot;
 use crate::api::inputs_outputs::Outputs;
 use crate::api::peer_message::PeerMessage;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::consensus::log::is_member;
+use crate::consensus::witness::is_parked;
 use crate::consensus::{Group, StateMachine, ignore_raft_error};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -42,23 +43,12 @@ impl Group {
     /// Gives Raft a snapshot of the currently written state. `snapshot` is the id of the open
     /// storage view from which followers fetch that state.
     pub(crate) fn offer_snapshot(&mut self, snapshot: u64) {
-        if let Some(snapshot) = self.snapshot_at_applied(snapshot.to_be_bytes().to_vec()) {
+        if let Some(snapshot) = self
+            .view()
+            .snapshot_at_applied(snapshot.to_be_bytes().to_vec())
+        {
             self.raft.mut_store().offer_snapshot(Some(snapshot));
         }
-    }
-
-    /// Returns a Raft snapshot message's content for the applied index and configuration.
-    pub(in crate::consensus) fn snapshot_at_applied(&self, data: Vec<u8>) -> Option<Snapshot> {
-        let index = self.machine.applied();
-        let metadata = SnapshotMetadata {
-            conf_state: Some(self.log().conf().clone()),
-            index,
-            term: self.log().term_at(index)?,
-        };
-        Some(Snapshot {
-            data,
-            metadata: Some(metadata),
-        })
     }
 
     /// Withdraws snapshots from Raft after their storage views were closed. Followers start over,
@@ -74,7 +64,7 @@ impl Group {
             .iter()
             .filter(|(id, progress)| {
                 progress.state == ProgressState::Snapshot
-                    && !self.is_parked(ReplicaId(**id))
+                    && !is_parked(self.view(), ReplicaId(**id))
                     && !open_indexes.contains(&progress.pending_snapshot)
             })
             .map(|(id, _)| *id)
@@ -231,7 +221,7 @@ impl Group {
             ignore_raft_error(&self.raft.step(message));
         }
         self.assign_commit_groups();
-        self.reset_fast_reads();
+        self.fast_path.reset_reads();
         self.machine.applied()
     }
 

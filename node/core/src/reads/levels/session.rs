@@ -51,7 +51,11 @@ impl Core {
             return None;
         }
         // A follower may have acknowledged the session's write, which this leader is about to apply.
-        let on_behind = if replica.group.may_trail_followers() {
+        let on_behind = if replica
+            .group
+            .fast_path
+            .may_trail_followers(replica.group.view())
+        {
             OnReplicaBehind::Wait
         } else {
             session.on_behind

@@ -11,9 +11,9 @@ use crate::tracker::wait_reason::WaitReason;
 use crate::tracker::{RequestTracker, RoutedRequest};
 
 fn must_wait(groups: &Groups, keyspace: KeyspaceId) -> bool {
-    groups
-        .groups()
-        .any(|group| group.id.keyspace == keyspace && group.may_trail_followers())
+    groups.groups().any(|group| {
+        group.id.keyspace == keyspace && group.fast_path.may_trail_followers(group.view())
+    })
 }
 
 impl ViewTable {
