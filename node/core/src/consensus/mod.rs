@@ -65,6 +65,7 @@ mod read_index;
 mod recovery;
 mod single_replica;
 mod spilled_entries;
+mod state_machine;
 #[cfg(test)]
 mod tests;
 mod witness;
@@ -77,6 +78,7 @@ use commit_notify::NotifiedCommits;
 use conf_change::barrier::ConfChangeBarrier;
 use fast_path::state::FastPathState;
 use leadership::peer_activity::PeerActivity;
+use leadership::role::ObservedRole;
 use leadership::transfer::LeaderTransfer;
 use log::GroupLog;
 use log_retention::LogRetention;
@@ -88,7 +90,6 @@ use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{Config, RawNode, Ready, StateRole};
 use raft_snapshot::download::SnapshotDownload;
 use raft_view::RaftView;
-use rand::Rng;
 use rand::rngs::StdRng;
 use read_index::ReadIndexQueue;
 use recovery::damaged_store::StoreDamageState;
@@ -96,13 +97,12 @@ use recovery::rollback_detection::RollbackDetector;
 use witness::WitnessState;
 
 use crate::api::catch_up::GroupBacklogs;
-use crate::api::inputs_outputs::{Observation, OperatorNotice};
 use crate::api::node_condition::UnhealthyNodes;
 use crate::api::peer_message::PeerMessage;
 use crate::api::request::{GroupStatus, RejectReasons, ShardKeyStats};
 use crate::catalog::zone_copies::Fill;
 use crate::config::{BugSwitch, CoreConfig};
-use crate::control::{ControlCommand, ControlState};
+use crate::control::ControlCommand;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId, RequestId};
 use crate::limits::{APPENDS_IN_FLIGHT_MAX, ENTRY_BYTES_MAX};
@@ -110,65 +110,18 @@ use crate::log::command::{Command, Op, WriteOp};
 use crate::shard::{ResolvedTxnPart, Shard};
 use crate::time::Now;
 use crate::time::op_id_clock::OP_ID_RETENTION_MS_MIN;
-use crate::tracker::RequestTracker;
 
 pub(crate) use group_events::AppliedOpOutcome;
 pub(crate) use group_turn::{PendingTurn, TurnContext};
+pub(crate) use leadership::role::LeadershipChange;
 pub(crate) use multi_zone::latency_model::RequestPath;
 pub(crate) use proposals::cleanup_pacer::{CleanupCredit, CleanupPacer};
 pub(crate) use proposals::proposer::Proposer;
+pub(crate) use state_machine::StateMachine;
 
 /// Maximum bytes of uncommitted proposals at a leader, which rejects further proposals. This bounds
 /// the backlog that a follower must catch up on at one time.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
-
-/// The state machine to which a group applies its log.
-pub(crate) enum StateMachine {
-    /// A shard of a keyspace.
-    Data(Box<Shard>),
-    /// The cluster's metadata (the catalog).
-    Control(Box<ControlState>),
-    /// No state: the replica is a witness, which applies only membership changes.
-    Witness { applied: u64 },
-}
-
-impl StateMachine {
-    pub(crate) fn applied(&self) -> u64 {
-        match self {
-            Self::Data(shard) => shard.meta().applied,
-            Self::Control(control) => control.applied(),
-            Self::Witness { applied } => *applied,
-        }
-    }
-
-    fn shard(&self) -> Option<&Shard> {
-        match self {
-            Self::Data(shard) => Some(shard),
-            Self::Control(_) | Self::Witness { .. } => None,
-        }
-    }
-
-    /// Returns the hybrid timestamp of the last applied entry. The catalog has none, and returns
-    /// the default.
-    fn hlc(&self) -> Hlc {
-        match self {
-            Self::Data(shard) => shard.meta().hlc,
-            Self::Control(_) | Self::Witness { .. } => Hlc::default(),
-        }
-    }
-
-    /// Advances the applied index to `index` without applying any entry. Never moves it backwards.
-    fn skip_to(&mut self, index: u64) {
-        if index <= self.applied() {
-            return;
-        }
-        match self {
-            Self::Data(shard) => shard.apply_empty(index),
-            Self::Control(control) => control.apply_empty(index),
-            Self::Witness { applied } => *applied = index,
-        }
-    }
-}
 
 /// This node's replica of a Raft group.
 pub(crate) struct Group {
@@ -242,15 +195,6 @@ pub(crate) struct Group {
     /// evicted by age.
     pub(crate) min_retention: AppliedIndexHistory,
     pub(crate) max_retention: AppliedIndexHistory,
-}
-
-/// The Raft term, role and leader that were last observed, for detecting changes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct ObservedRole {
-    term: u64,
-    is_leader: bool,
-    state: u8,
-    leader: u64,
 }
 
 /// Returns the raft-rs configuration for a replica of a group.
@@ -524,77 +468,6 @@ impl Group {
         self.override_election_timeout(rng);
     }
 
-    /// Replaces raft-rs's randomized election timeout with one derived from `rng`.
-    ///
-    /// raft-rs draws a timeout from its own RNG after each change of term or role. That timeout is
-    /// replaced before it can take effect, so that a run is reproducible from its seed.
-    pub(crate) fn override_election_timeout(&mut self, rng: &mut StdRng) {
-        let raft = &self.raft.raft;
-        let role = ObservedRole {
-            term: raft.term,
-            is_leader: raft.state == StateRole::Leader,
-            state: match raft.state {
-                StateRole::Follower => 0,
-                StateRole::Candidate => 1,
-                StateRole::Leader => 2,
-                StateRole::PreCandidate => 3,
-            },
-            leader: raft.leader_id,
-        };
-        if (role.term, role.state) != (self.observed_role.term, self.observed_role.state)
-            || self.observed_role == ObservedRole::default()
-        {
-            self.timeout_ticks =
-                rng.random_range(self.election_ticks..self.election_ticks.saturating_mul(2));
-        }
-        let timeout = self.effective_timeout(self.timeout_ticks);
-        self.raft.raft.set_randomized_election_timeout(timeout);
-        self.observed_role.state = role.state;
-        self.observed_role.term = role.term;
-    }
-
-    /// Handles any change of leader since the last call. Returns a `LeadershipChange` if this
-    /// replica gained or lost leadership.
-    pub(crate) fn detect_role_change(
-        &mut self,
-        observe: bool,
-        tracker: &mut RequestTracker,
-    ) -> Option<LeadershipChange> {
-        let (is_leader, leader) = (self.is_leader(), self.raft.raft.leader_id);
-        if is_leader == self.observed_role.is_leader && leader == self.observed_role.leader {
-            return None;
-        }
-        if leader != self.observed_role.leader {
-            tracker.set_local_leader(self.id, self.leader());
-            tracker.out.notices.push(OperatorNotice::Leader {
-                group: self.id,
-                leader: self.leader(),
-                term: self.term(),
-            });
-        }
-        let change = match (self.observed_role.is_leader, is_leader) {
-            (false, true) => Some(LeadershipChange::Gained),
-            (true, false) => Some(LeadershipChange::Lost),
-            (true, true) | (false, false) => None,
-        };
-        if change.is_some() {
-            self.reset_witness_feed();
-            self.activity = PeerActivity::new(self.voters());
-            self.notified_commits.clear();
-            self.blocked_writes.clear();
-            self.reset_multi_zone_state();
-        }
-        if observe && change == Some(LeadershipChange::Gained) {
-            tracker.out.observations.push(Observation::BecameLeader {
-                group: self.id,
-                term: self.term(),
-            });
-        }
-        self.observed_role.is_leader = is_leader;
-        self.observed_role.leader = leader;
-        change
-    }
-
     /// Removes and returns the reads that waited for this replica as the leader, after it has lost
     /// leadership.
     pub(crate) fn fail_leader_reads(&mut self) -> Vec<RequestId> {
@@ -660,13 +533,6 @@ impl Group {
 /// Discards the result of a call into Raft. Raft returns errors for stale and unknown messages,
 /// which are expected because links may duplicate and reorder messages.
 const fn ignore_raft_error(_result: &raft::Result<()>) {}
-
-/// Whether this replica has gained or lost the leadership of its group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LeadershipChange {
-    Gained,
-    Lost,
-}
 
 /// Wraps a Raft message in a `PeerMessage`, and returns it with its destination node.
 fn to_peer_message(group: GroupId, message: Message) -> (NodeId, PeerMessage) {

@@ -8,4 +8,5 @@
 
 mod election_timeout;
 pub(super) mod peer_activity;
+pub(super) mod role;
 pub(super) mod transfer;

@@ -19,26 +19,27 @@
 //!   that stores it (otherwise raft-rs does not start: protocol rule 31);
 //! * a compacted entry was applied in the same batch or an earlier one.
 
+mod load;
+mod storage;
+
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use meridian_storage::{Engine, Read};
+use meridian_storage::Engine;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
-use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::conf_change::can_bypass_voters;
-pub(crate) use super::log_records::EntryPosition;
 use super::log_records::{
-    RaftStateRecord, STATE_FORMAT, corruption_error, decode_entry, decode_state, encode,
-    encode_entry,
+    RaftStateRecord, STATE_FORMAT, corruption_error, decode_entry, encode, encode_entry,
 };
 use super::spilled_entries::SpilledEntries;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
-use crate::limits::{CATCH_UP_APPEND_BYTES, CAUGHT_UP_ENTRIES};
 use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
 use crate::store::write_workspace::WriteWorkspace;
+
+pub(crate) use super::log_records::EntryPosition;
 
 /// The position after which the log of an initial member begins.
 const BOOTSTRAP_POSITION: EntryPosition = EntryPosition { index: 1, term: 1 };
@@ -145,101 +146,6 @@ impl GroupLog {
     /// Allows entries to be spilled, and read back from `engine`.
     pub(crate) fn enable_spilling(&mut self, engine: Arc<dyn Engine>) {
         self.engine = Some(engine);
-    }
-
-    /// Loads a group's log from storage. Returns `None` if the group has no stored log.
-    pub(crate) fn load(
-        group: GroupId,
-        read: &dyn Read,
-        spill: SpillLimit,
-    ) -> Result<Option<Self>, Error> {
-        let Some(bytes) = read
-            .get(&RaftStateKey::encode(group))
-            .map_err(Error::from)?
-        else {
-            return Ok(None);
-        };
-        let record: RaftStateRecord = decode_state(group, &bytes)?;
-        let mut log = Self::create(group, record.conf());
-        log.hard_state = record.hard_state();
-        log.truncated = record.truncated;
-        log.installing = record.installing;
-        let through = if log.installing {
-            0
-        } else {
-            spill.through.min(log.hard_state.commit)
-        };
-        log.load_entries(read, SpillLimit { through, ..spill })?;
-        if log.hard_state.commit > log.last_entry_index() {
-            return Err(corruption_error(
-                group,
-                "the commit index is beyond the last entry",
-            ));
-        }
-        Ok(Some(log))
-    }
-
-    /// Whether the stored Raft state shows that the replica has its group's complete state: it
-    /// knows its voters and is not in the middle of installing a snapshot. See
-    /// [`GroupLog::is_complete`].
-    pub(crate) fn is_stored_complete(group: GroupId, read: &dyn Read) -> Result<bool, Error> {
-        let stored = read.get(&RaftStateKey::encode(group))?;
-        let record: Option<RaftStateRecord> = stored
-            .map(|bytes| decode_state(group, &bytes))
-            .transpose()?;
-        Ok(record.is_none_or(|record| !record.installing && !record.voters.is_empty()))
-    }
-
-    fn load_entries(&mut self, read: &dyn Read, spill: SpillLimit) -> Result<(), Error> {
-        let (from, to) =
-            RaftEntryKey::range(self.group, self.truncated.index.saturating_add(1), u64::MAX);
-        let mut failure = None;
-        let mut next = self.truncated.index;
-        read.scan_partial(&from, &to, &mut |key, value, is_damaged| {
-            next = next.saturating_add(1);
-            if is_damaged {
-                self.last_damaged = Some(next);
-            }
-            match decode_entry(self.group, next, value) {
-                Ok(entry) if key == RaftEntryKey::encode(self.group, next) => {
-                    self.bytes = self.bytes.saturating_add(entry_size(&entry));
-                    self.entries.push_back(entry);
-                    if self.bytes > spill.memory_bytes {
-                        self.spill(spill.through);
-                    }
-                    std::ops::ControlFlow::Continue(())
-                }
-                Ok(_) => {
-                    failure = Some(corruption_error(self.group, "an entry is missing"));
-                    std::ops::ControlFlow::Break(())
-                }
-                Err(error) => {
-                    failure = Some(error);
-                    std::ops::ControlFlow::Break(())
-                }
-            }
-        })
-        .map_err(Error::from)?;
-        failure.map_or(Ok(()), Err)
-    }
-
-    /// Compacts a newly loaded log through the last entry whose value is corrupt on disk. That
-    /// entry must already be applied. A follower that needs the entry gets a Raft snapshot.
-    ///
-    /// A spilled entry is kept, because it is verified whenever it is read. The only other copy of its
-    /// value may be in a witness's log, from which only the same entry can be repaired.
-    pub(crate) fn compact_damaged(&mut self, applied: u64) -> Result<(), Error> {
-        let last_spilled = self.memory_start().index;
-        let Some(index) = self.last_damaged.take_if(|index| *index > last_spilled) else {
-            return Ok(());
-        };
-        if index > applied.min(self.hard_state.commit) {
-            let problem =
-                format!("Raft log entry {index} contains a damaged value and is not applied yet");
-            return Err(corruption_error(self.group, &problem));
-        }
-        self.delete_from = self.compact_in_memory(index);
-        Ok(())
     }
 
     pub(crate) fn last_entry_index(&self) -> u64 {
@@ -614,89 +520,6 @@ impl GroupLog {
     }
 }
 
-impl Storage for GroupLog {
-    fn initial_state(&self) -> raft::Result<RaftState> {
-        Ok(RaftState::new(self.hard_state.clone(), self.conf.clone()))
-    }
-
-    fn entries(
-        &self,
-        low: u64,
-        high: u64,
-        max_size: impl Into<Option<u64>>,
-        context: GetEntriesContext,
-    ) -> raft::Result<Vec<Entry>> {
-        if low <= self.truncated.index {
-            return Err(raft::Error::Store(StorageError::Compacted));
-        }
-        if low <= self.memory_start().index {
-            // After a failed read, Raft falls back to a snapshot.
-            return self
-                .read_spilled(low, high)
-                .ok_or(raft::Error::Store(StorageError::Compacted));
-        }
-        let mut max = max_size.into().unwrap_or(u64::MAX);
-        // Only the entries for an append may be fetched asynchronously.
-        if context.can_async() && high.saturating_sub(low) > CAUGHT_UP_ENTRIES {
-            max = max.min(CATCH_UP_APPEND_BYTES);
-        }
-        let mut total_bytes = 0_u64;
-        let mut found = Vec::new();
-        for index in low..high {
-            let entry = self
-                .entry(index)
-                .ok_or(raft::Error::Store(StorageError::Unavailable))?;
-            total_bytes = total_bytes.saturating_add(entry_size(entry));
-            if total_bytes > max && !found.is_empty() {
-                break;
-            }
-            found.push(entry.clone());
-        }
-        Ok(found)
-    }
-
-    fn term(&self, index: u64) -> raft::Result<u64> {
-        if index < self.truncated.index {
-            return Err(raft::Error::Store(StorageError::Compacted));
-        }
-        self.term_at(index)
-            .ok_or(raft::Error::Store(StorageError::Unavailable))
-    }
-
-    fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.truncated.index.saturating_add(1))
-    }
-
-    fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.last_entry_index())
-    }
-
-    /// Returns the snapshot that was set with `offer_snapshot`, if it is recent enough and lists
-    /// the replica `to` as a member. A replica cannot install a snapshot from before it joined.
-    fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        let targets = self.snapshot_targets.as_ref();
-        if targets.is_some_and(|targets| !targets.contains(&ReplicaId(to).node())) {
-            return Err(raft::Error::Store(
-                StorageError::SnapshotTemporarilyUnavailable,
-            ));
-        }
-        match &self.snapshot {
-            Some(snapshot)
-                if snapshot.get_metadata().index >= request_index.max(self.truncated.index)
-                    && is_member(snapshot.get_metadata().get_conf_state(), to) =>
-            {
-                Ok(snapshot.clone())
-            }
-            Some(_) | None => {
-                self.snapshot_requested.set(true);
-                Err(raft::Error::Store(
-                    StorageError::SnapshotTemporarilyUnavailable,
-                ))
-            }
-        }
-    }
-}
-
 /// Whether `replica` is a member in `conf`. During joint consensus this includes the outgoing
 /// voters, because the change cannot finish without a quorum of them.
 pub(crate) fn is_member(conf: &ConfState, replica: u64) -> bool {
@@ -719,6 +542,8 @@ fn entry_size(entry: &Entry) -> u64 {
 #[cfg(test)]
 mod tests {
     use meridian_storage::{Batch, Durability, MemoryEngine};
+
+    use raft::Storage;
 
     use super::*;
 

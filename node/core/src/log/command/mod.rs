@@ -3,10 +3,11 @@
 //! A leader proposes a command, and every replica applies it. `apply` may depend only on the
 //! command and on the shard's state, never on a clock or on randomness (invariant 10).
 
+mod op_size;
+mod write_outcome;
+
 use bytes::Bytes;
-use meridian_causal::{
-    CausalContext, Content, Dot, Hlc, Incarnation, OpId, UpdateError, VersionVector, ZoneId,
-};
+use meridian_causal::{Content, Dot, Hlc, Incarnation, OpId, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
 use crate::api::alter_handover::AdoptHandoverOp;
@@ -14,13 +15,15 @@ use crate::api::lease::{AcquireLeaseOp, LeaseRef};
 use crate::api::request::Write;
 use crate::api::stored_reads::ParticipantReads;
 use crate::api::transaction::TransactionId;
-use crate::api::write::{Effect, KeyLimitExceeded, ProposalWaiter, WriteIntent};
+use crate::api::write::{Effect, ProposalWaiter, WriteIntent};
 use crate::catalog::conflict_policy::ConflictPolicy;
 use crate::catalog::feature_level::FeatureLevel;
 use crate::error::Error;
 use crate::log::outbox_trim::TrimOutboxOp;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
 use crate::store::record;
+
+pub use write_outcome::WriteOutcome;
 
 /// Format version of a [`Command`] that contains `agreed_ms`, the wall-clock time on which a
 /// majority of the nodes agreed.
@@ -108,118 +111,6 @@ impl Op {
                 | Self::AntiEntropyEnd { .. }
         )
     }
-
-    /// Returns an upper estimate of the encoded size in bytes. Used to decide how many operations
-    /// fit in one entry.
-    pub fn encoded_bytes(&self) -> usize {
-        let variable = match self {
-            Self::Write(write) => write.variable_bytes(),
-            Self::Merge { effects, .. } => effects.iter().map(Effect::encoded_bytes).sum(),
-            Self::AntiEntropyBegin { snapshot, .. } | Self::AntiEntropyEnd { snapshot } => {
-                snapshot.len() * DOT_BYTES
-            }
-            Self::AntiEntropyJoin {
-                snapshot,
-                from,
-                to,
-                states,
-            } => join_op_bytes(snapshot, (from, to), states),
-            Self::AntiEntropyJoinAt(join) => {
-                join_op_bytes(&join.snapshot, (&join.from, &join.to), &join.states)
-            }
-            Self::AntiEntropyOpIds {
-                snapshot,
-                operations,
-                ..
-            } => {
-                let bytes = |(id, record): &(Bytes, Bytes)| id.len() + record.len() + DOT_BYTES;
-                snapshot.len() * DOT_BYTES + operations.iter().map(bytes).sum::<usize>()
-            }
-            Self::TrimOutbox { through } | Self::SetPromotionBase { base: through } => {
-                through.len() * DOT_BYTES
-            }
-            Self::DropTombstones { keys } => keys
-                .iter()
-                .map(|(key, dots)| key.len() + (1 + dots.len()) * DOT_BYTES)
-                .sum(),
-            Self::Transact(op) => op.part.encoded_bytes(),
-            Self::Prepare(op) => op.part.encoded_bytes(),
-            Self::Decide(op) => op.part.encoded_bytes() + op.others.len() * 3,
-            Self::DecideWithReads(op, reads) => {
-                let reads = reads.then.encoded_bytes() + reads.otherwise.encoded_bytes();
-                op.part.encoded_bytes() + op.others.len() * 3 + reads
-            }
-            Self::Adopt(op) => op.encoded_bytes(),
-            Self::TrimOutboxKeepingTimes(op) => {
-                (op.through.len() + op.first_missing.len() + 1) * DOT_BYTES
-            }
-            Self::ForgetDecisions { ids } => ids.len() * DOT_BYTES,
-            Self::EvictOpIds { .. }
-            | Self::Quarantine { .. }
-            | Self::TakeIncarnation { .. }
-            | Self::Seal { .. }
-            | Self::SealKeepingLeases { .. }
-            | Self::Unseal { .. }
-            | Self::RaiseLevel { .. }
-            | Self::Backup(_)
-            | Self::SetConflictPolicy(_)
-            | Self::MarkOpIdsLost { .. }
-            | Self::Fence { .. }
-            | Self::Resolve(_) => 0,
-            Self::Degrade { zones } => zones.len() * DOT_BYTES,
-            Self::LeaseAcquire(acquire) => acquire.name.len(),
-            Self::LeaseEnd { leases, .. } => leases.iter().map(LeaseRef::encoded_bytes).sum(),
-            Self::LeasedWrite { lease, write, .. } => {
-                lease.encoded_bytes() + write.variable_bytes()
-            }
-            Self::RemoteLeaseEnded { lease } => lease.encoded_bytes(),
-            Self::Expire { keys } | Self::DropLwwLosers { keys } | Self::MarkLwwLosers { keys } => {
-                keys.iter()
-                    .map(|(key, dots)| key.len() + (1 + dots.len()) * DOT_BYTES)
-                    .sum()
-            }
-        };
-        FIXED_BYTES + variable
-    }
-}
-
-/// Bytes that size estimates allow for all fixed-size fields of a log operation or a replicated
-/// write, including lengths and tags.
-const FIXED_BYTES: usize = 128;
-
-/// Bytes that size estimates allow for a dot (the id of one write), or for one entry of a version
-/// vector.
-const DOT_BYTES: usize = 20;
-
-fn join_op_bytes(
-    snapshot: &VersionVector,
-    (from, to): (&Bytes, &Bytes),
-    states: &[(Bytes, Bytes)],
-) -> usize {
-    let states = states.iter();
-    let states = states.map(|(key, set)| key.len() + set.len() + DOT_BYTES);
-    snapshot.len() * DOT_BYTES + from.len() + to.len() + states.sum::<usize>()
-}
-
-fn context_bytes(context: &CausalContext) -> usize {
-    (context.vector().len() + context.dots().len()) * DOT_BYTES
-}
-
-fn content_bytes(content: &Content) -> usize {
-    content.size_bytes()
-}
-
-impl WriteOp {
-    fn variable_bytes(&self) -> usize {
-        let context = match &self.intent {
-            WriteIntent::Context(context) | WriteIntent::IfContext(context) => {
-                context_bytes(context)
-            }
-            WriteIntent::IfValue(value) => value.len(),
-            WriteIntent::Blind | WriteIntent::Overwrite | WriteIntent::IfAbsent => 0,
-        };
-        self.key.len() + content_bytes(&self.content) + context
-    }
 }
 
 impl Effect {
@@ -227,11 +118,6 @@ impl Effect {
     /// writes are sent to other zones together.
     pub fn is_same_transaction(&self, previous: &Self) -> bool {
         self.transaction.is_some() && self.transaction == previous.transaction
-    }
-
-    /// Returns an upper estimate of the encoded size in bytes.
-    pub fn encoded_bytes(&self) -> usize {
-        FIXED_BYTES + self.key.len() + content_bytes(&self.content) + context_bytes(&self.replaced)
     }
 }
 
@@ -544,74 +430,12 @@ impl WriteOp {
     }
 }
 
-/// The result of applying one [`Op::Write`].
-#[derive(Clone, Debug, PartialEq)]
-pub enum WriteOutcome {
-    /// The write took effect, either now or in an earlier attempt with the same op id.
-    Written {
-        /// The unique id assigned to the write.
-        dot: Dot,
-        /// The causal context for the client's next write of the key (protocol rule 1).
-        context: CausalContext,
-        /// True when an earlier attempt had already taken effect.
-        repeated: bool,
-        /// For a counter increment, the resulting value as known in the zone that applied it. For
-        /// another change of map fields, their number. `None` if it is no longer known.
-        number: Option<i64>,
-        /// For a change of members, the result of each operation. Empty if they are no longer known.
-        results: Vec<meridian_causal::MemberResult>,
-    },
-    /// The operations on the members of a collection have failed. The write had no effect.
-    Rejected(Box<crate::error::Error>),
-    /// The write's condition did not hold. The write had no effect.
-    VersionMismatch {
-        /// The causal context of the key's current versions.
-        found: CausalContext,
-    },
-    /// The write's op id (idempotency key) is older than those that the shard still remembers, so
-    /// the shard no longer knows whether an earlier attempt took effect.
-    OutcomeUnknown,
-    /// The op id (idempotency key) was already used for another key. This write had no effect.
-    OpIdReused,
-    /// The write was to increment or keep the key's current value, and that value does not allow
-    /// it, for example because it is not an integer. The write had no effect.
-    UpdateFailed(UpdateError),
-    /// The key's siblings would exceed the limit on their number or size. The write had no effect.
-    SiblingOverflow(KeyLimitExceeded),
-    /// A prepared transaction has locked the key. The write had no effect, and must be proposed
-    /// again once the transaction is resolved.
-    Locked,
-    /// The lease to which the write was to be attached is not active. The write had no effect.
-    LeaseNotFound,
-    /// The shard has stopped accepting writes because its keyspace is being altered. The write had
-    /// no effect in this group.
-    Sealed,
-}
-
-impl WriteOutcome {
-    /// Whether the outcome was just determined from the key's current versions, as opposed to a
-    /// retry or a rejection before the key was examined.
-    pub(crate) const fn is_decided_by_key_state(&self) -> bool {
-        match self {
-            Self::Written { repeated, .. } => !*repeated,
-            Self::VersionMismatch { .. }
-            | Self::UpdateFailed(_)
-            | Self::SiblingOverflow(_)
-            | Self::Rejected(_) => true,
-            Self::OutcomeUnknown
-            | Self::OpIdReused
-            | Self::Locked
-            | Self::LeaseNotFound
-            | Self::Sealed => false,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::ids::NodeId;
     use crate::ids::RequestId;
+    use meridian_causal::CausalContext;
     use meridian_causal::TransactionTag;
     use proptest::prelude::*;
 
