@@ -1,0 +1,230 @@
+//! Reads one page of a scan from every shard, and encodes the merged result.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_causal::SiblingSet;
+use meridian_core::api::mirror::MirrorReadInfo;
+use meridian_core::api::request::{ReadLevel, ReadResult, Response, ScanFilter};
+use meridian_core::catalog::conflict_policy::ConflictPolicy;
+use meridian_core::error::EffectStatus;
+use meridian_core::ids::ShardId;
+use meridian_core::limits::KEY_SIZE_BYTES_MAX;
+use meridian_core::reads::merge_pages;
+use meridian_proto::kv::v1 as kv;
+use prost::Message as _;
+
+use super::{MergedPage, PageOptions, ScanPlan, ScanSource};
+use crate::access::Permissions;
+use crate::convert::maps::require_whole;
+use crate::convert::request_scope::RequestScope;
+use crate::convert::responses::{mirror_to_wire, read_level_to_wire as level_to_wire};
+use crate::convert::{ApiError, sessions};
+use crate::limits::SESSION_SIZE_BYTES_MAX;
+use crate::service::KvService;
+use crate::service::client_api::dispatch::ResponseMode;
+use crate::service::size_limit::{ENVELOPE_BYTES, PageBudget};
+
+impl KvService {
+    /// Makes all pages of a scan read the same snapshot of a mirror, if this zone mirrors the
+    /// keyspace and a mirror can serve the scan. Returns that snapshot's generation number, with
+    /// the mirror's age.
+    async fn pin_to_mirror(
+        &self,
+        scope: &RequestScope<'_>,
+        plan: &mut ScanPlan,
+        is_first: bool,
+        timeout: Duration,
+    ) -> Result<Option<MirrorReadInfo>, ApiError> {
+        let mirrored = matches!(
+            plan.source,
+            ScanSource::Level(ReadLevel::Eventual | ReadLevel::Bounded { .. })
+        );
+        if !mirrored || plan.filter == ScanFilter::Conflicts {
+            return Ok(None);
+        }
+        let current = self.calls.visible_generation(scope.keyspace, timeout).await;
+        match current.map_err(ApiError::from_core)? {
+            Some(stamp) => plan.pin_generation(stamp, is_first).map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns one page of a scan.
+    pub(in crate::service::client_api) async fn scan_page(
+        &self,
+        keyspace: &str,
+        permissions: &Permissions,
+        scan: kv::Scan,
+        timeout: Duration,
+        options: PageOptions,
+    ) -> Result<kv::ScanResponse, ApiError> {
+        let PageOptions { mode, forward, .. } = options;
+        let catalog = self.calls.shared.catalog();
+        let scope = RequestScope::find(
+            &catalog,
+            keyspace,
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
+        )?
+        .with_permissions(permissions);
+        let mut plan = ScanPlan::new(&scope, &scan)?;
+        if let Some(dir_len) = options.dir_len {
+            plan.filter = ScanFilter::Directories {
+                prefix_len: dir_len,
+            };
+        }
+        let requested = plan.source.read_level(ShardId(0))?;
+        let mirror = if forward {
+            None
+        } else {
+            self.pin_to_mirror(&scope, &mut plan, scan.page_token.is_empty(), timeout)
+                .await?
+        };
+        let merged = if plan.is_empty() {
+            MergedPage::default()
+        } else {
+            self.read_shard_pages(&scope, &plan, options, timeout)
+                .await?
+        };
+        Ok(kv::ScanResponse {
+            entries: merged.entries,
+            next_page_token: merged
+                .next
+                .map(|next| plan.fingerprint.seal(&plan.token_position(&next)))
+                .unwrap_or_default(),
+            level: Some(level_to_wire(requested)),
+            served_by: (mode == ResponseMode::Unary).then(|| self.calls.shared.served_by()),
+            staleness_ms: mirror.map_or(merged.age_ms.unwrap_or(0), |stamp| stamp.age_ms),
+            staleness_unknown: mirror.is_none() && merged.age_ms.is_none(),
+            session: scope.session_after_scan(&scan.session, &merged.seen),
+            stamp_ms: if mode == ResponseMode::Unary {
+                scope.times.stamp_ms
+            } else {
+                0
+            },
+            range_stamps: merged.range_stamps,
+            mirror: mirror.map(mirror_to_wire),
+        })
+    }
+
+    async fn read_shard_pages(
+        &self,
+        scope: &RequestScope<'_>,
+        plan: &ScanPlan,
+        options: PageOptions,
+        timeout: Duration,
+    ) -> Result<MergedPage, ApiError> {
+        let mut pages = Vec::new();
+        let mut range_stamps = Vec::new();
+        let requests = plan.shard_requests(scope)?.into_iter();
+        let requests = requests
+            .map(|call| call.with_forwarding(options.forward))
+            .collect();
+        let results = self.calls.call_all(requests, timeout).await;
+        let (mut seen, mut age_ms) = (Vec::new(), Some(0));
+        for (position, result) in results.into_iter().enumerate() {
+            let result = result
+                .map_err(|error| self.operation_error(error, scope.catalog, scope.keyspace.id))?;
+            let (result, metadata) = sessions::split_metadata(result);
+            let shard = ShardId(u16::try_from(position).unwrap_or(u16::MAX));
+            if let Some(metadata) = metadata {
+                age_ms = age_ms.and_then(|oldest| Some(metadata.age_ms?.max(oldest)));
+                seen.push((shard, metadata.seen));
+            }
+            let Response::Read(read) = result else {
+                return Err(ApiError::unexpected_response());
+            };
+            match read.without_mirror_stamp() {
+                ReadResult::Page { keys, more } => pages.push((keys, more)),
+                ReadResult::Range {
+                    keys,
+                    end,
+                    stamp,
+                    more,
+                } => {
+                    range_stamps.push(plan.range_stamp(
+                        shard,
+                        scope.log_incarnation(shard),
+                        end,
+                        stamp,
+                    ));
+                    pages.push((keys, more));
+                }
+                ReadResult::Key(_)
+                | ReadResult::Digest(_)
+                | ReadResult::Count(_)
+                | ReadResult::Invalidation(_)
+                | ReadResult::Changes(_)
+                | ReadResult::StampedKey { .. }
+                | ReadResult::Validated(_)
+                | ReadResult::Leases(_)
+                | ReadResult::RecoveredWrites { .. }
+                | ReadResult::BackupDelta(_)
+                | ReadResult::Annotated(_)
+                | ReadResult::Mirrored(..) => return Err(ApiError::unexpected_response()),
+            }
+        }
+        let stamps: usize = range_stamps.iter().map(prost::Message::encoded_len).sum();
+        let budget = PageBudget::new(options.size_limit, PAGE_OVERHEAD_BYTES + stamps);
+        let (keys, next) = merge_pages(pages, plan.limit);
+        if !plan.lists_large_maps {
+            keys.iter()
+                .try_for_each(|(key, set)| require_whole(key, set.map(), EffectStatus::None))?;
+        }
+        let (entries, next) = encode_entries(scope, plan, keys, next, budget);
+        Ok(MergedPage {
+            entries,
+            next,
+            range_stamps,
+            seen,
+            age_ms,
+        })
+    }
+}
+
+/// Encodes the keys of a merged page until the size budget is used up. Returns the entries and the
+/// key at which to continue.
+fn encode_entries(
+    scope: &RequestScope<'_>,
+    plan: &ScanPlan,
+    keys: Vec<(Bytes, SiblingSet)>,
+    mut next: Option<Bytes>,
+    mut budget: PageBudget,
+) -> (Vec<kv::Entry>, Option<Bytes>) {
+    let mut entries = Vec::with_capacity(keys.len());
+    let (policy, dedup) = (scope.conflict_policy(), plan.sibling_dedup());
+    for (key, set) in keys {
+        let visible = match (policy, plan.filter) {
+            (ConflictPolicy::Siblings, _) => Cow::Borrowed(&set),
+            // Skip keys without a live LWW loser; a delete that lost is not a conflict. A keys-only
+            // scan cannot determine whether the values differ.
+            (ConflictPolicy::Newest { .. }, ScanFilter::Conflicts)
+                if set.lww_losers(plan.lww_dedup()).is_empty() =>
+            {
+                continue;
+            }
+            (ConflictPolicy::Newest { .. }, ScanFilter::Conflicts) => Cow::Borrowed(&set),
+            (ConflictPolicy::Newest { .. }, ScanFilter::Live | ScanFilter::Directories { .. }) => {
+                Cow::Owned(policy.read_by(&set, plan.lww_dedup()).into_owned())
+            }
+        };
+        let is_dir = set.is_empty();
+        if !visible.has_live() && !is_dir {
+            continue;
+        }
+        let entry = scope.scan_entry(key, &visible, dedup);
+        if !budget.try_add(entry.encoded_len()) {
+            // The page is full, so the next page starts at the first key that did not fit.
+            next = Some(entry.key);
+            break;
+        }
+        entries.push(entry);
+    }
+    (entries, next)
+}
+
+/// Space that a response needs in addition to its entries: a page token that contains a key, a
+/// session token, and the identity of the serving node.
+const PAGE_OVERHEAD_BYTES: usize = SESSION_SIZE_BYTES_MAX + 2 * KEY_SIZE_BYTES_MAX + ENVELOPE_BYTES;
